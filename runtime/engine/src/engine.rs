@@ -25,6 +25,7 @@ use crate::host::stdio::log::Log;
 use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
 use crate::instance::engine_state::EngineState;
+use crate::instance::options::ContainerOptions;
 use crate::instance::owner::Owners;
 use crate::instance::scratch::ScratchArea;
 use crate::instance::server::Pools;
@@ -35,7 +36,6 @@ use crate::limits::scheduler::CpuScheduler;
 use crate::limits::threads::Threads;
 use crate::limits::ticker::Ticker;
 use crate::spec::bounds::Bounds;
-use crate::spec::conventions::Conventions;
 use crate::spec::metering::{FuelCounter, Metering, preemption};
 
 /// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
@@ -192,7 +192,7 @@ impl Engine {
         attachment: Attachment,
         log: Log,
     ) -> Result<Container, StartError> {
-        Container::create(self.0.clone(), config, attachment, Conventions::default(), log).await
+        Container::create(self.0.clone(), config, attachment, ContainerOptions::default(), log).await
     }
 
     /// Creates and starts a container. Returns when the guest's first instruction is about to run.

@@ -9,3 +9,6 @@ pub(crate) mod metering;
 pub(crate) mod mount;
 #[cfg(target_os = "linux")]
 pub(crate) mod owner;
+#[cfg(target_os = "linux")]
+pub(crate) mod privileges;
+pub(crate) mod well_known;

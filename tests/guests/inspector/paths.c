@@ -43,11 +43,13 @@ void links(void) {
     GIVES(path_link(given, 0, ".", given, "new"), EPERM);
     GIVES(path_symlink("digits", given, "later"), EEXIST);
     GIVES(path_symlink("digits", given, "new/"), ENOENT);
-    GIVES(path_symlink("/", given, "new"), EPERM);
+    OK(path_symlink("/", given, "root"));
+    REFUSED("root/etc/passwd", 0, ENOENT);
     OK(path_symlink("round", given, "round"));
     REFUSED("round", 0, ELOOP);
     OK(path_symlink("..", given, "out"));
-    REFUSED("out", 0, EPERM);
+    IS(status("out/given/digits").ino == status("digits").ino);
+    REFUSED("out/..", 0, EPERM);
     OK(path_unlink_file(given, "soft"));
     IS(status("later").size == 11);
 }

@@ -5,8 +5,8 @@ use crate::attack::{Attack, with_data_as_root};
 use crate::wat::{guest, times};
 
 /// WASI error numbers.
+const BUSY: i64 = 10;
 const EXIST: i64 = 20;
-const ILSEQ: i64 = 25;
 const INVAL: i64 = 28;
 const ISDIR: i64 = 31;
 const LOOP: i64 = 32;
@@ -42,18 +42,18 @@ fn guests_cannot_escape_their_directories() {
         Attack::new("a file as a directory", guest(FILE_AS_DIRECTORY)).exits(NOT_DIR),
         Attack::new("a name of 256 bytes", creates(&longest)).exits(NAME_TOO_LONG),
         Attack::new("a name with a NUL byte", creates("a\0b")).exits(INVAL),
-        Attack::new("a name that is not UTF-8", guest(INVALID_UTF8)).exits(ILSEQ),
+        Attack::new("a name that is not UTF-8", guest(INVALID_UTF8)).exits(0),
         Attack::new("an empty path", creates("")).exits(NOENT),
     ];
     let links = [
-        // Creating the symlink already fails, and `$must` adds 100 to the error number.
-        Attack::new("a link to the host's root", follows("/", "link/etc/passwd")).exits(100 + PERM),
-        Attack::new("a link upwards", follows("../../../../../../../../etc", "link/passwd")).exits(PERM),
+        // A symlink is resolved in the container, whose root is its own parent.
+        Attack::new("a link to the host's root", follows("/", "link/etc/passwd")).exits(NOENT),
+        Attack::new("a link upwards", follows("../../../../../../../../etc", "link/passwd")).exits(NOENT),
         Attack::new("a link to an escaping path", follows("a/../../../../../../../../../etc", "link/passwd"))
             .exits(NOENT),
-        Attack::new("a chain of links", guest(CHAIN)).exits(PERM),
+        Attack::new("a chain of links", guest(CHAIN)).exits(NOENT),
         Attack::new("a symlink loop", guest(SYMLINK_LOOP)).exits(LOOP),
-        Attack::new("creation through a dangling link", guest(DANGLING)).exits(PERM),
+        Attack::new("creation through a dangling link", guest(DANGLING)).exits(0),
         Attack::new("a hard link to an outside file", guest(LINK_IN)).exits(PERM),
         Attack::new("a hard link created outside", guest(LINK_OUT)).exits(PERM),
         Attack::new("a rename to outside", guest(RENAME_OUT)).exits(PERM),
@@ -71,7 +71,7 @@ fn guests_cannot_escape_their_directories() {
         )
         .exits(PERM),
         Attack::new("the volume itself removed", guest("(call $exit (call $path_remove_directory (i32.const 3) {.}))"))
-            .exits(INVAL),
+            .exits(BUSY),
         Attack::new("a link over an existing file", guest(TWICE)).exits(EXIST),
         Attack::new("a directory-symlink swap during open", guest(OPENS)).beside(guest(&swaps())).exits(0),
     ];
@@ -91,7 +91,8 @@ const SYMLINK_LOOP: &str = "(call $must (call $path_symlink {b} (i32.const 3) {a
     (call $must (call $path_symlink {a} (i32.const 3) {b}))
     (call $exit (call $open {a} (i32.const 0)))";
 const DANGLING: &str = "(call $must (call $path_symlink {../../../mine} (i32.const 3) {link}))
-    (call $exit (call $open {link} (i32.const 1)))";
+    (call $must (call $open {link} (i32.const 1)))
+    (call $exit (call $open {mine} (i32.const 0)))";
 const LINK_IN: &str = "(call $exit (call $path_link
     (i32.const 3) (i32.const 0) {../../../../../log} (i32.const 3) {mine}))";
 const LINK_OUT: &str = "(call $must (call $open {file} (i32.const 1)))

@@ -52,6 +52,7 @@ const FILES: &[(&str, &str)] = embed![
     "wit/deps/devices/serial.wit",
     "wit/deps/devices/spi.wit",
     "wit/deps/devices/world.wit",
+    "wit/deps/files.wit",
     "wit/deps/io.wit",
     "wit/lifecycle.wit",
 ];

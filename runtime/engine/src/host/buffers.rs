@@ -4,12 +4,10 @@
 //! capacity.
 
 use std::any::Any;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource, ResourceTable};
-use wasmtime_wasi::p2::bindings::filesystem::types::DirectoryEntryStream;
 use wasmtime_wasi::p2::bindings::io::streams::{Host as _, HostOutputStream};
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
 
@@ -79,8 +77,6 @@ pub(crate) struct Buffers {
     sinks: Vec<Arc<dyn Sink>>,
     output: Charge,
     handles: Charge,
-    /// Charges for open directory listings, by handle.
-    listings: HashMap<u32, Charge>,
 }
 
 /// The totals of a resource table.
@@ -98,14 +94,12 @@ impl Buffers {
         // Output buffers are small and bounded, so writing a line must not kill a guest just because others have filled
         // the node.
         let (output, handles) = (Charge::assured(account.clone()), Charge::new(account.clone()));
-        Self { account, socket, kinds, sinks, output, handles, listings: HashMap::new() }
+        Self { account, socket, kinds, sinks, output, handles }
     }
 
     /// Updates the charges to the current usage. Output is charged after it is written, so a guest that hits its limit
     /// loses no lines.
     pub(crate) fn update_charges(&mut self, table: &mut ResourceTable) -> Result<(), OutOfMemory> {
-        self.listings
-            .retain(|handle, _| table.get_any_mut(*handle).is_ok_and(|resource| resource.is::<DirectoryEntryStream>()));
         self.handles.set(self.count(table, 0).bytes)?;
         self.output.set(self.sinks.iter().map(|sink| sink.buffered_bytes() as u64).sum())
     }
@@ -153,10 +147,5 @@ impl Buffers {
     pub(crate) fn reserve(&self, bytes: u64) -> Result<Charge, OutOfMemory> {
         let mut charge = Charge::new(self.account.clone());
         charge.set(bytes).map(|()| charge)
-    }
-
-    /// Holds the charge for a directory listing until the listing is closed.
-    pub(crate) fn hold_listing_charge(&mut self, listing: u32, charge: Charge) {
-        self.listings.insert(listing, charge);
     }
 }

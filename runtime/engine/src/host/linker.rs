@@ -72,7 +72,7 @@ pub(crate) fn is_provided(import: &str) -> bool {
     match name.split_once('/').map(|(package, _)| package).and_then(|package| package.split_once(':')) {
         Some(("wasi", "http")) => cfg!(feature = "network") && (version.starts_with("0.2.") || is_p3),
         Some(("wasi", package)) => PACKAGES.contains(&package) && (version.starts_with("0.2.") || is_p3),
-        Some(("husk", "lifecycle" | "devices")) => version.starts_with("0.1."),
+        Some(("husk", "lifecycle" | "devices" | "files")) => version.starts_with("0.1."),
         _ => false,
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use crate::code::image::{DEFAULT_PATH, ImageError};
 use crate::code::working_dir::Support;
 use crate::error::{RootError, StartError};
-use crate::host::fs::{Namespace, NamespaceConfig};
+use crate::host::fs::{Credentials, Namespace, NamespaceConfig};
 use crate::host::http::Outbound;
 use crate::host::net::grants::Grants;
 use crate::host::net::tls::TlsClient;
@@ -31,6 +31,7 @@ use crate::instance::config::ContainerConfig;
 use crate::instance::context::{ExecContext, GuestParts, ServerParts};
 use crate::instance::engine_state::EngineState;
 use crate::instance::exec::{Exec, Process, Streams};
+use crate::instance::options::ContainerOptions;
 use crate::instance::outcome::Ended;
 use crate::instance::owner::OwnerError;
 use crate::instance::scratch::ContainerDirs;
@@ -39,7 +40,7 @@ use crate::instance::toolbox::{Searches, ToolboxSource};
 use crate::instance::{root, server};
 use crate::limits::account::{InUse, MemoryUse};
 use crate::limits::pod::Pod;
-use crate::spec::conventions::{Conventions, Warnings};
+use crate::spec::conventions::Warnings;
 use crate::spec::metering::Metering;
 use crate::spec::mount::relative_path;
 
@@ -98,6 +99,7 @@ pub(crate) struct Inner {
     scratch_dirs: Vec<PathBuf>,
     /// The way in which the main program learns its working directory.
     support: Support,
+    command_warning: Option<String>,
 }
 
 impl Drop for Inner {
@@ -111,9 +113,10 @@ impl Container {
         engine: Arc<EngineState>,
         mut config: ContainerConfig,
         attachment: Attachment,
-        conventions: Conventions,
+        options: ContainerOptions,
         log: Log,
     ) -> Result<Self, StartError> {
+        let ContainerOptions { conventions, privileges, command_source } = options;
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
@@ -128,7 +131,12 @@ impl Container {
             root::chown_all(&scratch.dirs, owner)?;
         }
         let warnings = Warnings::default();
+        let mut credentials = Credentials::from_agent(privileges);
+        if let Some(owner) = &config.owner {
+            credentials = credentials.with_ids(owner.user, owner.group, &owner.groups);
+        }
         let paths = NamespaceConfig {
+            credentials: Arc::new(credentials),
             mounts: &config.mounts,
             devices: &config.devices,
             image_root: config.image.root(),
@@ -197,7 +205,13 @@ impl Container {
             backtrace_start: OnceLock::new(),
             profile: OnceLock::new(),
         });
-        let (module, argv) = context.module(&context.config.command, &context.config.args)?;
+        let toolbox = context.toolbox_for_command(command_source).await;
+        let in_toolbox = toolbox.as_ref().and_then(|toolbox| toolbox.declared_program(&context.config.command[0]));
+        let (module, argv) = match in_toolbox {
+            Some(module) => (module, [&context.config.command[..], &context.config.args].concat()),
+            None => context.module(&context.config.command, &context.config.args)?,
+        };
+        let command_warning = context.command_warning().filter(|_| in_toolbox.is_none());
         let program = context.engine.program(module).await?;
         let support = program.working_dir;
         context.find_paths_into_volumes(module, &program, &argv).await;
@@ -234,6 +248,7 @@ impl Container {
             scratch_dirs: scratch.dirs.iter().map(|scratch| scratch.path().to_path_buf()).collect(),
             id: new_id(),
             support,
+            command_warning,
             control,
             ready,
             is_started,
@@ -307,7 +322,7 @@ impl Container {
 
     /// Returns a warning if the container's `command` names a well-known Linux program that its image lacks.
     pub fn command_warning(&self) -> Option<String> {
-        self.0.context.command_warning()
+        self.0.command_warning.clone()
     }
 
     /// Sets the source of the well-known commands, such as `sh` and `cat`, that an [exec](Self::exec) runs if the image

@@ -15,8 +15,8 @@ use crate::code::working_dir::Support;
 use crate::error::StartError;
 use crate::instance::context::ExecContext;
 use crate::instance::program::Program;
-use crate::instance::well_known;
 use crate::spec::conventions::OWN_COMMANDS;
+use crate::spec::well_known;
 
 /// The provider of the image that runs well-known commands. See [`Container::set_toolbox`](crate::Container::set_toolbox).
 #[async_trait]
@@ -93,6 +93,15 @@ impl ExecContext {
     async fn image_program(&self, command: &[String]) -> Result<(Arc<Program>, Vec<String>), StartError> {
         let (module, argv) = self.module(command, &[])?;
         Ok((self.engine.program(module).await?, argv))
+    }
+
+    /// Returns the toolbox if the container's `command` names a basic command that the image lacks.
+    pub(crate) async fn toolbox_for_command(&self, source: Option<Arc<dyn ToolboxSource>>) -> Option<Image> {
+        let name = self.config.command.first().filter(|name| well_known::is_essential(name))?;
+        let is_own = self.conventions.is_own_command(name) == Some(true)
+            || self.config.image.is_named_toolbox()
+            || self.config.image.own_program(name, self.search()).is_some();
+        source.filter(|_| !is_own)?.toolbox().await
     }
 
     /// Returns a warning if the container's `command` names a Linux program, in whose place the entry module runs.

@@ -16,23 +16,25 @@ use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
 use crate::instance::debugging::Debugging;
 pub use crate::instance::debugging::{Profiler, profile_container};
+pub use crate::instance::options::ContainerOptions;
 pub use crate::spec::conventions::{Conventions, InvalidOrder, Warning};
+pub use crate::spec::privileges::{FilePrivileges, IdMap};
 
 /// Returns the number of root directories that the engine has created on the disk since the last call.
 pub fn take_new_roots(engine: &Engine) -> u32 {
     engine.0.scratch().take_new_roots()
 }
 
-/// Like [`Engine::create_attached`], or [`Engine::create`] without an attachment, with the pod's conventions.
+/// Like [`Engine::create_attached`], or [`Engine::create`] without an attachment, with further options.
 pub async fn create_container(
     engine: &Engine,
     config: ContainerConfig,
     attachment: Option<Attachment>,
-    conventions: Conventions,
+    options: impl Into<ContainerOptions>,
     log: Log,
 ) -> Result<Container, StartError> {
     let attachment = attachment.unwrap_or_else(|| config.standalone_attachment());
-    Container::create(engine.0.clone(), config, attachment, conventions, log).await
+    Container::create(engine.0.clone(), config, attachment, options.into(), log).await
 }
 
 /// Like [`Container::lines`], without the backtrace that the engine appends after a trap.

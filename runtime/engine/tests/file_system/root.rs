@@ -96,8 +96,7 @@ async fn read_only_root_gives_erofs() {
 async fn symlinks_stay_in_the_container() {
     for guest in PATH_TOOLS {
         let (config, _image) = layered(guest, &["absolute->/etc/passwd", "up->../../../../etc/passwd", "loop->loop"]);
-        let steps =
-            [("read:/absolute", "NotFound"), ("read:/up", "PermissionDenied"), ("read:/loop", "FilesystemLoop")];
+        let steps = [("read:/absolute", "NotFound"), ("read:/up", "NotFound"), ("read:/loop", "FilesystemLoop")];
         check(&config, &steps).await;
     }
 }

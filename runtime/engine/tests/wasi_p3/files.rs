@@ -54,7 +54,7 @@ async fn paths_cannot_leave_a_volume() {
     fs::write(dir.path().join("secret"), "secret").expect("written");
     fs::create_dir(dir.path().join("volume")).expect("created");
     let operations = ["read /data/../secret", "symlink /data/link ../secret", "read /data/link"];
-    assert_eq!(output(with_volume(&dir.path().join("volume"), false, &operations)).await, ["NotPermitted"; 2]);
+    assert_eq!(output(with_volume(&dir.path().join("volume"), false, &operations)).await, ["NotPermitted", "NoEntry"]);
 }
 
 #[tokio::test]

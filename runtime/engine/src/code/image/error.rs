@@ -120,7 +120,7 @@ pub enum ImageError {
     },
     /// The module has an import that this node does not provide.
     #[error(
-        "{path}: imports `{import}`, which this node does not provide (it has WASI preview 1, WASI 0.2{http}{p3}, wasi:config, wasi:logging, husk:lifecycle and husk:devices); {remedy}",
+        "{path}: imports `{import}`, which this node does not provide (it has WASI preview 1, WASI 0.2{http}{p3}, wasi:config, wasi:logging, husk:files, husk:lifecycle and husk:devices); {remedy}",
         remedy = imports::remedy(import),
         http = if cfg!(feature = "network") { " with wasi:http" } else { " without wasi:http" },
         p3 = if cfg!(feature = "wasi-p3") { ", WASI 0.3" } else { "" }

@@ -1,26 +1,42 @@
 //! The file system calls of components (WASI preview 2).
 
+use std::fs::File;
+use std::sync::{Arc, Weak};
+
 use wasmtime::StoreContextMut;
-use wasmtime::component::{Linker, LinkerInstance, Resource};
+use wasmtime::component::{Linker, LinkerInstance, Resource, ResourceType};
 use wasmtime_wasi::cli::WasiCliView as _;
 use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemView as _};
 use wasmtime_wasi::p2::bindings::cli::stdin::Host as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
-    DescriptorFlags, DescriptorType, DirectoryEntry, DirectoryEntryStream, ErrorCode, HostDescriptor as _,
-    HostDirectoryEntryStream as _, NewTimestamp, OpenFlags, PathFlags,
+    DescriptorFlags, DescriptorType, DirectoryEntry, ErrorCode, HostDescriptor as _, NewTimestamp, OpenFlags, PathFlags,
 };
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult};
 
-use super::listing;
-use super::operations::{self, At};
-use super::overlay::Intent;
+use super::intent::{At, Intent};
+use super::listing::{self, Listed, Listing};
+use super::names::{from_guest, to_guest as to_guest_name};
+use super::open::open;
 use super::streams::Stream;
+use super::{metadata, operations, permissions};
 use crate::host::fs::quota::components::{call, to_guest, write_stream};
-use crate::host::fs::{FsState, FsView};
+use crate::host::fs::{FsState, FsView, WithGuest};
 use crate::host::peripherals::poll_file;
 
 type Store<'a, G> = StoreContextMut<'a, G>;
 type Fd = Resource<Descriptor>;
+
+/// The resource `directory-entry-stream`.
+struct EntryStream {
+    listing: Listing,
+    dir: Weak<File>,
+}
+
+/// The entry that a listing has last returned, and its directory.
+pub(super) struct LastListed {
+    dir: Weak<File>,
+    entry: Listed,
+}
 
 /// Defines a method of `descriptor` whose body is asynchronous and returns an [`FsResult`].
 macro_rules! method {
@@ -35,8 +51,11 @@ macro_rules! method {
     };
 }
 
-/// Replaces the functions of `wasi:filesystem` that take a path, list a directory or create a stream.
+/// Replaces the functions of `wasi:filesystem` that take a path, list a directory or create a stream, and adds
+/// `husk:files`.
 pub(crate) fn add_to_components<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
+    permissions::add_to_components(linker)?;
+
     let mut types = linker.instance(&crate::host::abi::interface("filesystem/types"))?;
     add_queries(&mut types)?;
     add_changes(&mut types)?;
@@ -52,22 +71,20 @@ fn add_queries<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result
                                how: OpenFlags,
                                flags: DescriptorFlags| {
         let at = locate(guest, &dir, lookup, path)?;
-        let opened = operations::open(guest, at, how, flags).await?;
+        let opened = open(guest, at, how, flags).await?;
         Ok(guest.wasi.filesystem().table.push(opened)?)
     });
     method!(types, "stat-at", |guest, dir: Fd, lookup: PathFlags, path: String| {
         let at = locate(guest, &dir, lookup, path)?;
-        let target = operations::resolve(guest, at, Intent::Read).await?;
-        operations::stat(guest, &target, PathFlags::empty(), lookup).await
+        Ok(operations::stat(guest, at).await?.stat)
     });
     method!(types, "metadata-hash-at", |guest, dir: Fd, lookup: PathFlags, path: String| {
         let at = locate(guest, &dir, lookup, path)?;
-        let target = operations::resolve(guest, at, Intent::Read).await?;
-        operations::hash(guest, &target, lookup).await
+        inode(guest, at).await.map(metadata::hash)
     });
     method!(types, "readlink-at", |guest, dir: Fd, path: String| {
         let at = locate(guest, &dir, PathFlags::empty(), path)?;
-        operations::read_link(guest, at).await
+        Ok(to_guest_name(&operations::read_link(guest, at).await?))
     });
     Ok(())
 }
@@ -96,7 +113,7 @@ fn add_changes<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result
     });
     method!(types, "symlink-at", |guest, dir: Fd, target: String, path: String| {
         let at = locate(guest, &dir, PathFlags::empty(), path)?;
-        operations::symlink(guest, target, at).await
+        operations::symlink(guest, from_guest(target), at).await
     });
     method!(types, "unlink-file-at", |guest, dir: Fd, path: String| {
         let at = locate(guest, &dir, PathFlags::empty(), path)?;
@@ -120,32 +137,42 @@ fn add_changes<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result
 }
 
 fn add_listings<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result<()> {
+    types.resource("directory-entry-stream", ResourceType::host::<EntryStream>(), |mut store, handle| {
+        store.data_mut().fs().wasi.filesystem().table.delete(Resource::<EntryStream>::new_own(handle))?;
+        Ok(())
+    })?;
     method!(types, "read-directory", |guest, fd: Fd| {
         let dir = directory(guest, &fd)?;
-        let (charge, entries) = listing::prepare(guest, &dir).await?;
-        // Only wasmtime-wasi can create the handle, so it lists a routed directory too.
-        let mut filesystem = guest.wasi.filesystem();
-        let stream = filesystem.read_directory(fd).await?;
-        guest.files.listings.retain(|handle, _| {
-            let is_open = filesystem.table.get_any_mut(*handle).is_ok_and(|entry| entry.is::<DirectoryEntryStream>());
-            is_open && *handle != stream.rep()
-        });
-        guest.files.listings.extend(entries.map(|entries| (stream.rep(), entries.into_iter())));
-        guest.buffers.hold_listing_charge(stream.rep(), charge);
-        Ok(stream)
+        let listing = listing::read(guest, &dir).await?;
+        Ok(guest.wasi.filesystem().table.push(EntryStream { listing, dir: Arc::downgrade(&dir.dir) })?)
     });
-    types.func_wrap_async(
+    types.func_wrap(
         "[method]directory-entry-stream.read-directory-entry",
-        |mut store: Store<'_, G>, (stream,): (Resource<DirectoryEntryStream>,)| {
-            call(async move {
-                let guest = &mut store.data_mut().fs();
-                match guest.files.listings.get_mut(&stream.rep()) {
-                    Some(rest) => Ok(rest.next().map(|entry| DirectoryEntry { type_: entry.kind, name: entry.name })),
-                    None => guest.wasi.filesystem().read_directory_entry(stream).await,
-                }
-            })
+        |mut store: Store<'_, G>, (stream,): (Resource<EntryStream>,)| {
+            to_guest(next_entry(&mut store.data_mut().fs(), &stream))
         },
     )
+}
+
+fn next_entry(guest: &mut FsState<'_>, stream: &Resource<EntryStream>) -> FsResult<Option<DirectoryEntry>> {
+    let stream = guest.wasi.filesystem().table.get_mut(stream)?;
+    let Some(entry) = stream.listing.entries.next() else { return Ok(None) };
+    let next = DirectoryEntry { type_: entry.kind, name: to_guest_name(&entry.name) };
+
+    guest.files.last_listed = Some(LastListed { dir: stream.dir.clone(), entry });
+    Ok(Some(next))
+}
+
+/// Returns the inode number of a file.
+///
+/// wasi-libc requests that for each entry of a listing, and ends the listing with an error if the file has been removed
+/// in the meantime. Such an entry therefore keeps the number that it had.
+pub(super) async fn inode(guest: &mut impl WithGuest, at: At) -> FsResult<u64> {
+    let is_requested = |last: &LastListed| last.dir.as_ptr() == Arc::as_ptr(&at.dir) && *last.entry.name == *at.path;
+    let listed = guest.with(|guest| guest.files.last_listed.take()).filter(is_requested);
+
+    let current = operations::stat(guest, at).await;
+    current.map(|metadata| metadata.inode).or_else(|error| listed.map(|last| last.entry.inode).ok_or(error))
 }
 
 fn add_streams<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result<()> {
@@ -169,7 +196,8 @@ pub(super) fn directory(guest: &mut FsState<'_>, fd: &Fd) -> FsResult<Dir> {
 
 /// Combines the arguments that specify a path.
 pub(super) fn locate(guest: &mut FsState<'_>, dir: &Fd, lookup: PathFlags, path: String) -> FsResult<At> {
-    Ok(At { dir: directory(guest, dir)?, path, lookup })
+    let dir = directory(guest, dir)?;
+    guest.files.at(dir, lookup, from_guest(path))
 }
 
 /// Returns the stream for which a descriptor is the placeholder.

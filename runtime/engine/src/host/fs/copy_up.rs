@@ -4,13 +4,15 @@
 
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, RenameFlags};
 use rustix::io::{Errno, Result};
 
-use super::walk::{Entry, View};
+use super::entry::Entry;
+use super::walk::View;
 
 /// Name prefix of a copy until it is complete.
 const PARTIAL_COPY: &str = ".husk-partial-copy";
@@ -65,7 +67,9 @@ impl View {
         let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let original = File::from(rustix::fs::openat(entry.layer()?, name, flags, Mode::empty())?);
         let flags = flags | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-        let copy = File::from(rustix::fs::openat(to, partial, flags, Mode::from_raw_mode(0o644))?);
+        // The container may change every file of its image.
+        let mode = original.metadata().map_or(0o644, |metadata| metadata.mode() & 0o777 | 0o600);
+        let copy = File::from(rustix::fs::openat(to, partial, flags, Mode::from_raw_mode(mode))?);
         if content == Content::Copy {
             let check = || match () {
                 () if caller.strong_count() == 0 => Err(Errno::INTR),

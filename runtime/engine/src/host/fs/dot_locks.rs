@@ -12,21 +12,21 @@ mod directory;
 mod held;
 mod processes;
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::Arc;
 
 use wasmtime_wasi::WasiView as _;
-use wasmtime_wasi::filesystem::Dir;
 use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, PathFlags};
 use wasmtime_wasi::runtime::spawn_blocking;
 
-use self::directory::{Attempt, Place};
+use self::directory::Attempt;
 pub(super) use self::held::DotLocks;
-use super::operations::{self, At};
-use super::overlay::{Intent, Target};
+use super::intent::{At, Intent, Place, Target};
+use super::operations;
 use crate::host::fs::WithGuest;
 
 /// The end of the name of a lock directory.
@@ -48,20 +48,17 @@ impl FileId {
 
 /// Creates or takes over the lock directory of a database. Returns `false` if the path is not such a directory.
 pub(super) async fn acquire(guest: &mut impl WithGuest, at: &At) -> FsResult<bool> {
-    let Some(database_path) = at.path.strip_suffix(SUFFIX) else { return Ok(false) };
-    let Some(database) = database::find(guest, &at.dir, database_path).await? else { return Ok(false) };
+    let Some(path) = database_name(&at.path) else { return Ok(false) };
+    let database = At { path: path.into(), lookup: PathFlags::SYMLINK_FOLLOW, ..at.clone() };
+    let Some(database) = database::find(guest, database).await? else { return Ok(false) };
 
-    // Unlike `Intent::Create`, this also resolves an entry that exists.
-    let intent = Intent::Write { create: true, truncate: false };
-    let entry = At { dir: at.dir.clone(), path: at.path.clone(), lookup: PathFlags::empty() };
-    let (dir, path) = match operations::resolve(guest, entry, intent).await {
-        Ok(Target::At { dir, path, .. }) if path.ends_with(SUFFIX) => (dir, path),
+    let place = match operations::resolve(guest, at.clone(), Intent::Lock).await {
+        Ok(Target::At(place)) => place,
         Err(error) if error.downcast_ref() != Some(&ErrorCode::ReadOnly) => return Err(error),
         _ => return Ok(false),
     };
-    operations::charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
+    operations::charge_entry(guest, &place).await?;
 
-    let place = locate(dir, &path).await?;
     held::wait_for_ended_holder(database.id).await;
     let threads = guest.with(|guest| guest.threads.clone());
     let lock = match spawn_blocking(move || directory::lock(place, database)).await? {
@@ -82,13 +79,12 @@ pub(super) async fn acquire(guest: &mut impl WithGuest, at: &At) -> FsResult<boo
 }
 
 /// Releases the kernel lock of a directory that the instance has removed, if it holds one.
-pub(super) async fn release(guest: &mut impl WithGuest, dir: Dir, path: &str) -> FsResult<()> {
-    if !path.trim_end_matches('/').ends_with(SUFFIX) || guest.with(|guest| guest.files.dot_locks.is_empty()) {
+pub(super) fn release(guest: &mut impl WithGuest, place: &Place) -> FsResult<()> {
+    if database_name(&place.name).is_none() || guest.with(|guest| guest.files.dot_locks.is_empty()) {
         return Ok(());
     }
 
     // The removal has succeeded. A lock that cannot be found here ends when it is next acquired, or with the instance.
-    let Ok(place) = locate(dir, path.trim_end_matches('/')).await else { return Ok(()) };
     let Ok(key) = place.key() else { return Ok(()) };
     Ok(guest.with(|guest| guest.files.dot_locks.remove(&key, guest.wasi.ctx().table))?)
 }
@@ -97,21 +93,16 @@ pub(super) async fn release(guest: &mut impl WithGuest, dir: Dir, path: &str) ->
 ///
 /// Before version 3.47, SQLite takes its own lock directory for that of a writer. It then skips the rollback of the
 /// journal, and reads a half-written transaction.
-pub(super) async fn is_hidden(guest: &mut impl WithGuest, target: &Target) -> FsResult<bool> {
-    let Target::At { dir, path, .. } = target else { return Ok(false) };
-    if !path.ends_with(SUFFIX) || !guest.with(|guest| guest.files.dot_locks.any_beside_journal()) {
+pub(super) fn is_hidden(guest: &mut impl WithGuest, place: &Place) -> FsResult<bool> {
+    if database_name(&place.name).is_none() || !guest.with(|guest| guest.files.dot_locks.any_beside_journal()) {
         return Ok(false);
     }
 
-    let key = locate(dir.clone(), path).await?.key()?;
+    let key = place.key()?;
     Ok(guest.with(|guest| guest.files.dot_locks.is_beside_journal(&key)))
 }
 
-/// Returns the host's directory that contains the last name of a path.
-async fn locate(dir: Dir, path: &str) -> FsResult<Place> {
-    let (parent, name): (Arc<File>, _) = match path.rfind('/') {
-        Some(slash) => (operations::open_directory(dir, &path[..=slash]).await?, &path[slash + 1..]),
-        None => (dir.dir, path),
-    };
-    Ok(Place { parent, name: name.to_owned() })
+/// Returns the name or the path of the database that a directory would lock.
+fn database_name(lock: &OsStr) -> Option<&OsStr> {
+    lock.as_bytes().strip_suffix(SUFFIX.as_bytes()).map(OsStr::from_bytes)
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rustix::fs::{Mode, OFlags};
 
+use super::credentials::Credentials;
 use super::guessed::Written;
 use super::streams::Stream;
 use crate::error::RootError;
@@ -73,6 +74,7 @@ pub(crate) struct Namespace {
     hidden: Mutex<BTreeSet<PathBuf>>,
     /// The files that the container has written through guessed paths.
     pub(super) written: Written,
+    pub(super) credentials: Arc<Credentials>,
 }
 
 /// The settings of a container that determine its namespace.
@@ -82,6 +84,7 @@ pub(crate) struct NamespaceConfig<'a> {
     /// The directory of an image that has files.
     pub(crate) image_root: Option<&'a Path>,
     pub(crate) working_dir: Option<&'a str>,
+    pub(crate) credentials: Arc<Credentials>,
 }
 
 impl Namespace {
@@ -138,6 +141,7 @@ impl Namespace {
             working_dir: relative_path(config.working_dir.unwrap_or_default()),
             hidden: Mutex::default(),
             written: Written::default(),
+            credentials: config.credentials.clone(),
         })
     }
 

@@ -1,245 +1,101 @@
 //! The operations on paths, for modules and components alike. They charge new entries to the directory's quota.
 
-use std::fs::OpenOptions;
+use std::ffi::OsString;
 use std::io;
-use std::os::fd::AsRawFd as _;
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStringExt as _;
 use std::sync::Arc;
 
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
 use rustix::io::Errno;
-use wasmtime::component::{Resource, ResourceTable};
-use wasmtime_wasi::filesystem::{Descriptor, Dir, File, WasiFilesystemCtx, WasiFilesystemCtxView};
-use wasmtime_wasi::p2::bindings::filesystem::types::{
-    DescriptorFlags, DescriptorStat, DescriptorType, ErrorCode, HostDescriptor as _, MetadataHashValue, NewTimestamp,
-    OpenFlags, PathFlags,
-};
+use tokio::sync::OwnedRwLockReadGuard;
+use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, NewTimestamp};
 use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::runtime::spawn_blocking;
-use wasmtime_wasi::{FsPerms, OpenMode};
 
+use super::copy_up::Caller;
+use super::entry::proc_path;
+use super::intent::{At, Intent, New, Place, Target};
+use super::metadata::Metadata;
 use super::namespace::Leaf;
-use super::overlay::{Intent, Target};
-use super::streams::Stream;
-use super::walk::LastSymlink;
-use super::{dot_locks, host_mount, synchronized};
-use crate::host::fs::WithGuest;
+use super::walk::{MAX_PATH, View};
+use super::{WithGuest, dot_locks, statfs};
 use crate::limits::quota::{self, Quota};
 
-const MODIFY: Intent = Intent::Write { create: false, truncate: false };
-
-/// A path as the guest specifies it.
-pub(super) struct At {
-    pub(super) dir: Dir,
-    pub(super) path: String,
-    pub(super) lookup: PathFlags,
-}
-
-/// Calls a method of wasmtime-wasi on a descriptor that is not in the guest's table.
-macro_rules! call {
-    ($descriptor:expr, $method:ident($($argument:expr),*)) => {{
-        let mut host = Host::default();
-        let handle = host.table.push($descriptor)?;
-        host.view().$method(handle, $($argument),*).await
-    }};
-}
-
-/// A temporary table of descriptors.
-#[derive(Default)]
-struct Host {
-    context: WasiFilesystemCtx,
-    table: ResourceTable,
-}
-
-impl Host {
-    fn view(&mut self) -> WasiFilesystemCtxView<'_> {
-        WasiFilesystemCtxView { ctx: &mut self.context, table: &mut self.table }
-    }
-
-    fn add(&mut self, dir: Dir) -> FsResult<Resource<Descriptor>> {
-        Ok(self.table.push(Descriptor::Dir(dir))?)
-    }
-}
-
-/// Converts an error number. wasmtime-wasi would report two of them as `EIO`.
+/// Converts an error number. wasmtime-wasi would report some of them as `EIO`.
 pub(super) fn to_error(errno: Errno) -> FsError {
     match errno {
         Errno::ROFS => ErrorCode::ReadOnly.into(),
         Errno::XDEV => ErrorCode::CrossDevice.into(),
+        Errno::DQUOT => ErrorCode::Quota.into(),
+        Errno::NXIO => ErrorCode::NoSuchDevice.into(),
+        Errno::TXTBSY => ErrorCode::TextFileBusy.into(),
         _ => io::Error::from(errno).into(),
     }
 }
 
+/// Runs system calls on a thread that has the credentials of the container's user.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Errno> + Send + 'static,
+) -> FsResult<T> {
+    spawn_blocking(work).await.map_err(to_error)
+}
+
+/// Like [`blocking`], with the instance's view of the namespace.
+pub(super) async fn with_view<T: Send + 'static>(
+    guest: &mut impl WithGuest,
+    work: impl FnOnce(&View, &Caller) -> Result<T, Errno> + Send + 'static,
+) -> FsResult<T> {
+    let view = guest.with(|guest| guest.files.view.clone());
+    let alive = Arc::new(());
+    let caller = Arc::downgrade(&alive);
+    blocking(move || work(&view, &caller)).await
+}
+
 /// Resolves a path for an operation.
 pub(super) async fn resolve(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<Target> {
-    let target = find_target(guest, at, intent).await?;
-    if let Target::At { dir, .. } = &target
+    let target = with_view(guest, move |view, caller| view.prepare(&at, intent, caller)).await?;
+    if let Target::At(place) = &target
         && intent != Intent::Read
     {
-        guest.with(|guest| guest.files.dot_locks.track(&dir.dir));
+        guest.with(|guest| guest.files.dot_locks.track(&place.dir));
     }
     Ok(target)
 }
 
-async fn find_target(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<Target> {
-    let At { dir, path, lookup } = at;
-    if let Some(route) = guest.with(|guest| guest.files.route(&dir)) {
-        let view = guest.with(|guest| guest.files.view.clone());
-        let last = if lookup.contains(PathFlags::SYMLINK_FOLLOW) { LastSymlink::Follow } else { LastSymlink::Keep };
-        let alive = Arc::new(());
-        let caller = Arc::downgrade(&alive);
-        return spawn_blocking(move || view.prepare(&route, &path, last, intent, &caller)).await.map_err(to_error);
-    }
-    if intent != Intent::Read {
-        guest.with(|guest| guest.files.begin_plain_change(&dir)).map_err(to_error)?;
-    }
-    if intent == Intent::Read || !dir.perms.write_not_permitted() {
-        return Ok(Target::At { dir, path, is_resolved: false, routed: None });
-    }
-    match (call!(Descriptor::Dir(dir), stat_at(lookup, path)), intent) {
-        (Ok(_), Intent::Create) => Err(ErrorCode::Exist.into()),
-        (Err(error), Intent::Write { create: false, .. } | Intent::RemoveFile | Intent::RemoveDirectory) => Err(error),
-        _ => Err(ErrorCode::ReadOnly.into()),
-    }
+/// Resolves the path of a new entry, and charges it.
+async fn resolve_new(guest: &mut impl WithGuest, at: At, new: New) -> FsResult<Place> {
+    let Target::At(place) = resolve(guest, at, Intent::Create(new)).await? else { return Err(ErrorCode::Exist.into()) };
+    charge_entry(guest, &place).await?;
+    Ok(place)
 }
 
-/// Returns the flags with which the host looks up a target.
-fn remaining(lookup: PathFlags, is_resolved: bool) -> PathFlags {
-    if is_resolved { PathFlags::empty() } else { lookup }
-}
-
-/// Resolves a path for an operation that changes a directory entry.
-async fn resolve_entry(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<(Dir, String)> {
-    match resolve(guest, at, intent).await? {
-        Target::At { dir, path, .. } => Ok((dir, path)),
-        Target::Leaf(_) | Target::Removed => Err(ErrorCode::CrossDevice.into()),
-    }
-}
-
-pub(super) async fn open(
-    guest: &mut impl WithGuest,
-    mut at: At,
-    how: OpenFlags,
-    flags: DescriptorFlags,
-) -> FsResult<Descriptor> {
-    let is_synchronized = flags.intersects(synchronized::flags());
-    let flags = flags & !synchronized::flags();
-
-    let (create, truncate) = (how.contains(OpenFlags::CREATE), how.contains(OpenFlags::TRUNCATE));
-    let intent = match create && how.contains(OpenFlags::EXCLUSIVE) {
-        _ if how.contains(OpenFlags::DIRECTORY) && (create || truncate) => return Err(ErrorCode::Invalid.into()),
-        true => Intent::Create,
-        false if create || truncate || flags.contains(DescriptorFlags::WRITE) => Intent::Write { create, truncate },
-        false => Intent::Read,
+pub(super) async fn stat(guest: &mut impl WithGuest, at: At) -> FsResult<Metadata> {
+    let find = move |view: &View, caller: &Caller| {
+        let target = view.prepare(&at, Intent::Read, caller)?;
+        let stat = match &target {
+            Target::At(place) => Some(place.stat()?),
+            Target::Leaf(Leaf::File { file, .. }) => Some(rustix::fs::fstat(file)?),
+            Target::Leaf(Leaf::Device(path)) => Some(rustix::fs::stat(*path)?),
+            Target::Leaf(Leaf::Stream(_)) | Target::Removed => None,
+        };
+        Ok((target, stat))
     };
-    if intent == Intent::Create {
-        at.lookup = PathFlags::empty();
-    }
-    let lookup = at.lookup;
-    let mut opened = match resolve(guest, at, intent).await? {
-        Target::At { dir, path, is_resolved, routed } => {
-            let lookup = remaining(lookup, is_resolved);
-            if create {
-                charge_entry(guest, &dir, lookup, &path).await?;
+
+    let stat = match with_view(guest, find).await? {
+        (Target::At(place), stat) => {
+            if dot_locks::is_hidden(guest, &place)? {
+                None
+            } else {
+                stat
             }
-            let mut host = Host::default();
-            let dir = host.add(dir)?;
-            let handle = host.view().open_at(dir, lookup, path, how, flags).await?;
-            let opened = host.table.delete(handle)?;
-            if let (Descriptor::Dir(dir), Some(route)) = (&opened, routed) {
-                guest.with(|guest| guest.files.add_route(dir, route));
-            }
-            opened
         }
-        Target::Leaf(_) if how.contains(OpenFlags::DIRECTORY) => return Err(ErrorCode::NotDirectory.into()),
-        Target::Leaf(leaf) => open_leaf(guest, leaf, intent, flags.contains(DescriptorFlags::READ)).await?,
-        Target::Removed => return Err(ErrorCode::NoEntry.into()),
+        (Target::Leaf(Leaf::Stream(stream)), _) => {
+            let placeholder = guest.with(|guest| guest.files.streams.placeholder(stream))?;
+            Some(rustix::fs::fstat(&placeholder.file).map_err(to_error)?)
+        }
+        (_, stat) => stat,
     };
-    if let Descriptor::File(file) = &mut opened {
-        if is_synchronized {
-            synchronized::reopen(file).await?;
-        }
-        guest.with(|guest| guest.quotas.track(&file.file));
-        guest.with(|guest| guest.files.dot_locks.track(&file.file));
-    }
-    Ok(opened)
-}
-
-/// Opens a directory below a resolved one.
-pub(super) async fn open_directory(dir: Dir, path: &str) -> FsResult<Arc<std::fs::File>> {
-    let mut host = Host::default();
-    let dir = host.add(dir)?;
-    let lookup = PathFlags::SYMLINK_FOLLOW;
-    let handle = host.view().open_at(dir, lookup, path.into(), OpenFlags::DIRECTORY, DescriptorFlags::READ).await?;
-
-    match host.table.delete(handle)? {
-        Descriptor::Dir(opened) => Ok(opened.dir),
-        Descriptor::File(_) => Err(ErrorCode::NotDirectory.into()),
-    }
-}
-
-async fn open_leaf(guest: &mut impl WithGuest, leaf: Leaf, intent: Intent, reads: bool) -> FsResult<Descriptor> {
-    let (writes, truncate) = (intent != Intent::Read, matches!(intent, Intent::Write { truncate: true, .. }));
-    let (path, is_writable, held) = match leaf {
-        Leaf::Stream(stream) if writes == stream.is_input() => return Err(ErrorCode::Access.into()),
-        Leaf::Stream(stream) => return placeholder(guest, stream),
-        Leaf::Device(path) => (PathBuf::from(path), writes, None),
-        Leaf::File { file, read_only } => {
-            (format!("/proc/self/fd/{}", file.as_raw_fd()).into(), !read_only, Some(file))
-        }
-    };
-    let reads = reads || !writes;
-    let open = move || {
-        let _held = held;
-        OpenOptions::new().read(reads).write(writes).truncate(truncate).open(path)
-    };
-    let mut mode = OpenMode::empty();
-    mode.set(OpenMode::READ, reads);
-    mode.set(OpenMode::WRITE, writes);
-    let perms = if is_writable { FsPerms::ReadWrite } else { FsPerms::ReadOnly };
-    Ok(Descriptor::File(File::new(spawn_blocking(open).await?, perms, mode, false)))
-}
-
-fn placeholder(guest: &mut impl WithGuest, stream: Stream) -> FsResult<Descriptor> {
-    Ok(Descriptor::File(guest.with(|guest| guest.files.streams.placeholder(stream))?))
-}
-
-/// Returns a descriptor from which the metadata of a leaf can be read.
-fn describe(guest: &mut impl WithGuest, leaf: &Leaf) -> FsResult<Descriptor> {
-    let file = match leaf {
-        Leaf::Stream(stream) => return placeholder(guest, *stream),
-        Leaf::Device(path) => std::fs::File::open(path)?,
-        Leaf::File { file, .. } => file.try_clone()?,
-    };
-    Ok(Descriptor::File(File::new(file, FsPerms::ReadOnly, OpenMode::READ, false)))
-}
-
-pub(super) async fn stat(guest: &mut impl WithGuest, target: &Target, lookup: PathFlags) -> FsResult<DescriptorStat> {
-    if dot_locks::is_hidden(guest, target).await? {
-        return Err(ErrorCode::NoEntry.into());
-    }
-
-    match target {
-        Target::At { dir, path, is_resolved, .. } => {
-            call!(Descriptor::Dir(dir.clone()), stat_at(remaining(lookup, *is_resolved), path.clone()))
-        }
-        Target::Leaf(leaf) => call!(describe(guest, leaf)?, stat()),
-        Target::Removed => Err(ErrorCode::NoEntry.into()),
-    }
-}
-
-/// Returns the hash from which C libraries take the inode number.
-pub(super) async fn hash(
-    guest: &mut impl WithGuest,
-    target: &Target,
-    lookup: PathFlags,
-) -> FsResult<MetadataHashValue> {
-    match target {
-        Target::At { dir, path, is_resolved, .. } => {
-            call!(Descriptor::Dir(dir.clone()), metadata_hash_at(remaining(lookup, *is_resolved), path.clone()))
-        }
-        Target::Leaf(leaf) => call!(describe(guest, leaf)?, metadata_hash()),
-        Target::Removed => Err(ErrorCode::NoEntry.into()),
-    }
+    Ok(Metadata::new(&stat.ok_or(ErrorCode::NoEntry)?))
 }
 
 pub(super) async fn set_times(
@@ -248,32 +104,39 @@ pub(super) async fn set_times(
     accessed: NewTimestamp,
     modified: NewTimestamp,
 ) -> FsResult<()> {
-    let lookup = at.lookup;
-    match resolve(guest, at, MODIFY).await? {
-        Target::At { dir, path, is_resolved, .. } => {
-            call!(Descriptor::Dir(dir), set_times_at(remaining(lookup, is_resolved), path, accessed, modified))
-        }
-        Target::Leaf(leaf @ Leaf::File { .. }) => {
-            call!(open_leaf(guest, leaf, Intent::Read, true).await?, set_times(accessed, modified))
-        }
+    let times = Timestamps { last_access: timespec(accessed)?, last_modification: timespec(modified)? };
+    let target = resolve(guest, at, Intent::Modify).await?;
+    blocking(move || match target {
+        Target::At(place) => rustix::fs::utimensat(&place.dir, &place.name, &times, AtFlags::SYMLINK_NOFOLLOW),
+        Target::Leaf(Leaf::File { file, .. }) => rustix::fs::utimensat(CWD, proc_path(&file), &times, AtFlags::empty()),
         // The times of a device belong to the host.
-        Target::Leaf(_) | Target::Removed => Ok(()),
+        Target::Leaf(Leaf::Device(_) | Leaf::Stream(_)) | Target::Removed => Ok(()),
+    })
+    .await
+}
+
+fn timespec(time: NewTimestamp) -> Result<Timespec, ErrorCode> {
+    match time {
+        NewTimestamp::NoChange => Ok(Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }),
+        NewTimestamp::Now => Ok(Timespec { tv_sec: 0, tv_nsec: UTIME_NOW }),
+        NewTimestamp::Timestamp(time) => {
+            let whole = time.seconds.checked_add((time.nanoseconds / 1_000_000_000).into());
+            let seconds = whole.and_then(|seconds| seconds.try_into().ok()).ok_or(ErrorCode::Overflow)?;
+            Ok(Timespec { tv_sec: seconds, tv_nsec: (time.nanoseconds % 1_000_000_000) as _ })
+        }
     }
 }
 
-pub(super) async fn read_link(guest: &mut impl WithGuest, at: At) -> FsResult<String> {
-    if let Some(index) = guest.with(|guest| super::statfs::index(guest, &at)) {
-        return super::statfs::describe(guest, index).await;
+pub(super) async fn read_link(guest: &mut impl WithGuest, at: At) -> FsResult<OsString> {
+    if let Some(index) = guest.with(|guest| statfs::index(guest, &at)) {
+        return statfs::describe(guest, index).await.map(OsString::from);
     }
-    match resolve(guest, at, Intent::Read).await? {
-        // wasmtime-wasi refuses to return an absolute target, but the walk follows one within the container.
-        Target::At { dir, path, is_resolved: true, .. } => {
-            let target = spawn_blocking(move || rustix::fs::readlinkat(&dir.dir, path, Vec::new())).await;
-            target.map_err(to_error)?.into_string().map_err(|_| ErrorCode::IllegalByteSequence.into())
-        }
-        Target::At { dir, path, .. } => call!(Descriptor::Dir(dir), readlink_at(path)),
-        Target::Leaf(_) | Target::Removed => Err(ErrorCode::Invalid.into()),
-    }
+
+    let read = move |view: &View, caller: &Caller| match view.prepare(&at, Intent::Read, caller)? {
+        Target::At(place) => rustix::fs::readlinkat(&place.dir, &place.name, Vec::new()),
+        Target::Leaf(_) | Target::Removed => Err(Errno::INVAL),
+    };
+    Ok(OsString::from_vec(with_view(guest, read).await?.into_bytes()))
 }
 
 pub(super) async fn create_directory(guest: &mut impl WithGuest, at: At) -> FsResult<()> {
@@ -281,65 +144,71 @@ pub(super) async fn create_directory(guest: &mut impl WithGuest, at: At) -> FsRe
         return Ok(());
     }
 
-    let (dir, path) = resolve_entry(guest, at, Intent::Create).await?;
-    charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
-    call!(Descriptor::Dir(dir), create_directory_at(path))
+    let place = resolve_new(guest, at, New::Directory).await?;
+    let creation = guest.with(|guest| guest.files.creation());
+    blocking(move || creation.create_directory(&place)).await
 }
 
-pub(super) async fn symlink(guest: &mut impl WithGuest, target: String, at: At) -> FsResult<()> {
-    let (dir, path) = resolve_entry(guest, at, Intent::Create).await?;
-    charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
-    call!(Descriptor::Dir(dir), symlink_at(target, path))
+/// Creates a symlink. Its target may be anything, because only a [walk](super::walk) interprets it.
+pub(super) async fn symlink(guest: &mut impl WithGuest, target: OsString, at: At) -> FsResult<()> {
+    if target.len() > MAX_PATH {
+        return Err(ErrorCode::NameTooLong.into());
+    }
+
+    let place = resolve_new(guest, at, New::Link).await?;
+    blocking(move || rustix::fs::symlinkat(target, &place.dir, &place.name)).await
 }
 
 /// Removes a file or a directory, as `intent` specifies.
 pub(super) async fn remove(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<()> {
-    let Target::At { dir, path, .. } = resolve(guest, at, intent).await? else { return Ok(()) };
-    match intent {
-        Intent::RemoveDirectory => {
-            call!(Descriptor::Dir(dir.clone()), remove_directory_at(path.clone()))?;
-            dot_locks::release(guest, dir, &path).await
-        }
-        _ => call!(Descriptor::Dir(dir), unlink_file_at(path)),
-    }
+    let Target::At(place) = resolve(guest, at, intent).await? else { return Ok(()) };
+    let flags = if intent == Intent::RemoveDirectory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
+    let place = blocking(move || rustix::fs::unlinkat(&place.dir, &place.name, flags).map(|()| place)).await?;
+
+    if intent == Intent::RemoveDirectory { dot_locks::release(guest, &place) } else { Ok(()) }
 }
 
 pub(super) async fn link(guest: &mut impl WithGuest, from: At, to: At) -> FsResult<()> {
-    let lookup = from.lookup;
-    let (from, old) = resolve_entry(guest, from, MODIFY).await?;
-    let (to, new) = resolve_entry(guest, to, Intent::Create).await?;
-    check_same_quota(guest, &from, &to)?;
-    charge_entry(guest, &to, PathFlags::empty(), &new).await?;
-    let _layout = quota::lock_for_move(guest.with(|guest| guest.quotas.find(&to.dir))).await;
-    let mut host = Host::default();
-    let handles = (host.add(from.clone())?, host.add(to.clone())?);
-    let linked = host.view().link_at(handles.0, lookup, old.clone(), handles.1, new.clone()).await;
-    host_mount::correct_error(linked, [(from, old), (to, new)]).await
+    let [from, to] = with_view(guest, move |view, caller| view.prepare_link(&from, &to, caller)).await?;
+    // A charge may wait for a measurement, which the lock for the move prevents.
+    charge_entry(guest, &to).await?;
+
+    let _layout = begin_move(guest, &from, &to).await?;
+    blocking(move || rustix::fs::linkat(&from.dir, &from.name, &to.dir, &to.name, AtFlags::empty())).await
 }
 
 pub(super) async fn rename(guest: &mut impl WithGuest, from: At, to: At) -> FsResult<()> {
-    let (from, old) = resolve_entry(guest, from, Intent::RenameFrom).await?;
-    let is_directory = guest.with(|guest| guest.files.route(&to.dir).is_some())
-        && call!(Descriptor::Dir(from.clone()), stat_at(PathFlags::empty(), old.clone()))?.type_
-            == DescriptorType::Directory;
-    let (to, new) = resolve_entry(guest, to, Intent::RenameTo { is_directory }).await?;
-    check_same_quota(guest, &from, &to)?;
-    let _layout = quota::lock_for_move(guest.with(|guest| guest.quotas.find(&to.dir))).await;
-    let mut host = Host::default();
-    let handles = (host.add(from.clone())?, host.add(to.clone())?);
-    let renamed = host.view().rename_at(handles.0, old.clone(), handles.1, new.clone()).await;
-    host_mount::correct_error(renamed, [(from, old), (to, new)]).await
+    let prepared = with_view(guest, move |view, caller| view.prepare_rename(&from, &to, caller)).await?;
+    let Some([from, to]) = prepared else { return Ok(()) };
+
+    let _layout = begin_move(guest, &from, &to).await?;
+    blocking(move || rustix::fs::renameat(&from.dir, &from.name, &to.dir, &to.name)).await
 }
 
-fn check_same_quota(guest: &mut impl WithGuest, from: &Dir, to: &Dir) -> FsResult<()> {
-    let [from, to] = [from, to].map(|dir| guest.with(|guest| guest.quotas.find(&dir.dir)));
-    if quota::crosses(from.as_ref(), to.as_ref()) { Err(ErrorCode::CrossDevice.into()) } else { Ok(()) }
+/// Checks that two places have the same quota, and returns the guard that delays its measurement.
+async fn begin_move(
+    guest: &mut impl WithGuest,
+    from: &Place,
+    to: &Place,
+) -> FsResult<Option<OwnedRwLockReadGuard<()>>> {
+    let [from, to] = [from, to].map(|place| {
+        guest.with(|guest| {
+            guest.files.dot_locks.track(&place.dir);
+            guest.quotas.find(&place.dir)
+        })
+    });
+    if quota::crosses(from.as_ref(), to.as_ref()) {
+        return Err(ErrorCode::CrossDevice.into());
+    }
+    Ok(quota::lock_for_move(to).await)
 }
 
-/// Charges a new entry of a directory, unless the path exists.
-pub(super) async fn charge_entry(guest: &mut impl WithGuest, dir: &Dir, lookup: PathFlags, path: &str) -> FsResult<()> {
-    let Some(quota) = guest.with(|guest| guest.quotas.find(&dir.dir)) else { return Ok(()) };
-    let exists = call!(Descriptor::Dir(dir.clone()), stat_at(lookup, path.into())).is_ok();
+/// Charges a new entry of a directory, unless it exists.
+pub(super) async fn charge_entry(guest: &mut impl WithGuest, place: &Place) -> FsResult<()> {
+    let Some(quota) = guest.with(|guest| guest.quotas.find(&place.dir)) else { return Ok(()) };
+    let existing = place.clone();
+    let exists = blocking(move || existing.stat()).await.is_ok();
+
     let fits = exists || quota.charge(Quota::BLOCK, &guest.with(|guest| guest.threads.clone())).await;
     if fits { Ok(()) } else { Err(ErrorCode::InsufficientSpace.into()) }
 }

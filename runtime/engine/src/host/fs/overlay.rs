@@ -1,221 +1,224 @@
 //! Preparation of a resolved path for an operation. As in overlayfs, a file of the image is copied into the container's
 //! own layer before it is changed, and a directory of the image cannot be renamed.
 //!
-//! Each [`Intent`] has one function, whose checks are in the order in which their errors take precedence.
+//! Each [`Intent`] has one function, whose checks are in the order in which Linux makes them. [`two_paths`] has those
+//! of `rename` and `link`.
 
+mod two_paths;
+
+use std::ffi::OsString;
 use std::fs::File;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{FileType, Mode};
 use rustix::io::{Errno, Result};
-use wasmtime_wasi::FsPerms;
-use wasmtime_wasi::filesystem::Dir;
 
 use super::copy_up::{Caller, Content};
+use super::entry::{Directory, Entry, open_child};
+use super::intent::{At, Intent, Layer, New, Place, Target};
 use super::namespace::Leaf;
-use super::walk::{Directory, Entry, Found, LastSymlink, Origin, Route, View, open_child};
+use super::route::{Origin, Route};
+use super::walk::{Found, Slash, View};
 
-/// The use that an operation makes of a path.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Intent {
-    Read,
-    /// Changes the content or the metadata of a file.
-    Write {
-        create: bool,
-        truncate: bool,
-    },
-    /// Creates an entry that must not exist.
-    Create,
-    RemoveFile,
-    RemoveDirectory,
-    RenameFrom,
-    /// Receives an entry, which may be a directory.
-    RenameTo {
-        is_directory: bool,
-    },
-}
-
-impl Intent {
-    /// Returns whether the operation applies to a file or directory, and not to its name.
-    fn uses_object(self) -> bool {
-        matches!(self, Self::Read | Self::Write { .. })
-    }
-}
-
-/// Whether a path ends with a slash, and must therefore name a directory.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Slash {
-    Trailing,
-    Absent,
-}
-
-/// The layer that holds an object.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Layer {
-    /// The mounted directory.
-    Upper,
-    /// The image, which is never changed.
-    Lower,
-}
-
-/// The object on which an operation is performed.
-pub(super) enum Target {
-    /// A path below a directory of the host.
-    At {
-        dir: Dir,
-        path: String,
-        /// Whether all symlinks have been followed. The host must not follow one that has been put there since,
-        /// because it knows nothing of nested mounts.
-        is_resolved: bool,
-        /// The route of the object, if it is a routed directory.
-        routed: Option<Route>,
-    },
-    Leaf(Leaf),
-    /// The entry existed only in the image, and has been removed.
-    Removed,
+/// A resolved path.
+struct Resolved {
+    found: Found,
+    slash: Slash,
+    /// The route that the object gets if the path has been [guessed](super::guessed).
+    guessed: Option<Route>,
 }
 
 impl View {
-    /// Resolves a path and makes it ready for an operation.
-    pub(super) fn prepare(
-        &self,
-        route: &Route,
-        path: &str,
-        last: LastSymlink,
-        intent: Intent,
-        caller: &Caller,
-    ) -> Result<Target> {
-        let route = self.disambiguate(&self.guess(route, path), path, intent);
-        let slash = if path.ends_with('/') { Slash::Trailing } else { Slash::Absent };
-        let is_forced = slash == Slash::Trailing && intent.uses_object();
+    /// Resolves a path and makes it ready for an operation that has no other path.
+    pub(super) fn prepare(&self, at: &At, intent: Intent, caller: &Caller) -> Result<Target> {
+        let Resolved { found, slash, guessed } = self.resolve(at, intent)?;
+        let mut target = match intent {
+            Intent::Read => self.read(found, slash),
+            Intent::Write { create, truncate } => {
+                let content = if truncate { Content::Discard } else { Content::Copy };
+                if create {
+                    self.write_or_create(found, slash, content, caller)
+                } else {
+                    self.write(found, slash, content, caller)
+                }
+            }
+            Intent::Modify => self.modify(found, slash, caller),
+            Intent::Create(new) => self.create(found, slash, new).map(Target::At),
+            Intent::Lock => self.lock(found, caller),
+            Intent::RemoveFile => self.remove_file(found, slash),
+            Intent::RemoveDirectory => self.remove_directory(found),
+            Intent::RenameFrom | Intent::RenameTo => Err(Errno::INVAL),
+        }?;
 
-        let mut found = self.walk(&route, path, if is_forced { LastSymlink::Follow } else { last });
-        if intent == Intent::Read && route.origin == Origin::WorkingDir {
-            found = self.or_image_file(found, path, last);
-        }
-        let found = found?;
-
-        let guessed_path = if route.origin == Origin::Guessed { self.check_guess(&found, intent)? } else { None };
-        let mut target = self.prepare_found(found, slash, intent, caller)?;
-        if let (Target::At { routed, .. }, Some(path)) = (&mut target, guessed_path) {
-            *routed = Some(Route { origin: Origin::Guessed, ..Route::confined(path) });
+        if let (Target::At(place), Some(route)) = (&mut target, guessed) {
+            place.fixed_route = Some(route);
         }
         Ok(target)
     }
 
-    /// Checks and records an operation on a guessed path, and returns the path to which it has led.
-    fn check_guess(&self, found: &Found, intent: Intent) -> Result<Option<PathBuf>> {
-        match found {
-            Found::Entry(entry) => self.namespace.written.check(entry, intent).map(|()| Some(entry.path())),
-            Found::Current(dir) | Found::Pinned(dir) => Ok(Some(dir.path.clone())),
-            Found::Leaf(_) => Ok(None),
+    /// Walks a path, with the conventions of older programs, and announces a change of the root.
+    fn resolve(&self, at: &At, intent: Intent) -> Result<Resolved> {
+        let route = self.disambiguate(&self.guess(&at.route, &at.path), &at.path, intent);
+        let mut walked = self.walk(&route, &at.path, intent.last_symlink(at.lookup));
+        if intent == Intent::Read && route.origin == Origin::WorkingDir {
+            walked = self.or_image_file(walked, at);
         }
+        let (found, slash) = walked?;
+
+        let guessed = if route.origin == Origin::Guessed { self.check_guess(&found, intent)? } else { None };
+        if intent != Intent::Read && may_be_in_root(&found) {
+            self.namespace.root_use.begin_change()?;
+        }
+        Ok(Resolved { found, slash, guessed })
     }
 
     /// Replaces a missing file with the image's file at the same path from the root. In release 1, descriptor 3 was the
     /// root even if the image had a `WorkingDir`, and modules may rely on that to read their own files.
-    fn or_image_file(&self, found: Result<Found>, path: &str, last: LastSymlink) -> Result<Found> {
-        let is_missing = match &found {
-            Ok(Found::Entry(entry)) => entry.kind().is_none(),
-            found => matches!(found, Err(Errno::NOENT)),
+    fn or_image_file(&self, walked: Result<(Found, Slash)>, at: &At) -> Result<(Found, Slash)> {
+        let is_missing = match &walked {
+            Ok((Found::Entry(entry), _)) => !entry.exists(),
+            other => matches!(other, Err(Errno::NOENT)),
         };
-        match is_missing.then(|| self.walk(&Route::confined(PathBuf::new()), path, last)) {
-            Some(Ok(Found::Entry(entry))) if entry.lower == Some(FileType::RegularFile) => Ok(Found::Entry(entry)),
-            _ => found,
+        if !is_missing {
+            return walked;
         }
+
+        let in_root = self.walk(&Route::root(), &at.path, Intent::Read.last_symlink(at.lookup));
+        let is_image_file =
+            matches!(&in_root, Ok((Found::Entry(entry), _)) if entry.lower == Some(FileType::RegularFile));
+        if is_image_file { in_root } else { walked }
     }
 
-    fn prepare_found(&self, found: Found, slash: Slash, intent: Intent, caller: &Caller) -> Result<Target> {
-        let may_be_in_root = match &found {
-            Found::Entry(Entry { parent: dir, .. }) | Found::Current(dir) | Found::Pinned(dir) => dir.mount == 0,
-            // The termination message file of a read-only root is mounted on its own.
-            Found::Leaf(leaf) => matches!(leaf, Leaf::File { .. }),
-        };
-        if may_be_in_root && intent != Intent::Read {
-            self.namespace.root_use.begin_change()?;
-        }
-
-        match (found, intent) {
-            (Found::Entry(entry), _) => self.prepare_entry(&entry, slash, intent, caller),
-            (Found::Leaf(leaf), _) => prepare_leaf(leaf, slash, intent),
-            (Found::Current(dir) | Found::Pinned(dir), Intent::Read) => Ok(self.read_directory(&dir)),
-            (Found::Current(dir) | Found::Pinned(dir), Intent::Write { .. }) => self.write_directory(&dir),
-            (Found::Current(_) | Found::Pinned(_), Intent::Create) => Err(Errno::EXIST),
-            (Found::Current(_) | Found::Pinned(_), Intent::RemoveFile) => Err(Errno::ISDIR),
-            (Found::Current(_), Intent::RemoveDirectory) => Err(Errno::INVAL),
-            (Found::Pinned(_), Intent::RemoveDirectory) => Err(Errno::BUSY),
-            (Found::Current(_) | Found::Pinned(_), Intent::RenameFrom | Intent::RenameTo { .. }) => Err(Errno::BUSY),
-        }
+    fn read(&self, found: Found, slash: Slash) -> Result<Target> {
+        check_exists(&found, slash)?;
+        Ok(match found {
+            Found::Leaf(leaf) => Target::Leaf(leaf),
+            Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => Target::At(self.read_directory(&dir)),
+            Found::Entry(entry) => {
+                let layer = if entry.upper.is_some() { Layer::Upper } else { Layer::Lower };
+                Target::At(Place { layer, ..self.place(&entry, entry.layer()?.clone()) })
+            }
+        })
     }
 
-    fn read_directory(&self, dir: &Directory) -> Target {
+    fn read_directory(&self, dir: &Directory) -> Place {
         if let Some(upper) = &dir.upper {
-            return self.directory_target(dir, upper.clone(), Layer::Upper);
+            return self.directory_place(dir, upper.clone(), Layer::Upper);
         }
         if let Some(lower) = &dir.lower {
-            return self.directory_target(dir, lower.clone(), Layer::Lower);
+            return self.directory_place(dir, lower.clone(), Layer::Lower);
         }
 
         // The directory is created when it is first needed. Where that is impossible, its mount stands in for it.
         let may_create = !self.is_read_only(dir.mount) || (dir.mount == 0 && self.namespace.has_private_root);
         match may_create.then(|| self.create_upper(dir)) {
-            Some(Ok(created)) => self.directory_target(dir, created, Layer::Upper),
-            Some(Err(_)) | None => self.directory_target(dir, self.dirs[dir.mount].dir.clone(), Layer::Lower),
+            Some(Ok(created)) => self.directory_place(dir, created, Layer::Upper),
+            Some(Err(_)) | None => self.directory_place(dir, self.dirs[dir.mount].dir.clone(), Layer::Lower),
         }
     }
 
-    fn write_directory(&self, dir: &Directory) -> Result<Target> {
-        self.check_writable(dir)?;
-        Ok(self.directory_target(dir, self.create_upper(dir)?, Layer::Upper))
+    fn write(&self, found: Found, slash: Slash, content: Content, caller: &Caller) -> Result<Target> {
+        check_exists(&found, slash)?;
+        self.write_or_create(found, Slash::Absent, content, caller)
     }
 
-    fn directory_target(&self, dir: &Directory, host: Arc<File>, layer: Layer) -> Target {
-        let is_routed = dir.lower.is_some() || self.namespace.has_mounts_below(&dir.path);
-        let routed = is_routed.then(|| Route::confined(dir.path.clone()));
-        Target::At { dir: self.handle(dir.mount, host, layer), path: ".".into(), is_resolved: true, routed }
-    }
-
-    fn prepare_entry(&self, entry: &Entry, slash: Slash, intent: Intent, caller: &Caller) -> Result<Target> {
-        // The host would follow a symlink before a trailing slash, so such a slash is checked here and not passed on.
-        let passes_slash = slash == Slash::Trailing && !intent.uses_object();
-        if slash == Slash::Trailing && intent.uses_object() {
-            check_slash(entry, intent)?;
+    fn write_or_create(&self, found: Found, slash: Slash, content: Content, caller: &Caller) -> Result<Target> {
+        if slash == Slash::Trailing {
+            return Err(Errno::ISDIR);
         }
 
-        let parent = match intent {
-            Intent::Read => Some(entry.layer()?.clone()),
-            Intent::Write { create, truncate } => {
-                if !create {
-                    check_exists(entry)?;
-                }
-                Some(self.write(entry, if truncate { Content::Discard } else { Content::Copy }, caller)?)
+        match found {
+            Found::Leaf(leaf) => change_leaf(leaf),
+            Found::Current(_) | Found::Parent(_) | Found::Pinned(_) => Err(Errno::ISDIR),
+            Found::Entry(entry) => match entry.kind() {
+                Some(FileType::Directory) => Err(Errno::ISDIR),
+                Some(FileType::Symlink) => Err(Errno::LOOP),
+                _ => self.change(&entry, content, caller).map(Target::At),
+            },
+        }
+    }
+
+    fn modify(&self, found: Found, slash: Slash, caller: &Caller) -> Result<Target> {
+        check_exists(&found, slash)?;
+        match found {
+            Found::Leaf(leaf) => change_leaf(leaf),
+            Found::Entry(entry) => self.change(&entry, Content::Copy, caller).map(Target::At),
+            Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => {
+                self.check_writable(&dir)?;
+                Ok(Target::At(self.directory_place(&dir, self.create_upper(&dir)?, Layer::Upper)))
             }
-            Intent::Create => Some(self.create(entry)?),
-            Intent::RemoveFile => self.remove_file(entry, slash)?,
-            Intent::RemoveDirectory => self.remove_directory(entry)?,
-            Intent::RenameFrom => Some(self.rename_from(entry, slash, caller)?),
-            Intent::RenameTo { is_directory } => {
-                let needs = if is_directory { Slash::Trailing } else { slash };
-                Some(self.rename_to(entry, needs, caller)?)
-            }
+        }
+    }
+
+    fn create(&self, found: Found, slash: Slash, new: New) -> Result<Place> {
+        let ends_with_name = !matches!(found, Found::Current(_) | Found::Parent(_));
+        if new == New::File && slash == Slash::Trailing && ends_with_name {
+            return Err(Errno::ISDIR);
+        }
+
+        let Found::Entry(entry) = found else { return Err(Errno::EXIST) };
+        if entry.exists() {
+            return Err(Errno::EXIST);
+        }
+        if new == New::Link && slash == Slash::Trailing {
+            return Err(Errno::NOENT);
+        }
+        self.check_writable(&entry.parent)?;
+        self.upper_place(&entry)
+    }
+
+    fn lock(&self, found: Found, caller: &Caller) -> Result<Target> {
+        let Found::Entry(entry) = found else { return Err(Errno::EXIST) };
+        self.change(&entry, Content::Copy, caller).map(Target::At)
+    }
+
+    fn remove_file(&self, found: Found, slash: Slash) -> Result<Target> {
+        let entry = match (found, slash) {
+            (Found::Entry(entry), _) => entry,
+            (Found::Current(_) | Found::Parent(_) | Found::Pinned(_), _) => return Err(Errno::ISDIR),
+            (Found::Leaf(_), Slash::Trailing) => return Err(Errno::NOTDIR),
+            (Found::Leaf(_), Slash::Absent) => return Err(Errno::BUSY),
         };
-        let Some(parent) = parent else { return Ok(Target::Removed) };
 
-        let layer = if intent == Intent::Read && entry.upper.is_none() { Layer::Lower } else { Layer::Upper };
-        Ok(Target::At {
-            dir: self.handle(entry.parent.mount, parent, layer),
-            path: if passes_slash { format!("{}/", entry.name) } else { entry.name.clone() },
-            is_resolved: true,
-            routed: entry.is_image_directory().then(|| Route::confined(entry.path())),
-        })
+        self.check_writable(&entry.parent)?;
+        match (entry.kind(), slash) {
+            (None, _) => Err(Errno::NOENT),
+            (Some(FileType::Directory), _) => Err(Errno::ISDIR),
+            (Some(_), Slash::Trailing) => Err(Errno::NOTDIR),
+            (Some(_), Slash::Absent) => self.remove(&entry),
+        }
     }
 
-    /// Returns the directory in which an entry can be changed or created.
-    fn write(&self, entry: &Entry, content: Content, caller: &Caller) -> Result<Arc<File>> {
+    fn remove_directory(&self, found: Found) -> Result<Target> {
+        let entry = match found {
+            Found::Entry(entry) => entry,
+            Found::Leaf(_) => return Err(Errno::NOTDIR),
+            Found::Parent(_) => return Err(Errno::NOTEMPTY),
+            // A C library passes the path of a mount point as `.` below its preopened directory.
+            Found::Current(dir) => return Err(if self.is_mount_point(&dir) { Errno::BUSY } else { Errno::INVAL }),
+            Found::Pinned(dir) => return Err(if self.is_mount_point(&dir) { Errno::BUSY } else { Errno::NOTEMPTY }),
+        };
+
+        self.check_writable(&entry.parent)?;
+        match entry.kind() {
+            None => Err(Errno::NOENT),
+            Some(FileType::Directory) => self.check_empty_in_image(&entry).and_then(|()| self.remove(&entry)),
+            Some(_) => Err(Errno::NOTDIR),
+        }
+    }
+
+    /// Hides the image's version of an entry, and returns what the host must still remove.
+    fn remove(&self, entry: &Entry) -> Result<Target> {
+        // If the entry is hidden already, another instance has copied or removed it since the walk.
+        let has_hidden = entry.lower.is_some() && self.hide(entry);
+        if has_hidden && entry.upper.is_none() { Ok(Target::Removed) } else { self.upper_place(entry).map(Target::At) }
+    }
+
+    /// Returns the place in which an entry can be changed or created.
+    fn change(&self, entry: &Entry, content: Content, caller: &Caller) -> Result<Place> {
         self.check_writable(&entry.parent)?;
         if entry.lower.is_none() {
-            return self.create_upper(&entry.parent);
+            return self.upper_place(entry);
         }
 
         let parent = self.copy_up(entry, content, caller)?;
@@ -223,99 +226,7 @@ impl View {
         if !entry.is_directory() {
             self.hide(entry);
         }
-        Ok(parent)
-    }
-
-    /// Returns the directory in which a new entry can be created.
-    fn create(&self, entry: &Entry) -> Result<Arc<File>> {
-        if entry.kind().is_some() {
-            return Err(Errno::EXIST);
-        }
-        self.check_writable(&entry.parent)?;
-        self.create_upper(&entry.parent)
-    }
-
-    /// Returns the directory from which the host must remove a file, or `None` if the removal is complete.
-    fn remove_file(&self, entry: &Entry, slash: Slash) -> Result<Option<Arc<File>>> {
-        check_exists(entry)?;
-        self.check_writable(&entry.parent)?;
-        if entry.lower.is_none() {
-            return self.create_upper(&entry.parent).map(Some);
-        }
-
-        if entry.is_directory() {
-            return Err(Errno::ISDIR);
-        }
-        if slash == Slash::Trailing {
-            return Err(Errno::NOTDIR);
-        }
-        self.remove_from_image(entry)
-    }
-
-    /// Like [`Self::remove_file`], for a directory.
-    fn remove_directory(&self, entry: &Entry) -> Result<Option<Arc<File>>> {
-        check_exists(entry)?;
-        self.check_writable(&entry.parent)?;
-        if entry.lower.is_none() {
-            return self.create_upper(&entry.parent).map(Some);
-        }
-
-        if !entry.is_directory() {
-            return Err(Errno::NOTDIR);
-        }
-        self.check_empty(entry)?;
-        self.remove_from_image(entry)
-    }
-
-    fn remove_from_image(&self, entry: &Entry) -> Result<Option<Arc<File>>> {
-        let was_visible = self.hide(entry);
-        // Otherwise another instance has copied or removed the entry since the walk.
-        if was_visible && entry.upper.is_none() {
-            return Ok(None);
-        }
-        self.create_upper(&entry.parent).map(Some)
-    }
-
-    /// Returns the directory from which an entry can be moved.
-    fn rename_from(&self, entry: &Entry, slash: Slash, caller: &Caller) -> Result<Arc<File>> {
-        check_exists(entry)?;
-        self.check_writable(&entry.parent)?;
-        if entry.lower.is_none() {
-            return self.create_upper(&entry.parent);
-        }
-
-        if slash == Slash::Trailing && !entry.is_directory() {
-            return Err(Errno::NOTDIR);
-        }
-        if entry.is_image_directory() {
-            return Err(Errno::XDEV);
-        }
-        self.detach_from_image(entry, caller)
-    }
-
-    /// Returns the directory in which an entry can be replaced. A source that is a directory counts as a slash.
-    fn rename_to(&self, entry: &Entry, slash: Slash, caller: &Caller) -> Result<Arc<File>> {
-        self.check_writable(&entry.parent)?;
-        if entry.lower.is_none() {
-            return self.create_upper(&entry.parent);
-        }
-
-        if entry.is_directory() {
-            self.check_empty(entry)?;
-            return self.detach_from_image(entry, caller);
-        }
-        if slash == Slash::Trailing {
-            return Err(Errno::NOTDIR);
-        }
-        // The new file will cover the image's, which stays visible if the rename fails.
-        self.create_upper(&entry.parent)
-    }
-
-    /// Leaves an entry only in the upper layer. That has all that is visible, even if the operation then fails.
-    fn detach_from_image(&self, entry: &Entry, caller: &Caller) -> Result<Arc<File>> {
-        let parent = self.copy_up(entry, Content::Copy, caller)?;
-        self.hide(entry);
-        Ok(parent)
+        Ok(self.place(entry, parent))
     }
 
     /// Hides the image's version of an entry, and returns whether it was visible.
@@ -327,18 +238,29 @@ impl View {
         if self.is_read_only(dir.mount) { Err(Errno::ROFS) } else { Ok(()) }
     }
 
-    fn check_empty(&self, entry: &Entry) -> Result<()> {
-        if self.is_empty(&entry.open()?)? { Ok(()) } else { Err(Errno::NOTEMPTY) }
+    /// Fails if a directory of the image has visible entries. The kernel checks all other directories.
+    fn check_empty_in_image(&self, entry: &Entry) -> Result<()> {
+        if entry.is_image_directory() && !self.is_empty(&entry.open()?)? { Err(Errno::NOTEMPTY) } else { Ok(()) }
     }
 
-    /// Returns wasmtime-wasi's handle of a host directory that belongs to a mount or to the image below it.
-    fn handle(&self, mount: usize, host: Arc<File>, layer: Layer) -> Dir {
-        let mut dir = self.dirs[mount].clone();
-        dir.dir = host;
-        if layer == Layer::Lower {
-            dir.perms = FsPerms::ReadOnly;
-        }
-        dir
+    fn is_mount_point(&self, dir: &Directory) -> bool {
+        !dir.is_anchored && dir.path == self.namespace.directories[dir.mount].0
+    }
+
+    fn upper_place(&self, entry: &Entry) -> Result<Place> {
+        Ok(self.place(entry, self.create_upper(&entry.parent)?))
+    }
+
+    fn place(&self, entry: &Entry, dir: Arc<File>) -> Place {
+        let fixed_route = entry.is_image_directory().then(|| Route::confined(entry.path()));
+        Place { dir, name: entry.name.clone(), mount: entry.parent.mount, layer: Layer::Upper, fixed_route }
+    }
+
+    fn directory_place(&self, dir: &Directory, host: Arc<File>, layer: Layer) -> Place {
+        let has_mounts = !dir.is_anchored && self.namespace.has_mounts_below(&dir.path);
+        let is_fixed = has_mounts || dir.lower.is_some() || self.is_mount_point(dir);
+        let fixed_route = is_fixed.then(|| Route::confined(dir.path.clone()));
+        Place { dir: host, name: OsString::from("."), mount: dir.mount, layer, fixed_route }
     }
 
     /// Returns the counterpart of a directory in its mount, and creates it with its ancestors if it is missing.
@@ -349,47 +271,36 @@ impl View {
         if dir.mount == 0 {
             self.namespace.root_use.begin_change()?;
         }
+
         let depth = self.namespace.directories[dir.mount].0.iter().count();
-        dir.path.iter().skip(depth).try_fold(
-            self.dirs[dir.mount].dir.clone(),
-            |parent, name| match rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755)) {
-                Ok(()) | Err(Errno::EXIST) => open_child(&parent, Path::new(name)),
-                Err(error) => Err(error),
-            },
-        )
+        let create = |parent: Arc<File>, name| match rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755)) {
+            Ok(()) | Err(Errno::EXIST) => open_child(&parent, name),
+            Err(error) => Err(error),
+        };
+        dir.path.iter().skip(depth).try_fold(self.dirs[dir.mount].dir.clone(), create)
     }
 }
 
-fn prepare_leaf(leaf: Leaf, slash: Slash, intent: Intent) -> Result<Target> {
-    if slash == Slash::Trailing {
-        return Err(Errno::NOTDIR);
-    }
+/// Fails unless an object exists, and is a directory if its path ends with a slash.
+fn check_exists(found: &Found, slash: Slash) -> Result<()> {
+    let is_directory = match found {
+        Found::Entry(entry) => entry.kind().ok_or(Errno::NOENT)? == FileType::Directory,
+        Found::Leaf(_) => false,
+        Found::Current(_) | Found::Parent(_) | Found::Pinned(_) => true,
+    };
+    if slash == Slash::Trailing && !is_directory { Err(Errno::NOTDIR) } else { Ok(()) }
+}
 
-    let is_read_only = matches!(leaf, Leaf::File { read_only: true, .. });
-    match intent {
-        Intent::Read => Ok(Target::Leaf(leaf)),
-        Intent::Write { .. } => {
-            if is_read_only {
-                Err(Errno::ROFS)
-            } else {
-                Ok(Target::Leaf(leaf))
-            }
+fn change_leaf(leaf: Leaf) -> Result<Target> {
+    if matches!(leaf, Leaf::File { read_only: true, .. }) { Err(Errno::ROFS) } else { Ok(Target::Leaf(leaf)) }
+}
+
+fn may_be_in_root(found: &Found) -> bool {
+    match found {
+        Found::Entry(Entry { parent: dir, .. }) | Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => {
+            dir.mount == 0
         }
-        Intent::Create => Err(Errno::EXIST),
-        Intent::RemoveFile | Intent::RemoveDirectory | Intent::RenameFrom | Intent::RenameTo { .. } => Err(Errno::BUSY),
+        // The termination message file of a read-only root is mounted on its own.
+        Found::Leaf(leaf) => matches!(leaf, Leaf::File { .. }),
     }
-}
-
-/// Fails unless an entry that is named with a trailing slash is a directory.
-fn check_slash(entry: &Entry, intent: Intent) -> Result<()> {
-    let creates = matches!(intent, Intent::Write { create: true, .. });
-    match entry.kind() {
-        Some(FileType::Directory) => Ok(()),
-        Some(_) => Err(Errno::NOTDIR),
-        None => Err(if creates { Errno::ISDIR } else { Errno::NOENT }),
-    }
-}
-
-fn check_exists(entry: &Entry) -> Result<()> {
-    entry.kind().map(drop).ok_or(Errno::NOENT)
 }

@@ -11,7 +11,6 @@ use wasmtime::AsContextMut as _;
 use wasmtime::component::{Access, Accessor, HasData, Linker, Resource, StreamReader};
 use wasmtime_wasi::filesystem::{Descriptor, WasiFilesystem, WasiFilesystemCtxView, WasiFilesystemView};
 use wasmtime_wasi::p2::FsResult;
-use wasmtime_wasi::p2::bindings::filesystem::types as p2;
 use wasmtime_wasi::p3::bindings::filesystem::preopens;
 use wasmtime_wasi::p3::bindings::filesystem::types::{
     self, Advice, DescriptorFlags, DescriptorStat, DescriptorType, DirectoryEntry, ErrorCode, HostDescriptorWithStore,
@@ -19,10 +18,10 @@ use wasmtime_wasi::p3::bindings::filesystem::types::{
 };
 use wasmtime_wasi::p3::filesystem::FilesystemResult;
 
-use self::call::{Call, Caller};
-use super::components;
-use super::operations::{self, At};
-use super::overlay::Intent;
+use self::call::Call;
+use super::intent::Intent;
+use super::open::open;
+use super::{components, metadata, names, operations};
 use crate::host::fs::FsView;
 use crate::host::fs::quota::components::charge_length;
 use crate::host::p3::streams::{self, Completion, Input, Output};
@@ -162,14 +161,14 @@ impl<G: FsView> HostDescriptorWithStore<G> for Filesystem {
     ) -> FilesystemResult<Fd> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, lookup, path)?;
-        let opened = complete!(call, operations::open, at, convert::open_flags(how), convert::descriptor_flags(flags))?;
+        let opened = complete!(call, open, at, convert::open_flags(how), convert::descriptor_flags(flags))?;
         Ok(store.with(|mut store| store.get().table.push(opened))?)
     }
 
     async fn stat_at(store: &Store<G>, fd: Fd, lookup: PathFlags, path: String) -> FilesystemResult<DescriptorStat> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, lookup, path)?;
-        complete!(call, stat_path, at).map(convert::stat)
+        complete!(call, operations::stat, at).map(|metadata| convert::stat(metadata.stat))
     }
 
     async fn metadata_hash_at(
@@ -180,14 +179,14 @@ impl<G: FsView> HostDescriptorWithStore<G> for Filesystem {
     ) -> FilesystemResult<MetadataHashValue> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, lookup, path)?;
-        let hash = complete!(call, hash_path, at)?;
+        let hash = metadata::hash(complete!(call, components::inode, at)?);
         Ok(MetadataHashValue { lower: hash.lower, upper: hash.upper })
     }
 
     async fn readlink_at(store: &Store<G>, fd: Fd, path: String) -> FilesystemResult<String> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, PathFlags::empty(), path)?;
-        complete!(call, operations::read_link, at)
+        complete!(call, operations::read_link, at).map(|target| names::to_guest(&target))
     }
 
     async fn set_times_at(
@@ -213,7 +212,7 @@ impl<G: FsView> HostDescriptorWithStore<G> for Filesystem {
     async fn symlink_at(store: &Store<G>, fd: Fd, target: String, path: String) -> FilesystemResult<()> {
         let mut call = Call::start(store, target.len() + path.len()).await?;
         let at = call.at(&fd, PathFlags::empty(), path)?;
-        complete!(call, operations::symlink, target, at)
+        complete!(call, operations::symlink, names::from_guest(target), at)
     }
 
     async fn unlink_file_at(store: &Store<G>, fd: Fd, path: String) -> FilesystemResult<()> {
@@ -242,18 +241,6 @@ impl<G: FsView> HostDescriptorWithStore<G> for Filesystem {
         let (from, to) = (call.at(&from, PathFlags::empty(), old)?, call.at(&to, PathFlags::empty(), new)?);
         complete!(call, operations::rename, from, to)
     }
-}
-
-async fn stat_path<G: FsView>(caller: &mut Caller<'_, G>, at: At) -> FsResult<p2::DescriptorStat> {
-    let lookup = at.lookup;
-    let target = operations::resolve(caller, at, Intent::Read).await?;
-    operations::stat(caller, &target, lookup).await
-}
-
-async fn hash_path<G: FsView>(caller: &mut Caller<'_, G>, at: At) -> FsResult<p2::MetadataHashValue> {
-    let lookup = at.lookup;
-    let target = operations::resolve(caller, at, Intent::Read).await?;
-    operations::hash(caller, &target, lookup).await
 }
 
 async fn remove<G: FsView>(store: &Store<G>, fd: Fd, path: String, intent: Intent) -> FilesystemResult<()> {

@@ -1,10 +1,12 @@
 //! The positions of the preopened directories, and paths below one whose [meaning is ambiguous](crate::preopens).
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
+use super::intent::Intent;
 use super::namespace::Namespace;
-use super::overlay::Intent;
-use super::walk::{Found, LastSymlink, Origin, Route, View};
+use super::route::{Origin, Route};
+use super::walk::{Found, LastSymlink, View};
 use crate::code::working_dir::{self, Lookup, Support};
 use crate::host::fs::preopens::{Ambiguity, Layout};
 use crate::spec::conventions::{PREOPEN_ORDER, PreopenOrder};
@@ -16,8 +18,7 @@ pub(crate) struct Preopen {
     pub(crate) mount: Mount,
     /// Its index in [`Namespace::directories`].
     pub(super) index: usize,
-    /// Its route, or `None` if it is plain.
-    pub(super) route: Option<Route>,
+    pub(super) route: Route,
 }
 
 impl Namespace {
@@ -42,7 +43,7 @@ impl Namespace {
         let below_root = |guest: String, path: &Path| Preopen {
             mount: Mount { guest, ..self.directories[0].1.clone() },
             index: 0,
-            route: Some(Route::unconfined(path, Origin::Directory)),
+            route: Route::unconfined(path, Origin::Directory),
         };
         let ignores_names = matches!(layout.support, Support::FirstPreopen | Support::Released(Lookup::FirstPreopen));
         if ignores_names && layout.order == PreopenOrder::VolumesFirst && self.image.is_some() {
@@ -56,7 +57,7 @@ impl Namespace {
     }
 
     /// Returns the route of the mounted directory `index` when it is preopened at `position`.
-    fn route(&self, position: usize, index: usize, layout: Layout) -> Option<Route> {
+    fn route(&self, position: usize, index: usize, layout: Layout) -> Route {
         let path = &self.directories[index].0;
         let route = match layout.support {
             Support::FirstPreopen | Support::Released(Lookup::FirstPreopen) if position == 0 => {
@@ -77,9 +78,7 @@ impl Namespace {
             _ if position < self.volume_count() => layout.later,
             _ => Ambiguity::None,
         };
-        let is_plain =
-            !route.floor.as_os_str().is_empty() && !self.has_mounts_below(path) && ambiguity == Ambiguity::None;
-        (!is_plain).then_some(Route { ambiguity, ..route })
+        Route { ambiguity, ..route }
     }
 
     pub(crate) fn has_working_dir(&self) -> bool {
@@ -122,7 +121,7 @@ impl Namespace {
 
 impl View {
     /// Returns the route for one path below a directory that may be ambiguous.
-    pub(super) fn disambiguate(&self, route: &Route, path: &str, intent: Intent) -> Route {
+    pub(super) fn disambiguate(&self, route: &Route, path: &OsStr, intent: Intent) -> Route {
         let start = match route.ambiguity {
             Ambiguity::None => None,
             Ambiguity::WarnOfNextVolume => {
@@ -136,14 +135,14 @@ impl View {
     }
 
     /// Returns the first volume if a path below the first preopened directory goes there.
-    fn redirect(&self, route: &Route, path: &str, intent: Intent) -> Option<&PathBuf> {
+    fn redirect(&self, route: &Route, path: &OsStr, intent: Intent) -> Option<&PathBuf> {
         let namespace = &self.namespace;
         let volume = namespace.first_volume().filter(|volume| **volume != route.start)?;
-        let names: PathBuf = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
-        let first = names.iter().next().and_then(|name| name.to_str()).unwrap_or(".");
+        let names: PathBuf = Path::new(path).iter().filter(|name| *name != "/" && *name != ".").collect();
+        let first = names.iter().next().unwrap_or(OsStr::new("."));
 
         // Release 1 rejected these paths.
-        if path.starts_with('/') || first == ".." {
+        if Path::new(path).has_root() || first == ".." {
             namespace.observe(PreopenOrder::RootFirst);
             return None;
         }
@@ -169,8 +168,7 @@ impl View {
             return None;
         }
 
-        let creates = matches!(intent, Intent::Create | Intent::Write { create: true, .. } | Intent::RenameTo { .. });
-        if !(is_in_volume || (creates && is_writable)) {
+        if !(is_in_volume || (intent.creates() && is_writable)) {
             return None;
         }
         if may_redirect && namespace.observe(PreopenOrder::VolumesFirst) {
@@ -185,8 +183,8 @@ impl View {
     }
 
     /// Returns whether a directory of the namespace has no entry with this name.
-    pub(super) fn lacks(&self, dir: &Path, name: &str) -> bool {
+    pub(super) fn lacks(&self, dir: &Path, name: &OsStr) -> bool {
         let found = self.walk(&Route::unconfined(dir, Origin::Directory), name, LastSymlink::Keep);
-        matches!(found, Ok(Found::Entry(entry)) if entry.kind().is_none())
+        matches!(found, Ok((Found::Entry(entry), _)) if !entry.exists())
     }
 }

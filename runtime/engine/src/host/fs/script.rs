@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,8 +9,10 @@ use rustix::fs::{FileType, Mode, OFlags};
 use wasmtime_wasi::filesystem::Dir;
 use wasmtime_wasi::{FsPerms, OpenMode};
 
+use super::entry::proc_path;
 use super::namespace::{Leaf, Namespace};
-use super::walk::{Found, LastSymlink, Route, View};
+use super::route::Route;
+use super::walk::{Found, LastSymlink, View};
 
 /// Maximum length of a `#!` line in bytes, as on Linux.
 const MAX_LINE: u64 = 256;
@@ -32,11 +33,9 @@ impl Namespace {
 
 impl View {
     fn first_line(&self, path: &Path) -> Option<String> {
-        let file = match self
-            .walk(&Route::confined(PathBuf::new()), path.to_str()?.trim_start_matches('/'), LastSymlink::Follow)
-            .ok()?
-        {
-            Found::Leaf(Leaf::File { file, .. }) => File::open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?,
+        let path = path.strip_prefix("/").unwrap_or(path).as_os_str();
+        let file = match self.walk(&Route::root(), path, LastSymlink::Follow).ok()?.0 {
+            Found::Leaf(Leaf::File { file, .. }) => File::open(proc_path(&file)).ok()?,
             Found::Entry(entry) if entry.kind() == Some(FileType::RegularFile) => {
                 let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
                 rustix::fs::openat(entry.layer().ok()?, &entry.name, flags, Mode::empty()).ok()?.into()

@@ -9,13 +9,14 @@ use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::ErrorCode;
 use wasmtime_wasi::runtime::spawn_blocking;
 
-use super::operations::{At, to_error};
+use super::intent::At;
+use super::operations::to_error;
 use crate::host::fs::{FsState, WithGuest};
 
 /// Returns the index of the mounted directory whose symlink a path names.
 pub(super) fn index(guest: &FsState<'_>, at: &At) -> Option<usize> {
-    let index = at.path.strip_prefix("proc/self/statfs/")?.parse().ok()?;
-    Arc::ptr_eq(&at.dir.dir, &guest.files.view.dirs.first()?.dir).then_some(index)
+    let index = at.path.to_str()?.strip_prefix("proc/self/statfs/")?.parse().ok()?;
+    Arc::ptr_eq(&at.dir, &guest.files.view.dirs.first()?.dir).then_some(index)
 }
 
 /// Returns the target of the symlink for a mounted directory.

@@ -1,18 +1,24 @@
 //! Path resolution across mounts and layers.
 //!
-//! Each step opens one name without following it, so a guest that swaps a directory for a symlink cannot lead the walk
-//! out of the container. The functions block, and must run with the credentials of the container's user.
+//! A walk only ever descends from a directory of the container, by one name and without letting the kernel follow a
+//! symlink. It reads each symlink itself, and for `..` it descends again from the last mount point. No symlink, and no
+//! concurrent rename in a shared volume, can therefore lead it out of the container or past a mount.
+//!
+//! The functions block, and must run with the credentials of the container's user.
 
-use std::fs::File;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, Result};
 use wasmtime_wasi::filesystem::Dir;
 
+use super::entry::{Directory, Entry, proc_path};
 use super::namespace::{Leaf, Mounted, Namespace};
-use crate::host::fs::preopens::Ambiguity;
+use super::route::{Origin, Route};
 
 /// Maximum length of a path in bytes, as on Linux.
 pub(super) const MAX_PATH: usize = 4095;
@@ -27,73 +33,30 @@ pub(super) struct View {
     pub(super) dirs: Vec<Dir>,
 }
 
-/// The position of a directory descriptor in the namespace.
-#[derive(Clone)]
-pub(super) struct Route {
-    /// The directory at which a relative path starts.
-    pub(super) start: PathBuf,
-    /// The directory that a path cannot leave.
-    pub(super) floor: PathBuf,
-    pub(super) origin: Origin,
-    pub(super) ambiguity: Ambiguity,
-}
-
-/// The meaning of a descriptor to the guest.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
-    /// An ordinary directory, below which all paths are relative.
-    Directory,
-    /// The working directory, with which the guest also uses absolute paths.
-    WorkingDir,
-    /// The root, against which the guest has resolved absolute and relative paths alike.
-    RootOrWorkingDir,
-    /// A directory that a [guessed](super::guessed) path has led to.
-    Guessed,
-}
-
-impl Route {
-    /// Returns the route of a directory that paths cannot leave.
-    pub(super) fn confined(path: PathBuf) -> Self {
-        Self { start: path.clone(), floor: path, origin: Origin::Directory, ambiguity: Ambiguity::None }
-    }
-
-    /// Returns the route of a directory from which paths can lead anywhere in the container.
-    pub(super) fn unconfined(start: &Path, origin: Origin) -> Self {
-        Self { start: start.into(), floor: PathBuf::new(), origin, ambiguity: Ambiguity::None }
-    }
-}
-
-/// A directory of the namespace. If it is in neither layer, it exists only because mounts lie below it.
-#[derive(Clone)]
-pub(super) struct Directory {
-    pub(super) path: PathBuf,
-    /// Index of the mounted directory that contains it.
-    pub(super) mount: usize,
-    /// Its counterpart in that mount.
-    pub(super) upper: Option<Arc<File>>,
-    /// Its counterpart in the image.
-    pub(super) lower: Option<Arc<File>>,
-}
-
-/// A name in a directory, with its type in each layer that has it.
-pub(super) struct Entry {
-    pub(super) parent: Directory,
-    pub(super) name: String,
-    pub(super) upper: Option<FileType>,
-    pub(super) lower: Option<FileType>,
-}
-
 /// The treatment of a symlink that is the last name of a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LastSymlink {
     Follow,
     Keep,
+    /// As `lstat` does.
+    FollowBeforeSlash,
+    /// As `open` does with `O_CREAT`.
+    KeepBeforeSlash,
+}
+
+/// Whether a path, or the target of its last symlink, ends with a slash and must therefore name a directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Slash {
+    Trailing,
+    Absent,
 }
 
 /// The result of a walk.
 pub(super) enum Found {
-    /// The directory in which a path ended with `.` or `..`.
+    /// The directory in which a path ended with `.`.
     Current(Directory),
+    /// The directory in which a path ended with `..`.
+    Parent(Directory),
     /// A mount point or an ancestor of one. It cannot be removed or renamed.
     Pinned(Directory),
     Leaf(Leaf),
@@ -101,120 +64,82 @@ pub(super) enum Found {
     Entry(Entry),
 }
 
-impl Entry {
-    pub(super) fn path(&self) -> PathBuf {
-        self.parent.path.join(&self.name)
-    }
+/// A part of a path.
+enum Step {
+    Name(OsString),
+    Current,
+    Up(Source),
+    /// The end of the descent that `..` causes.
+    AtParent,
+}
 
-    /// Returns the type that the guest sees, or `None` if the entry does not exist.
-    pub(super) fn kind(&self) -> Option<FileType> {
-        self.upper.or(self.lower)
-    }
+/// The text from which a step comes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Path,
+    Symlink,
+}
 
-    pub(super) fn is_directory(&self) -> bool {
-        self.kind() == Some(FileType::Directory)
-    }
-
-    /// Returns whether the entry is a directory to which the image contributes.
-    pub(super) fn is_image_directory(&self) -> bool {
-        self.is_directory() && self.lower == Some(FileType::Directory)
-    }
-
-    /// Returns the host's directory that holds the visible entry.
-    pub(super) fn layer(&self) -> Result<&Arc<File>> {
-        let upper = self.upper.and(self.parent.upper.as_ref());
-        upper.or(self.lower.and(self.parent.lower.as_ref())).ok_or(Errno::NOENT)
-    }
-
-    /// Opens the entry in each layer in which it is a visible directory.
-    pub(super) fn open(&self) -> Result<Directory> {
-        let open = |parent: &Option<Arc<File>>, kind| {
-            let parent = parent.as_ref().filter(|_| kind == Some(FileType::Directory) && self.kind() == kind);
-            parent.map(|parent| open_child(parent, Path::new(&self.name))).transpose()
-        };
-        let (upper, lower) = (open(&self.parent.upper, self.upper)?, open(&self.parent.lower, self.lower)?);
-        Ok(Directory { path: self.path(), mount: self.parent.mount, upper, lower })
-    }
+/// The state of one resolution.
+struct Walk<'a> {
+    view: &'a View,
+    route: &'a Route,
+    last: LastSymlink,
+    /// The steps that remain, in reverse order.
+    pending: Vec<Step>,
+    slash: Slash,
+    symlinks: usize,
 }
 
 impl View {
-    /// Resolves `path`.
-    pub(super) fn walk(&self, route: &Route, path: &str, last: LastSymlink) -> Result<Found> {
-        let follow = last == LastSymlink::Follow;
-        let start = Self::start(route, path)?;
-        // The names that remain, in reverse order.
-        let mut pending: Vec<String> = names(path).collect();
-        if pending.is_empty() {
-            pending.push(".".into());
+    /// Resolves a path below a descriptor.
+    pub(super) fn walk(&self, route: &Route, path: &OsStr, last: LastSymlink) -> Result<(Found, Slash)> {
+        let is_absolute = path.as_bytes().starts_with(b"/");
+        if path.is_empty() {
+            return Err(Errno::NOENT);
         }
-        let mut dir = self.restart(start, &mut pending);
-        let mut symlinks = 0;
-        for _ in 0..MAX_STEPS {
-            let Some(name) = pending.pop() else { return Ok(Found::Current(dir)) };
-            if name == ".." {
-                let parent = dir.path.parent().filter(|_| dir.path != route.floor).ok_or(Errno::PERM)?;
-                pending.push(".".into());
-                dir = self.restart(parent, &mut pending);
-            }
-            if name == "." || name == ".." {
-                continue;
-            }
-            dir = match self.lookup(dir, name, pending.last())? {
-                Found::Entry(entry) if entry.kind() == Some(FileType::Symlink) && (follow || !pending.is_empty()) => {
-                    symlinks += 1;
-                    let target = rustix::fs::readlinkat(entry.layer()?, &entry.name, Vec::new())?;
-                    let target = target.to_str().map_err(|_| Errno::ILSEQ)?;
-                    pending.extend(names(target));
-                    match target.starts_with('/') {
-                        _ if symlinks > MAX_SYMLINKS => return Err(Errno::LOOP),
-                        true if route.floor.as_os_str().is_empty() => self.mount_point(Path::new(""), 0),
-                        true => return Err(Errno::PERM),
-                        false => entry.parent,
-                    }
-                }
-                found if pending.is_empty() => return Ok(found),
-                Found::Current(dir) | Found::Pinned(dir) => dir,
-                Found::Entry(entry) if entry.kind() == Some(FileType::Directory) => entry.open()?,
-                Found::Entry(entry) if entry.kind().is_none() => return Err(Errno::NOENT),
-                Found::Entry(_) | Found::Leaf(_) => return Err(Errno::NOTDIR),
-            };
+        if path.len() > MAX_PATH {
+            return Err(Errno::NAMETOOLONG);
         }
-        Err(Errno::LOOP)
+        if is_absolute && route.origin != Origin::WorkingDir {
+            return Err(Errno::PERM);
+        }
+
+        let mut walk = Walk { view: self, route, last, pending: Vec::new(), slash: Slash::Absent, symlinks: 0 };
+        walk.add(path.as_bytes(), Source::Path);
+        let start = match route.anchor {
+            Some(_) => walk.descend_from_anchor(&route.start)?,
+            None => walk.descend_to(if is_absolute { Path::new("") } else { &route.start }),
+        };
+        Ok((walk.run(start)?, walk.slash))
     }
 
-    /// Returns the directory at which `path` starts.
-    fn start<'a>(route: &'a Route, path: &str) -> Result<&'a Path> {
-        match route.origin {
-            _ if path.is_empty() => Err(Errno::NOENT),
-            _ if path.len() > MAX_PATH => Err(Errno::NAMETOOLONG),
-            Origin::WorkingDir if path.starts_with('/') => Ok(Path::new("")),
-            _ if path.starts_with('/') => Err(Errno::PERM),
-            _ => Ok(&route.start),
-        }
-    }
-
-    /// Returns the innermost mount point above `path`, and adds the names from there to `path` to `pending`.
-    fn restart(&self, path: &Path, pending: &mut Vec<String>) -> Directory {
-        let (mount_path, index) = self.namespace.innermost_directory(path);
-        let rest = path.strip_prefix(mount_path).unwrap_or(path);
-        pending.extend(rest.iter().rev().map(|name| name.to_string_lossy().into_owned()));
-        self.mount_point(mount_path, index)
+    /// Returns whether the mounted directory with this index is read-only.
+    pub(super) fn is_read_only(&self, mount: usize) -> bool {
+        self.dirs[mount].perms.write_not_permitted()
     }
 
     /// Looks up one name. `next` is the name that follows it in the path.
-    fn lookup(&self, parent: Directory, name: String, next: Option<&String>) -> Result<Found> {
-        let (namespace, path) = (&self.namespace, parent.path.join(&name));
-        match namespace.mounted_at(&path) {
+    fn lookup(&self, parent: Directory, name: OsString, next: Option<&OsStr>) -> Result<Found> {
+        if parent.is_anchored {
+            let upper = file_type(parent.upper.as_ref(), &name)?;
+            return Ok(Found::Entry(Entry { parent, name, upper, lower: None }));
+        }
+
+        let path = parent.path.join(&name);
+        match self.namespace.mounted_at(&path) {
             Some(Mounted::Directory(index)) => return Ok(Found::Pinned(self.mount_point(&path, *index))),
             Some(Mounted::Leaf(leaf)) => return Ok(Found::Leaf(leaf.clone())),
             None => {}
         }
-        let lower = parent.lower.as_ref().filter(|_| !namespace.hidden().contains(&path));
-        let (upper, lower) = (file_type(parent.upper.as_ref(), &name)?, file_type(lower, &name)?);
+
+        let upper = file_type(parent.upper.as_ref(), &name)?;
+        let lower = file_type(parent.lower.as_ref().filter(|_| !self.namespace.hidden().contains(&path)), &name)?;
         let entry = Entry { parent, name, upper, lower };
+
         // A symlink above a mount point is followed, except by the paths that lead to the mount.
-        let is_pinned = namespace.mounts_below(&path).any(|(rest, mounted)| {
-            let is_visible = entry.kind() != Some(FileType::Symlink) && mounted.shows_ancestors_in(entry.parent.mount);
+        let is_pinned = self.namespace.mounts_below(&path).any(|(rest, mounted)| {
+            let is_visible = !entry.is_symlink() && mounted.shows_ancestors_in(entry.parent.mount);
             is_visible || next.is_some_and(|next| rest.starts_with(next))
         });
         Ok(if is_pinned { Found::Pinned(entry.open()?) } else { Found::Entry(entry) })
@@ -222,27 +147,152 @@ impl View {
 
     fn mount_point(&self, path: &Path, mount: usize) -> Directory {
         let lower = self.namespace.image.clone().filter(|_| mount == 0);
-        Directory { path: path.into(), mount, upper: Some(self.dirs[mount].dir.clone()), lower }
+        Directory { path: path.into(), is_anchored: false, mount, upper: Some(self.dirs[mount].dir.clone()), lower }
     }
 
-    /// Returns whether the mounted directory with this index is read-only.
-    pub(super) fn is_read_only(&self, mount: usize) -> bool {
-        self.dirs[mount].perms.write_not_permitted()
+    /// Returns the current path of an anchor. It is only walked, so a concurrent rename cannot make it unsafe.
+    fn locate(&self, anchor: &Directory) -> Option<PathBuf> {
+        let on_host = |dir: &File| fs::read_link(proc_path(dir)).ok();
+        let mount = on_host(&self.dirs[anchor.mount].dir)?;
+        let own = on_host(anchor.upper.as_ref()?)?;
+        Some(self.namespace.directories[anchor.mount].0.join(own.strip_prefix(mount).ok()?))
     }
 }
 
-/// Returns the names of a path in reverse order.
-fn names(path: &str) -> impl Iterator<Item = String> {
-    path.rsplit('/').filter(|name| !name.is_empty()).map(String::from)
+impl Walk<'_> {
+    fn run(&mut self, mut dir: Directory) -> Result<Found> {
+        for _ in 0..MAX_STEPS {
+            let found = match self.pending.pop().unwrap_or(Step::Current) {
+                Step::Current => Found::Current(dir),
+                Step::AtParent => Found::Parent(dir),
+                Step::Name(name) => self.view.lookup(dir, name, self.next_name())?,
+                Step::Up(source) => {
+                    dir = self.ascend(&dir, source)?;
+                    continue;
+                }
+            };
+
+            dir = match found {
+                Found::Entry(entry) if entry.is_symlink() && self.follows() => self.follow(entry)?,
+                found if self.pending.is_empty() => return Ok(found),
+                found => enter(found)?,
+            };
+        }
+        Err(Errno::LOOP)
+    }
+
+    /// Makes the steps of a path the next ones.
+    fn add(&mut self, path: &[u8], source: Source) {
+        if self.pending.is_empty() && path.ends_with(b"/") {
+            self.slash = Slash::Trailing;
+        }
+
+        let names = path.rsplit(|byte| *byte == b'/').filter(|name| !name.is_empty());
+        self.pending.extend(names.map(|name| match name {
+            b"." => Step::Current,
+            b".." => Step::Up(source),
+            _ => Step::Name(OsStr::from_bytes(name).into()),
+        }));
+    }
+
+    fn next_name(&self) -> Option<&OsStr> {
+        match self.pending.last()? {
+            Step::Name(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a symlink at the current position is followed.
+    fn follows(&self) -> bool {
+        let follows_last = match self.last {
+            LastSymlink::Follow => true,
+            LastSymlink::Keep => false,
+            LastSymlink::FollowBeforeSlash => self.slash == Slash::Trailing,
+            LastSymlink::KeepBeforeSlash => self.slash == Slash::Absent,
+        };
+        follows_last || !self.pending.is_empty()
+    }
+
+    /// Adds the target of a symlink, and returns the directory at which it starts.
+    fn follow(&mut self, link: Entry) -> Result<Directory> {
+        self.symlinks += 1;
+        if self.symlinks > MAX_SYMLINKS {
+            return Err(Errno::LOOP);
+        }
+
+        let target = match rustix::fs::readlinkat(link.layer()?, &link.name, Vec::new()) {
+            // Another process has replaced the symlink, so the name is looked up again.
+            Err(Errno::INVAL) => {
+                self.pending.push(Step::Name(link.name));
+                return Ok(link.parent);
+            }
+            target => target?,
+        };
+        self.add(target.as_bytes(), Source::Symlink);
+        Ok(if target.as_bytes().starts_with(b"/") { self.view.mount_point(Path::new(""), 0) } else { link.parent })
+    }
+
+    /// Performs `..`. In a symlink, the parent of the root is the root.
+    fn ascend(&mut self, dir: &Directory, source: Source) -> Result<Directory> {
+        if source == Source::Path && !self.is_below_floor(dir) {
+            return Err(Errno::PERM);
+        }
+
+        self.pending.push(Step::AtParent);
+        match (dir.is_anchored, dir.path.parent()) {
+            (false, parent) => Ok(self.descend_to(parent.unwrap_or(&dir.path))),
+            (true, Some(parent)) => self.descend_from_anchor(parent),
+            (true, None) => {
+                // As on Linux, a directory that has been moved out of its mount has no parent.
+                let anchor = self.view.locate(dir).ok_or(Errno::NOENT)?;
+                Ok(self.descend_to(anchor.parent().unwrap_or(&anchor)))
+            }
+        }
+    }
+
+    fn is_below_floor(&self, dir: &Directory) -> bool {
+        let floor = &self.route.floor;
+        dir.is_anchored == self.route.anchor.is_some() && dir.path.starts_with(floor) && dir.path != *floor
+    }
+
+    /// Returns the innermost mount point above `path`, and adds the steps from there to `path`.
+    fn descend_to(&mut self, path: &Path) -> Directory {
+        let (mount_path, index) = self.view.namespace.innermost_directory(path);
+        self.add_descent(path.strip_prefix(mount_path).unwrap_or(path));
+        self.view.mount_point(mount_path, index)
+    }
+
+    /// Returns the route's anchor, and adds the steps from there to `path`.
+    fn descend_from_anchor(&mut self, path: &Path) -> Result<Directory> {
+        let anchor = self.route.anchor.as_ref().ok_or(Errno::BADF)?;
+        let upper = Some(anchor.dir.upgrade().ok_or(Errno::BADF)?);
+        self.add_descent(path);
+        Ok(Directory { path: PathBuf::new(), is_anchored: true, mount: anchor.mount, upper, lower: None })
+    }
+
+    /// Adds the steps of a path that the walk has built itself. It has only ordinary names.
+    fn add_descent(&mut self, path: &Path) {
+        if self.pending.is_empty() {
+            self.pending.push(Step::Current);
+        }
+        self.pending.extend(path.iter().rev().map(|name| Step::Name(name.into())));
+    }
 }
 
-/// Opens a subdirectory, but not a symlink in its place.
-pub(super) fn open_child(parent: &File, name: &Path) -> Result<Arc<File>> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(Arc::new(rustix::fs::openat(parent, name, flags, Mode::empty())?.into()))
+/// Returns the directory in which a walk continues.
+fn enter(found: Found) -> Result<Directory> {
+    match found {
+        Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => Ok(dir),
+        Found::Leaf(_) => Err(Errno::NOTDIR),
+        Found::Entry(entry) => match entry.kind() {
+            Some(FileType::Directory) => entry.open(),
+            Some(_) => Err(Errno::NOTDIR),
+            None => Err(Errno::NOENT),
+        },
+    }
 }
 
-fn file_type(dir: Option<&Arc<File>>, name: &str) -> Result<Option<FileType>> {
+fn file_type(dir: Option<&Arc<File>>, name: &OsStr) -> Result<Option<FileType>> {
     match dir.map(|dir| rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)) {
         None | Some(Err(Errno::NOENT)) => Ok(None),
         Some(stat) => Ok(Some(FileType::from_raw_mode(stat?.st_mode))),

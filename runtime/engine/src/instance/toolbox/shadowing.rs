@@ -13,8 +13,8 @@ use crate::code::image::{ModuleFile, literals};
 use crate::code::working_dir::Support;
 use crate::host::signal;
 use crate::instance::context::ExecContext;
-use crate::instance::well_known;
 use crate::spec::conventions::{OWN_COMMANDS, Warnings};
+use crate::spec::well_known;
 
 /// The evidence that a module implements a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

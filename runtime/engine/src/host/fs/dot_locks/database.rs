@@ -7,17 +7,16 @@ use std::sync::Arc;
 
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi::WasiView as _;
-use wasmtime_wasi::filesystem::{Descriptor, Dir};
+use wasmtime_wasi::filesystem::Descriptor;
 use wasmtime_wasi::p2::FsResult;
-use wasmtime_wasi::p2::bindings::filesystem::types::{
-    DescriptorFlags, DescriptorType, ErrorCode, OpenFlags, PathFlags,
-};
+use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorFlags, DescriptorType, ErrorCode, OpenFlags};
 use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::FileId;
 use crate::host::fs::WithGuest;
-use crate::host::fs::operations::{self, At};
-use crate::host::fs::overlay::Intent;
+use crate::host::fs::intent::At;
+use crate::host::fs::open::open;
+use crate::host::fs::operations;
 
 /// The first bytes of a database.
 const HEADER: &[u8; 16] = b"SQLite format 3\0";
@@ -44,8 +43,8 @@ pub(super) enum Evidence {
 ///
 /// Every lock that SQLite creates must be recognized, or another instance would take it over. A failure of the host is
 /// therefore an error.
-pub(super) async fn find(guest: &mut impl WithGuest, dir: &Dir, path: &str) -> FsResult<Option<Database>> {
-    let file = match open(guest, dir, path).await {
+pub(super) async fn find(guest: &mut impl WithGuest, at: At) -> FsResult<Option<Database>> {
+    let file = match open_regular(guest, at).await {
         Ok(Some(file)) => file,
         Err(error) if matches!(error.downcast_ref(), None | Some(ErrorCode::Io | ErrorCode::InsufficientMemory)) => {
             return Err(error);
@@ -66,17 +65,13 @@ pub(super) fn open_files(table: &mut ResourceTable) -> impl Iterator<Item = &Arc
 }
 
 /// Opens a path for reading if it leads to a regular file.
-async fn open(guest: &mut impl WithGuest, dir: &Dir, path: &str) -> FsResult<Option<Arc<File>>> {
-    let lookup = PathFlags::SYMLINK_FOLLOW;
-    let at = || At { dir: dir.clone(), path: path.to_owned(), lookup };
-
+async fn open_regular(guest: &mut impl WithGuest, at: At) -> FsResult<Option<Arc<File>>> {
     // Opening a FIFO would block.
-    let target = operations::resolve(guest, at(), Intent::Read).await?;
-    if operations::stat(guest, &target, lookup).await?.type_ != DescriptorType::RegularFile {
+    if operations::stat(guest, at.clone()).await?.stat.type_ != DescriptorType::RegularFile {
         return Ok(None);
     }
 
-    Ok(match operations::open(guest, at(), OpenFlags::empty(), DescriptorFlags::READ).await? {
+    Ok(match open(guest, at, OpenFlags::empty(), DescriptorFlags::READ).await? {
         Descriptor::File(file) => Some(file.file),
         Descriptor::Dir(_) => None,
     })

@@ -3,16 +3,17 @@
 //! Creating a directory and locking it are two steps, and another instance may lock it in between. The kernel lock alone
 //! therefore decides which of them holds it.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::Arc;
 
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::database::{Database, Evidence};
-use super::{FileId, SUFFIX};
+use super::{FileId, database_name};
+use crate::host::fs::intent::Place;
 
 /// The mode bit of a directory whose holder has a kernel lock. Without it, the directory may belong to a program that
 /// takes none, such as an earlier release. Unlike an extended attribute, it is set atomically with the creation.
@@ -24,25 +25,18 @@ const REMOTE_FILE_SYSTEMS: [u32; 7] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42,
 /// The `statfs` types of FAT and exFAT, which cannot store the [`MARK`].
 const FAT_FILE_SYSTEMS: [u32; 2] = [0x4d44, 0x2011_bab0];
 
-/// A name in a directory of the host.
-pub(super) struct Place {
-    pub(super) parent: Arc<File>,
-    pub(super) name: String,
-}
-
 /// The identity of a [`Place`], which keeps no descriptor open.
-pub(super) type Key = (FileId, String);
+pub(super) type Key = (FileId, OsString);
 
 impl Place {
     pub(super) fn key(&self) -> io::Result<Key> {
-        Ok((FileId::from_file(&self.parent)?, self.name.clone()))
+        Ok((FileId::from_file(&self.dir)?, self.name.clone()))
     }
 
     /// Opens the entry, or returns `None` if it is not a directory that the user can read.
-    fn open(&self, flags: OFlags) -> io::Result<Option<File>> {
-        let flags = flags | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        match rustix::fs::openat(&self.parent, &self.name, flags, Mode::empty()) {
-            Ok(directory) => Ok(Some(directory.into())),
+    fn open_directory(&self, flags: OFlags) -> io::Result<Option<File>> {
+        match self.open(flags | OFlags::DIRECTORY, Mode::empty()) {
+            Ok(directory) => Ok(Some(directory)),
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::ACCESS) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -50,8 +44,9 @@ impl Place {
 
     /// Returns whether the database has a rollback journal.
     fn has_journal(&self) -> io::Result<bool> {
-        let journal = format!("{}-journal", self.name.strip_suffix(SUFFIX).unwrap_or_default());
-        match rustix::fs::statat(&self.parent, journal, AtFlags::SYMLINK_NOFOLLOW) {
+        let mut journal = database_name(&self.name).unwrap_or_default().to_owned();
+        journal.push("-journal");
+        match rustix::fs::statat(&self.dir, journal, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(_) => Ok(true),
             Err(Errno::NOENT | Errno::NAMETOOLONG) => Ok(false),
             Err(error) => Err(error.into()),
@@ -95,10 +90,10 @@ pub(super) struct Candidate {
 
 /// Creates a lock directory or finds an abandoned one, and locks it.
 pub(super) fn lock(place: Place, database: Database) -> io::Result<Attempt> {
-    let file_system = rustix::fs::fstatfs(&place.parent)?.f_type as u32;
+    let file_system = rustix::fs::fstatfs(&place.dir)?.f_type as u32;
     let is_remote = REMOTE_FILE_SYSTEMS.contains(&file_system);
     let mode = Mode::from_raw_mode(0o777) | if is_remote { Mode::empty() } else { MARK };
-    let is_new = match rustix::fs::mkdirat(&place.parent, &place.name, mode) {
+    let is_new = match rustix::fs::mkdirat(&place.dir, &place.name, mode) {
         Ok(()) if is_remote => return Ok(Attempt::Ordinary),
         Ok(()) => true,
         Err(Errno::EXIST) => false,
@@ -110,7 +105,7 @@ pub(super) fn lock(place: Place, database: Database) -> io::Result<Attempt> {
         return Ok(Attempt::Busy);
     }
 
-    let Some(directory) = place.open(OFlags::RDONLY)? else { return Ok(Attempt::Busy) };
+    let Some(directory) = place.open_directory(OFlags::RDONLY)? else { return Ok(Attempt::Busy) };
     if !is_new && !is_empty(&directory)? {
         return Ok(Attempt::Busy);
     }
@@ -139,7 +134,7 @@ impl Candidate {
         }
 
         let metadata = directory.metadata()?;
-        let current = place.open(OFlags::PATH)?.map(|current| FileId::from_file(&current)).transpose()?;
+        let current = place.open_directory(OFlags::PATH)?.map(|current| FileId::from_file(&current)).transpose()?;
         if current != Some(FileId::new(&metadata)) {
             return Ok(None);
         }

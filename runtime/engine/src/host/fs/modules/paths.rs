@@ -1,5 +1,8 @@
 //! The preview 1 functions that take a path.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+
 use wasmtime::Linker;
 use wasmtime_wasi::p1::types::{Errno, Error, Fdflags, Filestat, Fstflags, Lookupflags, Oflags, Rights};
 use wasmtime_wasi::p1::wasi_snapshot_preview1::WasiSnapshotPreview1 as _;
@@ -7,8 +10,10 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{Datetime, DescriptorFlags, 
 use wiggle::{GuestMemory, GuestPtr};
 
 use super::{descriptors, directory, file_type, function};
-use crate::host::fs::operations::{self, At};
-use crate::host::fs::overlay::Intent;
+use crate::host::fs::intent::{At, Intent};
+use crate::host::fs::metadata::Metadata;
+use crate::host::fs::open::open;
+use crate::host::fs::operations;
 use crate::host::fs::walk::MAX_PATH;
 use crate::host::fs::{FsState, FsView};
 
@@ -35,8 +40,8 @@ fn add_queries<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
         if guest.wasi.fd_tell(memory, dir.into()).is_ok() {
             return Err(Errno::Notdir.into());
         }
-        let at = At { lookup: path_flags(lookup)?, ..at(guest, memory, dir, path, length)? };
-        let opened = operations::open(guest, at, how.into(), descriptor_flags(rights, flags)).await?;
+        let at = locate(guest, memory, dir, path_flags(lookup)?, (path, length))?;
+        let opened = open(guest, at, how.into(), descriptor_flags(rights, flags)).await?;
         let fd = descriptors::adopt(guest, dir, opened, flags).await?;
         Ok(memory.write(GuestPtr::new(result), fd)?)
     });
@@ -47,14 +52,12 @@ fn add_queries<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
                                             path: u32,
                                             length: u32,
                                             result: u32| {
-        let lookup = path_flags(lookup)?;
-        let at = At { lookup, ..at(guest, memory, dir, path, length)? };
-        let target = operations::resolve(guest, at, Intent::Read).await?;
-        let stat = operations::stat(guest, &target, lookup).await?;
+        let at = locate(guest, memory, dir, path_flags(lookup)?, (path, length))?;
+        let Metadata { stat, inode } = operations::stat(guest, at).await?;
         let time = |time: Option<Datetime>| time.map_or(Ok(0), nanoseconds);
         let stat = Filestat {
             dev: 1,
-            ino: operations::hash(guest, &target, lookup).await?.lower,
+            ino: inode,
             filetype: file_type(stat.type_),
             nlink: stat.link_count,
             size: stat.size,
@@ -72,7 +75,7 @@ fn add_queries<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
                                         buffer: u32,
                                         room: u32,
                                         result: u32| {
-        let at = at(guest, memory, dir, path, length)?;
+        let at = locate(guest, memory, dir, PathFlags::empty(), (path, length))?;
         let target = operations::read_link(guest, at).await?;
         descriptors::write_truncated(memory, target.as_bytes(), (buffer, room), result)
     });
@@ -92,11 +95,11 @@ fn add_changes<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
         let flags = Fstflags::try_from(flags)?;
         let read = timestamp(read, flags.contains(Fstflags::ATIM), flags.contains(Fstflags::ATIM_NOW))?;
         let written = timestamp(written, flags.contains(Fstflags::MTIM), flags.contains(Fstflags::MTIM_NOW))?;
-        let at = At { lookup: path_flags(lookup)?, ..at(guest, memory, dir, path, length)? };
+        let at = locate(guest, memory, dir, path_flags(lookup)?, (path, length))?;
         Ok(operations::set_times(guest, at, read, written).await?)
     });
     function!(linker, "path_create_directory", |guest, memory, dir: u32, path: u32, length: u32| {
-        let at = at(guest, memory, dir, path, length)?;
+        let at = locate(guest, memory, dir, PathFlags::empty(), (path, length))?;
         Ok(operations::create_directory(guest, at).await?)
     });
     function!(linker, "path_symlink", |guest,
@@ -106,15 +109,15 @@ fn add_changes<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
                                        dir: u32,
                                        path: u32,
                                        length: u32| {
-        let at = at(guest, memory, dir, path, length)?;
-        Ok(operations::symlink(guest, string(memory, target, target_length)?, at).await?)
+        let at = locate(guest, memory, dir, PathFlags::empty(), (path, length))?;
+        Ok(operations::symlink(guest, read_path(memory, target, target_length)?, at).await?)
     });
     function!(linker, "path_unlink_file", |guest, memory, dir: u32, path: u32, length: u32| {
-        let at = at(guest, memory, dir, path, length)?;
+        let at = locate(guest, memory, dir, PathFlags::empty(), (path, length))?;
         Ok(operations::remove(guest, at, Intent::RemoveFile).await?)
     });
     function!(linker, "path_remove_directory", |guest, memory, dir: u32, path: u32, length: u32| {
-        let at = at(guest, memory, dir, path, length)?;
+        let at = locate(guest, memory, dir, PathFlags::empty(), (path, length))?;
         Ok(operations::remove(guest, at, Intent::RemoveDirectory).await?)
     });
     function!(linker, "path_link", |guest,
@@ -126,8 +129,8 @@ fn add_changes<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
                                     to: u32,
                                     new: u32,
                                     new_length: u32| {
-        let from = At { lookup: path_flags(lookup)?, ..at(guest, memory, from, old, old_length)? };
-        let to = at(guest, memory, to, new, new_length)?;
+        let from = locate(guest, memory, from, path_flags(lookup)?, (old, old_length))?;
+        let to = locate(guest, memory, to, PathFlags::empty(), (new, new_length))?;
         Ok(operations::link(guest, from, to).await?)
     });
     function!(linker, "path_rename", |guest,
@@ -138,22 +141,30 @@ fn add_changes<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
                                       to: u32,
                                       new: u32,
                                       new_length: u32| {
-        let (from, to) = (at(guest, memory, from, old, old_length)?, at(guest, memory, to, new, new_length)?);
+        let from = locate(guest, memory, from, PathFlags::empty(), (old, old_length))?;
+        let to = locate(guest, memory, to, PathFlags::empty(), (new, new_length))?;
         Ok(operations::rename(guest, from, to).await?)
     });
     Ok(())
 }
 
-fn at(guest: &FsState<'_>, memory: &GuestMemory<'_>, dir: u32, path: u32, length: u32) -> Result<At, Error> {
-    Ok(At { dir: directory(guest, dir)?, path: string(memory, path, length)?, lookup: PathFlags::empty() })
+/// Combines the arguments that specify a path.
+fn locate(
+    guest: &FsState<'_>,
+    memory: &GuestMemory<'_>,
+    dir: u32,
+    lookup: PathFlags,
+    (path, length): (u32, u32),
+) -> Result<At, Error> {
+    Ok(guest.files.at(directory(guest, dir)?, lookup, read_path(memory, path, length)?)?)
 }
 
-/// Copies a path out of the guest's memory.
-fn string(memory: &GuestMemory<'_>, address: u32, length: u32) -> Result<String, Error> {
+/// Copies a path out of the guest's memory. As on Linux, it need not be UTF-8.
+pub(in crate::host::fs) fn read_path(memory: &GuestMemory<'_>, address: u32, length: u32) -> Result<OsString, Error> {
     if length as usize > MAX_PATH {
         return Err(Errno::Nametoolong.into());
     }
-    Ok(memory.as_cow_str(GuestPtr::new((address, length)))?.into_owned())
+    Ok(OsString::from_vec(memory.to_vec(GuestPtr::<[u8]>::new((address, length)))?))
 }
 
 fn path_flags(lookup: i32) -> Result<PathFlags, Error> {

@@ -4,8 +4,7 @@
 //! first call until it is rewound or closed. A cookie therefore stays valid while entries are added and removed, and
 //! the directory is read once.
 
-use std::fs::File;
-use std::ops::ControlFlow;
+use std::os::unix::ffi::OsStrExt as _;
 
 use wasmtime_wasi::p1::types::Error;
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
@@ -13,8 +12,10 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::{directory, file_type};
+use crate::host::fs::FsState;
+use crate::host::fs::listing::{self, Listing};
+use crate::host::fs::metadata::describe;
 use crate::host::fs::operations::to_error;
-use crate::host::fs::{FsState, listing};
 use crate::limits::account::Charge;
 
 /// Size of a `dirent` without its name, in bytes.
@@ -45,24 +46,18 @@ pub(super) async fn records<'a>(guest: &'a mut FsState<'_>, fd: u32, cookie: u64
 impl Snapshot {
     async fn read(guest: &mut FsState<'_>, fd: u32) -> Result<Self, Error> {
         let dir = directory(guest, fd)?;
-        let routed = match guest.files.route(&dir) {
-            Some(_) => Some(listing::prepare(guest, &dir).await?),
-            None => None,
-        };
+        let Listing { entries, charge: listed } = listing::read(guest, &dir).await?;
 
         let charge = guest.buffers.reserve(0).map_err(FsError::trap)?;
         let mut snapshot = Self { records: Vec::new(), offsets: Vec::new(), charge };
         let read = move || -> FsResult<Self> {
-            let (kind, inode) = listing::describe(&rustix::fs::fstat(&dir.dir).map_err(to_error)?);
-            snapshot.push(".", kind, inode)?;
-            snapshot.push("..", kind, inode)?;
-            match routed {
-                Some((charge, Some(entries))) => {
-                    // The entries are freed as they are encoded.
-                    drop(charge);
-                    entries.into_iter().try_for_each(|entry| snapshot.push(&entry.name, entry.kind, entry.inode))?;
-                }
-                _ => snapshot.push_plain(&dir.dir)?,
+            let (kind, inode) = describe(&rustix::fs::fstat(&dir.dir).map_err(to_error)?);
+            snapshot.push(b".", kind, inode)?;
+            snapshot.push(b"..", kind, inode)?;
+            // The entries are freed as they are encoded.
+            drop(listed);
+            for entry in entries {
+                snapshot.push(entry.name.as_bytes(), entry.kind, entry.inode)?;
             }
 
             snapshot.records.shrink_to_fit();
@@ -72,17 +67,8 @@ impl Snapshot {
         Ok(spawn_blocking(read).await?)
     }
 
-    /// Adds the entries of a directory of the host.
-    fn push_plain(&mut self, dir: &File) -> FsResult<()> {
-        let visited = listing::visit_names(dir, |name| {
-            let pushed = listing::describe_entry(dir, name).map(|(kind, inode)| self.push(name, kind, inode));
-            pushed.and_then(Result::err).map_or(ControlFlow::Continue(()), ControlFlow::Break)
-        });
-        visited.map_err(to_error)?.break_value().map_or(Ok(()), Err)
-    }
-
     /// Charges an entry to the container's memory, and adds it.
-    fn push(&mut self, name: &str, kind: DescriptorType, inode: u64) -> FsResult<()> {
+    fn push(&mut self, name: &[u8], kind: DescriptorType, inode: u64) -> FsResult<()> {
         let next_cookie = self.offsets.len() + 1;
         let size = self.records.len() + DIRENT_SIZE + name.len() + next_cookie * size_of::<usize>();
         self.charge.set(size as u64).map_err(FsError::trap)?;
@@ -92,7 +78,7 @@ impl Snapshot {
         self.records.extend(inode.to_le_bytes());
         self.records.extend((name.len() as u32).to_le_bytes());
         self.records.extend([file_type(kind) as u8, 0, 0, 0]);
-        self.records.extend(name.as_bytes());
+        self.records.extend(name);
         Ok(())
     }
 }

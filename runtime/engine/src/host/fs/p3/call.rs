@@ -10,7 +10,7 @@ use wasmtime_wasi::p3::filesystem::{FilesystemError, FilesystemResult};
 
 use super::{Fd, Filesystem, Store, convert};
 use crate::host::fs::components;
-use crate::host::fs::operations::At;
+use crate::host::fs::intent::At;
 use crate::host::fs::{FsState, FsView, WithGuest};
 use crate::host::p3::Held;
 use crate::limits::account::Charge;

@@ -5,19 +5,16 @@ use std::task::{Context, Poll};
 
 use tokio::sync::oneshot;
 use wasmtime::StoreContextMut;
-use wasmtime::component::{Destination, FutureReader, ResourceTable, StreamProducer, StreamReader, StreamResult};
-use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemCtx, WasiFilesystemCtxView};
-use wasmtime_wasi::p2::bindings::filesystem::types::{DirectoryEntryStream, HostDescriptor as _};
+use wasmtime::component::{Destination, FutureReader, StreamProducer, StreamReader, StreamResult};
 use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::p3::bindings::filesystem::types::{DirectoryEntry, ErrorCode};
 
 use super::{Fd, code, convert};
-use crate::host::fs::{FsView, components, listing};
+use crate::host::fs::FsView;
+use crate::host::fs::listing::{self, Listing};
+use crate::host::fs::{components, names};
 use crate::host::p3::Held;
 use crate::host::p3::streams::{Completion, Progress, blocked};
-use crate::limits::account::Charge;
-
-type Entries = Box<dyn Iterator<Item = FsResult<DirectoryEntry>> + Send>;
 
 struct Producer {
     state: State,
@@ -28,7 +25,7 @@ struct Producer {
 
 enum State {
     Reading(Pin<Box<dyn Future<Output = FsResult<State>> + Send>>),
-    Read { entries: Entries, _charge: Charge },
+    Read(Listing),
 }
 
 /// Performs `read-directory`. The directory is read when the guest first reads the stream.
@@ -37,20 +34,8 @@ pub(super) fn read<G: FsView>(
     fd: &Fd,
 ) -> wasmtime::Result<(StreamReader<DirectoryEntry>, Completion<ErrorCode>)> {
     let guest = &mut store.data_mut().fs();
-    let dir = components::directory(guest, fd).map(|dir| (listing::prepare(guest, &dir), dir));
-    let listing = async move {
-        let (prepared, dir) = dir?;
-        let (charge, routed) = prepared.await?;
-        let entries: Entries = match routed {
-            Some(listed) => Box::new(
-                listed
-                    .into_iter()
-                    .map(|entry| Ok(DirectoryEntry { type_: convert::kind(entry.kind), name: entry.name })),
-            ),
-            None => list_plain(dir).await?,
-        };
-        Ok(State::Read { entries, _charge: charge })
-    };
+    let reading = components::directory(guest, fd).map(|dir| listing::read(guest, &dir));
+    let listing = async move { reading?.await.map(State::Read) };
     let file_lock = guest.p3.file_lock.clone();
     let state = State::Reading(Box::pin(async move {
         let lock = file_lock.lock_owned().await;
@@ -61,16 +46,6 @@ pub(super) fn read<G: FsView>(
     let producer = Producer { state, error: Some(sender), _handle: Held::marker(guest, ())? };
     let completion = async move { wasmtime::error::Ok(error.await.map_or(Ok(()), Err)) };
     Ok((StreamReader::new(&mut store, producer)?, FutureReader::new(store, completion)?))
-}
-
-async fn list_plain(dir: Dir) -> FsResult<Entries> {
-    let (mut context, mut table) = (WasiFilesystemCtx::default(), ResourceTable::new());
-    let dir = table.push(Descriptor::Dir(dir))?;
-    let listing = WasiFilesystemCtxView { ctx: &mut context, table: &mut table }.read_directory(dir).await?;
-    let entries = table.delete::<DirectoryEntryStream>(listing)?.into_iter();
-    Ok(Box::new(
-        entries.map(|entry| entry.map(|entry| DirectoryEntry { type_: convert::kind(entry.type_), name: entry.name })),
-    ))
 }
 
 impl<G: FsView> StreamProducer<G> for Producer {
@@ -91,15 +66,18 @@ impl<G: FsView> StreamProducer<G> for Producer {
                     Poll::Ready(Err(error)) => break Err(error),
                     Poll::Pending => return blocked(finish),
                 },
-                State::Read { .. } if destination.remaining(&mut store) == Some(0) => {
+                State::Read(_) if destination.remaining(&mut store) == Some(0) => {
                     return Poll::Ready(Ok(StreamResult::Completed));
                 }
-                State::Read { entries, .. } => break entries.next().transpose(),
+                State::Read(listing) => break Ok(listing.entries.next()),
             }
         };
         Poll::Ready(Ok(match code(next)? {
             Ok(Some(entry)) => {
-                destination.set_buffer(Some(entry));
+                destination.set_buffer(Some(DirectoryEntry {
+                    type_: convert::kind(entry.kind),
+                    name: names::to_guest(&entry.name),
+                }));
                 StreamResult::Completed
             }
             Ok(None) => StreamResult::Dropped,

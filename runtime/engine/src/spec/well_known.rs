@@ -4,7 +4,7 @@
 const ESSENTIAL: &str = "ash bash cat curl grep ls sh sleep tar test touch wget";
 
 /// Programs that the toolbox lacks, because they need processes, the kernel or an interpreter.
-const UNAVAILABLE: &str = "dash dig free grpc-health-probe grpc_health_probe ifconfig ip java jq killall ksh lsof \
+const UNAVAILABLE: &str = "dash free grpc-health-probe grpc_health_probe ifconfig ip java jq killall ksh lsof \
     mount mysqladmin netstat node openssl perl pg_isready pgrep php pidof ping pkill ps python python2 python3 \
     redis-cli ruby socat ss su sudo sysctl systemctl telnet top zsh";
 
@@ -15,9 +15,9 @@ const GENERIC: &str = "[ ash bash busybox echo false sh sleep toolbox true";
 const VERBS: &str = "dig free ip mount node ping sync top";
 
 /// Commands of the toolbox that fail, or only read an empty input, if they have no arguments.
-const NEED_ARGUMENTS: &str = "awk basename cat chgrp chmod chown cmp cp curl cut diff dirname expr fold grep head install \
-    kill ln mkdir mv nc nslookup paste printf readlink realpath rm rmdir sed seq sort stat tail tar timeout touch tr \
-    truncate unlink wget which";
+const NEED_ARGUMENTS: &str = "awk basename cat chgrp chmod chown cmp cp curl cut diff dig dirname expr fold getent \
+    grep head install kill ln mkdir mv nc nmeter nslookup paste printf readlink realpath rm rmdir sed seq sort stat tail \
+    tar timeout touch tr truncate unlink wget which";
 
 /// Returns whether a command always goes to the toolbox, unless the image or the pod declares it.
 pub(crate) fn is_generic(program: &str) -> bool {
@@ -42,7 +42,7 @@ pub(crate) fn is_useless(program: &str, arguments: &[String]) -> bool {
 }
 
 /// Returns whether a name or a path stands for a basic command of the toolbox.
-pub(crate) fn is_essential(program: &str) -> bool {
+pub fn is_essential(program: &str) -> bool {
     is_listed(ESSENTIAL, program)
 }
 

@@ -1,0 +1,127 @@
+//! Opening a path.
+
+use std::sync::Arc;
+
+use rustix::fs::{FileType, Mode, OFlags};
+use rustix::io::Errno;
+use wasmtime_wasi::filesystem::{Descriptor, Dir, File};
+use wasmtime_wasi::p2::FsResult;
+use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorFlags, ErrorCode, OpenFlags};
+use wasmtime_wasi::{FsPerms, OpenMode};
+
+use super::WithGuest;
+use super::entry::proc_path;
+use super::intent::{At, Intent, Layer, New, Place, Target};
+use super::namespace::Leaf;
+use super::operations::{blocking, charge_entry, resolve};
+use super::route::Route;
+
+/// The guest's flags, in the terms of the namespace, of wasmtime-wasi and of the kernel.
+#[derive(Clone, Copy)]
+struct Request {
+    intent: Intent,
+    mode: OpenMode,
+    flags: OFlags,
+}
+
+impl Request {
+    fn new(how: OpenFlags, flags: DescriptorFlags) -> Result<Self, ErrorCode> {
+        let create = how.contains(OpenFlags::CREATE);
+        let truncate = how.contains(OpenFlags::TRUNCATE);
+        let is_exclusive = create && how.contains(OpenFlags::EXCLUSIVE);
+        if how.contains(OpenFlags::DIRECTORY) && (create || truncate) {
+            return Err(ErrorCode::Invalid);
+        }
+
+        let writes = create || truncate || flags.contains(DescriptorFlags::WRITE);
+        let reads = flags.contains(DescriptorFlags::READ) || !flags.contains(DescriptorFlags::WRITE);
+        let (mode, mut kernel) = match (reads, writes) {
+            (true, true) => (OpenMode::READ | OpenMode::WRITE, OFlags::RDWR),
+            (false, true) => (OpenMode::WRITE, OFlags::WRONLY),
+            (_, false) => (OpenMode::READ, OFlags::RDONLY),
+        };
+        kernel.set(OFlags::CREATE, create);
+        kernel.set(OFlags::EXCL, is_exclusive);
+        kernel.set(OFlags::TRUNC, truncate);
+        kernel.set(OFlags::DIRECTORY, how.contains(OpenFlags::DIRECTORY));
+
+        // All three become `O_SYNC`, the strongest.
+        let synchronized = DescriptorFlags::FILE_INTEGRITY_SYNC
+            | DescriptorFlags::DATA_INTEGRITY_SYNC
+            | DescriptorFlags::REQUESTED_WRITE_SYNC;
+        kernel.set(OFlags::SYNC, flags.intersects(synchronized));
+
+        let intent = match (is_exclusive, writes) {
+            (true, _) => Intent::Create(New::File),
+            (false, true) => Intent::Write { create, truncate },
+            (false, false) => Intent::Read,
+        };
+        Ok(Self { intent, mode, flags: kernel | OFlags::NOCTTY | OFlags::CLOEXEC })
+    }
+}
+
+pub(super) async fn open(
+    guest: &mut impl WithGuest,
+    at: At,
+    how: OpenFlags,
+    flags: DescriptorFlags,
+) -> FsResult<Descriptor> {
+    let request = Request::new(how, flags)?;
+    let opened = match resolve(guest, at, request.intent).await? {
+        Target::At(place) => open_place(guest, place, request).await?,
+        Target::Leaf(leaf) => Descriptor::File(open_leaf(guest, leaf, request).await?),
+        Target::Removed => return Err(ErrorCode::NoEntry.into()),
+    };
+
+    if let Descriptor::File(file) = &opened {
+        guest.with(|guest| guest.quotas.track(&file.file));
+        guest.with(|guest| guest.files.dot_locks.track(&file.file));
+    }
+    Ok(opened)
+}
+
+async fn open_place(guest: &mut impl WithGuest, place: Place, request: Request) -> FsResult<Descriptor> {
+    if request.intent.creates() {
+        charge_entry(guest, &place).await?;
+    }
+
+    let creation = guest.with(|guest| guest.files.creation());
+    let open = move || {
+        let file = creation.open(&place, request.flags)?;
+        let kind = FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode);
+        Ok::<_, Errno>((file, kind, place))
+    };
+    let (file, kind, place) = blocking(open).await?;
+
+    let is_read_only = place.layer == Layer::Lower || guest.with(|guest| guest.files.view.is_read_only(place.mount));
+    let perms = if is_read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
+    if kind != FileType::Directory {
+        return Ok(Descriptor::File(File::new(file, perms, request.mode, false)));
+    }
+
+    let dir = Dir::new(file, perms, request.mode, false);
+    let route = place.fixed_route.unwrap_or_else(|| Route::anchored(place.mount, &dir.dir));
+    guest.with(|guest| guest.files.add_route(&dir, route));
+    Ok(Descriptor::Dir(dir))
+}
+
+async fn open_leaf(guest: &mut impl WithGuest, leaf: Leaf, request: Request) -> FsResult<File> {
+    if request.flags.contains(OFlags::DIRECTORY) {
+        return Err(ErrorCode::NotDirectory.into());
+    }
+
+    let writes = request.intent != Intent::Read;
+    let (path, is_writable, held): (String, bool, Option<Arc<std::fs::File>>) = match leaf {
+        Leaf::Stream(stream) if writes == stream.is_input() => return Err(ErrorCode::Access.into()),
+        Leaf::Stream(stream) => return Ok(guest.with(|guest| guest.files.streams.placeholder(stream))?),
+        Leaf::Device(path) => (path.into(), writes, None),
+        Leaf::File { file, read_only } => (proc_path(&file), !read_only, Some(file)),
+    };
+    let open = move || {
+        let _held = held;
+        rustix::fs::open(path, request.flags - OFlags::CREATE, Mode::empty())
+    };
+
+    let perms = if is_writable { FsPerms::ReadWrite } else { FsPerms::ReadOnly };
+    Ok(File::new(blocking(open).await?.into(), perms, request.mode, false))
+}

@@ -1,0 +1,24 @@
+//! The settings of a container that only the kubelet makes.
+
+use std::sync::Arc;
+
+use super::toolbox::ToolboxSource;
+use crate::spec::conventions::Conventions;
+use crate::spec::privileges::FilePrivileges;
+
+/// The settings of a container that [`ContainerConfig`](crate::ContainerConfig) lacks.
+#[derive(Clone, Debug, Default)]
+pub struct ContainerOptions {
+    /// The conventions that the pod specifies.
+    pub conventions: Conventions,
+    /// The container's rights to change modes and owners.
+    pub privileges: FilePrivileges,
+    /// The toolbox, if it is to run a `command` that names a shell or another basic command that the image lacks.
+    pub command_source: Option<Arc<dyn ToolboxSource>>,
+}
+
+impl From<Conventions> for ContainerOptions {
+    fn from(conventions: Conventions) -> Self {
+        Self { conventions, ..Self::default() }
+    }
+}
