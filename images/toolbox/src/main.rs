@@ -9,6 +9,7 @@
 mod applets;
 mod cmdline;
 mod http;
+mod permissions;
 mod shell;
 mod stream;
 mod watch;

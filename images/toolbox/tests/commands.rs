@@ -25,14 +25,25 @@ fn unknown_options_are_errors() {
 }
 
 #[test]
-fn modes_and_owners_are_never_reported() {
+fn invalid_modes_and_owners_are_errors() {
     check(&[
-        ("mkdir -p data/db && chown -R 1000:1000 data && chmod -R g+rwX data && echo prepared", "prepared\n", 0),
-        ("touch f; chmod -x f && chgrp app f && chown app: f && chown '1 2' f", "", 1),
-        ("touch f; chmod 600 f; stat -c %a f", "", 1),
-        ("touch f; stat -c %U f", "", 1),
-        ("touch f; find . -perm 600", "", 1),
-        ("touch f; find . ! -user root", "", 1),
+        ("touch f; chown no-such-user f", "", 1),
+        ("touch f; chgrp 4294967295 f", "", 1),
+        ("touch f; chmod u+r, f || chmod 17777 f || chmod z+r f", "", 1),
+        ("find . -perm 9", "", 1),
+    ]);
+}
+
+#[test]
+fn lookup_commands_work() {
+    check(&[
+        ("getent passwd 0 | cut -d: -f1,3; getent group no-such-group", "root:0\n", 2),
+        ("getent hosts localhost | awk '{ print $1, $2; exit }'; getent hosts a.invalid", "127.0.0.1 localhost\n", 2),
+        ("getent ahostsv4 192.0.2.1 | head -n 1", "192.0.2.1       STREAM 192.0.2.1\n", 0),
+        ("dig +short +search localhost; dig +noall +answer +search localhost A", "127.0.0.1\nlocalhost.\t0\tIN\tA\t127.0.0.1\n", 0),
+        ("dig a.invalid | grep -c NXDOMAIN; dig localhost SRV", "1\n", 1),
+        ("nmeter -d0 '%3t' | head -n1 | tr 0-9 N; nmeter -d-1 'up %[T1]' | tr 0-9 N", "NN:NN:NN.NNN\nup NN:NN:NN.N\n", 0),
+        ("nmeter -d-1 %c", "", 1),
     ]);
 }
 

@@ -145,3 +145,34 @@ fn nslookup_filters_types_and_reports_nxdomain() {
     let message = "nslookup: can't resolve 'a.invalid': Name does not resolve (NXDOMAIN)\n";
     assert_eq!((run.stderr.as_str(), run.code), (message, Some(1)));
 }
+
+#[test]
+fn curl_binds_to_an_interface() {
+    fn print_peer(mut stream: TcpStream) {
+        BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+        let peer = stream.peer_addr().unwrap().ip();
+        let _ = write!(stream, "HTTP/1.1 200 OK\r\n\r\n{peer}");
+    }
+
+    check_with(
+        server(print_peer),
+        &[
+            ("curl -q -s --interface 127.0.0.9 $U", "127.0.0.9", 0),
+            ("curl -s --interface lo $U", "127.0.0.1", 0),
+            ("curl -s --interface none.invalid $U", "", 45),
+        ],
+    );
+}
+
+#[test]
+fn nc_refuses_telnet_options() {
+    /// Requests one option and offers another, and then returns the replies as text.
+    fn negotiate(mut stream: TcpStream) {
+        let mut replies = [0; 6];
+        stream.write_all(&[255, 253, 1, 255, 251, 3]).unwrap();
+        stream.read_exact(&mut replies).unwrap();
+        let _ = write!(stream, "{replies:?}");
+    }
+
+    check_with(server(negotiate), &[("nc -td 127.0.0.1 $P | tail -c +7", "[255, 252, 1, 255, 254, 3]", 0)]);
+}

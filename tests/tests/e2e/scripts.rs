@@ -20,7 +20,10 @@ const MANIFESTS: [(&str, &[&str]); 10] = [
 fn scripts_match_busybox() {
     for (name, log) in MANIFESTS {
         let ended = run(&root().join(format!("tests/faults/sh-{name}.yaml")), &[]);
-        assert_eq!(ended.log("app"), log, "{name}");
+        let mut lines = ended.log("app");
+        // Without root, `chown` reports that it has no effect.
+        lines.retain(|line| !line.starts_with("chown: owners are unchanged"));
+        assert_eq!(lines, log, "{name}");
         assert_eq!(ended.code, Some(SUCCEEDED), "{name}: {}", ended.stderr);
     }
 }

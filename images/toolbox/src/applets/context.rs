@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use super::date::Zone;
 use super::{Failure, Status, strerror};
-use crate::shell::Shell;
+use crate::shell::{Shell, bytes};
 use crate::stream::Stream;
 
 /// Size of the buffers that data is copied through.
@@ -60,12 +60,12 @@ impl<'a> Context<'a> {
     pub(super) fn print_note(&self, line: &str) {
         // Flush first to keep the order for a reader of both stdout and stderr.
         let _ = self.output.clone().flush();
-        let _ = write_line(&mut self.shell.fds.stream(2), line.as_bytes(), b'\n');
+        let _ = write_line(&mut self.shell.fds.stream(2), &bytes::encode(line.as_bytes()), b'\n');
     }
 
     /// Prints a line to standard output.
     pub(super) fn print(&self, line: &str) -> io::Result<()> {
-        write_line(&mut self.output.clone(), line.as_bytes(), b'\n')
+        write_line(&mut self.output.clone(), &bytes::encode(line.as_bytes()), b'\n')
     }
 
     /// Reports an error with one file. The applet continues, but does not exit with 0.
@@ -93,7 +93,7 @@ impl<'a> Context<'a> {
 
     /// Reads a whole file as text.
     pub(super) fn read_text(&self, name: &str) -> Result<String, Failure> {
-        Ok(String::from_utf8_lossy(&self.read(name).map_err(about(name))?).into_owned())
+        Ok(bytes::decode(&self.read(name).map_err(about(name))?))
     }
 
     /// Opens a file, or returns standard input if the name is `-`.

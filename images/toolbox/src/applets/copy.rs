@@ -5,9 +5,12 @@ use std::path::Path;
 
 use super::context::about;
 use super::fs::{self, Kind};
+use super::mode::Change;
+use super::ownership::Owner;
 use super::walk::{Entry, Follow, Walk};
-use super::{Context, Failure, Status, files, modes};
+use super::{Context, Failure, Status, files};
 use crate::cmdline::{self, FLAG, OPTIONAL, Parsed, VALUE};
+use crate::permissions;
 use crate::stream::Stream;
 
 /// The long options that the three applets share.
@@ -25,13 +28,21 @@ const LONG: [(&str, char); 11] = [
     ("verbose", 'v'),
 ];
 
+/// The attributes that a copy gets from its original.
+#[derive(Clone, Copy, Default)]
+struct Preserved {
+    times: bool,
+    mode: bool,
+    owner: bool,
+}
+
 /// The way in which files are copied.
 struct Copier<'a> {
     /// The command line, for the flags that decide about existing files.
     options: &'a Parsed<'a>,
     follow: Follow,
     recurses: bool,
-    preserves_times: bool,
+    preserved: Preserved,
     is_verbose: bool,
     /// Whether each copy is flushed to storage, because its original is about to be removed.
     syncs: bool,
@@ -45,8 +56,9 @@ pub(super) fn cp(context: &mut Context<'_>) -> Status {
     let recurses = options.has_any("arR");
     let follow =
         Follow::from_flags(&options, if recurses || options.has("d") { Follow::Never } else { Follow::Always });
-    let (preserves_times, is_verbose) = (preserves_times(&options)?, options.has("v"));
-    let copier = Copier { options: &options, follow, recurses, preserves_times, is_verbose, syncs: false };
+    let preserved = preserved(&options)?;
+    let is_verbose = options.has("v");
+    let copier = Copier { options: &options, follow, recurses, preserved, is_verbose, syncs: false };
     for (source, target) in pairs(context, &options, &options.operands, true)? {
         if options.has("parents") {
             create_parent(context, &target)?;
@@ -56,22 +68,25 @@ pub(super) fn cp(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
-/// Returns whether `cp` preserves times. The mode and the owner have no effect, as in `chmod` and `chown`.
-fn preserves_times(options: &Parsed<'_>) -> Result<bool, String> {
-    let mut preserves = false;
+/// Returns the attributes that `cp` preserves.
+fn preserved(options: &Parsed<'_>) -> Result<Preserved, String> {
+    let mut preserved = Preserved::default();
     for (option, list) in &options.items {
         if !matches!(option.as_str(), "a" | "p" | "preserve" | "no-preserve") {
             continue;
         }
+        let preserves = option != "no-preserve";
         for attribute in list.unwrap_or("all").split(',') {
             match attribute {
-                "all" | "timestamps" => preserves = option != "no-preserve",
-                "mode" | "ownership" => {}
+                "all" => preserved = Preserved { times: preserves, mode: preserves, owner: preserves },
+                "timestamps" => preserved.times = preserves,
+                "mode" => preserved.mode = preserves,
+                "ownership" => preserved.owner = preserves,
                 _ => return Err(format!("--{option}={attribute}: use mode, ownership, timestamps or all")),
             }
         }
     }
-    Ok(preserves)
+    Ok(preserved)
 }
 
 /// `mv [-finTuv] [-t DIR] SOURCE… DEST`.
@@ -110,7 +125,7 @@ fn move_file(context: &Context<'_>, options: &Parsed<'_>, source: &str, target: 
                 options,
                 follow: Follow::Never,
                 recurses: true,
-                preserves_times: true,
+                preserved: Preserved { times: true, mode: true, owner: true },
                 is_verbose: false,
                 syncs: true,
             };
@@ -125,32 +140,40 @@ fn move_file(context: &Context<'_>, options: &Parsed<'_>, source: &str, target: 
     if options.has("v") { context.print(&format!("'{source}' -> '{target}'")) } else { Ok(()) }
 }
 
-/// `install [-cDpv] [-m MODE] [-o USER] [-g GROUP] [-t DIR] SOURCE… DEST`, `install -d DIR…`. The mode and the owner
-/// have no effect, as in `chmod` and `chown`.
+/// `install [-cDpv] [-m MODE] [-o USER] [-g GROUP] [-t DIR] SOURCE… DEST`, `install -d DIR…`.
 pub(super) fn install(context: &mut Context<'_>) -> Status {
     let long = [("directory", 'd'), ("mode", 'm'), ("owner", 'o'), ("group", 'g'), ("target-directory", 't')];
     let options = cmdline::parse(context.operands(), "cdDpvTm:o:g:t:", &long)?;
-    options.value("m").map(modes::validate).transpose()?;
+    let mode = Change::parse(options.value("m").unwrap_or("755"))?;
+    let owner = Owner::new(options.value("o"), options.value("g"))?;
+    let finish = |path: &Path| {
+        permissions::set_mode(path, mode.apply(0, options.has("d"), 0))?;
+        owner.apply(context, path, true)
+    };
+
     if options.has("d") {
-        return files::each(context, options.required()?, &|_, path| std::fs::create_dir_all(path));
+        return files::each(context, options.required()?, &|_, path| {
+            std::fs::create_dir_all(path).and_then(|()| finish(path))
+        });
     }
     if let Some(directory) = options.value("t").filter(|_| options.has("D")) {
         context.path(directory).and_then(std::fs::create_dir_all).map_err(about(directory))?;
     }
-    let (preserves_times, is_verbose) = (options.has("p"), options.has("v"));
     let copier = Copier {
         options: &options,
         follow: Follow::Always,
         recurses: false,
-        preserves_times,
-        is_verbose,
+        preserved: Preserved { times: options.has("p"), ..Preserved::default() },
+        is_verbose: options.has("v"),
         syncs: false,
     };
     for (source, target) in pairs(context, &options, &options.operands, true)? {
         if options.has("D") {
             create_parent(context, &target)?;
         }
-        copier.copy_tree(context, source, &target);
+        if copier.copy_tree(context, source, &target) {
+            context.check(&target, finish(&context.path(&target)?));
+        }
     }
     Ok(0)
 }
@@ -193,6 +216,17 @@ fn may_replace(context: &Context<'_>, options: &Parsed<'_>, source: &fs::Info, t
         Some('n') => false,
         Some('i') => context.confirm(&format!("overwrite '{target}'")),
         _ => true,
+    }
+}
+
+/// Gives a new file the mode of its original, without the bits of the umask. A directory stays open to its owner.
+pub(super) fn inherit_mode(context: &Context<'_>, original: &Path, copy: &Path) {
+    let (Ok(original), Ok(current)) = (permissions::get(original, true), permissions::get(copy, true)) else { return };
+    let kept = if copy.is_dir() { current.mode & 0o2700 } else { 0 };
+    let mode = original.mode & 0o777 & !context.shell.umask | kept;
+    if mode != current.mode {
+        // Some file systems, such as FAT, have no modes.
+        let _ = permissions::set_mode(copy, mode);
     }
 }
 
@@ -247,17 +281,45 @@ impl Copier<'_> {
                 return Ok(());
             }
             self.create(context, entry, name, &to)?;
+            if existing.is_none() && (entry.info.is_dir() || self.copies_data(entry)) {
+                inherit_mode(context, &entry.path, &to);
+            }
             if self.is_verbose {
                 context.print(&format!("'{}' -> '{name}'", entry.name))?;
             }
         }
-        if self.preserves_times && (entry.is_leaving || entry.info.kind == Kind::File) {
+        if entry.is_leaving || self.copies_data(entry) || entry.info.kind == Kind::Symlink {
+            self.preserve_permissions(context, entry, name, &to);
+        }
+        if self.preserved.times && (entry.is_leaving || entry.info.kind == Kind::File) {
             // As in busybox, a file whose times cannot be set still counts as copied.
             if let Err(error) = fs::set_times(&to, [Some(entry.info.accessed), Some(entry.info.modified)], true) {
                 context.print_error(format_args!("can't preserve times of '{name}': {}", super::strerror(&error)));
             }
         }
         Ok(())
+    }
+
+    fn copies_data(&self, entry: &Entry) -> bool {
+        entry.info.kind == Kind::File && !self.options.has_any("ls")
+    }
+
+    /// Copies the mode and the owner as requested. A file whose attributes cannot be set still counts as copied.
+    fn preserve_permissions(&self, context: &Context<'_>, entry: &Entry, name: &str, to: &Path) {
+        let follows = entry.info.kind != Kind::Symlink;
+        let is_needed = self.preserved.mode || self.preserved.owner;
+        let Some(Ok(original)) = is_needed.then(|| permissions::get(&entry.path, follows)) else { return };
+
+        if self.preserved.mode
+            && follows
+            && let Err(error) = permissions::set_mode(to, original.mode)
+        {
+            context.print_error(format_args!("can't preserve permissions of '{name}': {}", super::strerror(&error)));
+        }
+        if self.preserved.owner {
+            // Only root can give a file away, and POSIX requires no message.
+            let _ = permissions::set_owner(to, follows, Some(original.user), Some(original.group));
+        }
     }
 
     fn create(&self, context: &Context<'_>, entry: &Entry, name: &str, to: &Path) -> io::Result<()> {

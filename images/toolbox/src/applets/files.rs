@@ -6,9 +6,11 @@ use std::path::Path;
 
 use super::context::about;
 use super::date::{self, Time};
+use super::mode::Change;
 use super::walk::{Follow, Walk};
-use super::{Context, Status, fs, modes};
+use super::{Context, Status, fs};
 use crate::cmdline::{self, FLAG, OPTIONAL};
+use crate::permissions;
 
 /// `touch [-cham] [-d DATE | -t DATE | -r FILE] FILE…`.
 pub(super) fn touch(context: &mut Context<'_>) -> Status {
@@ -36,15 +38,18 @@ pub(super) fn touch(context: &mut Context<'_>) -> Status {
     })
 }
 
-/// `mkdir [-pv] [-m MODE] DIR…`. The mode is validated and has no effect, as in `chmod`.
+/// `mkdir [-pv] [-m MODE] DIR…`.
 pub(super) fn mkdir(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "pvm:", &[("parents", 'p'), ("mode", 'm'), ("verbose", 'v')])?;
-    options.value("m").map(modes::validate).transpose()?;
+    let mode = options.value("m").map(Change::parse).transpose()?;
     each(context, options.required()?, &|name, path| {
         match options.has("p") {
             true if path.is_dir() => return Ok(()),
             true => std::fs::create_dir_all(path.components().as_path())?,
             false => std::fs::create_dir(path)?,
+        }
+        if let Some(mode) = &mode {
+            permissions::set_mode(path, mode.apply(0o777, true, context.shell.umask))?;
         }
         if options.has("v") { context.print(&format!("created directory: '{name}'")) } else { Ok(()) }
     })
@@ -133,6 +138,7 @@ pub(super) fn mktemp(context: &mut Context<'_>) -> Status {
     }
     name.extend((0..6).map(|_| char::from(LETTERS[(fs::random() % LETTERS.len() as u64) as usize])));
     let path = context.path(&name)?;
+    permissions::set_umask(context.shell.umask | 0o077);
     let created = match (options.has("u"), options.has("d")) {
         (true, _) => Ok(()),
         (false, true) => std::fs::create_dir(path),

@@ -7,7 +7,7 @@ const MAX_WIDTH: u64 = 60_000;
 #[derive(Default)]
 pub(super) struct Directive {
     is_left_aligned: bool,
-    is_zero_padded: bool,
+    pub(super) is_zero_padded: bool,
     sign: &'static str,
     is_alternate: bool,
     width: usize,

@@ -7,6 +7,7 @@ use std::mem::MaybeUninit;
 use std::path::{Component, Path, PathBuf};
 
 use super::date::Time;
+use crate::shell::bytes;
 
 /// The block size that estimates of disk usage assume.
 pub(super) const BLOCK: u64 = 4096;
@@ -23,7 +24,19 @@ pub(super) enum Kind {
     Special(char),
 }
 
-/// The metadata that WASI has for a file. It includes neither a mode nor an owner.
+impl Kind {
+    /// Returns the first letter of a line of `ls -l`.
+    pub(super) fn letter(self) -> char {
+        match self {
+            Self::File => '-',
+            Self::Directory => 'd',
+            Self::Symlink => 'l',
+            Self::Special(letter) => letter,
+        }
+    }
+}
+
+/// The metadata that WASI has for a file. The mode and the owner are in [`crate::permissions`].
 #[derive(Clone, Copy)]
 pub(super) struct Info {
     pub(super) kind: Kind,
@@ -105,34 +118,10 @@ pub(super) fn set_times(path: &Path, times: [Option<Time>; 2], follows: bool) ->
     check(unsafe { libc::utimensat(libc::AT_FDCWD, path.as_ptr(), times.as_ptr(), flags) })
 }
 
-/// Returns whether a file or a directory is on a read-only mount. WASI reports this only for an attempted change.
-pub(super) fn is_read_only(path: &Path) -> bool {
-    set_times(path, [None; 2], true).is_err_and(|error| error.raw_os_error() == Some(libc::EROFS))
-}
-
-/// Creates a symlink. WASI rejects absolute targets, so such a target is stored as a relative path.
+/// Creates a symlink.
 #[allow(deprecated, reason = "the replacement of `soft_link` is unstable on WASI")]
 pub(super) fn symlink(target: &Path, link: &Path) -> io::Result<()> {
-    match std::fs::soft_link(target, link) {
-        Err(error) if target.has_root() && error.kind() == io::ErrorKind::PermissionDenied => {}
-        created => return created,
-    }
-    let directory = resolve(link.parent().unwrap_or(link))?;
-    let shared = directory.components().zip(target.components()).take_while(|(a, b)| a == b).count();
-    let up = directory.components().skip(shared).map(|_| Component::ParentDir);
-    let relative: PathBuf = up.chain(target.components().skip(shared)).collect();
-    std::fs::soft_link(if relative.as_os_str().is_empty() { Path::new(".") } else { &relative }, link)?;
-    // The link would be useless if it led out of its volume, or to a file that a mount hides.
-    let reaches_target = match (info(link, true), info(target, true)) {
-        (Ok(reached), Ok(wanted)) => reached.id == wanted.id,
-        (Err(reached), Err(wanted)) => reached.kind() == wanted.kind(),
-        _ => false,
-    };
-    if !reaches_target {
-        std::fs::remove_file(link)?;
-        return Err(io::Error::other("WASI cannot follow a symlink to another volume; copy the file instead"));
-    }
-    Ok(())
+    std::fs::soft_link(bytes::to_path(target), link)
 }
 
 /// Returns an absolute path without symlinks, `.` and `..`. Its last component need not exist.
@@ -175,14 +164,14 @@ pub(super) fn remove_if_present(path: &Path) -> io::Result<()> {
 
 /// Returns the target of a symlink as text.
 pub(super) fn link_target(path: &Path) -> io::Result<String> {
-    Ok(std::fs::read_link(path)?.to_string_lossy().into_owned())
+    Ok(bytes::from_path(std::fs::read_link(path)?))
 }
 
 /// Returns the sorted names in a directory.
 pub(super) fn list(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(directory)? {
-        names.push(entry?.file_name().to_string_lossy().into_owned());
+        names.push(bytes::from_path(entry?.file_name()));
     }
     names.sort();
     Ok(names)

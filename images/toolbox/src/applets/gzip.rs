@@ -90,6 +90,7 @@ fn convert(context: &Context<'_>, options: &Parsed<'_>, name: &str) -> Result<()
         fs::remove_if_present(&path).map_err(about(&target))?;
     }
     let mut file = File::create_new(&path).map_err(about(&target))?;
+    super::copy::inherit_mode(context, &context.path(name)?, &path);
     // The original is removed only when its replacement would survive a power cut.
     if let Err(failure) = write_to(&mut file).and_then(|()| Ok(file.sync_data()?)) {
         std::fs::remove_file(path)?;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::{Context, Status, copy, files, fs};
 use crate::cmdline::{self, Parsed};
+use crate::shell::bytes;
 
 /// `ln [-sfnbTv] [-S SUFFIX] TARGET… [LINK | DIR]`.
 pub(super) fn ln(context: &mut Context<'_>) -> Status {
@@ -57,7 +58,10 @@ pub(super) fn readlink(context: &mut Context<'_>) -> Status {
             None => std::fs::read_link(path),
         });
         match target {
-            Ok(target) => write!(context.output, "{}{}", target.display(), if options.has("n") { "" } else { "\n" })?,
+            Ok(target) if options.has("n") => {
+                context.output.write_all(&bytes::encode(target.as_os_str().as_encoded_bytes()))?
+            }
+            Ok(target) => context.print(&bytes::from_path(target))?,
             Err(error) if options.has("v") => context.report(name, &error),
             Err(_) => status = 1,
         }
@@ -72,6 +76,6 @@ pub(super) fn realpath(context: &mut Context<'_>) -> Status {
         if options.has("e") {
             fs::info(path, true)?;
         }
-        context.print(&fs::resolve(path)?.to_string_lossy())
+        context.print(&bytes::from_path(fs::resolve(path)?))
     })
 }

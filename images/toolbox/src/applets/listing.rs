@@ -3,12 +3,14 @@
 use std::cmp::Ordering;
 use std::io;
 
+use super::accounts::Accounts;
 use super::date::{Time, Zone};
 use super::format::human_size;
 use super::fs::{self, Info, Kind};
 use super::sort::{compare_versions, sorted};
-use super::{Context, Failure, Status};
+use super::{Context, Failure, Status, mode};
 use crate::cmdline::{self, FLAG, OPTIONAL, Parsed};
+use crate::permissions::{self, Attributes};
 
 /// Age in seconds from which a long listing shows the year instead of the time.
 const HALF_YEAR: i64 = 182 * 86_400;
@@ -20,6 +22,8 @@ struct Entry {
     /// The name relative to the working directory.
     name: String,
     info: Info,
+    /// The mode and the owner, if the listing shows them.
+    attributes: Option<Attributes>,
 }
 
 /// `ls [-1AaCxdLHRFplinshrSXvctuk] [-w WIDTH] [FILE…]`.
@@ -31,7 +35,8 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     }
     let names = if options.operands.is_empty() { &["."] } else { &options.operands[..] };
     let follows = options.has_any("HL") || !(is_long(&options) || options.has_any("dFs"));
-    let operands = names.iter().filter_map(|name| entry(context, name, (*name).to_owned(), follows)).collect();
+    let operands =
+        names.iter().filter_map(|name| entry(context, &options, name, (*name).to_owned(), follows)).collect();
     let (mut directories, files): (Vec<Entry>, Vec<Entry>) =
         in_order(&options, operands).into_iter().partition(|entry| entry.info.is_dir() && !options.has("d"));
     print(context, &options, &files)?;
@@ -49,9 +54,9 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
             labels.extend([".", ".."].map(String::from));
         }
         let child = |label: &String| {
-            // WASI denies access to the parent of a mount point through `..`.
-            let is_hidden = label == ".." && !context.shell.path(&name).join("..").exists();
-            entry(context, label, fs::join(&name, if is_hidden { "." } else { label }), options.has("L"))
+            // WASI denies access to the parent of the root.
+            let is_hidden = label == ".." && !context.shell.path(fs::join(&name, "..")).exists();
+            entry(context, &options, label, fs::join(&name, if is_hidden { "." } else { label }), options.has("L"))
         };
         let entries = in_order(&options, labels.iter().filter_map(child).collect());
         if is_long(&options) || options.has("s") {
@@ -70,9 +75,13 @@ fn is_long(options: &Parsed<'_>) -> bool {
     options.has_any("ln") || options.has("full-time")
 }
 
-fn entry(context: &Context<'_>, label: &str, name: String, follows: bool) -> Option<Entry> {
+fn entry(context: &Context<'_>, options: &Parsed<'_>, label: &str, name: String, follows: bool) -> Option<Entry> {
     let info = context.path(&name).and_then(|path| fs::info(&path, follows).or_else(|_| fs::info(&path, false)));
-    Some(Entry { label: label.to_owned(), info: context.check(&name, info)?, name })
+    let info = context.check(&name, info)?;
+
+    let read = || permissions::get(&context.shell.path(&name), info.kind != Kind::Symlink);
+    let attributes = context.check(&name, (is_long(options) || options.has("F")).then(read).transpose())?;
+    Some(Entry { label: label.to_owned(), info, attributes, name })
 }
 
 fn time(options: &Parsed<'_>, info: &Info) -> Time {
@@ -101,6 +110,7 @@ fn in_order(options: &Parsed<'_>, entries: Vec<Entry>) -> Vec<Entry> {
 }
 
 fn print(context: &Context<'_>, options: &Parsed<'_>, entries: &[Entry]) -> Result<(), Failure> {
+    let names = is_long(options).then(|| [Accounts::users(), Accounts::groups()]);
     let mut lines = Vec::new();
     for entry in entries {
         let mut line = String::new();
@@ -110,8 +120,8 @@ fn print(context: &Context<'_>, options: &Parsed<'_>, entries: &[Entry]) -> Resu
         if options.has("s") {
             line += &format!("{:6} ", entry.info.usage() / 1024);
         }
-        if is_long(options) {
-            line += &details(context, options, &entry.info)?;
+        if let Some(names) = &names {
+            line += &details(context, options, entry, names)?;
         }
         line += &entry.label;
         match entry.info.kind {
@@ -120,6 +130,9 @@ fn print(context: &Context<'_>, options: &Parsed<'_>, entries: &[Entry]) -> Resu
             }
             Kind::Symlink if options.has("F") => line.push('@'),
             Kind::Directory if options.has_any("Fp") => line.push('/'),
+            Kind::File if options.has("F") && entry.attributes.is_some_and(|own| own.mode & 0o111 != 0) => {
+                line.push('*')
+            }
             _ => {}
         }
         lines.push(line);
@@ -133,15 +146,21 @@ fn print(context: &Context<'_>, options: &Parsed<'_>, entries: &[Entry]) -> Resu
     Ok(())
 }
 
-/// Returns the columns before the name in a long listing. WASI has neither owners nor modes, so these are placeholders.
-fn details(context: &Context<'_>, options: &Parsed<'_>, info: &Info) -> Result<String, String> {
-    let mode = match info.kind {
-        Kind::File => "-rw-rw-rw-".to_owned(),
-        Kind::Directory => "drwxrwxrwx".to_owned(),
-        Kind::Symlink => "lrwxrwxrwx".to_owned(),
-        Kind::Special(letter) => format!("{letter}rw-rw-rw-"),
+/// Returns the columns before the name in a long listing.
+fn details(
+    context: &Context<'_>,
+    options: &Parsed<'_>,
+    entry: &Entry,
+    names: &[Accounts; 2],
+) -> Result<String, Failure> {
+    let info = &entry.info;
+    let Attributes { mode, user, group } = entry.attributes.ok_or("the mode is unknown")?;
+    let mode = format!("{}{}", info.kind.letter(), mode::letters(mode));
+    let [user, group] = match options.has("n") {
+        true => [user.to_string(), group.to_string()],
+        false => [names[0].label(user), names[1].label(group)],
     };
-    let owner = if options.has("n") { "0" } else { "root" };
+
     let size = if options.has("h") { format!("{:>7}", human_size(info.size)) } else { format!("{:9}", info.size) };
     let time = time(options, info);
     let format = match Time::now().seconds.saturating_sub(time.seconds) {
@@ -150,7 +169,7 @@ fn details(context: &Context<'_>, options: &Parsed<'_>, info: &Info) -> Result<S
         _ => "%b %e  %Y",
     };
     let date = Zone::from_environment(context).unwrap_or(&Zone::default()).format(format, time)?;
-    Ok(format!("{mode} {:4} {owner:8} {owner:8} {size} {date} ", info.links))
+    Ok(format!("{mode} {:4} {user:8} {group:8} {size} {date} ", info.links))
 }
 
 fn print_columns(context: &Context<'_>, cells: &[String], width: usize, is_by_row: bool) -> io::Result<()> {

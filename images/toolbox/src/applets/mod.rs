@@ -1,5 +1,6 @@
 //! The applets, which are the commands other than the shell. Each is a function of its arguments and three streams.
 
+mod accounts;
 mod awk;
 mod base64;
 mod checksum;
@@ -13,6 +14,7 @@ mod dd;
 #[cfg(target_family = "wasm")]
 mod declaration;
 mod df;
+mod dig;
 mod du;
 mod dump;
 mod echo;
@@ -23,6 +25,7 @@ mod files;
 mod find;
 mod format;
 mod fs;
+mod getent;
 mod grep;
 mod gzip;
 mod head;
@@ -30,10 +33,12 @@ mod identity;
 mod lines;
 mod links;
 mod listing;
-mod modes;
+mod mode;
 mod names;
 mod nc;
 mod net;
+mod nmeter;
+mod ownership;
 pub(crate) mod regex;
 mod sed;
 mod seq;
@@ -42,6 +47,7 @@ mod sort;
 mod stat;
 mod tail;
 mod tar;
+mod telnet;
 mod test;
 mod text;
 mod timeout;
@@ -123,9 +129,9 @@ static APPLETS: &[(&str, Applet)] = &[
     ("base64", base64::run),
     ("basename", names::basename),
     ("cat", text::cat),
-    ("chgrp", modes::chown),
-    ("chmod", modes::chmod),
-    ("chown", modes::chown),
+    ("chgrp", ownership::chown),
+    ("chmod", ownership::chmod),
+    ("chown", ownership::chown),
     ("cmp", compare::cmp),
     ("cp", copy::cp),
     ("curl", curl::run),
@@ -134,6 +140,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("dd", dd::run),
     ("df", df::run),
     ("diff", compare::diff),
+    ("dig", dig::run),
     ("dirname", names::dirname),
     ("dos2unix", lines::dos2unix),
     ("du", du::run),
@@ -146,6 +153,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("fgrep", grep::run),
     ("find", find::run),
     ("fold", lines::fold),
+    ("getent", getent::run),
     ("grep", grep::run),
     ("gunzip", gzip::run),
     ("gzip", gzip::run),
@@ -163,6 +171,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("mv", copy::mv),
     ("nc", waiting::blocking),
     ("nl", lines::nl),
+    ("nmeter", waiting::blocking),
     ("nohup", waiting::blocking),
     ("nproc", identity::nproc),
     ("nslookup", net::nslookup),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use guest_support::net::{self, Interest};
 
+use super::telnet::Negotiation;
 use super::{Context, Failure, Status, strerror};
 use crate::cmdline::{self, Parsed};
 use crate::shell::scheduler;
@@ -14,7 +15,7 @@ use crate::stream::Stream;
 use crate::watch::{Stop, Watch, seconds};
 
 const USAGE: &str =
-    "usage: nc [-46Nnuvz] [-w SECONDS] [-q SECONDS] [-s ADDRESS] [-p PORT] HOST PORT, or nc -l [-k] [-p] PORT";
+    "usage: nc [-46Nntuvz] [-w SECONDS] [-q SECONDS] [-s ADDRESS] [-p PORT] HOST PORT, or nc -l [-k] [-p] PORT";
 /// Size of one read from the input.
 const INPUT_BYTES: usize = 8 * 1024;
 /// Size of one read from the network, which holds the largest datagram.
@@ -44,7 +45,7 @@ struct Netcat<'a> {
 
 /// `nc [OPTION]… HOST PORT` or `nc -l [OPTION]… [HOST] PORT`.
 pub(super) async fn run(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "46Nnuvzlkdw:q:s:p:e:", &[])?;
+    let options = cmdline::parse(context.operands(), "46Nntuvzlkdw:q:s:p:e:", &[])?;
     if options.has("e") {
         return Err(Failure::from("-e: a guest cannot start processes; use a pipeline".to_owned()));
     }
@@ -278,6 +279,7 @@ impl Netcat<'_> {
         let failed = |error| Failure::from(strerror(&error));
         let (mut watch, mut buffer, mut unsent) = (self.watch(), vec![0; RECEIVE_BYTES], Vec::new());
         let (mut input_ended_at, mut is_receiving) = (None::<Instant>, true);
+        let mut negotiation = self.options.has("t").then(Negotiation::default);
         while let Some(mut left) = time_left(&watch)? {
             let mut is_busy = false;
             let wants_input = unsent.is_empty() && input_ended_at.is_none() && link.sender().is_some();
@@ -300,6 +302,11 @@ impl Netcat<'_> {
                 is_busy = true;
             }
             if is_receiving && let Some(count) = net::ready(self.receive(&mut link, &mut buffer)).map_err(failed)? {
+                // Nothing can be sent once the input has ended, and a peer that does not read gets no further replies.
+                let can_reply = (input_ended_at.is_none() || self.options.has("d")) && unsent.len() < RECEIVE_BYTES;
+                if let Some(negotiation) = negotiation.as_mut().filter(|_| can_reply) {
+                    negotiation.refuse(&buffer[..count], &mut unsent);
+                }
                 output.write_all(&buffer[..count])?;
                 output.flush()?;
                 is_receiving = count > 0 || !matches!(link, Link::Tcp(_));

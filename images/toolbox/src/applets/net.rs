@@ -9,9 +9,12 @@ use guest_support::net;
 use super::{Context, Failure, Status};
 use crate::watch::{self, Stop, Watch};
 
+/// The addresses of a name.
+type Lookup = Result<Vec<IpAddr>, net::Error>;
+
 /// The options of a lookup.
 #[derive(Default)]
-struct Query {
+pub(super) struct Query {
     wants_ipv6: Option<bool>,
     /// Maximum duration of one attempt.
     timeout: Option<Duration>,
@@ -22,7 +25,8 @@ struct Query {
 }
 
 impl Query {
-    fn apply(&mut self, option: &str) -> Result<(), String> {
+    /// Applies an option of `nslookup`.
+    pub(super) fn apply(&mut self, option: &str) -> Result<(), String> {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         let invalid = || format!("{option}: invalid number");
         match name {
@@ -47,7 +51,8 @@ impl Query {
         Ok(())
     }
 
-    fn resolve(&self, context: &Context<'_>, name: &str) -> Result<Vec<IpAddr>, Failure> {
+    /// Looks up a name, with the retries. The outer error is a signal.
+    pub(super) fn attempt(&self, context: &Context<'_>, name: &str) -> Result<Lookup, Failure> {
         let is_relative = !name.ends_with('.') && name.parse::<IpAddr>().is_err();
         let full_name = format!("{name}{}", if self.skips_search_path && is_relative { "." } else { "" });
         let mut retries = 0..self.retries;
@@ -55,16 +60,16 @@ impl Query {
             let mut watch = Watch::new(context.shell);
             watch.total = self.timeout;
             let error = match net::resolve(&full_name, &mut || watch.check().is_ok()) {
-                Ok(addresses) => return Ok(addresses),
+                Ok(addresses) => return Ok(Ok(addresses)),
                 Err(error) => error,
             };
-            let cause = match watch.check() {
+            let error = match watch.check() {
                 Err(Stop::Signal(status)) => return Err(Failure::Interrupted(status)),
-                Err(Stop::Timeout) => "the resolver timed out".to_owned(),
-                Ok(_) => error.to_string(),
+                Err(Stop::Timeout) => net::Error::Resolver("the resolver timed out"),
+                Ok(_) => error,
             };
             if matches!(error, net::Error::NameNotFound) || retries.next().is_none() {
-                return Err(format!("can't resolve '{name}': {cause}").into());
+                return Ok(Err(error));
             }
         }
     }
@@ -82,7 +87,7 @@ pub(super) fn nslookup(context: &mut Context<'_>) -> Status {
             .print_error(format_args!("ignoring the server {server}: lookups use the pod's resolver; set dnsConfig"));
     }
     let started = Instant::now();
-    let mut addresses = query.resolve(context, name)?;
+    let mut addresses = query.attempt(context, name)?.map_err(|cause| format!("can't resolve '{name}': {cause}"))?;
     if query.prints_duration {
         context.print(&format!("Query #0 completed in {}ms:", started.elapsed().as_millis()))?;
     }

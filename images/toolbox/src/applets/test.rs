@@ -5,7 +5,8 @@ use std::fs::Metadata;
 use std::io::IsTerminal;
 
 use super::fs::{self, Kind};
-use super::{Context, Failure, Status};
+use super::{Context, Failure, Status, mode, user};
+use crate::permissions::{self, Attributes};
 use crate::stream::Stream;
 
 /// `test EXPRESSION`, `[ EXPRESSION ]`.
@@ -92,13 +93,17 @@ impl<'a> Test<'a, '_, '_> {
     fn check(&self, operator: &str, operand: &str) -> Result<bool, String> {
         let Ok(path) = self.context.path(operand) else { return Ok(operator == "-z") };
         let is = |check: fn(&Metadata) -> bool| path.metadata().is_ok_and(|meta| check(&meta));
+        let has = |check: &dyn Fn(Attributes) -> bool| permissions::get(&path, true).is_ok_and(check);
         Ok(match operator {
             "-n" => !operand.is_empty(),
             "-z" => operand.is_empty(),
-            // WASI has no modes, so an existing file is readable, writable and executable as far as the volume allows.
-            "-e" | "-x" if operand.starts_with('/') && self.context.shell.locate(operand).is_some() => true,
-            "-w" if fs::is_read_only(&path) => false,
-            "-e" | "-r" | "-w" | "-x" => path.exists() || operand.starts_with("/dev/std") || operand == "/dev/null",
+            // The applets and the standard streams need not be files.
+            "-e" | "-x" if operand.starts_with('/') && crate::shell::is_built_in(operand) => true,
+            "-e" | "-r" | "-w" if operand.starts_with("/dev/std") || operand == "/dev/null" => true,
+            "-e" => path.exists(),
+            "-r" => permissions::access(&path, 4).is_ok(),
+            "-w" => permissions::access(&path, 2).is_ok(),
+            "-x" => permissions::access(&path, 1).is_ok(),
             "-f" => is(Metadata::is_file),
             "-d" => is(Metadata::is_dir),
             "-s" => is(|meta| meta.len() > 0),
@@ -108,8 +113,11 @@ impl<'a> Test<'a, '_, '_> {
                 let letter = char::from(operator.as_bytes()[1].to_ascii_lowercase());
                 fs::info(&path, true).is_ok_and(|info| info.kind == Kind::Special(letter))
             }
-            // WASI has no mode bits.
-            "-u" | "-g" | "-k" => false,
+            "-u" => has(&|own| own.mode & mode::SET_USER_ID != 0),
+            "-g" => has(&|own| own.mode & mode::SET_GROUP_ID != 0),
+            "-k" => has(&|own| own.mode & mode::STICKY != 0),
+            "-O" => has(&|own| user::ids("Uid:").first() == Some(&own.user)),
+            "-G" => has(&|own| user::ids("Gid:").first() == Some(&own.group)),
             "-t" => match operand.parse().map(|number| self.context.shell.fds.stream(number)) {
                 Ok(Stream::Stdin) => std::io::stdin().is_terminal(),
                 Ok(Stream::Stdout) => std::io::stdout().is_terminal(),
@@ -152,5 +160,5 @@ fn is_binary(word: &str) -> bool {
 }
 
 fn is_unary(word: &str) -> bool {
-    word.len() == 2 && word.starts_with('-') && "nzerwxfdshLcbpSugkt".contains(&word[1..])
+    word.len() == 2 && word.starts_with('-') && "nzerwxfdshLcbpSugktOG".contains(&word[1..])
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write;
 
+use super::accounts::Accounts;
 use super::{Context, Status};
 use crate::cmdline;
 
@@ -13,22 +14,21 @@ struct Id {
 }
 
 impl Id {
-    /// Returns the IDs in a line of `/proc/self/status`, with their names from `/etc/passwd` or `/etc/group`.
-    fn read(field: &str, database: &str) -> Vec<Self> {
-        let [status, database] =
-            ["/proc/self/status", database].map(|path| fs::read_to_string(path).unwrap_or_default());
-        let numbers = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or("0");
-        let with_name = |number: u32| {
-            let entry = database.lines().find(|line| line.split(':').nth(2) == Some(&number.to_string()));
-            let name = entry.and_then(|line| line.split(':').next()).or((number == 0).then_some("root"));
-            Self { number, name: name.map(String::from) }
-        };
-        numbers.split_whitespace().flat_map(str::parse).map(with_name).collect()
+    /// Returns the IDs in a line of `/proc/self/status`, with their names.
+    fn read(field: &str, names: &Accounts) -> Vec<Self> {
+        ids(field).into_iter().map(|number| Self { number, name: names.name(number).map(String::from) }).collect()
     }
 
     fn user() -> Vec<Self> {
-        Self::read("Uid:", "/etc/passwd").into_iter().take(1).collect()
+        Self::read("Uid:", &Accounts::users()).into_iter().take(1).collect()
     }
+}
+
+/// Returns the IDs in a line of `/proc/self/status`, such as `Uid:`.
+pub(super) fn ids(field: &str) -> Vec<u32> {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let numbers = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or("0");
+    numbers.split_whitespace().flat_map(str::parse).collect()
 }
 
 /// `id [-u|-g|-G] [-n] [-r]`.
@@ -37,8 +37,9 @@ pub(super) fn id(context: &mut Context<'_>) -> Status {
     if let Some(name) = options.operands.first() {
         return Err(format!("{name}: only the container's own user is known; omit the name").into());
     }
-    let group = Id::read("Gid:", "/etc/group").into_iter().take(1).collect();
-    let all = [("u", "uid", Id::user()), ("g", "gid", group), ("G", "groups", Id::read("Groups:", "/etc/group"))];
+    let group = Id::read("Gid:", &Accounts::groups()).into_iter().take(1).collect();
+    let all =
+        [("u", "uid", Id::user()), ("g", "gid", group), ("G", "groups", Id::read("Groups:", &Accounts::groups()))];
     let chosen: Vec<_> = all.iter().filter(|(flag, ..)| options.has(flag)).collect();
     let mut status = 0;
     let words: Vec<String> = match chosen[..] {

@@ -1,6 +1,6 @@
 //! The applets that spend their time waiting. They are futures, so any number of them can run at once.
 
-use super::{Context, Status, awk, env, nc, sleep, tail, text, timeout};
+use super::{Context, Status, awk, env, nc, nmeter, sleep, tail, text, timeout};
 use crate::shell::Shell;
 use crate::shell::scheduler::block_on;
 use crate::stream::Stream;
@@ -8,7 +8,7 @@ use crate::stream::Stream;
 /// Returns whether a command should be started with [`run`].
 pub(crate) fn can_wait(shell: &Shell, name: &str, args: &[String]) -> bool {
     match name {
-        "env" | "nc" | "nohup" | "sleep" | "timeout" | "usleep" => true,
+        "env" | "nc" | "nmeter" | "nohup" | "sleep" | "timeout" | "usleep" => true,
         "tail" => args.iter().any(|arg| arg.starts_with('-') && arg.contains(['f', 'F'])),
         "cat" => {
             let is_file = |arg: &String| !arg.starts_with('-') && shell.path(arg).is_file();
@@ -43,6 +43,7 @@ async fn start(context: &mut Context<'_>) -> Status {
         "cat" => text::cat_into_pipe(context).await,
         "env" => env::env(context).await,
         "nc" => nc::run(context).await,
+        "nmeter" => nmeter::run(context).await,
         "nohup" => timeout::nohup(context).await,
         "sleep" => sleep::run(context).await,
         "timeout" => timeout::timeout(context).await,

@@ -64,6 +64,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         headers,
         body,
         connect_timeout: watch.idle,
+        source: None,
         is_direct: options.has("no-proxy") || options.value("Y") == Some("off"),
     };
     for _ in 0..=MAX_REDIRECTS {

@@ -89,7 +89,7 @@ impl<'a> Items<'a> {
         while batch.len() < max_count && max_lines > 0 {
             let Some(item) = self.pending.pop_front() else {
                 let Some(line) = read_line(&mut self.input, self.delimiter.unwrap_or(b'\n'))? else { break };
-                self.split(&String::from_utf8_lossy(chomp(&line, self.delimiter.unwrap_or(b'\n'))))?;
+                self.split(&crate::shell::bytes::decode(chomp(&line, self.delimiter.unwrap_or(b'\n'))))?;
                 continue;
             };
             if self.end == Some(&item) {

@@ -10,6 +10,7 @@ mod wasi;
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -96,6 +97,8 @@ pub(crate) struct Request {
     pub(crate) headers: Headers,
     pub(crate) body: Option<Body>,
     pub(crate) connect_timeout: Option<Duration>,
+    /// The local address, which only a direct `http` request can have.
+    pub(crate) source: Option<IpAddr>,
     /// Whether an `http` request uses a socket, which bypasses any proxy. An `https` request needs the node for TLS.
     #[cfg_attr(not(target_env = "p2"), allow(dead_code, reason = "only wasi:http uses a proxy"))]
     pub(crate) is_direct: bool,
@@ -165,6 +168,9 @@ impl Request {
         if let Some((name, _)) = headers.0.iter().find(|(name, value)| !is_token(name) || value.contains(['\r', '\n']))
         {
             return Err(Error::Invalid(format!("invalid header '{name}'")));
+        }
+        if self.source.is_some() && self.url.is_https {
+            return Err(Error::Unsupported("https: the node selects the local address; omit --interface".to_owned()));
         }
         #[cfg(target_env = "p2")]
         match wasi::fields(&headers) {

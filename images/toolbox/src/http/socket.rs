@@ -78,7 +78,8 @@ fn connect(request: &Request, watch: &Watch<'_>) -> Result<TcpStream, Error> {
     };
     let left = watch.check()?;
     let timeout = request.connect_timeout.map_or(left, |timeout| timeout.min(left));
-    let connected = net::connect(&addresses, request.url.port, None, Some(timeout), &mut || watch.check().is_ok());
+    let source = request.source.map(|address| (address, 0).into());
+    let connected = net::connect(&addresses, request.url.port, source, Some(timeout), &mut || watch.check().is_ok());
     connected.map_err(|error| match error {
         net::Error::Cancelled => watch.stop().into(),
         net::Error::Io(error) if error.kind() == io::ErrorKind::TimedOut => Stop::Timeout.into(),

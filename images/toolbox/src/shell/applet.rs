@@ -21,9 +21,9 @@ use crate::stream::Stream;
 
 /// The applets that never read their standard input.
 #[rustfmt::skip]
-const IGNORE_INPUT: [&str; 34] = [
-    "[", "basename", "chgrp", "chmod", "chown", "date", "df", "dirname", "du", "echo", "expr", "false", "find",
-    "hostname", "id", "kill", "ln", "ls", "mkdir", "mktemp", "nslookup", "printenv", "printf", "pwd", "readlink",
+const IGNORE_INPUT: [&str; 36] = [
+    "[", "basename", "chgrp", "chmod", "chown", "date", "df", "dig", "dirname", "du", "echo", "expr", "false", "find",
+    "getent", "hostname", "id", "kill", "ln", "ls", "mkdir", "mktemp", "nslookup", "printenv", "printf", "pwd", "readlink",
     "realpath", "rmdir", "seq", "stat", "test", "touch", "true", "wget", "which",
 ];
 /// The applets that print nothing before their input ends, so that an early start would usually only occupy the stack.

@@ -4,7 +4,7 @@ mod applet;
 mod arith;
 mod assign;
 mod builtins;
-mod bytes;
+pub(crate) mod bytes;
 mod command;
 mod conditional;
 mod exec;
@@ -33,10 +33,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use crate::permissions;
 use crate::stream::{Descriptors, Stream};
 use options::Options;
 use process::Process;
-pub(crate) use program::program_name;
+pub(crate) use program::{is_built_in, program_name};
 pub(crate) use redirect::strerror;
 use scheduler::boxed;
 pub(crate) use variables::Variables;
@@ -92,7 +93,7 @@ pub(crate) struct Shell {
     traps: Vec<(i32, String)>,
     jobs: jobs::Jobs,
     special: special::Special,
-    umask: u32,
+    pub(crate) umask: u32,
     /// The directories that `pushd` has saved.
     directories: Vec<PathBuf>,
     /// The line of the running command.
@@ -123,9 +124,9 @@ impl Shell {
         let mut vars = Variables::from_environment();
         // The node passes the container's working directory in PWD, because WASI has no such concept.
         let cwd = vars.value("PWD").filter(|dir| dir.starts_with('/')).map_or_else(current_dir, PathBuf::from);
-        vars.initialize("PWD", &cwd.to_string_lossy());
+        vars.initialize("PWD", &bytes::from_path(&cwd));
         let (name, fds, process) = ("sh".to_owned(), Descriptors::standard(), Process::new(None, 0));
-        Shell { name, vars, cwd, fds, process, umask: 0o022, ..Shell::default() }
+        Shell { name, vars, cwd, fds, process, umask: permissions::DEFAULT_UMASK, ..Shell::default() }
     }
 
     /// Runs an applet, a script or `sh` with its arguments, and exits the instance.
@@ -182,7 +183,9 @@ impl Shell {
 
     /// Resolves a path against the shell's working directory.
     pub(crate) fn path(&self, path: impl AsRef<Path>) -> PathBuf {
-        self.cwd.join(path)
+        // Shells with different masks take turns, and each resolves a path before it creates a file.
+        permissions::set_umask(self.umask);
+        system_path(&self.cwd, path.as_ref())
     }
 
     /// Writes a message to standard error.
@@ -219,4 +222,18 @@ fn flush() {
 
 fn current_dir() -> PathBuf {
     std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"))
+}
+
+/// Returns the path with which the system finds a file from the directory `cwd`.
+fn system_path(cwd: &Path, path: &Path) -> PathBuf {
+    let path = bytes::to_path(cwd.join(path));
+    // WASI confines `..` to the preopened directory at which a path starts. The dot selects the root.
+    match path.strip_prefix("/") {
+        Ok(_) if cfg!(target_os = "wasi") && path.iter().any(|name| name == "..") => {
+            let mut from_root = std::ffi::OsString::from("/.");
+            from_root.push(&path);
+            from_root.into()
+        }
+        _ => path,
+    }
 }

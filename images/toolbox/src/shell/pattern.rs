@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::path::Path;
 
+use super::{bytes, system_path};
+
 /// Returns whether the pattern matches the whole text. A backslash escapes the next character.
 pub(crate) fn matches(pattern: &[char], text: &[char]) -> bool {
     let (mut p, mut t) = (0, 0);
@@ -66,17 +68,17 @@ fn entries(cwd: &Path, base: &str, part: &str, shows_hidden: bool) -> Vec<String
     let (part, slash) = part.split_at(part.trim_end_matches('/').len());
     if !has_wildcards(part) {
         let path = format!("{base}{}{slash}", unescaped(part));
-        return if cwd.join(&path).symlink_metadata().is_ok() { vec![path] } else { Vec::new() };
+        return if system_path(cwd, path.as_ref()).symlink_metadata().is_ok() { vec![path] } else { Vec::new() };
     }
-    let Ok(entries) = std::fs::read_dir(cwd.join(base)) else { return Vec::new() };
+    let Ok(entries) = std::fs::read_dir(system_path(cwd, base.as_ref())) else { return Vec::new() };
     let pattern: Vec<char> = part.chars().collect();
     let mut found = Vec::new();
     for entry in entries.flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
+        let name = bytes::from_path(entry.file_name());
         let is_hidden = name.starts_with('.') && !part.trim_start_matches('\\').starts_with('.') && !shows_hidden;
         if !is_hidden && matches(&pattern, &name.chars().collect::<Vec<_>>()) {
             let path = format!("{base}{name}{slash}");
-            if slash.is_empty() || cwd.join(&path).is_dir() {
+            if slash.is_empty() || system_path(cwd, path.as_ref()).is_dir() {
                 found.push(path);
             }
         }

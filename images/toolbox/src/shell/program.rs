@@ -96,11 +96,16 @@ impl Shell {
 
     /// Returns the path of a program. That of an applet is in `/bin`, although no such file exists.
     pub(crate) fn locate(&self, name: &str) -> Option<String> {
-        if is_applet(name) || matches!(program_name(name), "sh" | "busybox") {
+        if is_built_in(name) {
             return Some(if name.contains('/') { name.to_owned() } else { format!("/bin/{name}") });
         }
         self.search(name)
     }
+}
+
+/// Returns whether a name or a path stands for an applet, the shell or the toolbox itself.
+pub(crate) fn is_built_in(path: &str) -> bool {
+    is_applet(path) || matches!(program_name(path), "sh" | "busybox")
 }
 
 pub(super) fn is_applet(path: &str) -> bool {

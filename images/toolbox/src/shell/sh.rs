@@ -79,7 +79,7 @@ impl Shell {
         self.special.seconds = Some((Instant::now(), 0));
         self.options.switch(Options::EXPAND_ALIASES, !is_bash);
         let path = self.vars.value("PATH").unwrap_or(DEFAULT_PATH).to_owned();
-        let (cwd, parent_id) = (self.cwd.to_string_lossy().into_owned(), old.special.shell_id.to_string());
+        let (cwd, parent_id) = (super::bytes::from_path(&self.cwd), old.special.shell_id.to_string());
         for (name, value) in [("PATH", &*path), ("PWD", &cwd), ("PPID", &parent_id), ("IFS", " \t\n"), ("OPTIND", "1")]
         {
             self.vars.initialize(name, value);

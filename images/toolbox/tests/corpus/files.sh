@@ -101,3 +101,17 @@ basename /a/b.tar.gz .gz; basename -s .c a.c b.c; basename a/; basename -- -x; d
 echo 1 > t; echo 2 > s; ln -s t l; cp s l; cat t; cp l t; echo $?; cat t; mkdir d; touch d/f; ln -s d m; rm -r m/; ls . d
 ### tolerated-removal-errors
 mkdir d; touch d/f; rmdir --ignore-fail-on-non-empty d; echo $?; rm -f d/f/x; echo $?
+### symbolic-modes
+touch f; mkdir d; for mode in 640 u+x g=u o=g,u-w go=r,a+X +w -w =r u=rwx,go= ug+rw-x 0751 go-rwx; do chmod $mode f; stat -c '%a %A %04a' f; done
+chmod 1777 d; stat -c '%a %A %f' d; [ -k d ] && echo sticky; chmod -v 750 d; chmod -c 750 d; chmod -x f; [ -x f ] || echo plain
+### modes-of-new-files
+umask 027; touch a; mkdir b; mkdir -m 711 c; echo > d; stat -c %a a b c d "$(mktemp -p .)" "$(mktemp -d -p .)"
+umask 002; mkdir -p e/f; echo > e/g; stat -c %a e e/f e/g
+### modes-of-copies
+umask 022; mkdir d; echo > d/run; chmod 775 d/run; chmod 750 d; cp -r d plain; cp -a d kept; mkdir x; tar c d | tar x -C x
+stat -c '%n %a' plain plain/run kept kept/run x/d x/d/run; ls -F d; ls -l d | cut -c 1-10 | tail -n 1
+### find-by-mode
+umask 022; touch a b c; chmod 600 a; chmod 755 b; find . -type f -perm 600; find . -type f -perm -044 | sort; find . -type f -perm /111
+find . -type f ! -user "$(stat -c %u a)"; find a -group "$(stat -c %g a)"
+### trailing-slashes
+mkdir -p a/b c/ d; rm -r a/; rmdir c/; mv d/ e/; ls

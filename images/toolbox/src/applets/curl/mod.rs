@@ -22,6 +22,7 @@ const EXIT_WRITE: i32 = 23;
 const EXIT_READ: i32 = 26;
 const EXIT_TIMEOUT: i32 = 28;
 const EXIT_TLS: i32 = 35;
+const EXIT_INTERFACE: i32 = 45;
 const EXIT_REDIRECTS: i32 = 47;
 const EXIT_EMPTY: i32 = 52;
 const EXIT_RECEIVE: i32 = 56;
@@ -204,7 +205,8 @@ fn first_request(options: &Options<'_>, url: &str, body: Option<Body>) -> Result
         headers: options.headers.clone(),
         body,
         connect_timeout: options.connect_timeout,
-        is_direct: false,
+        source: options.source,
+        is_direct: options.source.is_some(),
     })
 }
 

@@ -1,8 +1,11 @@
 //! The command line of `curl`.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use super::{CurlError, EXIT_READ, EXIT_USAGE};
+use guest_support::net;
+
+use super::{CurlError, EXIT_INTERFACE, EXIT_READ, EXIT_USAGE};
 use crate::applets::{Context, strerror};
 use crate::http::{Headers, TRUST_REMEDY, basic_authorization};
 use crate::watch::seconds;
@@ -26,6 +29,7 @@ const LETTERS: &[(char, &str)] = &[
     ('k', "insecure"),
     ('m', "max-time"),
     ('o', "output"),
+    ('q', "disable"),
     ('s', "silent"),
     ('u', "user"),
     ('v', "verbose"),
@@ -46,6 +50,7 @@ pub(super) struct Options<'a> {
     pub(super) write_out: String,
     pub(super) max_time: Option<Duration>,
     pub(super) connect_timeout: Option<Duration>,
+    pub(super) source: Option<IpAddr>,
     pub(super) max_redirects: u32,
     pub(super) retries: u32,
     pub(super) retry_delay: Option<Duration>,
@@ -131,8 +136,9 @@ impl<'a> Options<'a> {
             "retry-connrefused" => self.retries_refused = true,
             "retry-all-errors" => self.retries_all = true,
             // These select the only behaviour that exists, or request compression that a server need not apply.
-            "no-buffer" | "globoff" | "no-progress-meter" | "http1.1" | "compressed" => {}
+            "disable" | "no-buffer" | "globoff" | "no-progress-meter" | "http1.1" | "compressed" => {}
             "url" => self.urls.push(value()?),
+            "interface" => self.source = Some(source_address(context, value()?)?),
             "output" => self.outputs.push(Some(value()?)),
             "request" => self.method = Some(value()?),
             "upload-file" => self.upload = Some(value()?),
@@ -191,4 +197,18 @@ impl<'a> Options<'a> {
         // `-H 'Name:'` removes a default header.
         headers.0.retain(|(_, value)| !value.is_empty());
     }
+}
+
+/// Returns the address for `--interface`, whose value is an address, a host name, or `lo` or `eth0`.
+fn source_address(context: &Context<'_>, value: &str) -> Result<IpAddr, CurlError> {
+    let host = match value.trim_start_matches("if!").trim_start_matches("host!") {
+        "lo" => "127.0.0.1",
+        // The unspecified address stands for that of the pod.
+        "eth0" => "0.0.0.0",
+        host => host,
+    };
+    let addresses = net::resolve(host, &mut || context.check_signals().is_ok());
+    addresses
+        .map(|all| all[0])
+        .map_err(|error| CurlError::new(EXIT_INTERFACE, format!("Couldn't bind to '{value}': {error}")))
 }

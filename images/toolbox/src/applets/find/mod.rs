@@ -8,6 +8,8 @@ use super::fs::{self, Kind};
 use super::regex::Regex;
 use super::walk::{Entry, Follow, Walk};
 use super::{Context, Failure, Status};
+use crate::permissions;
+use crate::shell::bytes;
 
 /// Maximum number of bytes of file names for one run of `-exec … +`.
 const MAX_BATCH: usize = 64 * 1024;
@@ -30,6 +32,15 @@ enum Node {
     Newer(Time),
     SameFile((u64, u64)),
     Empty,
+    /// The bits `mask` of the mode equal `bits`.
+    Mode {
+        mask: u32,
+        bits: u32,
+    },
+    User(u32),
+    Group(u32),
+    /// The container's user has this access to the file.
+    Access(u32),
     Prune,
     Quit,
     Delete,
@@ -95,6 +106,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
 impl Search {
     fn evaluate(&mut self, context: &Context<'_>, node: &Node, entry: &Entry) -> Result<bool, Failure> {
         let Entry { name, path, info, .. } = entry;
+        let attributes = || context.check(name, permissions::get(path, info.kind != Kind::Symlink));
         match node {
             Node::All(nodes) | Node::Any(nodes) => {
                 let decisive = matches!(node, Node::Any(_));
@@ -117,6 +129,10 @@ impl Search {
             Node::Compare(quantity, order, number) => return Ok(self.measure(quantity, info).cmp(number) == *order),
             Node::Newer(time) => return Ok(info.modified > *time),
             Node::SameFile(id) => return Ok(info.id == *id),
+            Node::Mode { mask, bits } => return Ok(attributes().is_some_and(|own| own.mode & mask == *bits)),
+            Node::User(user) => return Ok(attributes().is_some_and(|own| own.user == *user)),
+            Node::Group(group) => return Ok(attributes().is_some_and(|own| own.group == *group)),
+            Node::Access(wanted) => return Ok(permissions::access(path, *wanted).is_ok()),
             Node::Empty if info.is_dir() => {
                 return Ok(context.check(name, fs::list(path)).is_some_and(|names| names.is_empty()));
             }
@@ -132,7 +148,9 @@ impl Search {
             }
             Node::Prune => self.prunes = true,
             Node::Quit => self.quits = true,
-            Node::Print(terminator) => write_line(&mut context.output.clone(), name.as_bytes(), *terminator)?,
+            Node::Print(terminator) => {
+                write_line(&mut context.output.clone(), &bytes::encode(name.as_bytes()), *terminator)?
+            }
             Node::Collect(index) => {
                 let batch = &mut self.batches[*index];
                 batch.names.push(name.clone());

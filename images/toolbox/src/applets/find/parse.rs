@@ -3,9 +3,11 @@
 use std::cmp::Ordering;
 
 use super::{Batch, Node, Quantity, Search};
+use crate::applets::accounts::Accounts;
 use crate::applets::context::about;
 use crate::applets::date::Time;
 use crate::applets::fs::{self, Info, Kind};
+use crate::applets::mode::{self, Change};
 use crate::applets::regex::{Options, Regex};
 use crate::applets::walk::Follow;
 use crate::applets::{Context, Failure};
@@ -118,6 +120,12 @@ impl<'a> Parser<'a, '_> {
             }
             "-newer" => Node::Newer(self.file(word)?.modified),
             "-samefile" => Node::SameFile(self.file(word)?.id),
+            "-perm" => mode_test(self.next(word)?)?,
+            "-user" | "-uid" => Node::User(Accounts::users().id(self.next(word)?)?),
+            "-group" | "-gid" => Node::Group(Accounts::groups().id(self.next(word)?)?),
+            "-readable" => Node::Access(4),
+            "-writable" => Node::Access(2),
+            "-executable" => Node::Access(1),
             "-empty" => Node::Empty,
             "-prune" => Node::Prune,
             "-quit" => Node::Quit,
@@ -144,9 +152,7 @@ impl<'a> Parser<'a, '_> {
             "-follow" => self.search.follow = Follow::Always,
             "-mindepth" => self.search.min_depth = depth(self.next(word)?)?,
             "-maxdepth" => self.search.max_depth = depth(self.next(word)?)?,
-            "-perm" | "-executable" | "-user" | "-group" | "-xdev" => {
-                return Err(format!("{word}: WASI does not report modes, owners or devices"));
-            }
+            "-xdev" => return Err(format!("{word}: WASI does not report devices")),
             _ => return Err(format!("unrecognized: {word}")),
         }
         Ok(())
@@ -182,6 +188,16 @@ fn kind(letter: &str) -> Result<Kind, String> {
         b"l" => Kind::Symlink,
         [letter @ (b'b' | b'c' | b'p' | b's')] => Kind::Special(char::from(*letter)),
         _ => return Err(format!("-type {letter}: use f, d, l, b, c, p or s")),
+    })
+}
+
+/// Returns the test for exactly the bits of `MODE`, for all of `-MODE`, or for any of `/MODE`.
+fn mode_test(text: &str) -> Result<Node, String> {
+    let bits = Change::parse(text.strip_prefix(['-', '/', '+']).unwrap_or(text))?.apply(0, false, 0);
+    Ok(match text.chars().next() {
+        Some('-') => Node::Mode { mask: bits, bits },
+        Some('/' | '+') => Node::Not(Box::new(Node::Mode { mask: bits, bits: 0 })),
+        _ => Node::Mode { mask: mode::ALL, bits },
     })
 }
 

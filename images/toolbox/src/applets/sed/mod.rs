@@ -65,7 +65,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
-/// Replaces the contents of a file. A new file would lose the mode and the owner, which WASI cannot copy.
+/// Replaces the contents of a file. A new file would lose its other names, and perhaps its owner.
 pub(super) fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).open(path)?;
     let length = file.seek(SeekFrom::End(0))?;

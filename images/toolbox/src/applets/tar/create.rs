@@ -9,6 +9,8 @@ use crate::applets::context::{CHUNK, about};
 use crate::applets::fs::{self, Kind};
 use crate::applets::walk::{Entry, Follow, Walk};
 use crate::applets::{Context, Failure, Status, gzip};
+use crate::permissions::{self, Attributes};
+use crate::shell::bytes;
 
 /// Size of a header, and the unit that data is padded to.
 const RECORD: u64 = 512;
@@ -84,33 +86,39 @@ fn write_entry(
     first_name: Option<String>,
     output: &mut dyn Write,
 ) -> Result<bool, Failure> {
-    let (kind, mode, target) = match (entry.info.kind, first_name) {
-        (Kind::File, None) => (EntryType::Regular, 0o644, String::new()),
-        (Kind::File, Some(first_name)) => (EntryType::Link, 0o644, first_name),
-        (Kind::Directory, _) => (EntryType::Directory, 0o755, String::new()),
+    let (kind, target) = match (entry.info.kind, first_name) {
+        (Kind::File, None) => (EntryType::Regular, String::new()),
+        (Kind::File, Some(first_name)) => (EntryType::Link, first_name),
+        (Kind::Directory, _) => (EntryType::Directory, String::new()),
         (Kind::Symlink, _) => {
             let Some(target) = context.check(name, fs::link_target(&entry.path)) else { return Ok(false) };
-            (EntryType::Symlink, 0o777, target)
+            (EntryType::Symlink, target)
         }
         (Kind::Special(_), _) => {
             context.print_error(format_args!("{name}: special file ignored"));
             return Ok(false);
         }
     };
+    let attributes = permissions::get(&entry.path, kind != EntryType::Symlink);
+    let Some(attributes) = context.check(name, attributes) else { return Ok(false) };
+    let [stored_name, target] = [name, &target].map(|text| bytes::encode(text.as_bytes()));
+
     let mut file = None;
     if kind == EntryType::Regular {
         let Some(opened) = context.check(name, std::fs::File::open(&entry.path)) else { return Ok(false) };
         file = Some(opened);
     }
-    for (kind, text) in [(EntryType::GNULongLink, target.as_str()), (EntryType::GNULongName, name)] {
+    for (kind, text) in [(EntryType::GNULongLink, &target), (EntryType::GNULongName, &stored_name)] {
         if text.len() >= NAME_FIELD {
             let size = text.len() as u64 + 1;
-            output.write_all(header(kind, 0, "././@LongLink", "", size, 0).as_bytes())?;
-            write_data(context, &mut text.as_bytes(), size, output)?;
+            output.write_all(
+                header(kind, Attributes { mode: 0, user: 0, group: 0 }, b"././@LongLink", b"", size, 0).as_bytes(),
+            )?;
+            write_data(context, &mut text.as_slice(), size, output)?;
         }
     }
     let size = if file.is_some() { entry.info.size } else { 0 };
-    output.write_all(header(kind, mode, name, &target, size, entry.info.modified.seconds).as_bytes())?;
+    output.write_all(header(kind, attributes, &stored_name, &target, size, entry.info.modified.seconds).as_bytes())?;
     let Some(mut file) = file else { return Ok(false) };
     if write_data(context, &mut file, size, output)? > 0 {
         context.report(name, &io::Error::other("the file shrank while it was read; padded with zeros"));
@@ -127,16 +135,16 @@ fn write_data(context: &Context<'_>, input: &mut dyn Read, size: u64, output: &m
 }
 
 /// Returns a header. The names are copied as they are, because `Header::set_path` would remove a leading `./`.
-fn header(kind: EntryType, mode: u32, name: &str, target: &str, size: u64, modified: i64) -> Header {
+fn header(kind: EntryType, attributes: Attributes, name: &[u8], target: &[u8], size: u64, modified: i64) -> Header {
     let mut header = Header::new_gnu();
     let fields = header.as_old_mut();
     for (field, text) in [(&mut fields.name, name), (&mut fields.linkname, target)] {
-        field.iter_mut().zip(text.bytes()).for_each(|(slot, byte)| *slot = byte);
+        field.iter_mut().zip(text).for_each(|(slot, byte)| *slot = *byte);
     }
     header.set_entry_type(kind);
-    header.set_mode(mode);
-    header.set_uid(0);
-    header.set_gid(0);
+    header.set_mode(attributes.mode);
+    header.set_uid(attributes.user.into());
+    header.set_gid(attributes.group.into());
     header.set_size(size);
     header.set_mtime(modified.max(0) as u64);
     header.set_cksum();

@@ -9,15 +9,17 @@ use tar::{Archive, EntryType, Header};
 use super::{Request, confine, covers};
 use crate::applets::context::{about, read_up_to};
 use crate::applets::date::{Time, Zone};
-use crate::applets::{Context, Failure, Status, fs, gzip};
+use crate::applets::{Context, Failure, Status, fs, gzip, mode};
+use crate::permissions::{self, Attributes};
+use crate::shell::bytes;
 
 /// The work that waits for the end of the archive.
 #[derive(Default)]
 struct Deferred {
     /// The targets and paths of symlinks. Creating them last keeps other members from being written through them.
     symlinks: Vec<(String, PathBuf)>,
-    /// The times of directories, which each new entry would change.
-    times: Vec<(PathBuf, Time)>,
+    /// The directories. Each new entry would change their times, and their modes may forbid new entries.
+    directories: Vec<(PathBuf, Attributes, Time)>,
 }
 
 /// The header of a member.
@@ -27,6 +29,7 @@ struct Member {
     kind: EntryType,
     size: u64,
     modified: Time,
+    attributes: Attributes,
 }
 
 pub(super) fn run(context: &Context<'_>, request: &Request<'_>) -> Status {
@@ -54,11 +57,12 @@ fn read_archive(context: &Context<'_>, request: &Request<'_>, input: &mut dyn Re
     for entry in archive.entries()? {
         let mut entry = entry.map_err(damaged)?;
         let member = Member {
-            name: confine(&String::from_utf8_lossy(&entry.path_bytes())).to_owned(),
-            target: String::from_utf8_lossy(&entry.link_name_bytes().unwrap_or_default()).into_owned(),
+            name: confine(&bytes::decode(&entry.path_bytes())).to_owned(),
+            target: bytes::decode(&entry.link_name_bytes().unwrap_or_default()),
             kind: entry.header().entry_type(),
             size: entry.size(),
             modified: Time::from_seconds(entry.header().mtime().unwrap_or(0) as i64),
+            attributes: attributes(entry.header()),
         };
         let is_named = |pattern: &str| covers(confine(pattern), &member.name);
         let is_selected = (request.members.is_empty() && !options.has("T"))
@@ -90,8 +94,11 @@ fn read_archive(context: &Context<'_>, request: &Request<'_>, input: &mut dyn Re
         let created = fs::remove_if_present(&path).and_then(|()| fs::symlink(Path::new(&target), &path));
         context.check(&path.to_string_lossy(), created);
     }
-    for (path, time) in deferred.times {
-        restore_time(&path, time);
+    for (path, attributes, time) in deferred.directories.into_iter().rev() {
+        // A symlink that was there before leads to a directory that is not in the archive.
+        if !path.is_symlink() {
+            restore(context, request, &path, attributes, time);
+        }
     }
     for pattern in unmatched {
         context.report(pattern, &io::Error::other("not found in archive"));
@@ -110,16 +117,15 @@ fn extract(
     let locate = |name: &str| {
         let name =
             name.splitn(stripped.saturating_add(1), '/').nth(stripped).map(confine).filter(|name| !name.is_empty())?;
-        Some(context.shell.path(&request.directory).join(name).components().collect::<PathBuf>())
+        Some(context.shell.path(Path::new(&request.directory).join(name).components().collect::<PathBuf>()))
     };
     let Some(path) = locate(&member.name) else { return Ok(()) };
-    let restores_time = !request.options.has("m");
     let is_dir = member.kind.is_dir() || member.name.ends_with('/');
     if let Some(directory) = if is_dir { Some(&*path) } else { path.parent() }.filter(|directory| !directory.is_dir()) {
         std::fs::create_dir_all(directory)?;
     }
     if is_dir {
-        deferred.times.extend(restores_time.then_some((path, member.modified)));
+        deferred.directories.push((path, member.attributes, member.modified));
         return Ok(());
     }
     if request.options.has("k") && fs::info(&path, false).is_ok() {
@@ -146,23 +152,34 @@ fn extract(
             if data.limit() > 0 {
                 return Err("short read: the archive is truncated".into());
             }
-            if restores_time {
-                restore_time(&path, member.modified);
-            }
+            restore(context, request, &path, member.attributes, member.modified);
         }
         _ => context.report(&member.name, &io::Error::other("WASI cannot create special files")),
     }
     Ok(())
 }
 
-/// Sets a file's times. As in busybox, a file whose times cannot be set still counts as extracted.
-fn restore_time(path: &Path, time: Time) {
-    let _ = fs::set_times(path, [Some(time); 2], true);
+fn attributes(header: &Header) -> Attributes {
+    let [user, group] = [header.uid(), header.gid()].map(|id| id.ok().and_then(|id| id.try_into().ok()).unwrap_or(0));
+    Attributes { mode: header.mode().unwrap_or(0) & mode::ALL, user, group }
+}
+
+/// Sets a file's times, mode and owner. As in busybox, a file whose attributes cannot be set still counts as extracted.
+fn restore(context: &Context<'_>, request: &Request<'_>, path: &Path, attributes: Attributes, time: Time) {
+    let options = request.options;
+    if !options.has("m") {
+        let _ = fs::set_times(path, [Some(time); 2], true);
+    }
+
+    let umask = if options.has("no-same-permissions") { context.shell.umask } else { 0 };
+    let _ = permissions::set_mode(path, attributes.mode & !umask);
+    if !options.has("o") {
+        let _ = permissions::set_owner(path, true, Some(attributes.user), Some(attributes.group));
+    }
 }
 
 /// Returns the line of `tar -tv`.
 fn long_line(context: &Context<'_>, header: &Header, member: &Member) -> Result<String, Failure> {
-    let mode = header.mode().unwrap_or(0);
     let mut line = String::from(match member.kind {
         EntryType::Directory => 'd',
         EntryType::Symlink => 'l',
@@ -171,9 +188,7 @@ fn long_line(context: &Context<'_>, header: &Header, member: &Member) -> Result<
         EntryType::Fifo => 'p',
         _ => '-',
     });
-    line.extend(
-        "rwxrwxrwx".chars().enumerate().map(|(index, letter)| if mode & (0o400 >> index) == 0 { '-' } else { letter }),
-    );
+    line += &mode::letters(member.attributes.mode);
     let owner = |name: Option<&[u8]>, id: io::Result<u64>| match name {
         None | Some([]) => id.unwrap_or(0).to_string(),
         Some(name) => String::from_utf8_lossy(name).into_owned(),

@@ -25,9 +25,9 @@ const LONG: [(&str, char); 21] = [
     ("to-stdout", 'O'),
     ("touch", 'm'),
     ("verbose", 'v'),
-    // The remaining options ask for what always happens, because WASI has neither owners nor modes.
     ("no-same-owner", 'o'),
     ("no-same-permissions", FLAG),
+    // The remaining options ask for what always happens.
     ("numeric-owner", FLAG),
     ("overwrite", FLAG),
     ("preserve-permissions", 'p'),

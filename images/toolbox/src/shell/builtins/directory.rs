@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use super::{Status, parse, print};
-use crate::shell::Shell;
+use crate::shell::{Shell, bytes};
 
 /// `cd [-LP] [DIRECTORY | -]`.
 pub(super) fn cd(shell: &mut Shell, args: &[String]) -> Status {
@@ -22,7 +22,7 @@ pub(super) fn cd(shell: &mut Shell, args: &[String]) -> Status {
 /// `pwd [-LP]`.
 pub(super) fn pwd(shell: &mut Shell, args: &[String]) -> Status {
     let dir = resolve(&shell.cwd, parse(args, "+LP")?.has("P"));
-    print(shell, &format!("{}\n", dir.display()))
+    print(shell, &format!("{}\n", bytes::from_path(dir)))
 }
 
 /// `pushd DIRECTORY`.
@@ -55,8 +55,8 @@ fn change_to(shell: &mut Shell, dir: PathBuf, name: &str) -> Result<(), String> 
         return Err(format!("can't cd to {name}: {cause}"));
     }
     let old = std::mem::replace(&mut shell.cwd, dir);
-    shell.vars.initialize("OLDPWD", &old.to_string_lossy());
-    shell.vars.initialize("PWD", &shell.cwd.to_string_lossy());
+    shell.vars.initialize("OLDPWD", &bytes::from_path(old));
+    shell.vars.initialize("PWD", &bytes::from_path(&shell.cwd));
     Ok(())
 }
 

@@ -79,7 +79,7 @@ pub(super) fn let_(shell: &mut Shell, args: &[String]) -> Status {
     Ok((value? == 0).into())
 }
 
-/// `umask [OCTAL]`. The mask is only stored, because WASI has no file modes.
+/// `umask [OCTAL]`.
 pub(super) fn umask(shell: &mut Shell, args: &[String]) -> Status {
     let Some(text) = parse(args, "+")?.operands.first().copied() else {
         return print(shell, &format!("{:04o}\n", shell.umask));
