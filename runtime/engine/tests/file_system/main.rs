@@ -1,10 +1,12 @@
 //! Tests of what a program finds in a container: its files, its working directory and its commands.
 
 mod commands;
+mod differential;
 mod dot_locks;
 mod listing_and_sync;
 mod mounts;
 mod own_commands;
+mod permissions;
 mod preopens;
 mod released;
 mod root;

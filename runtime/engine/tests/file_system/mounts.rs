@@ -63,7 +63,7 @@ async fn read_only_volume_gives_erofs() {
         let steps = ["write:/data/a", "write:/data/b", "remove:/data/a", "rename:/data/a:/b"]
             .map(|step| (step, "ReadOnlyFilesystem"));
         check(&config, &steps).await;
-        check(&config, &[("mkdir:/data/dir", "AlreadyExists"), ("remove:/data/b", "NotFound")]).await;
+        check(&config, &[("mkdir:/data/dir", "AlreadyExists"), ("remove:/data/b", "ReadOnlyFilesystem")]).await;
     }
 }
 
@@ -142,4 +142,71 @@ async fn swapped_symlink_does_not_bypass_a_read_only_mount() {
     is_done.store(true, Ordering::Relaxed);
     swapper.join().expect("no panic");
     assert_eq!(read(&volume, "locked/file"), "kept");
+}
+
+#[tokio::test]
+async fn swapped_symlink_does_not_reach_the_host() {
+    let outside = tree(&["file=kept"]);
+    let link = |name: &str, target: &str| format!("{name}->{}/{target}", outside.path().display());
+    let volume = tree(&["dir/file=", "file=", &link("dir-link", ""), &link("file-link", "file")]);
+    let is_done = Arc::new(AtomicBool::new(false));
+
+    let handle = fs::File::open(volume.path()).expect("opened");
+    let stop = is_done.clone();
+    let swapper = std::thread::spawn(move || {
+        for _ in (0..1_000_000).take_while(|_| !stop.load(Ordering::Relaxed)) {
+            for (name, link) in [("dir", "dir-link"), ("file", "file-link")] {
+                let exchange = rustix::fs::RenameFlags::EXCHANGE;
+                rustix::fs::renameat_with(&handle, name, &handle, link, exchange).expect("exchanged");
+            }
+            std::thread::sleep(std::time::Duration::from_micros(20));
+        }
+    });
+
+    let config = ContainerConfig { mounts: vec![Mount::new(volume.path(), "/data", false)], ..config("path-tool") };
+    let lines = output(&config, &["write:/data/dir/file", "write:/data/file", "read:/data/file"].repeat(200)).await;
+    is_done.store(true, Ordering::Relaxed);
+    swapper.join().expect("no panic");
+
+    assert!(!lines.contains(&"kept".into()));
+    assert_eq!(read(&outside, "file"), "kept");
+}
+
+#[tokio::test]
+async fn symlinks_stay_out_of_the_rest_of_a_sub_path() {
+    for guest in ["fs-player", "fs-player.p1"] {
+        let volume =
+            tree(&["secret=x", "sub/own=y", "sub/up->../secret", "sub/dir/secret->../secret", "sub/dir/own->../own"]);
+        let mut config = config(guest);
+        config.mounts =
+            vec![Mount::new(volume.path().join("sub"), "/sub", false), Mount::new(volume.path(), "/all", false)];
+
+        let steps = [
+            ("read /sub/up", "ENOENT"),
+            ("read /all/sub/up", "[x]"),
+            ("hold /sub/dir", "ok"),
+            ("read-at own", "[y]"),
+            ("read-at ../own", "EPERM"),
+            // Another container could do the same to the directory that is open.
+            ("rename /all/sub/dir /all/dir", "ok"),
+            ("read-at secret", "ENOENT"),
+        ];
+        check(&config, &steps).await;
+    }
+}
+
+#[tokio::test]
+async fn links_do_not_make_a_read_only_file_writable() {
+    let (locked, open) = (tree(&["file=kept"]), tree(&[]));
+    let mut config = config("fs-player");
+    config.mounts = vec![Mount::new(locked.path(), "/locked", true), Mount::new(open.path(), "/open", false)];
+
+    let steps = [
+        ("link /locked/file /open/hard", "EXDEV"),
+        ("symlink /open/soft /locked/file", "ok"),
+        ("read /open/soft", "[kept]"),
+        ("write /open/soft x", "EROFS"),
+        ("touch /open/soft", "EROFS"),
+    ];
+    check(&config, &steps).await;
 }

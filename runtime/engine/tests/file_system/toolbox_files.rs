@@ -1,5 +1,7 @@
 //! The toolbox's commands whose behaviour depends on WASI and on the container's mounts.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
@@ -40,14 +42,34 @@ async fn df_reports_quotas_and_host_sizes() {
 async fn links_and_moves_respect_volumes() {
     let script = "cd /a; ln -s /a/dir/file link; readlink link; [ link -ef dir/file ] && echo same
         cp link dir/file 2> /dev/null || cat link; echo
-        ln -sf /b/file link 2> /dev/null || readlink link
+        ln -sf /b/file link; cat link ../b/file; echo
         touch -d @1000000000 dir/file; mv dir /b; stat -c %Y /b/dir/file; ls";
     for toolbox in TOOLBOXES {
         let (a, b) = (tree(&["dir/file=text"]), tree(&["file=other"]));
         let mounts = vec![Mount::new(a.path(), "/a", false), Mount::new(b.path(), "/b", false)];
         let lines = output(&ContainerConfig { mounts, ..config(toolbox) }, &["sh", "-c", script]).await;
-        assert_eq!(lines, ["dir/file", "same", "text", "dir/file", "1000000000", "link"], "{toolbox}");
+        assert_eq!(lines, ["/a/dir/file", "same", "text", "otherother", "1000000000", "link"], "{toolbox}");
         assert_eq!(read(&b, "dir/file"), "text");
+    }
+}
+
+#[tokio::test]
+async fn names_need_not_be_utf8() {
+    let script = r#"cd /usb; ls > /out/ls; cat *; echo; find . -type f | xargs cat; echo; cp -r /usb/ /out/copy
+        tar c . | tar x -C /out; ls | while read name; do rm -rf "/usb/$name"; done; [ -e $'T\374r' ] || rm -f T*; ls | wc -l"#;
+    // The second name has the character with which a component sees the first.
+    let names = [&b"T\xfcr"[..], "T\u{10fefc}r".as_bytes()].map(OsStr::from_bytes);
+    for (toolbox, names) in TOOLBOXES.into_iter().zip([&names[..], &names[..1]]) {
+        let usb = tree(&["a=1"]);
+        let out = tree(&[]);
+        names.iter().for_each(|name| fs::write(usb.path().join(name), "2").expect("written"));
+
+        let mounts = vec![Mount::new(usb.path(), "/usb", false), Mount::new(out.path(), "/out", false)];
+        let lines = output(&ContainerConfig { mounts, ..config(toolbox) }, &["sh", "-c", script]).await;
+        let all = "2".repeat(names.len()) + "1";
+        assert_eq!(lines, [&all, &all, "0"], "{toolbox}");
+        assert!(fs::read(out.path().join("ls")).expect("a file").ends_with(b"T\xfcr\na\n"), "{toolbox}");
+        assert!(["copy", "."].iter().all(|dir| out.path().join(dir).join(names[0]).exists()), "{toolbox}");
     }
 }
 
