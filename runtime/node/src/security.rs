@@ -6,7 +6,8 @@
 //!
 //! * `readOnlyRootFilesystem` applies to the container's own root directory.
 //! * Capabilities are host interfaces. A container that drops `ALL` can compute and write to its output and volumes. It
-//!   has no sockets unless it declares a port in `ports` or adds a network capability in `add`.
+//!   has no sockets unless it declares a port in `ports` or adds a network capability in `add`. `CHOWN` and
+//!   `FOWNER` let user 0 change the owners and the modes of other users' files.
 //! * All other fields concern processes and kernels, which do not exist here. They are validated and have no effect.
 
 pub mod users;
@@ -69,6 +70,20 @@ pub(crate) fn has_network(container: &Container) -> bool {
         added.any(|name| name == "ALL" || name.starts_with("NET_"))
     };
     !drops_all || adds_network() || container.ports.as_ref().is_some_and(|ports| !ports.is_empty())
+}
+
+/// Returns whether user 0 of a container has a capability that container runtimes grant by default, such as `CHOWN`.
+pub(crate) fn keeps_capability(container: &Container, name: &str) -> bool {
+    let Some(context) = &container.security_context else { return true };
+    let Some(capabilities) = context.capabilities.as_ref().filter(|_| context.privileged != Some(true)) else {
+        return true;
+    };
+    let lists = |names: &Option<Vec<String>>, wanted: &str| {
+        names.iter().flatten().any(|listed| listed.to_ascii_uppercase().trim_start_matches("CAP_") == wanted)
+    };
+
+    // As in containerd, a name takes precedence over `ALL`, and dropping over adding.
+    !lists(&capabilities.drop, name) && (lists(&capabilities.add, name) || !lists(&capabilities.drop, "ALL"))
 }
 
 /// Returns whether the root directory is read-only.

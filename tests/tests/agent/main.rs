@@ -75,6 +75,7 @@ mod unreadable;
 mod unwritable;
 mod usage;
 mod users;
+mod volume_files;
 mod wear;
 mod workload;
 mod world;

@@ -230,7 +230,6 @@ echo by the guest > /made/guest; echo changed > /etc/one/file; echo new > /new; 
         ("made", "File", "is not a file"),
         ("none", "File", "does not exist"),
         ("none", "Directory", "does not exist"),
-        ("none", "\"\"", "does not exist"),
         ("file", "Socket", "is not supported"),
     ] {
         let volumes = format!("  - {{name: v, hostPath: {{path: {host}/{path}, type: {kind}}}}}");
@@ -304,13 +303,15 @@ fn paths_cannot_escape_a_volume() {
     - {name: data, mountPath: /data}";
     let script = "cd /host
 for path in relative/secret absolute/secret file slash/etc/passwd ../outside/secret ../../etc/passwd; do cat /host/$path 2>/dev/null && echo LEFT $path; done
-for path in relative/made absolute/made file slash/tmp/made ../made; do (echo x > /host/$path) 2>/dev/null && echo LEFT $path; done
+for path in relative/made absolute/made file; do (echo x > /host/$path) 2>/dev/null && echo LEFT $path; done
+echo x > /host/slash/tmp/made && echo y > /host/../made && cat /tmp/made /made
 mv /host/relative /host/moved; cat /host/moved/secret 2>/dev/null && echo LEFT renamed
 mv /host/relative /data/moved 2>/dev/null; cat /data/moved/secret 2>/dev/null && echo LEFT moved
 rm -rf /host/absolute/ /host/slashOUTSIDE/secret 2>/dev/null; echo done";
     let script = script.replace("OUTSIDE", outside.to_str().expect("text"));
     let ended = run_text(&pod(&volumes, mounts, &script, ""), &[]);
-    assert_eq!(app_log(&ended), ["done"]);
+    assert_eq!(app_log(&ended), ["x", "y", "done"], "the paths lead into the container's own root");
+    assert!(!directory.path().join("made").exists());
     let left: Vec<_> = fs::read_dir(&outside).expect("there").flatten().map(|entry| entry.file_name()).collect();
     assert_eq!(left, ["secret"]);
     assert_eq!(fs::read_to_string(outside.join("secret")).expect("there"), "of the host\n");

@@ -10,9 +10,7 @@ pub(super) static POD_SECURITY_CONTEXT: Object = object(
         field("appArmorProfile", Object(&APP_ARMOR_PROFILE))
             .warned("a WebAssembly module makes no system calls: there is nothing to confine"),
         field("fsGroup", Int64),
-        field("fsGroupChangePolicy", Str)
-            .warned("node-managed volumes are created with the right group")
-            .except(&["Always", "OnRootMismatch"]),
+        field("fsGroupChangePolicy", Str),
         field("runAsGroup", Int64),
         field("runAsNonRoot", Bool),
         field("runAsUser", Int64),

@@ -10,6 +10,7 @@ use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
 use husk_engine::internal::{Warning, create_container, profile_container};
 use husk_engine::{Container, StartError};
+use husk_images::internal::is_builtin;
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::LinuxContainerUser;
@@ -153,8 +154,11 @@ impl Driver {
             let config = config
                 .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
             let result = match config {
-                Ok(Prepared { config, attachment, conventions, view, user }) => {
-                    create_container(&engine, config, Some(attachment), conventions, log).await.map(|container| {
+                Ok(Prepared { config, attachment, mut options, view, user }) => {
+                    if is_builtin(&config.image) {
+                        options.command_source = Some(toolbox.clone());
+                    }
+                    create_container(&engine, config, Some(attachment), options, log).await.map(|container| {
                         container.set_toolbox(toolbox);
                         profile_container(&container, name);
                         if let Some(view) = view {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use husk_core::memory::Throttle;
 use husk_core::spec::Resources;
-use husk_engine::internal::{Conventions, originate_tls};
+use husk_engine::internal::{ContainerOptions, Conventions, FilePrivileges, originate_tls};
 use husk_engine::net::Attachment;
 use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
@@ -45,7 +45,7 @@ pub(crate) struct Start {
 pub(crate) struct Prepared {
     pub(crate) config: ContainerConfig,
     pub(crate) attachment: Attachment,
-    pub(crate) conventions: Conventions,
+    pub(crate) options: ContainerOptions,
     /// An ephemeral container's view of its target.
     pub(crate) view: Option<TargetView>,
     /// The user that the container runs as, as shown in its status.
@@ -117,6 +117,13 @@ impl Start {
 
         tls::add_variable(&mut config.env, &destinations);
         originate_tls(&mut attachment, destinations);
-        Ok(Prepared { config, attachment, conventions, view, user: run_as.shown })
+
+        let privileges = FilePrivileges {
+            ids: deps.users.id_map(&run_as.requested, sandbox.users),
+            has_chown: security::keeps_capability(&container, "CHOWN"),
+            has_fowner: security::keeps_capability(&container, "FOWNER"),
+        };
+        let options = ContainerOptions { conventions, privileges, command_source: None };
+        Ok(Prepared { config, attachment, options, view, user: run_as.shown })
     }
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_engine::Owner;
-use husk_engine::internal::Shortage;
+use husk_engine::internal::{IdMap, Shortage};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 use rustix::fs::{MemfdFlags, memfd_create};
 
@@ -100,6 +100,16 @@ impl Users {
         let free = free.ok_or_else(|| io::Error::other("all user ID ranges are in use by other pods"))?;
         lchown(dir, Some(free.first), Some(free.last))?;
         Ok(free)
+    }
+
+    /// Returns the IDs in which a container that has requested `user` reads and changes the owners of files.
+    pub(crate) fn id_map(&self, user: &LinuxContainerUser, range: Option<UserRange>) -> IdMap {
+        let id = |id: i64| u32::try_from(id).unwrap_or_default();
+        match (self.can_chown, range) {
+            (false, _) => IdMap::AgentOnly { user: id(user.uid), group: id(user.gid) },
+            (true, Some(range)) => IdMap::Range { first: range.first, last: range.last },
+            (true, None) => IdMap::Host,
+        }
     }
 
     /// Returns the user to show for a container, if it can be determined without the image.
@@ -275,6 +285,18 @@ impl VolumeOwner {
     /// Returns whether the pod has an `fsGroup`, which can read the volumes and write to the writable ones.
     pub(crate) fn has_group(self) -> bool {
         self.fs_group.is_some()
+    }
+
+    /// Returns the host's ID of the pod's `fsGroup`.
+    pub(crate) fn host_group(self) -> Option<u32> {
+        self.fs_group.and_then(|group| self.range.map_or(Some(group), |range| range.to_host_id(group)))
+    }
+
+    /// Gives a directory to the pod's user 0 if the pod has its own IDs, and its owner is not one of them.
+    pub(crate) fn claim_for_range(self, path: &Path) -> io::Result<()> {
+        let Some(range) = self.range else { return Ok(()) };
+        let is_own = (range.first..=range.last).contains(&fs::symlink_metadata(path)?.uid());
+        if is_own { Ok(()) } else { self.chown_path(path, None) }
     }
 
     /// Changes the owner of a file or directory, to one of the pod's users if `user` is set.

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -15,6 +14,7 @@ use husk_engine::Quota;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
 use super::bound::{BoundClaim, ClaimError};
+use super::fs_group::{self, ChangePolicy};
 use super::{FieldError, VolumeContext, create_private_dir, empty_dir, host_path, usage};
 use crate::references::References;
 use crate::security::users::{PODS_DIR, VolumeOwner};
@@ -156,11 +156,18 @@ pub(super) fn mount(
         (path, template_bytes(volume))
     } else {
         let claim = resolve(volume, context.pod, context.references)?;
-        acquire(&claim, volume, context, volumes_dir.parent().unwrap_or(volumes_dir))?;
+        let pod_dir = volumes_dir.parent().unwrap_or(volumes_dir);
+        // After a restart of the agent, the files keep the modes that the pod has given them.
+        let is_repeated = pod_dir.join(MARKERS_DIR).join(&claim.uid).exists();
+        let policy = if is_repeated { ChangePolicy::OnRootMismatch } else { ChangePolicy::from_pod(context.pod) };
+
+        acquire(&claim, volume, context, pod_dir)?;
         let path = host_path::create(&claim.source).map_err(|(_, why)| ("", why))?;
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
-        if claim.applies_fs_group && owner.has_group() && !is_read_only {
-            apply_fs_group(&path, owner).map_err(|error| failed(&path, error))?;
+        if let Some(group) = owner.host_group().filter(|_| claim.applies_fs_group && !is_read_only) {
+            fs_group::apply(&path, group, policy)
+                .and_then(|()| owner.claim_for_range(&path))
+                .map_err(|error| failed(&path, error))?;
         }
         (path, claim.capacity)
     };
@@ -213,15 +220,6 @@ fn check_available(claim: &BoundClaim, volume: &Volume, pod: &Pod, pod_dir: &Pat
         ));
     }
     Ok(())
-}
-
-/// Gives the pod's `fsGroup` access to the top of a volume. New files inherit the group.
-fn apply_fs_group(path: &Path, owner: VolumeOwner) -> io::Result<()> {
-    owner.chown_path(path, None)?;
-    match super::set_mode(path, fs::metadata(path)?.mode() & 0o7777 | 0o2070) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        done => done,
-    }
 }
 
 /// Returns the quota that all pods of a claim share.

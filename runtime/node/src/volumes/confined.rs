@@ -34,7 +34,7 @@ pub(super) fn open(volume: &Path, path: &str, create_as: Option<VolumeOwner>) ->
                 create_dirs(&root, path, owner)?;
                 open()
             }
-            None => Err(io::Error::other("there is no such file")),
+            None => Err(io::Error::new(io::ErrorKind::NotFound, "there is no such file")),
         },
         opened => opened,
     }

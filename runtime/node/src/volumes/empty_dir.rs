@@ -34,6 +34,11 @@ pub(super) fn in_memory(on_disk: &Path, source: &EmptyDirVolumeSource, context: 
 /// Creates the directory, keeping any content from the agent's previous run.
 pub(super) fn create(dir: &Path, source: &EmptyDirVolumeSource, owner: VolumeOwner) -> io::Result<()> {
     fs::create_dir_all(dir)?;
+    // A guest that has used the directory may have changed its mode and its owner.
+    if fs::read_dir(dir)?.next().is_some() {
+        return Ok(());
+    }
+
     let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(0o777) & 0o7777;
     owner.chown_path(dir, None)?;
     // Set the setgid bit so that new files belong to the group too.

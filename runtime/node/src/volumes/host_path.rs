@@ -12,7 +12,8 @@ use super::FieldError;
 pub(super) fn create(source: &HostPathVolumeSource) -> Result<PathBuf, FieldError> {
     let path = PathBuf::from(&source.path);
     let made = match kind(source) {
-        "DirectoryOrCreate" if !path.exists() => fs::create_dir_all(&path),
+        // Container runtimes create a missing source of a bind mount.
+        "" | "DirectoryOrCreate" if !path.exists() => fs::create_dir_all(&path),
         "FileOrCreate" if !path.exists() => File::create_new(&path).map(drop),
         _ => Ok(()),
     };
@@ -31,13 +32,13 @@ pub(super) fn check(source: &HostPathVolumeSource) -> Result<PathBuf, FieldError
     let failed =
         |problem: &str| Err(("hostPath.path", format!("hostPath type check failed: {} {problem}", path.display())));
     match (kind(source), metadata) {
-        ("DirectoryOrCreate" | "FileOrCreate", Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(path),
+        ("" | "DirectoryOrCreate" | "FileOrCreate", Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(path),
         ("" | "Directory" | "DirectoryOrCreate", Ok(metadata)) if metadata.is_dir() => Ok(path),
         ("" | "File" | "FileOrCreate", Ok(metadata)) if metadata.is_file() => Ok(path),
         ("Directory" | "DirectoryOrCreate", Ok(_)) => failed("is not a directory"),
         ("File" | "FileOrCreate", Ok(_)) => failed("is not a file"),
         ("", Ok(_)) => failed("is neither a directory nor a file: WASI can mount nothing else"),
-        ("" | "Directory", Err(error)) if error.kind() == io::ErrorKind::NotFound => {
+        ("Directory", Err(error)) if error.kind() == io::ErrorKind::NotFound => {
             failed("does not exist on this machine: create it, or set type: DirectoryOrCreate")
         }
         ("File", Err(error)) if error.kind() == io::ErrorKind::NotFound => {

@@ -15,6 +15,7 @@ mod confined;
 mod disk;
 mod empty_dir;
 mod files;
+mod fs_group;
 mod host_path;
 mod image;
 mod memory;
@@ -24,6 +25,7 @@ mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -221,7 +223,10 @@ impl Volumes {
             (Some(path), _) if !path.is_empty() => ("subPath", path.clone()),
             _ => return Ok(Mount::new(&made.path, &mount.mount_path, read_only)),
         };
-        let open = confined::open(&made.path, &path, (!made.read_only).then_some(self.owner));
+        let open = match confined::open(&made.path, &path, (!made.read_only).then_some(self.owner)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && made.tracks_objects => open_stand_in(&made.path),
+            open => open,
+        };
         let open = open.map_err(|error| (field, format!("can't use `{path}` of volume `{}`: {error}", mount.name)))?;
         let opened = Mount::from_fd(open, &mount.mount_path, read_only);
         if let Some(quota) = self.quotas.get(&mount.name)
@@ -369,6 +374,15 @@ fn create_private_dir(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         done => done,
     }
+}
+
+/// Opens the empty directory that is mounted for a missing `subPath` of a generated volume. The kubelet creates that
+/// inside the volume, where it blocks a later key of the same name.
+fn open_stand_in(volume: &Path) -> io::Result<OwnedFd> {
+    // No volume has a dot in its name.
+    let dir = volume.with_extension("empty");
+    fs::create_dir_all(&dir)?;
+    Ok(fs::File::open(dir)?.into())
 }
 
 /// Expands the variables in a `subPathExpr`.

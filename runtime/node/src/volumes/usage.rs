@@ -5,7 +5,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::ffi::{CStr, CString};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use husk_engine::Quota;
@@ -68,6 +68,16 @@ pub(crate) fn quota_usage(volume: &Path) -> io::Result<u64> {
     Ok(walk.bytes)
 }
 
+/// A function that receives a directory and the name of an entry in it.
+type Visitor<'a> = &'a mut dyn FnMut(BorrowedFd<'_>, &CStr);
+
+/// Calls `visitor` for each entry below a directory, and for a directory before its contents.
+pub(super) fn visit(volume: &Path, visitor: Visitor<'_>) -> io::Result<()> {
+    let mut walk = Walk::new(volume)?;
+    while walk.step_with(visitor).is_some() {}
+    Ok(())
+}
+
 /// A depth-first walk of a directory tree.
 struct Walk {
     top: OwnedFd,
@@ -128,10 +138,18 @@ impl Walk {
 
     /// Processes one entry. Returns `None` at the end of the walk.
     fn step(&mut self) -> Option<()> {
+        self.step_with(&mut |_, _| {})
+    }
+
+    /// Like [`Self::step`], and passes the entry to `visitor` first.
+    fn step_with(&mut self, visitor: Visitor<'_>) -> Option<()> {
         let dir = self.open.back_mut()?;
         match dir.entries.read() {
             Some(Ok(entry)) => {
                 dir.offset = entry.offset();
+                if ![c".", c".."].contains(&entry.file_name()) {
+                    visitor(dir.entries.fd().ok()?, entry.file_name());
+                }
                 if let Some(below) = self.count(entry.file_name()) {
                     self.descend(below);
                 }

@@ -1,11 +1,13 @@
-//! Adds the toolbox to a bundle whose probes or hooks need it. A node without a compiler cannot run its built-in one.
+//! Adds the toolbox to a bundle whose commands, probes or hooks need it. A node without a compiler cannot run its built-in one.
 
 use std::collections::BTreeMap;
 
 use husk_engine::Image;
+use husk_engine::internal::is_essential;
 
 use super::{Plan, ResolvedImage, StagingStore};
 use crate::bundle::pods::{ForNode, read};
+use crate::toolbox::is_builtin;
 use crate::{Reference, TOOLBOX, exec_programs};
 
 impl Plan<'_> {
@@ -25,9 +27,15 @@ impl Plan<'_> {
         let specs = manifests.flat_map(|manifest| manifest.entries).filter_map(|entry| entry.pod?.spec);
         let mut containers = specs.flat_map(|spec| spec.init_containers.into_iter().flatten().chain(spec.containers));
         let image_use = containers.find_map(|container| {
-            let programs = Some(exec_programs(&container)).filter(|programs| !programs.is_empty())?;
+            let mut programs = exec_programs(&container);
+            let command = container.command.iter().flatten().next().filter(|name| is_essential(name));
+            if programs.is_empty() && command.is_none() {
+                return None;
+            }
+
             let resolved = find(container.image.as_deref()?)?;
             let image = staging.store.open_leased(&resolved.reference).ok()??.image;
+            programs.extend(command.filter(|_| is_builtin(&image)).cloned());
             programs.iter().any(|program| image.needs_toolbox(program, &toolbox)).then(|| resolved.image_use.clone())
         })?;
         Some(ResolvedImage { reference, path, image_use })
