@@ -1,209 +1,266 @@
 //! Preparation of a resolved path for an operation. As in overlayfs, a file of the image is copied into the container's
 //! own layer before it is changed, and a directory of the image cannot be renamed.
+//!
+//! Each [`Intent`] has one function, whose checks are in the order in which Linux makes them. [`two_paths`] has those
+//! of `rename` and `link`.
 
+mod two_paths;
+
+use std::ffi::OsString;
 use std::fs::File;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{FileType, Mode};
 use rustix::io::{Errno, Result};
-use wasmtime_wasi::FsPerms;
-use wasmtime_wasi::filesystem::Dir;
 
-use super::copy_up::Caller;
+use super::copy_up::{Caller, Content};
+use super::entry::{Directory, Entry, open_child};
+use super::intent::{At, Intent, Layer, New, Place, Target};
 use super::namespace::Leaf;
-use super::walk::{Directory, Entry, Found, Origin, Route, View, open_child};
+use super::route::{Origin, Route};
+use super::walk::{Found, Slash, View};
 
-/// The use that an operation makes of a path.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Intent {
-    Read,
-    /// Changes the content or the metadata of a file.
-    Write {
-        create: bool,
-        truncate: bool,
-    },
-    /// Creates an entry that must not exist.
-    Create,
-    RemoveFile,
-    RemoveDirectory,
-    RenameFrom,
-    /// Receives an entry, which may be a directory.
-    RenameTo {
-        is_directory: bool,
-    },
-}
-
-impl Intent {
-    /// Returns whether the operation applies to a file or directory, and not to its name.
-    fn uses_object(self) -> bool {
-        matches!(self, Self::Read | Self::Write { .. })
-    }
-}
-
-/// The object on which an operation is performed.
-pub(super) enum Target {
-    /// A path below a directory of the host.
-    At {
-        dir: Dir,
-        path: String,
-        /// Whether all symlinks have been followed. The host must not follow one that has been put there since,
-        /// because it knows nothing of nested mounts.
-        is_resolved: bool,
-        /// The route of the object, if it is a routed directory.
-        routed: Option<Route>,
-    },
-    Leaf(Leaf),
-    /// The entry existed only in the image, and has been removed.
-    Removed,
+/// A resolved path.
+struct Resolved {
+    found: Found,
+    slash: Slash,
+    /// The route that the object gets if the path has been [guessed](super::guessed).
+    guessed: Option<Route>,
 }
 
 impl View {
-    /// Resolves a path and makes it ready for an operation.
-    pub(super) fn prepare(
-        &self,
-        route: &Route,
-        path: &str,
-        follow: bool,
-        intent: Intent,
-        caller: &Caller,
-    ) -> Result<Target> {
-        let route = self.disambiguate(&self.guess(route, path), path, intent);
-        let has_slash = path.ends_with('/');
-        let mut found = self.walk(&route, path, follow || (has_slash && intent.uses_object()));
-        if intent == Intent::Read && route.origin == Origin::WorkingDir {
-            found = self.or_image_file(found, path, follow);
-        }
-        let found = found?;
-        let guessed_path = match &found {
-            _ if route.origin != Origin::Guessed => None,
-            Found::Entry(entry) => Some(self.namespace.written.check(entry, intent).map(|()| entry.path())?),
-            Found::Current(dir) | Found::Pinned(dir) => Some(dir.path.clone()),
-            Found::Leaf(_) => None,
-        };
-        let mut target = self.prepare_found(found, has_slash, intent, caller)?;
-        if let (Target::At { routed, .. }, Some(path)) = (&mut target, guessed_path) {
-            *routed = Some(Route { origin: Origin::Guessed, ..Route::confined(path) });
+    /// Resolves a path and makes it ready for an operation that has no other path.
+    pub(super) fn prepare(&self, at: &At, intent: Intent, caller: &Caller) -> Result<Target> {
+        let Resolved { found, slash, guessed } = self.resolve(at, intent)?;
+        let mut target = match intent {
+            Intent::Read => self.read(found, slash),
+            Intent::Write { create, truncate } => {
+                let content = if truncate { Content::Discard } else { Content::Copy };
+                if create {
+                    self.write_or_create(found, slash, content, caller)
+                } else {
+                    self.write(found, slash, content, caller)
+                }
+            }
+            Intent::Modify => self.modify(found, slash, caller),
+            Intent::Create(new) => self.create(found, slash, new).map(Target::At),
+            Intent::Lock => self.lock(found, caller),
+            Intent::RemoveFile => self.remove_file(found, slash),
+            Intent::RemoveDirectory => self.remove_directory(found),
+            Intent::RenameFrom | Intent::RenameTo => Err(Errno::INVAL),
+        }?;
+
+        if let (Target::At(place), Some(route)) = (&mut target, guessed) {
+            place.fixed_route = Some(route);
         }
         Ok(target)
     }
 
-    fn prepare_found(&self, found: Found, has_slash: bool, intent: Intent, caller: &Caller) -> Result<Target> {
-        let may_be_in_root = match &found {
-            Found::Entry(Entry { parent: dir, .. }) | Found::Current(dir) | Found::Pinned(dir) => dir.mount == 0,
-            // The termination message file of a read-only root is mounted on its own.
-            Found::Leaf(leaf) => matches!(leaf, Leaf::File { .. }),
-        };
-        if may_be_in_root && intent != Intent::Read {
+    /// Walks a path, with the conventions of older programs, and announces a change of the root.
+    fn resolve(&self, at: &At, intent: Intent) -> Result<Resolved> {
+        let route = self.disambiguate(&self.guess(&at.route, &at.path), &at.path, intent);
+        let mut walked = self.walk(&route, &at.path, intent.last_symlink(at.lookup));
+        if intent == Intent::Read && route.origin == Origin::WorkingDir {
+            walked = self.or_image_file(walked, at);
+        }
+        let (found, slash) = walked?;
+
+        let guessed = if route.origin == Origin::Guessed { self.check_guess(&found, intent)? } else { None };
+        if intent != Intent::Read && may_be_in_root(&found) {
             self.namespace.root_use.begin_change()?;
         }
-
-        match (found, intent) {
-            // The host would follow a symlink before a trailing slash, so the slash is checked here.
-            (Found::Entry(entry), _) if has_slash && intent.uses_object() => match entry.kind() {
-                Some(FileType::Directory) => self.prepare_entry(&entry, false, intent, caller),
-                None if matches!(intent, Intent::Write { create: true, .. }) => Err(Errno::ISDIR),
-                None => Err(Errno::NOENT),
-                Some(_) => Err(Errno::NOTDIR),
-            },
-            (Found::Entry(entry), _) => self.prepare_entry(&entry, has_slash, intent, caller),
-            (Found::Leaf(_), _) if has_slash => Err(Errno::NOTDIR),
-            (_, Intent::Create) => Err(Errno::EXIST),
-            (Found::Leaf(Leaf::File { read_only: true, .. }), Intent::Write { .. }) => Err(Errno::ROFS),
-            (Found::Leaf(leaf), Intent::Read | Intent::Write { .. }) => Ok(Target::Leaf(leaf)),
-            (Found::Current(dir) | Found::Pinned(dir), Intent::Read | Intent::Write { .. }) => {
-                self.prepare_directory(&dir, intent)
-            }
-            (Found::Current(_) | Found::Pinned(_), Intent::RemoveFile) => Err(Errno::ISDIR),
-            (Found::Current(_), Intent::RemoveDirectory) => Err(Errno::INVAL),
-            _ => Err(Errno::BUSY),
-        }
+        Ok(Resolved { found, slash, guessed })
     }
 
     /// Replaces a missing file with the image's file at the same path from the root. In release 1, descriptor 3 was the
     /// root even if the image had a `WorkingDir`, and modules may rely on that to read their own files.
-    fn or_image_file(&self, found: Result<Found>, path: &str, follow: bool) -> Result<Found> {
-        let is_missing = match &found {
-            Ok(Found::Entry(entry)) => entry.kind().is_none(),
-            found => matches!(found, Err(Errno::NOENT)),
+    fn or_image_file(&self, walked: Result<(Found, Slash)>, at: &At) -> Result<(Found, Slash)> {
+        let is_missing = match &walked {
+            Ok((Found::Entry(entry), _)) => !entry.exists(),
+            other => matches!(other, Err(Errno::NOENT)),
         };
-        match is_missing.then(|| self.walk(&Route::confined(PathBuf::new()), path, follow)) {
-            Some(Ok(Found::Entry(entry))) if entry.lower == Some(FileType::RegularFile) => Ok(Found::Entry(entry)),
-            _ => found,
+        if !is_missing {
+            return walked;
+        }
+
+        let in_root = self.walk(&Route::root(), &at.path, Intent::Read.last_symlink(at.lookup));
+        let is_image_file =
+            matches!(&in_root, Ok((Found::Entry(entry), _)) if entry.lower == Some(FileType::RegularFile));
+        if is_image_file { in_root } else { walked }
+    }
+
+    fn read(&self, found: Found, slash: Slash) -> Result<Target> {
+        check_exists(&found, slash)?;
+        Ok(match found {
+            Found::Leaf(leaf) => Target::Leaf(leaf),
+            Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => Target::At(self.read_directory(&dir)),
+            Found::Entry(entry) => {
+                let layer = if entry.upper.is_some() { Layer::Upper } else { Layer::Lower };
+                Target::At(Place { layer, ..self.place(&entry, entry.layer()?.clone()) })
+            }
+        })
+    }
+
+    fn read_directory(&self, dir: &Directory) -> Place {
+        if let Some(upper) = &dir.upper {
+            return self.directory_place(dir, upper.clone(), Layer::Upper);
+        }
+        if let Some(lower) = &dir.lower {
+            return self.directory_place(dir, lower.clone(), Layer::Lower);
+        }
+
+        // The directory is created when it is first needed. Where that is impossible, its mount stands in for it.
+        let may_create = !self.is_read_only(dir.mount) || (dir.mount == 0 && self.namespace.has_private_root);
+        match may_create.then(|| self.create_upper(dir)) {
+            Some(Ok(created)) => self.directory_place(dir, created, Layer::Upper),
+            Some(Err(_)) | None => self.directory_place(dir, self.dirs[dir.mount].dir.clone(), Layer::Lower),
         }
     }
 
-    fn prepare_directory(&self, dir: &Directory, intent: Intent) -> Result<Target> {
-        let is_read_only = self.is_read_only(dir.mount);
-        let (host, is_writable) = match (&dir.upper, &dir.lower) {
-            _ if intent != Intent::Read && is_read_only => return Err(Errno::ROFS),
-            _ if intent != Intent::Read => (self.create_upper(dir)?, true),
-            (Some(upper), _) => (upper.clone(), true),
-            (None, Some(lower)) => (lower.clone(), false),
-            // The directory is created when it is first needed. Where that is impossible, its mount stands in for it.
-            (None, None) => {
-                let may_create = !is_read_only || (dir.mount == 0 && self.namespace.has_private_root);
-                let created = may_create.then(|| self.create_upper(dir).ok()).flatten();
-                created.map_or_else(|| (self.dirs[dir.mount].dir.clone(), false), |created| (created, true))
-            }
-        };
-        let is_routed = dir.lower.is_some() || self.namespace.has_mounts_below(&dir.path);
-        let routed = is_routed.then(|| Route::confined(dir.path.clone()));
-        Ok(Target::At { dir: self.handle(dir.mount, host, is_writable), path: ".".into(), is_resolved: true, routed })
+    fn write(&self, found: Found, slash: Slash, content: Content, caller: &Caller) -> Result<Target> {
+        check_exists(&found, slash)?;
+        self.write_or_create(found, Slash::Absent, content, caller)
     }
 
-    fn prepare_entry(&self, entry: &Entry, has_slash: bool, intent: Intent, caller: &Caller) -> Result<Target> {
-        let (mount, is_directory) = (entry.parent.mount, entry.kind() == Some(FileType::Directory));
-        let is_image_directory = is_directory && entry.lower == Some(FileType::Directory);
-        let at = |host: Arc<File>, is_writable| Target::At {
-            dir: self.handle(mount, host, is_writable),
-            path: if has_slash { format!("{}/", entry.name) } else { entry.name.clone() },
-            is_resolved: true,
-            routed: is_image_directory.then(|| Route::confined(entry.path())),
-        };
-        let creates = matches!(intent, Intent::Create | Intent::Write { create: true, .. } | Intent::RenameTo { .. });
-        match intent {
-            Intent::Read => return Ok(at(entry.layer()?.clone(), entry.upper.is_some())),
-            Intent::Create if entry.kind().is_some() => return Err(Errno::EXIST),
-            _ if entry.kind().is_none() && !creates => return Err(Errno::NOENT),
-            _ if self.is_read_only(mount) => return Err(Errno::ROFS),
-            _ if entry.lower.is_none() => return Ok(at(self.create_upper(&entry.parent)?, true)),
-            _ if has_slash && !is_directory => return Err(Errno::NOTDIR),
-            Intent::RemoveFile if is_directory => return Err(Errno::ISDIR),
-            Intent::RemoveDirectory | Intent::RenameTo { is_directory: true } if !is_directory => {
-                return Err(Errno::NOTDIR);
-            }
-            Intent::RenameFrom if is_image_directory => return Err(Errno::XDEV),
-            // The new file will cover the image's, which stays visible if the rename fails.
-            Intent::RenameTo { .. } if !is_directory => return Ok(at(self.create_upper(&entry.parent)?, true)),
-            Intent::RemoveDirectory | Intent::RenameTo { .. } if is_directory && !self.is_empty(&entry.open()?)? => {
-                return Err(Errno::NOTEMPTY);
-            }
-            _ => {}
+    fn write_or_create(&self, found: Found, slash: Slash, content: Content, caller: &Caller) -> Result<Target> {
+        if slash == Slash::Trailing {
+            return Err(Errno::ISDIR);
         }
-        let removes = matches!(intent, Intent::RemoveFile | Intent::RemoveDirectory);
-        let target = match entry.upper {
-            None if removes && self.namespace.hidden().insert(entry.path()) => Target::Removed,
-            // Another instance has copied or removed the entry since the walk.
-            None if removes => at(self.create_upper(&entry.parent)?, true),
-            None => at(self.copy_up(entry, matches!(intent, Intent::Write { truncate: true, .. }), caller)?, true),
-            Some(_) => at(entry.layer()?.clone(), true),
-        };
-        // The upper layer now has all that is visible, so hiding the original is right even if the operation fails.
-        if !(is_directory && matches!(intent, Intent::Write { .. })) {
-            self.namespace.hidden().insert(entry.path());
+
+        match found {
+            Found::Leaf(leaf) => change_leaf(leaf),
+            Found::Current(_) | Found::Parent(_) | Found::Pinned(_) => Err(Errno::ISDIR),
+            Found::Entry(entry) => match entry.kind() {
+                Some(FileType::Directory) => Err(Errno::ISDIR),
+                Some(FileType::Symlink) => Err(Errno::LOOP),
+                _ => self.change(&entry, content, caller).map(Target::At),
+            },
         }
-        Ok(target)
     }
 
-    /// Returns wasmtime-wasi's handle of a host directory that belongs to a mount or to the image below it.
-    fn handle(&self, mount: usize, host: Arc<File>, is_writable: bool) -> Dir {
-        let mut dir = self.dirs[mount].clone();
-        dir.dir = host;
-        if !is_writable {
-            dir.perms = FsPerms::ReadOnly;
+    fn modify(&self, found: Found, slash: Slash, caller: &Caller) -> Result<Target> {
+        check_exists(&found, slash)?;
+        match found {
+            Found::Leaf(leaf) => change_leaf(leaf),
+            Found::Entry(entry) => self.change(&entry, Content::Copy, caller).map(Target::At),
+            Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => {
+                self.check_writable(&dir)?;
+                Ok(Target::At(self.directory_place(&dir, self.create_upper(&dir)?, Layer::Upper)))
+            }
         }
-        dir
+    }
+
+    fn create(&self, found: Found, slash: Slash, new: New) -> Result<Place> {
+        let ends_with_name = !matches!(found, Found::Current(_) | Found::Parent(_));
+        if new == New::File && slash == Slash::Trailing && ends_with_name {
+            return Err(Errno::ISDIR);
+        }
+
+        let Found::Entry(entry) = found else { return Err(Errno::EXIST) };
+        if entry.exists() {
+            return Err(Errno::EXIST);
+        }
+        if new == New::Link && slash == Slash::Trailing {
+            return Err(Errno::NOENT);
+        }
+        self.check_writable(&entry.parent)?;
+        self.upper_place(&entry)
+    }
+
+    fn lock(&self, found: Found, caller: &Caller) -> Result<Target> {
+        let Found::Entry(entry) = found else { return Err(Errno::EXIST) };
+        self.change(&entry, Content::Copy, caller).map(Target::At)
+    }
+
+    fn remove_file(&self, found: Found, slash: Slash) -> Result<Target> {
+        let entry = match (found, slash) {
+            (Found::Entry(entry), _) => entry,
+            (Found::Current(_) | Found::Parent(_) | Found::Pinned(_), _) => return Err(Errno::ISDIR),
+            (Found::Leaf(_), Slash::Trailing) => return Err(Errno::NOTDIR),
+            (Found::Leaf(_), Slash::Absent) => return Err(Errno::BUSY),
+        };
+
+        self.check_writable(&entry.parent)?;
+        match (entry.kind(), slash) {
+            (None, _) => Err(Errno::NOENT),
+            (Some(FileType::Directory), _) => Err(Errno::ISDIR),
+            (Some(_), Slash::Trailing) => Err(Errno::NOTDIR),
+            (Some(_), Slash::Absent) => self.remove(&entry),
+        }
+    }
+
+    fn remove_directory(&self, found: Found) -> Result<Target> {
+        let entry = match found {
+            Found::Entry(entry) => entry,
+            Found::Leaf(_) => return Err(Errno::NOTDIR),
+            Found::Parent(_) => return Err(Errno::NOTEMPTY),
+            // A C library passes the path of a mount point as `.` below its preopened directory.
+            Found::Current(dir) => return Err(if self.is_mount_point(&dir) { Errno::BUSY } else { Errno::INVAL }),
+            Found::Pinned(dir) => return Err(if self.is_mount_point(&dir) { Errno::BUSY } else { Errno::NOTEMPTY }),
+        };
+
+        self.check_writable(&entry.parent)?;
+        match entry.kind() {
+            None => Err(Errno::NOENT),
+            Some(FileType::Directory) => self.check_empty_in_image(&entry).and_then(|()| self.remove(&entry)),
+            Some(_) => Err(Errno::NOTDIR),
+        }
+    }
+
+    /// Hides the image's version of an entry, and returns what the host must still remove.
+    fn remove(&self, entry: &Entry) -> Result<Target> {
+        // If the entry is hidden already, another instance has copied or removed it since the walk.
+        let has_hidden = entry.lower.is_some() && self.hide(entry);
+        if has_hidden && entry.upper.is_none() { Ok(Target::Removed) } else { self.upper_place(entry).map(Target::At) }
+    }
+
+    /// Returns the place in which an entry can be changed or created.
+    fn change(&self, entry: &Entry, content: Content, caller: &Caller) -> Result<Place> {
+        self.check_writable(&entry.parent)?;
+        if entry.lower.is_none() {
+            return self.upper_place(entry);
+        }
+
+        let parent = self.copy_up(entry, content, caller)?;
+        // A directory keeps the entries of the image.
+        if !entry.is_directory() {
+            self.hide(entry);
+        }
+        Ok(self.place(entry, parent))
+    }
+
+    /// Hides the image's version of an entry, and returns whether it was visible.
+    fn hide(&self, entry: &Entry) -> bool {
+        self.namespace.hidden().insert(entry.path())
+    }
+
+    fn check_writable(&self, dir: &Directory) -> Result<()> {
+        if self.is_read_only(dir.mount) { Err(Errno::ROFS) } else { Ok(()) }
+    }
+
+    /// Fails if a directory of the image has visible entries. The kernel checks all other directories.
+    fn check_empty_in_image(&self, entry: &Entry) -> Result<()> {
+        if entry.is_image_directory() && !self.is_empty(&entry.open()?)? { Err(Errno::NOTEMPTY) } else { Ok(()) }
+    }
+
+    fn is_mount_point(&self, dir: &Directory) -> bool {
+        !dir.is_anchored && dir.path == self.namespace.directories[dir.mount].0
+    }
+
+    fn upper_place(&self, entry: &Entry) -> Result<Place> {
+        Ok(self.place(entry, self.create_upper(&entry.parent)?))
+    }
+
+    fn place(&self, entry: &Entry, dir: Arc<File>) -> Place {
+        let fixed_route = entry.is_image_directory().then(|| Route::confined(entry.path()));
+        Place { dir, name: entry.name.clone(), mount: entry.parent.mount, layer: Layer::Upper, fixed_route }
+    }
+
+    fn directory_place(&self, dir: &Directory, host: Arc<File>, layer: Layer) -> Place {
+        let has_mounts = !dir.is_anchored && self.namespace.has_mounts_below(&dir.path);
+        let is_fixed = has_mounts || dir.lower.is_some() || self.is_mount_point(dir);
+        let fixed_route = is_fixed.then(|| Route::confined(dir.path.clone()));
+        Place { dir: host, name: OsString::from("."), mount: dir.mount, layer, fixed_route }
     }
 
     /// Returns the counterpart of a directory in its mount, and creates it with its ancestors if it is missing.
@@ -214,13 +271,36 @@ impl View {
         if dir.mount == 0 {
             self.namespace.root_use.begin_change()?;
         }
+
         let depth = self.namespace.directories[dir.mount].0.iter().count();
-        dir.path.iter().skip(depth).try_fold(
-            self.dirs[dir.mount].dir.clone(),
-            |parent, name| match rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755)) {
-                Ok(()) | Err(Errno::EXIST) => open_child(&parent, Path::new(name)),
-                Err(error) => Err(error),
-            },
-        )
+        let create = |parent: Arc<File>, name| match rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755)) {
+            Ok(()) | Err(Errno::EXIST) => open_child(&parent, name),
+            Err(error) => Err(error),
+        };
+        dir.path.iter().skip(depth).try_fold(self.dirs[dir.mount].dir.clone(), create)
+    }
+}
+
+/// Fails unless an object exists, and is a directory if its path ends with a slash.
+fn check_exists(found: &Found, slash: Slash) -> Result<()> {
+    let is_directory = match found {
+        Found::Entry(entry) => entry.kind().ok_or(Errno::NOENT)? == FileType::Directory,
+        Found::Leaf(_) => false,
+        Found::Current(_) | Found::Parent(_) | Found::Pinned(_) => true,
+    };
+    if slash == Slash::Trailing && !is_directory { Err(Errno::NOTDIR) } else { Ok(()) }
+}
+
+fn change_leaf(leaf: Leaf) -> Result<Target> {
+    if matches!(leaf, Leaf::File { read_only: true, .. }) { Err(Errno::ROFS) } else { Ok(Target::Leaf(leaf)) }
+}
+
+fn may_be_in_root(found: &Found) -> bool {
+    match found {
+        Found::Entry(Entry { parent: dir, .. }) | Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => {
+            dir.mount == 0
+        }
+        // The termination message file of a read-only root is mounted on its own.
+        Found::Leaf(leaf) => matches!(leaf, Leaf::File { .. }),
     }
 }
