@@ -121,8 +121,8 @@ impl TerminationMessageFile {
 
     /// Replaces anything left by a previous instance with an empty file.
     fn clear(&self) -> Result<(), Errno> {
-        // A reused root has the file already.
-        if self.open().is_some_and(|(_, metadata)| metadata.len() == 0) {
+        // A reused root has the file already, unless a guest has made it read-only.
+        if self.open().is_some_and(|(_, metadata)| metadata.len() == 0 && metadata.mode() & 0o200 != 0) {
             return Ok(());
         }
 

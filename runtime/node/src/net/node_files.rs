@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use husk_api::Hostname;
@@ -119,7 +120,13 @@ fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
     // A container can make the file arbitrarily large.
     let has_length = fs::metadata(path).is_ok_and(|there| there.len() == text.len() as u64);
     let is_there = has_length && fs::read(path).is_ok_and(|there| there == text.as_bytes());
-    if is_there { Ok(()) } else { fs::write(path, text) }
+    if is_there {
+        return Ok(());
+    }
+
+    // A container can also make it read-only. If the mode cannot be set, the write reports any error that matters.
+    let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o644));
+    fs::write(path, text)
 }
 
 /// Returns the content of `/etc/hosts`, byte for byte as upstream writes it.
@@ -163,6 +170,15 @@ mod tests {
     fn bytes_read() -> u64 {
         let counters = fs::read_to_string("/proc/thread-self/io").expect("I/O counters");
         counters.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).expect("a counter")
+    }
+
+    #[test]
+    fn read_only_file_is_restored() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::set_permissions(file.path(), fs::Permissions::from_mode(0o444)).expect("changed");
+        write_if_changed(file.path(), HOSTS).expect("written");
+        assert_eq!(fs::read_to_string(file.path()).expect("readable"), HOSTS);
+        assert_eq!(fs::metadata(file.path()).expect("a file").permissions().mode() & 0o777, 0o644);
     }
 
     #[test]
