@@ -61,5 +61,5 @@ pub mod internal {
     pub use crate::bundle::migrate::{Compilers, migrate};
     pub use crate::store::other_engine::{ImageForEngine, images_for_engine};
     pub use crate::store::redundancy::protect_images;
-    pub use crate::toolbox::is_builtin;
+    pub use crate::toolbox::is_shell_in_builtin;
 }

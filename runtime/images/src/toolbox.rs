@@ -15,9 +15,37 @@ pub fn exec_programs(container: &Container) -> Vec<String> {
     actions.filter_map(|action| action.command.as_ref()?.first().cloned()).collect()
 }
 
-/// Returns whether an image is one that ships with Husk, in any release. The toolbox then runs a container's `command`
-/// that names a shell or another basic command.
-pub fn is_builtin(image: &Image) -> bool {
+/// Returns whether a program is one of the toolbox's shells.
+pub(crate) fn is_shell(program: &str) -> bool {
+    matches!(program.rsplit('/').next(), Some("sh" | "ash" | "bash"))
+}
+
+/// Returns whether a container's `command` names a shell, and its image is named like one that ships with Husk. The
+/// toolbox then runs the command.
+///
+/// Only the name identifies the built-in images of other releases. A user's module may have the same name, and a
+/// subcommand such as `test`, so other commands stay with the image.
+pub fn is_shell_in_builtin(image: &Image, command: &[String]) -> bool {
     let is_single_file = image.root().is_none();
-    is_single_file && include_str!("../../../images/built-in.txt").lines().any(|name| name == image.entry_name())
+    command.first().is_some_and(|program| is_shell(program))
+        && is_single_file
+        && include_str!("../../../images/built-in.txt").lines().any(|name| name == image.entry_name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_shells_replace_a_module() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for (file, program, expected) in
+            [("web.wasm", "/bin/sh", true), ("web.wasm", "test", false), ("app.wasm", "sh", false)]
+        {
+            let path = dir.path().join(file);
+            std::fs::write(&path, b"\0asm\x01\0\0\0").expect("written");
+            let image = Image::open(&path).expect("an image");
+            assert_eq!(is_shell_in_builtin(&image, &[program.to_owned()]), expected, "{file} {program}");
+        }
+    }
 }

@@ -42,7 +42,7 @@ pub(crate) fn is_useless(program: &str, arguments: &[String]) -> bool {
 }
 
 /// Returns whether a name or a path stands for a basic command of the toolbox.
-pub fn is_essential(program: &str) -> bool {
+pub(crate) fn is_essential(program: &str) -> bool {
     is_listed(ESSENTIAL, program)
 }
 

@@ -10,7 +10,7 @@ use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
 use husk_engine::internal::{Warning, create_container, had_first_slice, profile_container, wait_for_first_slice};
 use husk_engine::{Container, StartError};
-use husk_images::internal::is_builtin;
+use husk_images::internal::is_shell_in_builtin;
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::LinuxContainerUser;
@@ -164,7 +164,7 @@ impl Driver {
                 .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
             let result = match config {
                 Ok(Prepared { config, attachment, mut options, view, user }) => {
-                    if is_builtin(&config.image) {
+                    if is_shell_in_builtin(&config.image, &config.command) {
                         options.command_source = Some(toolbox.clone());
                     }
                     create_container(&engine, config, Some(attachment), options, log).await.map(|container| {

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use husk_engine::Image;
-use husk_engine::internal::is_essential;
 
 use super::{Plan, ResolvedImage, StagingStore};
 use crate::bundle::pods::{ForNode, read};
-use crate::toolbox::is_builtin;
+use crate::toolbox::{is_shell, is_shell_in_builtin};
 use crate::{Reference, TOOLBOX, exec_programs};
 
 impl Plan<'_> {
@@ -28,14 +27,15 @@ impl Plan<'_> {
         let mut containers = specs.flat_map(|spec| spec.init_containers.into_iter().flatten().chain(spec.containers));
         let image_use = containers.find_map(|container| {
             let mut programs = exec_programs(&container);
-            let command = container.command.iter().flatten().next().filter(|name| is_essential(name));
-            if programs.is_empty() && command.is_none() {
+            let command = container.command.as_deref().unwrap_or_default();
+            let shell = command.first().filter(|name| is_shell(name));
+            if programs.is_empty() && shell.is_none() {
                 return None;
             }
 
             let resolved = find(container.image.as_deref()?)?;
             let image = staging.store.open_leased(&resolved.reference).ok()??.image;
-            programs.extend(command.filter(|_| is_builtin(&image)).cloned());
+            programs.extend(shell.filter(|_| is_shell_in_builtin(&image, command)).cloned());
             programs.iter().any(|program| image.needs_toolbox(program, &toolbox)).then(|| resolved.image_use.clone())
         })?;
         Some(ResolvedImage { reference, path, image_use })
