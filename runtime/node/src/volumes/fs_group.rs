@@ -38,6 +38,24 @@ pub(super) fn apply(volume: &Path, group: u32, policy: ChangePolicy) -> io::Resu
 
     let mut failure = None;
     if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
+        // If the top cannot get the group, as on FAT or with an unprivileged agent, a walk would fail at every setup.
+        if stat.st_gid != group {
+            let mode = stat.st_mode & 0o7777;
+            if let Err(error) = set_group(&top, group) {
+                if error != Errno::PERM {
+                    tracing::warn!(volume = %volume.display(), %error, "cannot apply fsGroup");
+                }
+                if mode & 0o2070 != 0o2070 {
+                    let _ = set_mode(&top, Mode::from_raw_mode(mode | 0o2070));
+                }
+                return Ok(());
+            }
+            // The top must not match before the walk has ended.
+            if shared_mode(&stat).is_none() {
+                failure = set_mode(&top, Mode::from_raw_mode(mode & !0o2000)).err();
+            }
+        }
+
         usage::visit(&volume.canonicalize()?, &mut |dir, name| {
             failure = share_entry(dir, name, group).err().or(failure)
         })?;
@@ -66,11 +84,18 @@ fn share(file: &OwnedFd, group: u32) -> Result<(), Errno> {
     }
 
     if stat.st_gid != group {
-        rustix::fs::chownat(file, "", None, Some(Gid::from_raw(group)), AtFlags::EMPTY_PATH)?;
+        set_group(file, group)?;
     }
+    shared_mode(&stat).map_or(Ok(()), |mode| set_mode(file, mode))
+}
 
+fn set_group(file: &OwnedFd, group: u32) -> Result<(), Errno> {
+    rustix::fs::chownat(file, "", None, Some(Gid::from_raw(group)), AtFlags::EMPTY_PATH)
+}
+
+fn set_mode(file: &OwnedFd, mode: Mode) -> Result<(), Errno> {
     // `fchmod` rejects a descriptor that was opened with `O_PATH`.
-    shared_mode(&stat).map_or(Ok(()), |mode| rustix::fs::chmod(format!("/proc/self/fd/{}", file.as_raw_fd()), mode))
+    rustix::fs::chmod(format!("/proc/self/fd/{}", file.as_raw_fd()), mode)
 }
 
 /// Returns the mode that a file needs, or `None` if it needs no change.
@@ -83,4 +108,29 @@ fn shared_mode(stat: &Stat) -> Option<Mode> {
         _ => old & !0o6000 | 0o660,
     };
     (new != old).then(|| Mode::from_raw_mode(new))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn foreign_group_changes_only_the_top_mode() {
+        let test = || {
+            if rustix::process::geteuid().is_root() {
+                rustix::thread::set_thread_res_uid(None, rustix::fs::Uid::from_raw(65_534), None).expect("changed");
+            }
+            let volume = tempfile::tempdir_in("/tmp").expect("a directory");
+            let file = tempfile::NamedTempFile::new_in(volume.path()).expect("a file");
+
+            apply(volume.path(), 54_321, ChangePolicy::Always).expect("applied");
+            let mode = |path: &Path| fs::metadata(path).expect("exists").mode();
+            assert_eq!((mode(volume.path()) & 0o070, mode(file.path()) & 0o070), (0o070, 0));
+        };
+        // The user applies only to this thread.
+        std::thread::spawn(test).join().expect("passed");
+    }
 }
