@@ -318,7 +318,7 @@ impl Copier<'_> {
         }
         if self.preserved.owner {
             // Only root can give a file away, and POSIX requires no message.
-            let _ = permissions::set_owner(to, follows, Some(original.user), Some(original.group));
+            let _ = permissions::preserve_owner(to, follows, original);
         }
     }
 

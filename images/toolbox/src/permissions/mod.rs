@@ -6,6 +6,8 @@
 mod sys;
 
 use std::cell::Cell;
+use std::io;
+use std::path::Path;
 
 pub(crate) use self::sys::{access, get, set_mode, set_owner};
 
@@ -31,4 +33,17 @@ pub(crate) fn set_umask(mask: u32) {
     if UMASK.replace(mask) != mask {
         sys::set_umask(mask);
     }
+}
+
+/// Gives a new file the owner and the group of its original, but keeps its owner if the caller would lose access.
+///
+/// User 0 of a pod with its own IDs can give a file away, but cannot override the file's mode afterwards.
+pub(crate) fn preserve_owner(path: &Path, follows: bool, original: Attributes) -> io::Result<()> {
+    let creator = get(path, follows)?.user;
+    set_owner(path, follows, Some(original.user), Some(original.group))?;
+
+    if follows && creator != original.user && access(path, if path.is_dir() { 0o7 } else { 0o6 }).is_err() {
+        set_owner(path, follows, Some(creator), None)?;
+    }
+    Ok(())
 }

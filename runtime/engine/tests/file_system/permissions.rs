@@ -140,6 +140,23 @@ async fn pod_with_own_ids_stays_in_its_range() {
 }
 
 #[tokio::test]
+async fn pod_with_own_ids_can_remove_what_it_extracts() {
+    const FIRST: u32 = 3 << 16;
+    if !is_root() {
+        return;
+    }
+
+    let volume = tree(&[]);
+    chown(volume.path(), Some(FIRST), Some(FIRST)).expect("changed");
+    let privileges =
+        FilePrivileges { ids: IdMap::Range { first: FIRST, last: FIRST + 65_535 }, ..FilePrivileges::default() };
+    let script = "mkdir a out; echo x > a/f; chown -R 1000:1000 a; tar cf a.tar a; cp -a a b; rm -r b
+        cd out; tar xf ../a.tar && echo y >> a/f && rm -r a; tar --same-owner -xf ../a.tar; stat -c %u a a/f";
+
+    assert_eq!(run(as_user(FIRST, &[]), privileges, &volume, script).await, ["1000", "1000"]);
+}
+
+#[tokio::test]
 async fn node_without_owners_reports_that_chown_has_no_effect() {
     let privileges = FilePrivileges { ids: IdMap::AgentOnly { user: 7, group: 8 }, ..FilePrivileges::default() };
     let script = "touch a b; chown 7:8 a; chown 1883 a b && stat -c %u:%g a";

@@ -173,9 +173,11 @@ fn restore(context: &Context<'_>, request: &Request<'_>, path: &Path, attributes
 
     let umask = if options.has("no-same-permissions") { context.shell.umask } else { 0 };
     let _ = permissions::set_mode(path, attributes.mode & !umask);
-    if !options.has("o") {
-        let _ = permissions::set_owner(path, true, Some(attributes.user), Some(attributes.group));
-    }
+    let _ = match (options.has("o"), options.has("same-owner")) {
+        (true, _) => Ok(()),
+        (false, true) => permissions::set_owner(path, true, Some(attributes.user), Some(attributes.group)),
+        (false, false) => permissions::preserve_owner(path, true, attributes),
+    };
 }
 
 /// Returns the line of `tar -tv`.

@@ -8,7 +8,7 @@ use crate::cmdline::{self, FLAG, Parsed, VALUE};
 
 const OPTIONS: &str = "cxtzavOmokhpf:C:T:X:";
 
-const LONG: [(&str, char); 21] = [
+const LONG: [(&str, char); 22] = [
     ("create", 'c'),
     ("dereference", 'h'),
     ("directory", 'C'),
@@ -25,6 +25,7 @@ const LONG: [(&str, char); 21] = [
     ("to-stdout", 'O'),
     ("touch", 'm'),
     ("verbose", 'v'),
+    ("same-owner", FLAG),
     ("no-same-owner", 'o'),
     ("no-same-permissions", FLAG),
     // The remaining options ask for what always happens.
