@@ -24,6 +24,7 @@ const EMPTY_VALUE: &str =
     "upstream sees a change where an empty list or map replaces an absent one, but stores neither";
 const INTERNAL_ERROR: &str =
     "upstream responds with 500 to a repeated node port, a merge into raw data or an order for no items";
+const KEYLESS_ITEM: &str = "upstream drops all owners if a list item has none of its keys, and Husk keeps them";
 const POD_PHASE: &str = "only the node changes the phase of a pod";
 const AUTOSCALER_OWNERS: &str =
     "Husk renames the owned fields between an autoscaler's versions, and upstream converts the object";
@@ -45,6 +46,8 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
     let only_paths = |parts: &[&str]| {
         found.differences.iter().all(|difference| parts.iter().any(|part| difference.path.contains(part)))
     };
+    let has_keyless_item =
+        found.differences.iter().filter_map(|found| found.husk.as_ref()).any(|husk| husk.to_string().contains("k:{}"));
     let versions = || found.steps.iter().map(|step| step.other_version.as_ref().unwrap_or(&kind.api_version));
     let [uses_v1, uses_v2] =
         ["autoscaling/v1", "autoscaling/v2"].map(|wanted| versions().any(|version| version == wanted));
@@ -53,6 +56,7 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
 
     Some(match (kind.resource.kind, found.codes) {
         (_, [200, 200]) if step.subresource == "scale" && any_path(" again") => SCALE_ENTRY,
+        (_, [200, 200] | [201, 201]) if only_paths(&["/managedFields"]) && has_keyless_item => KEYLESS_ITEM,
         ("Pod", [200, 200]) if step.subresource == "status" && any_path("/status/phase") => POD_PHASE,
         ("EndpointSlice", [200, 200]) if found.differences.iter().all(|found| found.upstream == Some(json!([]))) => {
             EMPTY_VALUE
