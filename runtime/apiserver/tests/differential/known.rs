@@ -25,7 +25,9 @@ const EMPTY_VALUE: &str =
 const INTERNAL_ERROR: &str =
     "upstream responds with 500 to a repeated node port, a merge into raw data or an order for no items";
 const KEYLESS_ITEM: &str = "upstream drops all owners if a list item has none of its keys, and Husk keeps them";
-const POD_PHASE: &str = "only the node changes the phase of a pod";
+const POD_PHASE: &str = "only the node changes the phase of a pod, and a pod's condition needs a valid status";
+const EPHEMERAL: &str = "an update of a pod keeps its ephemeral containers in Husk, and must repeat them upstream";
+const MISSING_SERVICE: &str = "upstream tries to create a missing Service from a write to its status";
 const AUTOSCALER_OWNERS: &str =
     "Husk renames the owned fields between an autoscaler's versions, and upstream converts the object";
 const SINGLE_STACK: &str = "a headless Service without a selector has only IPv4 in Husk, and both families upstream";
@@ -57,6 +59,9 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
     Some(match (kind.resource.kind, found.codes) {
         (_, [200, 200]) if step.subresource == "scale" && any_path(" again") => SCALE_ENTRY,
         (_, [200, 200] | [201, 201]) if only_paths(&["/managedFields"]) && has_keyless_item => KEYLESS_ITEM,
+        ("Pod", [422, 200]) if husk_error.contains("].status: Unsupported value") => POD_PHASE,
+        ("Pod", [200, 422]) if upstream_error.contains("- \"EphemeralContainers\"") => EPHEMERAL,
+        ("Service", [404, 201 | 422]) if step.subresource == "status" => MISSING_SERVICE,
         ("Pod", [200, 200]) if step.subresource == "status" && any_path("/status/phase") => POD_PHASE,
         ("EndpointSlice", [200, 200]) if found.differences.iter().all(|found| found.upstream == Some(json!([]))) => {
             EMPTY_VALUE
@@ -77,7 +82,8 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
         ("HorizontalPodAutoscaler", _) if uses_v1 && (has_more_than_cpu || only_paths(&["/written"])) => AUTOSCALER_V1,
         ("HorizontalPodAutoscaler", _) if uses_v1 && uses_v2 => AUTOSCALER_OWNERS,
         (_, [200, 200] | [201, 201])
-            if step.verb != Verb::Apply && only_paths(&["/managedFields"]) || only_paths(&["/generation"]) =>
+            if step.verb != Verb::Apply && only_paths(&["/managedFields", "/generation"])
+                || only_paths(&["/generation"]) =>
         {
             return agrees_without_empty_values(runner, kind, &found.steps).then_some(EMPTY_VALUE);
         }
