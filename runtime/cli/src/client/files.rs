@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use husk_api::manifest::{Audience, Classes};
 use husk_api::{Problem, Written};
+use husk_apiserver::ManifestKinds;
 
 use super::failure::{Cause, Failure};
 use super::images;
@@ -184,12 +185,15 @@ fn path_in_object(mut path: &str) -> &str {
     path
 }
 
-/// Returns the objects without those of kinds that Husk does not serve, and prints a warning for each of them.
+/// Returns the objects without those that are skipped as invalid or of a kind that is not served, and prints a
+/// warning for each of them.
 pub(crate) fn served(mut objects: Vec<ManifestObject>, resources: &Resources) -> Vec<ManifestObject> {
     objects.retain(|object| {
         let json = &object.written.json;
         let is_unknown = resources.by_kind(text(&json["apiVersion"]), text(&json["kind"])).is_none();
-        let warning = object.skip_warning.as_ref().filter(|_| is_unknown);
+        // The reader skips an object of one of its own kinds only if that object is invalid.
+        let is_invalid = || ManifestKinds::resources().any(|resource| json["kind"] == resource.kind);
+        let warning = object.skip_warning.as_ref().filter(|_| is_unknown || is_invalid());
         check::problems(warning.map(std::slice::from_ref).unwrap_or_default(), &[]);
         warning.is_none()
     });
