@@ -40,9 +40,17 @@ fn lookup_commands_work() {
         ("getent passwd 0 | cut -d: -f1,3; getent group no-such-group", "root:0\n", 2),
         ("getent hosts localhost | awk '{ print $1, $2; exit }'; getent hosts a.invalid", "127.0.0.1 localhost\n", 2),
         ("getent ahostsv4 192.0.2.1 | head -n 1", "192.0.2.1       STREAM 192.0.2.1\n", 0),
-        ("dig +short +search localhost; dig +noall +answer +search localhost A", "127.0.0.1\nlocalhost.\t0\tIN\tA\t127.0.0.1\n", 0),
+        (
+            "dig +short +search localhost; dig +noall +answer +search localhost A",
+            "127.0.0.1\nlocalhost.\t0\tIN\tA\t127.0.0.1\n",
+            0,
+        ),
         ("dig a.invalid | grep -c NXDOMAIN; dig localhost SRV", "1\n", 1),
-        ("nmeter -d0 '%3t' | head -n1 | tr 0-9 N; nmeter -d-1 'up %[T1]' | tr 0-9 N", "NN:NN:NN.NNN\nup NN:NN:NN.N\n", 0),
+        (
+            "nmeter -d0 '%3t' | head -n1 | tr 0-9 N; nmeter -d-1 'up %[T1]' | tr 0-9 N",
+            "NN:NN:NN.NNN\nup NN:NN:NN.N\n",
+            0,
+        ),
         ("nmeter -d-1 %c", "", 1),
     ]);
 }

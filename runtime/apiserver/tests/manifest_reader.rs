@@ -194,7 +194,11 @@ fn wrong_shapes_are_errors() {
             "spec: 5",
         ] {
             let text = format!("apiVersion: {}\nkind: {}\n{rest}\n", resource.api_version(), resource.kind);
-            assert_ne!(read_for(Audience::Agent, &text).errors, [], "{text}");
+            let manifest = read_for(Audience::Agent, &text);
+
+            // The kinds that earlier releases skipped are still skipped if they are invalid.
+            let is_skipped = manifest.entries.is_empty() && manifest.skipped.len() == 1;
+            assert!(!manifest.errors.is_empty() || (is_skipped && rest.contains("generateName")), "{text}");
         }
     }
 }

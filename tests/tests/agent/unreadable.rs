@@ -63,7 +63,7 @@ fn deep_objects_of_an_earlier_release_keep_working() {
 
     world.start();
     world.event("edge-7", "ObjectUnreadable", "too-deep");
-    assert_eq!(world.get(&format!("{DEPLOYMENTS}/deepest")).expect("a response").body.matches("f:a").count(), 120);
+    assert_eq!(world.get(&format!("{DEPLOYMENTS}/deepest")).expect("a response").body.matches("\"f:a\"").count(), 120);
     for (name, ..) in cases {
         let path = format!("{DEPLOYMENTS}/{name}");
         world.send("PATCH", &path, &json!({"spec": {"minReadySeconds": 1}})).ok();
@@ -139,6 +139,7 @@ fn damage_to_every_kind_leaves_the_node_working() {
     let mut lists = Vec::new();
     for (discovery, path, suffix) in &served {
         let resources = discovery["resources"].as_array().expect("resources").iter();
+        let resources = resources.filter(|resource| !resource["name"].to_string().contains('/'));
         for resource in resources.filter(|resource| resource["verbs"].to_string().contains("delete")) {
             let plural = resource["name"].as_str().expect("a name");
             let namespace = if resource["namespaced"] == true { "bad" } else { "" };

@@ -92,9 +92,13 @@ impl World {
     /// otherwise.
     pub(crate) fn seed_code_cache(&self) {
         let shared = compiled_shell();
-        let file = NamedTempFile::new_in(&self.data).expect("a file");
+        // A shared cache may be on another file system.
+        let modules = self.data.join("modules");
+        let target = modules.read_link().unwrap_or_else(|_| modules.clone());
+
+        let file = NamedTempFile::new_in(target.parent().expect("a parent")).expect("a file");
         std::fs::copy(&shared, file.path()).expect("copied");
-        file.persist(self.data.join("modules").join(shared.file_name().expect("a name"))).expect("moved");
+        file.persist(modules.join(shared.file_name().expect("a name"))).expect("moved");
     }
 
     /// Writes the configuration file. The agent applies it at its next start or reload.

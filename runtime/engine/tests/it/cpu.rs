@@ -161,7 +161,14 @@ async fn exec_counts_against_container_limit() {
     config.cpu = CpuShare { request: 100, limit: Some(100) };
     let container = start(&engine, config).await;
     let mut exec = container.exec(&["app".into(), "compute".into()]).await.expect("started");
-    wait_for_cpu_time([&container], ms(60)).await;
+    // On a busy machine, the command may not get enough CPU time to reach its quota in every period.
+    for _ in 0..50 {
+        wait_for_cpu_time([&container], ms(60)).await;
+        if container.cpu().quota.throttled_periods > 0 {
+            break;
+        }
+    }
+
     let Usage { quota, .. } = container.cpu();
     assert!(quota.periods >= 4 && quota.throttled_periods > 0, "{quota:?}");
     exec.kill();

@@ -134,8 +134,9 @@ fn ending() -> MutexGuard<'static, Vec<FileId>> {
 #[cfg(test)]
 mod tests {
     use super::super::database::{Database, Evidence};
-    use super::super::directory::{Attempt, Place, lock};
+    use super::super::directory::{Attempt, lock};
     use super::*;
+    use crate::host::fs::intent::{Layer, Place};
 
     #[tokio::test]
     async fn lock_outlasts_calls_in_progress() {
@@ -144,7 +145,8 @@ mod tests {
         let database = Database { id: FileId::from_file(&file_of_call).expect("an ID"), evidence: Evidence::Header };
         let attempt = || {
             let parent = Arc::new(File::open(dir.path()).expect("opened"));
-            lock(Place { parent, name: "db.lock".into() }, database).expect("no failure")
+            let place = Place { dir: parent, name: "db.lock".into(), mount: 0, layer: Layer::Upper, fixed_route: None };
+            lock(place, database).expect("no failure")
         };
 
         let Attempt::Locked(first) = attempt() else { panic!("the database is not locked yet") };
