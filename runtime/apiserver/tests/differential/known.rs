@@ -27,6 +27,7 @@ const INTERNAL_ERROR: &str =
 const KEYLESS_ITEM: &str = "upstream drops all owners if a list item has none of its keys, and Husk keeps them";
 const POD_PHASE: &str = "only the node changes the phase of a pod, and a pod's condition needs a valid status";
 const EPHEMERAL: &str = "an update of a pod keeps its ephemeral containers in Husk, and must repeat them upstream";
+const EPHEMERAL_ORDER: &str = "Husk stores a new ephemeral container after the existing ones, wherever a write puts it";
 const MISSING_SERVICE: &str = "upstream tries to create a missing Service from a write to its status";
 const AUTOSCALER_OWNERS: &str =
     "Husk renames the owned fields between an autoscaler's versions, and upstream converts the object";
@@ -61,6 +62,13 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
         (_, [200, 200] | [201, 201]) if only_paths(&["/managedFields"]) && has_keyless_item => KEYLESS_ITEM,
         ("Pod", [422, 200]) if husk_error.contains("].status: Unsupported value") => POD_PHASE,
         ("Pod", [200, 422]) if upstream_error.contains("- \"EphemeralContainers\"") => EPHEMERAL,
+        ("Pod", [200, 200])
+            if step.subresource == "ephemeralcontainers"
+                && any_path("/name")
+                && only_paths(&["/spec/ephemeralContainers/"]) =>
+        {
+            EPHEMERAL_ORDER
+        }
         ("Service", [404, 201 | 422]) if step.subresource == "status" => MISSING_SERVICE,
         ("Pod", [200, 200]) if step.subresource == "status" && any_path("/status/phase") => POD_PHASE,
         ("EndpointSlice", [200, 200]) if found.differences.iter().all(|found| found.upstream == Some(json!([]))) => {

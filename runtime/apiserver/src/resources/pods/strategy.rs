@@ -19,7 +19,8 @@ pub(super) fn prepare_update(old: &Value, new: &mut Value, endpoint: Endpoint) -
     match endpoint {
         Endpoint::Status => status(old, new),
         Endpoint::EphemeralContainers => {
-            let containers = new["spec"]["ephemeralContainers"].take();
+            let mut containers = new["spec"]["ephemeralContainers"].take();
+            append_new_containers(&old["spec"]["ephemeralContainers"], &mut containers);
             with_old(old, new, |spec| put(spec, "ephemeralContainers", containers));
             Vec::new()
         }
@@ -37,6 +38,16 @@ pub(super) fn prepare_update(old: &Value, new: &mut Value, endpoint: Endpoint) -
             if differs { vec![warning.into()] } else { Vec::new() }
         }
     }
+}
+
+/// Moves new ephemeral containers after the existing ones, which keep their order. A strategic merge patch puts new items
+/// first, but the kubelet identifies a container by its position.
+fn append_new_containers(old: &Value, new: &mut Value) {
+    let (Some(old), Some(new)) = (old.as_array(), new.as_array_mut()) else { return };
+
+    new.sort_by_cached_key(|container| {
+        old.iter().position(|existing| existing["name"] == container["name"]).unwrap_or(old.len())
+    });
 }
 
 /// Replaces `new` with a copy of `old` whose spec has been modified by `set`.
