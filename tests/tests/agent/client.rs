@@ -57,23 +57,27 @@ pub(crate) fn send_request_over(
     stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body.as_bytes())).ok()?;
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
-    let (head, body) = text.split_once("\r\n\r\n")?;
+    let (head, body) = split_at(&bytes, b"\r\n\r\n")?;
     let code = head.split(' ').nth(1)?.parse().ok()?;
     let is_chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    Some(Response {
-        code,
-        head: head.to_owned(),
-        body: if is_chunked { decode_chunked(body) } else { body.to_owned() },
-    })
+
+    // A log may contain any bytes, so the chunks are joined before the text is decoded.
+    let body = if is_chunked { decode_chunked(body) } else { body.to_vec() };
+    Some(Response { code, head, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
-fn decode_chunked(mut chunks: &str) -> String {
-    let mut body = String::new();
-    while let Some((size, rest)) = chunks.split_once("\r\n") {
-        let size = usize::from_str_radix(size, 16).unwrap_or(0);
+/// Returns the text before the first `separator`, and the bytes after it.
+fn split_at<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(String, &'a [u8])> {
+    let end = bytes.windows(separator.len()).position(|window| window == separator)?;
+    Some((String::from_utf8_lossy(&bytes[..end]).into_owned(), &bytes[end + separator.len()..]))
+}
+
+fn decode_chunked(mut chunks: &[u8]) -> Vec<u8> {
+    let mut body = Vec::new();
+    while let Some((size, rest)) = split_at(chunks, b"\r\n") {
+        let size = usize::from_str_radix(&size, 16).unwrap_or(0);
         let Some(chunk) = rest.get(..size).filter(|chunk| !chunk.is_empty()) else { break };
-        body.push_str(chunk);
+        body.extend_from_slice(chunk);
         chunks = rest.get(size + 2..).unwrap_or_default();
     }
     body

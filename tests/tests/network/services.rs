@@ -48,12 +48,13 @@ fn only_ready_pods_get_connections() {
     assert_eq!(responders(&site, "$WEB_SERVICE_HOST:$WEB_SERVICE_PORT"), ["b"]);
     site.set_ready("a", true);
 
-    // The preStop hook keeps the pod serving, but it gets no new connections.
+    // The preStop hook keeps the pod serving, but it gets new connections only while no other pod is ready.
     site.delete("b");
     site.event("b", "Killing", "");
     assert_eq!(responders(&site, "web"), ["a"]);
     site.send("PATCH", "/api/v1/namespaces/default/pods/a", &json!({"metadata": {"labels": {"app": "other"}}})).ok();
-    site.until_output("client", "nc -v web 80", "refused");
+    until_slices(&mut site, &json!({"b": [false, true, true]}));
+    assert_eq!(responders(&site, "web"), ["b"]);
     site.fails("client", "nc -v web 81", "refused");
 }
 

@@ -73,10 +73,11 @@ fn connections_count_towards_the_memory_limit() {
     let Some((mut site, pki)) = start() else { return };
     serve(&pki, SERVER, echo);
     let directory = site.path("pki");
-    let write_files = |padding: usize| {
+    let write_files = |size: usize| {
         for (name, text) in pki.files().as_object().expect("a map") {
-            fs::write(directory.join(name), text.as_str().expect("text").to_owned() + &"#".repeat(padding))
-                .expect("written");
+            // Only the PEM blocks of a file are kept in memory.
+            let text = text.as_str().expect("text");
+            fs::write(directory.join(name), text.repeat((size / text.len()).max(1))).expect("written");
         }
     };
 
