@@ -289,7 +289,11 @@ fn deletions_on_a_disk_that_stays_full_are_durable() {
     write_manifest(&world, "beacon.yaml", MANIFEST);
     world.wait_until_running("beacon-edge-7");
     world.wait_until_running("p19");
-    let (filler, mut accepted) = (disk.fill(&world), Vec::new());
+
+    // The full disk may accept no further object.
+    world.send("POST", CONFIG_MAPS, &config_map("c0", 100_000)).ok();
+    let mut accepted = vec!["c0".to_owned()];
+    let filler = disk.fill(&world);
     create_until_rejected(&world, &mut accepted);
     wait_for_disk_pressure(&mut world, "True");
     for name in &names {

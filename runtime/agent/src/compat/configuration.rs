@@ -28,7 +28,8 @@ use crate::{
 /// Defines a struct with some of the fields of another, and the conversions between the two.
 macro_rules! subset {
     ($part:ident of $whole:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* }) => {
-        #[doc(hidden)]
+        /// A released subset of the settings.
+        // Not hidden, because rustdoc would omit the auto traits that the signature check compares.
         #[deprecated(note = "use `Configuration`, which has every setting")]
         #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
         #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
