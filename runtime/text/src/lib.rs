@@ -3,6 +3,8 @@
 //!
 //! `husk-util` re-exports it. It is separate so that `husk-api` and xtask build without Tokio.
 
+#![forbid(unsafe_code)]
+
 #[doc(hidden)]
 pub mod pem;
 mod rtf;
