@@ -197,8 +197,12 @@ fn wrong_shapes_are_errors() {
             let manifest = read_for(Audience::Agent, &text);
 
             // The kinds that earlier releases skipped are still skipped if they are invalid.
-            let is_skipped = manifest.entries.is_empty() && manifest.skipped.len() == 1;
-            assert!(!manifest.errors.is_empty() || (is_skipped && rest.contains("generateName")), "{text}");
+            let skippable = ["HorizontalPodAutoscaler", "Ingress", "IngressClass", "LimitRange", "ResourceQuota"];
+            if skippable.contains(&resource.kind) && rest.contains("generateName") {
+                assert_eq!((manifest.entries.len(), manifest.skipped.len()), (0, 1), "{text}");
+            } else {
+                assert_ne!(manifest.errors, [], "{text}");
+            }
         }
     }
 }
