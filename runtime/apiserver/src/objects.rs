@@ -14,10 +14,9 @@ use serde_json::Value;
 
 use crate::metadata::{is_removable, now};
 use crate::objects::event_correlator::Correlator;
-use crate::resources::autoscalers::v1;
-use crate::resources::{EVENTS, EventsView};
-use crate::storage::alpha_groups::{ALPHA_GROUPS, AlphaGroups};
+use crate::resources::{EVENTS, EVENTS_AS_V1};
 use crate::storage::changes::Watch;
+use crate::storage::view::{CONVERSIONS, Conversion, View};
 use crate::storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of};
 
 /// Maximum number of attempts for a write that conflicts with concurrent writes.
@@ -29,8 +28,6 @@ pub struct Objects {
     storage: Arc<dyn Storage>,
     /// Resources that have their own storage.
     others: Vec<(Arc<str>, Arc<dyn Storage>)>,
-    /// The storage of `events.k8s.io`, which has no objects of its own.
-    events_view: Arc<EventsView>,
     /// Number of events created.
     pub(crate) events: Arc<AtomicUsize>,
     /// The events that are deleted next, the oldest last.
@@ -43,15 +40,15 @@ pub struct Objects {
     pub(crate) quota_accounting: Arc<tokio::sync::Mutex<()>>,
 }
 
+fn view(conversion: &'static Conversion, storage: &Arc<dyn Storage>) -> (Arc<str>, Arc<dyn Storage>) {
+    (conversion.name.into(), Arc::new(View { conversion, inner: storage.clone() }))
+}
+
 impl Objects {
     /// Creates an object store on top of a storage.
     pub fn new(storage: Arc<dyn Storage>) -> Self {
         Self {
-            others: vec![
-                (ALPHA_GROUPS.into(), Arc::new(AlphaGroups(storage.clone()))),
-                (v1::STORAGE_NAME.into(), Arc::new(v1::View(storage.clone()))),
-            ],
-            events_view: Arc::new(EventsView(storage.clone())),
+            others: CONVERSIONS.iter().map(|conversion| view(conversion, &storage)).collect(),
             storage,
             events: Arc::default(),
             old_events: Arc::default(),
@@ -66,7 +63,8 @@ impl Objects {
     #[must_use]
     pub fn with(mut self, resource: &str, storage: Arc<dyn Storage>) -> Self {
         if resource == EVENTS.plural {
-            self.events_view = Arc::new(EventsView(storage.clone()));
+            self.others.retain(|(name, _)| **name != *EVENTS_AS_V1.name);
+            self.others.push(view(&EVENTS_AS_V1, &storage));
         }
         self.others.push((resource.into(), storage));
         self
@@ -74,9 +72,6 @@ impl Objects {
 
     /// Returns the storage of a resource.
     pub fn storage(&self, resource: &str) -> &dyn Storage {
-        if resource == EventsView::RESOURCE {
-            return &*self.events_view;
-        }
         let other = self.others.iter().find(|(name, _)| **name == *resource);
         other.map_or(&*self.storage, |(_, storage)| &**storage)
     }
@@ -96,9 +91,16 @@ impl Objects {
         self.storage(&scope.resource).watch(scope, since)
     }
 
+    /// Watches a scope for changes from now on.
+    #[doc(hidden)]
+    pub fn watch_from_now(&self, scope: Scope) -> Result<Watch, StorageError> {
+        let storage = self.storage(&scope.resource);
+        storage.watch(scope, storage.revision())
+    }
+
     /// Creates an object. Fails with a conflict if it already exists.
     pub async fn create(&self, key: &Key, object: Value) -> Result<Shared, StorageError> {
-        if [EVENTS.plural, EventsView::RESOURCE].contains(&&*key.resource) {
+        if [EVENTS.plural, EVENTS_AS_V1.name].contains(&&*key.resource) {
             self.collect_old_events().await?;
         }
         self.storage(&key.resource).put(key, Expected::Absent, object).await

@@ -4,7 +4,7 @@ use husk_api::{FieldError, Gates};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::storage::alpha_groups::storage_name;
+use crate::storage::view::storage_name;
 use crate::storage::{Key, Scope};
 
 /// Properties of the node that affect responses.

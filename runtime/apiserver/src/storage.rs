@@ -1,9 +1,9 @@
 //! The storage interface: compare-and-swap on `metadata.resourceVersion`, lists and watches.
 
-pub(crate) mod alpha_groups;
 pub(crate) mod changes;
 pub(crate) mod memory;
 pub(crate) mod packed;
+pub(crate) mod view;
 
 use std::sync::Arc;
 

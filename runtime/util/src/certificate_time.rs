@@ -81,32 +81,6 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Defines the methods of a rustls certificate verifier that verify the signature of a handshake.
-///
-/// `$algorithms` is the verifier's field of type `WebPkiSupportedAlgorithms`.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! verify_handshake_signatures {
-    ($algorithms:tt) => {
-        $crate::verify_handshake_signatures!($algorithms, verify_tls12_signature);
-        $crate::verify_handshake_signatures!($algorithms, verify_tls13_signature);
-
-        fn supported_verify_schemes(&self) -> Vec<::tokio_rustls::rustls::SignatureScheme> {
-            self.$algorithms.supported_schemes()
-        }
-    };
-    ($algorithms:tt, $method:ident) => {
-        fn $method(
-            &self,
-            message: &[u8],
-            certificate: &::tokio_rustls::rustls::pki_types::CertificateDer<'_>,
-            signature: &::tokio_rustls::rustls::DigitallySignedStruct,
-        ) -> Result<::tokio_rustls::rustls::client::danger::HandshakeSignatureValid, ::tokio_rustls::rustls::Error> {
-            ::tokio_rustls::rustls::crypto::$method(message, certificate, signature, &self.$algorithms)
-        }
-    };
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -12,6 +12,8 @@ mod replace;
 mod shortage;
 mod spare;
 mod task;
+#[cfg(feature = "tls")]
+mod verifiers;
 
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
@@ -44,4 +46,6 @@ pub mod internal {
     pub use crate::remove::{remove_tree, remove_tree_in};
     pub use crate::replace::{Durability, FileMode, Replacement, StagedFile, parent_dir, sync_dir};
     pub use crate::shortage::{Shortage, check_descriptors};
+    #[cfg(feature = "tls")]
+    pub use crate::verifiers::unverified_client;
 }

@@ -145,7 +145,7 @@ impl Source {
     /// Starts the watch and passes all objects to the manager.
     async fn list(&mut self, objects: &Objects, store: &Store, manager: &mut Manager) -> Result<(), StorageError> {
         let scope = self.scope.clone();
-        let watch = objects.watch(scope.clone(), objects.storage(&scope.resource).revision())?;
+        let watch = objects.watch_from_now(scope.clone())?;
         let mut listed = BTreeSet::new();
         if is_in_store(objects, self.resource) {
             // Objects are parsed one at a time, because thousands of them would not fit in memory together.

@@ -65,9 +65,7 @@ impl SchedulingSync {
     }
 
     fn watch(&self, resource: &Resource) -> Result<Watch, StorageError> {
-        let scope = resource.scope(None);
-        let revision = self.objects.storage(&scope.resource).revision();
-        self.objects.watch(scope, revision)
+        self.objects.watch_from_now(resource.scope(None))
     }
 
     async fn send_all(&mut self) -> Result<(), StorageError> {

@@ -54,8 +54,7 @@ impl StoredAccounts {
             self.changes.send_modify(|count| *count += 1);
         };
         loop {
-            let scope = SERVICE_ACCOUNTS.scope(None);
-            let watch = objects.watch(scope.clone(), objects.storage(&scope.resource).revision());
+            let watch = objects.watch_from_now(SERVICE_ACCOUNTS.scope(None));
             notify();
             if let Ok(mut watch) = watch {
                 while idle(watch.next()).await.is_ok() {

@@ -121,7 +121,7 @@ async fn forward_changes(objects: Objects, scope: husk_apiserver::Scope, subscri
     let notify = || subscribers.send_modify(|count| *count += 1);
     loop {
         // Start the watch before notifying, so that a change made while subscribers read triggers another notification.
-        let watch = objects.watch(scope.clone(), objects.storage(&scope.resource).revision());
+        let watch = objects.watch_from_now(scope.clone());
         notify();
         if let Ok(mut watch) = watch {
             while let Ok(change) = idle(watch.next()).await {

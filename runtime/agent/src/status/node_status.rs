@@ -73,7 +73,7 @@ impl NodeStatusUpdater {
 
     async fn follow(&self) -> Result<(), StorageError> {
         let scope = NODES.scope(None);
-        let mut changes = self.objects.watch(scope.clone(), self.objects.storage(&scope.resource).revision())?;
+        let mut changes = self.objects.watch_from_now(scope.clone())?;
         self.report().await;
         let mut ticks = tokio::time::interval(UPDATE_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -45,7 +45,7 @@ async fn follow(
     requests: &watch::Sender<Request>,
 ) -> Result<(), StorageError> {
     let (key, scope) = (NODES.key("", name), NODES.scope(None));
-    let mut changes = objects.watch(scope.clone(), objects.storage(&scope.resource).revision())?;
+    let mut changes = objects.watch_from_now(scope.clone())?;
     loop {
         let mut events = Vec::new();
         if let Some(node) = objects.get(&key).await? {

@@ -23,10 +23,7 @@ pub(super) struct Watches {
 impl Watches {
     pub(super) async fn start(objects: &Objects) -> Result<Self, StorageError> {
         let pods = objects.list(&PODS.scope(None)).await?;
-        let watch = |resource: &Resource| {
-            let scope = resource.scope(None);
-            objects.watch(scope.clone(), objects.storage(&scope.resource).revision())
-        };
+        let watch = |resource: &Resource| objects.watch_from_now(resource.scope(None));
         let mut watches = Self {
             pods: objects.watch(PODS.scope(None), pods.revision)?,
             claims: watch(&PERSISTENT_VOLUME_CLAIMS)?,

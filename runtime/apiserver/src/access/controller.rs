@@ -42,10 +42,7 @@ async fn reconcile_with_retries(objects: &Objects, certificate: &str) {
 }
 
 async fn reconcile(objects: &Objects, certificate: &str, is_installed: &mut bool) -> Result<Infallible, StorageError> {
-    let watch = |resource: &Resource| {
-        let scope = resource.scope(None);
-        objects.watch(scope.clone(), objects.storage(&scope.resource).revision())
-    };
+    let watch = |resource: &Resource| objects.watch_from_now(resource.scope(None));
     let (mut namespaces, mut accounts) = (watch(&NAMESPACES)?, watch(&SERVICE_ACCOUNTS)?);
     let mut config_maps = watch(&CONFIG_MAPS)?;
     for namespace in objects.list(&NAMESPACES.scope(None)).await?.items {

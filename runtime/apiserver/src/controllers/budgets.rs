@@ -14,14 +14,11 @@ use crate::storage::{Key, Shared, StorageError};
 
 /// Keeps the statuses of all budgets up to date until the future is dropped.
 pub(crate) async fn run_controller(objects: &Objects, node: &str) -> Result<(), StorageError> {
-    let (pods, budgets) = (PODS.scope(None), BUDGETS.scope(None));
-    let mut pods = objects.watch(pods.clone(), objects.storage(&pods.resource).revision())?;
-    let mut changes = objects.watch(budgets.clone(), objects.storage(&budgets.resource).revision())?;
-    let [deployments, replica_sets, stateful_sets, replication_controllers] = SCALABLE.map(|resource| {
-        let scope = resource.scope(None);
-        let revision = objects.storage(&scope.resource).revision();
-        objects.watch(scope, revision)
-    });
+    let budgets = BUDGETS.scope(None);
+    let mut pods = objects.watch_from_now(PODS.scope(None))?;
+    let mut changes = objects.watch_from_now(budgets.clone())?;
+    let [deployments, replica_sets, stateful_sets, replication_controllers] =
+        SCALABLE.map(|resource| objects.watch_from_now(resource.scope(None)));
     let mut workloads = [deployments?, replica_sets?, stateful_sets?, replication_controllers?];
     for budget in objects.list(&budgets).await?.items {
         update(objects, node, &key_of(&budget)).await?;

@@ -28,8 +28,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// Empties and removes terminating namespaces until the future is dropped.
 pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageError> {
     let scope = NAMESPACES.scope(None);
-    let mut changes =
-        registry.objects().watch(scope.clone(), registry.objects().storage(&scope.resource).revision())?;
+    let mut changes = registry.objects().watch_from_now(scope.clone())?;
     let mut tasks = JoinSet::new();
     let mut running = HashMap::new();
     let spawn = |tasks: &mut JoinSet<()>, namespace: &Shared| {

@@ -31,11 +31,8 @@ pub(crate) async fn run_controller(objects: &Objects) -> Result<(), StorageError
 
 /// Counts all quotas and follows the objects that they limit. Returns when a quota is added, changed or removed.
 async fn follow(objects: &Objects) -> Result<(), StorageError> {
-    let watch = |resource: &'static Resource| {
-        let scope = resource.scope(None);
-        let revision = objects.storage(&scope.resource).revision();
-        objects.watch(scope, revision).map(|watch| (resource, watch))
-    };
+    let watch =
+        |resource: &'static Resource| objects.watch_from_now(resource.scope(None)).map(|watch| (resource, watch));
     let mut watches = vec![watch(&RESOURCE_QUOTAS)?];
     let quotas = Quota::list(objects, None).await?;
     for resource in limited_resources(&quotas) {

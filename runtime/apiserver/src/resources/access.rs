@@ -21,15 +21,7 @@ const AGE: Column = Column::text("Age", "Time since creation");
 
 /// ServiceAccounts.
 pub static SERVICE_ACCOUNTS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "ServiceAccount",
-    plural: "serviceaccounts",
-    singular: "serviceaccount",
     short_names: &["sa"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
     subresources: &[Subresource {
         name: "token",
         door: Endpoint::Main,
@@ -44,10 +36,9 @@ pub static SERVICE_ACCOUNTS: Resource = Resource {
         },
         ..typed::plain::<ServiceAccount>()
     },
-    lists: &[],
     columns: &[NAME, AGE],
     row: |account, now| vec![json!(text(account, "/metadata/name", "")), json!(age(account, CREATED, now))],
-    selectable: &[],
+    ..typed::resource::<ServiceAccount>("serviceaccount")
 };
 
 pub(crate) static ROLES: Resource =

@@ -5,19 +5,11 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Resource, Strategy, Subresource};
+use crate::resource::{Column, Resource, Strategy, Subresource};
 
 /// PodDisruptionBudgets.
 pub static BUDGETS: Resource = Resource {
-    group: "policy",
-    version: "v1",
-    kind: "PodDisruptionBudget",
-    plural: "poddisruptionbudgets",
-    singular: "poddisruptionbudget",
     short_names: &["pdb"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy {
         prepare_create: |budget| {
@@ -29,7 +21,6 @@ pub static BUDGETS: Resource = Resource {
         prepare_update: typed::keep_status,
         ..typed::plain::<PodDisruptionBudget>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the budget"),
         Column::text("Min Available", "Minimum number of pods that must be available"),
@@ -38,7 +29,7 @@ pub static BUDGETS: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row,
-    selectable: &[],
+    ..typed::resource::<PodDisruptionBudget>("poddisruptionbudget")
 };
 
 fn row(budget: &Value, now: Timestamp) -> Vec<Value> {

@@ -7,22 +7,12 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, entries, text};
-use crate::resource::{ALL_VERBS, Column, Endpoint, Resource, Strategy};
+use crate::resource::{Column, Endpoint, Resource, Strategy};
 
 /// ConfigMaps.
 pub static CONFIG_MAPS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "ConfigMap",
-    plural: "configmaps",
-    singular: "configmap",
     short_names: &["cm"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: typed::plain::<ConfigMap>(),
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the object"),
         Column::number("Data", "Number of entries"),
@@ -32,21 +22,11 @@ pub static CONFIG_MAPS: Resource = Resource {
         let count = entries(object, "/data") + entries(object, "/binaryData");
         vec![json!(text(object, "/metadata/name", "")), json!(count), json!(age(object, CREATED, now))]
     },
-    selectable: &[],
+    ..typed::resource::<ConfigMap>("configmap")
 };
 
 /// Secrets.
 pub static SECRETS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "Secret",
-    plural: "secrets",
-    singular: "secret",
-    short_names: &[],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy {
         default: default_secret,
         prepare_create: merge_string_data,
@@ -56,7 +36,6 @@ pub static SECRETS: Resource = Resource {
         },
         ..typed::plain::<Secret>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the object"),
         Column::text("Type", "Type of the Secret"),
@@ -65,6 +44,7 @@ pub static SECRETS: Resource = Resource {
     ],
     row: secret_row,
     selectable: &["type"],
+    ..typed::resource::<Secret>("secret")
 };
 
 fn secret_row(object: &Value, now: Timestamp) -> Vec<Value> {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::network::{self, items, plain_text};
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
+use crate::resource::{Column, Resource, Strategy};
 use crate::types::{Stage, Type, canonicalize};
 
 /// Maximum number of addresses or ports that a table cell lists.
@@ -16,43 +16,23 @@ const MAX_LISTED: usize = 3;
 
 /// Endpoints.
 pub static ENDPOINTS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "Endpoints",
-    plural: "endpoints",
-    singular: "endpoints",
     short_names: &["ep"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy {
         read: network::read::<Endpoints>,
         default: |endpoints| network::modify(endpoints, default_endpoints),
         ..typed::plain::<Endpoints>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the object"),
         Column::text("Endpoints", "Ready addresses and their ports"),
         Column::text("Age", "Time since creation"),
     ],
     row: endpoints_row,
-    selectable: &[],
+    ..typed::resource::<Endpoints>("endpoints")
 };
 
 /// EndpointSlices.
 pub static ENDPOINT_SLICES: Resource = Resource {
-    group: "discovery.k8s.io",
-    version: "v1",
-    kind: "EndpointSlice",
-    plural: "endpointslices",
-    singular: "endpointslice",
-    short_names: &[],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy {
         read: network::read::<EndpointSlice>,
         prepare_create: |slice| {
@@ -70,7 +50,6 @@ pub static ENDPOINT_SLICES: Resource = Resource {
         },
         ..typed::plain::<EndpointSlice>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the slice"),
         Column::text("AddressType", "Type of the addresses in the slice"),
@@ -79,7 +58,7 @@ pub static ENDPOINT_SLICES: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row: slice_row,
-    selectable: &[],
+    ..typed::resource::<EndpointSlice>("endpointslice")
 };
 
 fn endpoints_row(endpoints: &Value, now: Timestamp) -> Vec<Value> {

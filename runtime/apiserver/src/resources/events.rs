@@ -1,30 +1,19 @@
 //! Definition of the `events` resource for the generic request handlers.
 
 mod v1;
-mod view;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use serde_json::{Value, json};
 
+pub(crate) use self::v1::EVENTS_AS_V1;
 pub(crate) use self::v1::EVENTS_V1;
-pub(crate) use self::view::EventsView;
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Resource};
+use crate::resource::{Column, Resource};
 
 pub(crate) static EVENTS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "Event",
-    plural: "events",
-    singular: "event",
     short_names: &["ev"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: typed::plain::<Event>(),
-    lists: &[],
     columns: COLUMNS,
     row,
     selectable: &[
@@ -40,6 +29,7 @@ pub(crate) static EVENTS: Resource = Resource {
         "source.component",
         "type",
     ],
+    ..typed::resource::<Event>("event")
 };
 
 const COLUMNS: &[Column] = &[

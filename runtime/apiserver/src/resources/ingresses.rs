@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::network::items;
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, DecodedObject, NodeInfo, Resource, Strategy, Subresource};
+use crate::resource::{Column, DecodedObject, NodeInfo, Resource, Strategy, Subresource};
 
 /// The deprecated annotation that names the class of an Ingress.
 pub(crate) const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
@@ -22,15 +22,7 @@ const MAX_SHOWN_HOSTS: usize = 3;
 
 /// Ingresses.
 pub(crate) static INGRESSES: Resource = Resource {
-    group: "networking.k8s.io",
-    version: "v1",
-    kind: "Ingress",
-    plural: "ingresses",
-    singular: "ingress",
     short_names: &["ing"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy {
         read: read_ingress,
@@ -42,7 +34,6 @@ pub(crate) static INGRESSES: Resource = Resource {
         validate: validate_ingress,
         ..typed::plain::<Ingress>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the ingress"),
         Column::text("Class", "Name of its IngressClass"),
@@ -52,21 +43,11 @@ pub(crate) static INGRESSES: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row: ingress_row,
-    selectable: &[],
+    ..typed::resource::<Ingress>("ingress")
 };
 
 /// IngressClasses.
 pub(crate) static INGRESS_CLASSES: Resource = Resource {
-    group: "networking.k8s.io",
-    version: "v1",
-    kind: "IngressClass",
-    plural: "ingressclasses",
-    singular: "ingressclass",
-    short_names: &[],
-    namespaced: false,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy {
         read: |json| typed::read::<IngressClass>(json).map(|class| with_warning(class, NO_EFFECT)),
         default: |class| {
@@ -80,7 +61,6 @@ pub(crate) static INGRESS_CLASSES: Resource = Resource {
         prepare_create: |class| class["metadata"]["generation"] = 1.into(),
         ..typed::plain::<IngressClass>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the class"),
         Column::text("Controller", "Controller that implements the class"),
@@ -88,7 +68,7 @@ pub(crate) static INGRESS_CLASSES: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row: class_row,
-    selectable: &[],
+    ..typed::resource::<IngressClass>("ingressclass")
 };
 
 /// Adds a warning that consists of the object's kind and name, followed by `predicate`.

@@ -5,21 +5,10 @@ use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Resource};
+use crate::resource::{Column, Resource};
 
 pub(crate) static LEASES: Resource = Resource {
-    group: "coordination.k8s.io",
-    version: "v1",
-    kind: "Lease",
-    plural: "leases",
-    singular: "lease",
-    short_names: &[],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: typed::plain::<Lease>(),
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the lease"),
         Column::text("Holder", "Identity of the current holder"),
@@ -29,5 +18,5 @@ pub(crate) static LEASES: Resource = Resource {
         let name = text(lease, "/metadata/name", "");
         vec![json!(name), json!(text(lease, "/spec/holderIdentity", "")), json!(age(lease, CREATED, now))]
     },
-    selectable: &[],
+    ..typed::resource::<Lease>("lease")
 };

@@ -6,41 +6,23 @@ use serde_json::{Value, json};
 
 use super::quantities::normalize_maps;
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, DecodedObject, Resource, Strategy, Subresource};
+use crate::resource::{Column, DecodedObject, Resource, Strategy, Subresource};
 
 /// LimitRanges.
 pub(crate) static LIMIT_RANGES: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "LimitRange",
-    plural: "limitranges",
-    singular: "limitrange",
     short_names: &["limits"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy { read: read_range, default: default_range, ..typed::plain::<LimitRange>() },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the limit range"),
         Column { name: "Created At", kind: "date", wide: false, description: "Time of creation" },
     ],
     row: |range, _| vec![text(range, "/metadata/name", "").into(), text(range, CREATED, "").into()],
-    selectable: &[],
+    ..typed::resource::<LimitRange>("limitrange")
 };
 
 /// ResourceQuotas.
 pub(crate) static RESOURCE_QUOTAS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "ResourceQuota",
-    plural: "resourcequotas",
-    singular: "resourcequota",
     short_names: &["quota"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy {
         read: read_quota,
@@ -48,7 +30,6 @@ pub(crate) static RESOURCE_QUOTAS: Resource = Resource {
         prepare_update: typed::keep_status,
         ..typed::plain::<ResourceQuota>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the quota"),
         Column::text("Request", "Use and limit of each resource, other than the limits of containers"),
@@ -56,7 +37,7 @@ pub(crate) static RESOURCE_QUOTAS: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row: quota_row,
-    selectable: &[],
+    ..typed::resource::<ResourceQuota>("resourcequota")
 };
 
 fn range_items(range: &mut Value) -> impl Iterator<Item = &mut Value> {

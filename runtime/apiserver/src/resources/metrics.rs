@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::typed::{self, text};
-use crate::resource::{Column, Removal, Resource, Strategy};
+use crate::resource::{Column, Resource};
 
 /// Metrics are read-only. No history is kept, so they cannot be watched.
 const VERBS: &[&str] = &["get", "list"];
@@ -52,24 +52,11 @@ const METRICS: Resource = Resource {
     categories: &[],
     verbs: VERBS,
     subresources: &[],
-    strategy: READ_ONLY,
+    strategy: typed::READ_ONLY,
     lists: &[],
     columns: &[],
     row: node_row,
     selectable: &[],
-};
-
-/// Placeholder strategy. It is never used, because no verb writes metrics.
-const READ_ONLY: Strategy = Strategy {
-    read: |_| Err("metrics are read-only".into()),
-    default: typed::noop_mutation,
-    prepare_create: typed::noop_mutation,
-    prepare_update: typed::noop_prepare_update,
-    drop_disabled: typed::noop_drop_disabled,
-    settle: typed::noop_settle,
-    validate: |_, _| Vec::new(),
-    validate_update: |_, _, _, _| Vec::new(),
-    removal: Removal::AtOnce,
 };
 
 fn pod_row(metrics: &Value, _: Timestamp) -> Vec<Value> {

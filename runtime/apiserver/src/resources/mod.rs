@@ -84,7 +84,7 @@ pub use budgets::BUDGETS;
 pub use config::{CONFIG_MAPS, SECRETS};
 pub(crate) use decoded::as_decoded;
 pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
-pub(crate) use events::{EVENTS, EventsView};
+pub(crate) use events::{EVENTS, EVENTS_AS_V1};
 pub(crate) use leases::LEASES;
 pub(crate) use limits::{LIMIT_RANGES, RESOURCE_QUOTAS};
 pub use metrics::{NODE_METRICS, POD_METRICS};

@@ -17,14 +17,7 @@ const FINALIZE: Endpoint = Endpoint::Resize;
 
 /// Namespaces.
 pub static NAMESPACES: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "Namespace",
-    plural: "namespaces",
-    singular: "namespace",
     short_names: &["ns"],
-    namespaced: false,
-    categories: &[],
     verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
     subresources: &[
         Subresource { name: "finalize", door: FINALIZE, kind: None, verbs: &["update"] },
@@ -62,7 +55,6 @@ pub static NAMESPACES: Resource = Resource {
         validate_update,
         removal: Removal::WithContents,
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the namespace"),
         Column::text("Status", "Active, or Terminating while its contents are being deleted"),
@@ -73,6 +65,7 @@ pub static NAMESPACES: Resource = Resource {
         vec![json!(name), json!(text(object, "/status/phase", "")), json!(age(object, CREATED, now))]
     },
     selectable: &["status.phase"],
+    ..typed::resource::<Namespace>("namespace")
 };
 
 fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {

@@ -7,34 +7,24 @@ use serde_json::{Value, json};
 
 use super::network::{self, items, label_pairs, or_none, plain_text};
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
+use crate::resource::{Column, Resource, Strategy};
 
 /// NetworkPolicies.
 pub static NETWORK_POLICIES: Resource = Resource {
-    group: "networking.k8s.io",
-    version: "v1",
-    kind: "NetworkPolicy",
-    plural: "networkpolicies",
-    singular: "networkpolicy",
     short_names: &["netpol"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy {
         read: network::read::<NetworkPolicy>,
         default: |policy| network::modify(policy, default_network_policy),
         prepare_create: |policy| policy["metadata"]["generation"] = 1.into(),
         ..typed::plain::<NetworkPolicy>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the policy"),
         Column::text("Pod-Selector", "Labels of the pods to which the policy applies"),
         Column::text("Age", "Time since creation"),
     ],
     row,
-    selectable: &[],
+    ..typed::resource::<NetworkPolicy>("networkpolicy")
 };
 
 fn row(policy: &Value, now: Timestamp) -> Vec<Value> {

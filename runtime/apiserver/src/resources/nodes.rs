@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Endpoint, NodeInfo, Resource, Strategy, Subresource};
+use crate::resource::{Column, Endpoint, NodeInfo, Resource, Strategy, Subresource};
 
 const NONE: &str = "<none>";
 const UNKNOWN: &str = "<unknown>";
@@ -14,15 +14,7 @@ const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
 
 /// The `nodes` resource.
 pub static NODES: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "Node",
-    plural: "nodes",
-    singular: "node",
     short_names: &["no"],
-    namespaced: false,
-    categories: &[],
-    verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy {
         default: default_allocatable,
@@ -30,7 +22,6 @@ pub static NODES: Resource = Resource {
         validate_update,
         ..typed::plain::<Node>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the node"),
         Column::text("Status", "Whether the node is ready and schedulable"),
@@ -44,7 +35,7 @@ pub static NODES: Resource = Resource {
         Column::wide("Container-Runtime", "Name and version of the container runtime"),
     ],
     row,
-    selectable: &[],
+    ..typed::resource::<Node>("node")
 };
 
 fn default_allocatable(node: &mut Value) {

@@ -2,6 +2,8 @@
 
 use husk_api::scheduling;
 use jiff::Timestamp;
+use k8s_openapi::api::node::v1::RuntimeClass;
+use k8s_openapi::api::scheduling::v1::PriorityClass;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
@@ -22,18 +24,8 @@ const AGE: Column = Column::text("Age", "Time since creation");
 
 /// PriorityClasses.
 pub static PRIORITY_CLASSES: Resource = Resource {
-    group: "scheduling.k8s.io",
-    version: "v1",
-    kind: "PriorityClass",
-    plural: "priorityclasses",
-    singular: "priorityclass",
     short_names: &["pc"],
-    namespaced: false,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy { prepare_create: |class| class["metadata"]["generation"] = 1.into(), ..STRATEGY },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the class"),
         Column::number("Value", "Priority of the pods of this class"),
@@ -50,26 +42,15 @@ pub static PRIORITY_CLASSES: Resource = Resource {
             class["preemptionPolicy"].clone(),
         ]
     },
-    selectable: &[],
+    ..typed::resource::<PriorityClass>("priorityclass")
 };
 
 /// RuntimeClasses.
 pub static RUNTIME_CLASSES: Resource = Resource {
-    group: "node.k8s.io",
-    version: "v1",
-    kind: "RuntimeClass",
-    plural: "runtimeclasses",
-    singular: "runtimeclass",
-    short_names: &[],
-    namespaced: false,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: STRATEGY,
-    lists: &[],
     columns: &[Column::text("Name", "Name of the class"), Column::text("Handler", "Name of the runtime"), AGE],
     row: |class, now| vec![name(class), class["handler"].clone(), age(class, CREATED, now).into()],
-    selectable: &[],
+    ..typed::resource::<RuntimeClass>("runtimeclass")
 };
 
 /// PodGroups, in the version in which they are stored.

@@ -7,19 +7,12 @@ use serde_json::{Value, json};
 
 use super::network::{self, items, label_pairs, or_none, plain_text};
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Endpoint, Resource, Strategy, Subresource};
+use crate::resource::{Column, Endpoint, Resource, Strategy, Subresource};
 
 /// Services.
 pub static SERVICES: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "Service",
-    plural: "services",
-    singular: "service",
     short_names: &["svc"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[Subresource::PROXY, Subresource::STATUS],
     strategy: Strategy {
         read: network::read::<Service>,
@@ -37,7 +30,6 @@ pub static SERVICES: Resource = Resource {
         },
         ..typed::plain::<Service>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the Service"),
         Column::text("Type", "How the Service is exposed"),
@@ -49,6 +41,7 @@ pub static SERVICES: Resource = Resource {
     ],
     row,
     selectable: &["spec.clusterIP", "spec.type"],
+    ..typed::resource::<Service>("service")
 };
 
 /// Applies the defaults. They depend on the stored Service, to which [`Strategy::default`] has no access.

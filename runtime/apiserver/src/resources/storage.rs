@@ -10,19 +10,11 @@ use serde_json::{Value, json};
 use super::network::items;
 use super::typed::{self, CREATED, age, text};
 use crate::metadata::now;
-use crate::resource::{ALL_VERBS, Column, DecodedObject, Endpoint, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, DecodedObject, Endpoint, Removal, Resource, Strategy, Subresource};
 
 /// PersistentVolumeClaims.
 pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "PersistentVolumeClaim",
-    plural: "persistentvolumeclaims",
-    singular: "persistentvolumeclaim",
     short_names: &["pvc"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy {
         read: read_claim,
@@ -31,7 +23,6 @@ pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
         prepare_update: typed::keep_status,
         ..typed::plain::<PersistentVolumeClaim>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the claim"),
         Column::text("Status", "Pending, Bound, Lost or Terminating"),
@@ -44,20 +35,12 @@ pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
         Column::wide("VolumeMode", "Filesystem or Block"),
     ],
     row: claim_row,
-    selectable: &[],
+    ..typed::resource::<PersistentVolumeClaim>("persistentvolumeclaim")
 };
 
 /// PersistentVolumes.
 pub static PERSISTENT_VOLUMES: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "PersistentVolume",
-    plural: "persistentvolumes",
-    singular: "persistentvolume",
     short_names: &["pv"],
-    namespaced: false,
-    categories: &[],
-    verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy {
         read: read_volume,
@@ -78,7 +61,6 @@ pub static PERSISTENT_VOLUMES: Resource = Resource {
         validate_update: |old, new, _, _| validate_volume(Some(old), new),
         removal: Removal::AtOnce,
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the volume"),
         Column::text("Capacity", "Size of the volume"),
@@ -93,21 +75,12 @@ pub static PERSISTENT_VOLUMES: Resource = Resource {
         Column::wide("VolumeMode", "Filesystem or Block"),
     ],
     row: volume_row,
-    selectable: &[],
+    ..typed::resource::<k8s_openapi::api::core::v1::PersistentVolume>("persistentvolume")
 };
 
 /// StorageClasses.
 pub static STORAGE_CLASSES: Resource = Resource {
-    group: "storage.k8s.io",
-    version: "v1",
-    kind: "StorageClass",
-    plural: "storageclasses",
-    singular: "storageclass",
     short_names: &["sc"],
-    namespaced: false,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy {
         default: |class| {
             for (field, default) in [("reclaimPolicy", "Delete"), ("volumeBindingMode", "Immediate")] {
@@ -118,7 +91,6 @@ pub static STORAGE_CLASSES: Resource = Resource {
         },
         ..typed::plain::<StorageClass>()
     },
-    lists: &[],
     columns: &[
         Column::text("Name", "Name of the class"),
         Column::text("Provisioner", "Provisioner that creates the volumes"),
@@ -128,7 +100,7 @@ pub static STORAGE_CLASSES: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row: class_row,
-    selectable: &[],
+    ..typed::resource::<StorageClass>("storageclass")
 };
 
 /// Decodes a claim, with a warning for each field that keeps it from being provisioned or mounted.

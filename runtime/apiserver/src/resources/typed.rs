@@ -10,21 +10,58 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::resource::{DecodedObject, Endpoint, NodeInfo, Removal, Strategy};
+use crate::resource::{ALL_VERBS, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy};
+
+/// The strategy of a resource that no verb writes. Its other steps do nothing, so it is the base of all strategies.
+pub(super) const READ_ONLY: Strategy = Strategy {
+    read: |_| Err("the resource is read-only".into()),
+    default: noop_mutation,
+    prepare_create: noop_mutation,
+    prepare_update: noop_prepare_update,
+    drop_disabled: noop_drop_disabled,
+    settle: noop_settle,
+    validate: |_, _| Vec::new(),
+    validate_update: |_, _, _, _| Vec::new(),
+    removal: Removal::AtOnce,
+};
+
+/// The scope of a `k8s_openapi` type.
+pub(super) trait Scope {
+    const IS_NAMESPACED: bool;
+}
+
+impl Scope for k8s_openapi::NamespaceResourceScope {
+    const IS_NAMESPACED: bool = true;
+}
+
+impl Scope for k8s_openapi::ClusterResourceScope {
+    const IS_NAMESPACED: bool = false;
+}
+
+/// Returns the base of a resource's definition: the names and the scope of `T`, and all verbs.
+pub(super) const fn resource<T: k8s_openapi::Resource<Scope: Scope>>(singular: &'static str) -> Resource {
+    Resource {
+        group: T::GROUP,
+        version: T::VERSION,
+        kind: T::KIND,
+        plural: T::URL_PATH_SEGMENT,
+        singular,
+        short_names: &[],
+        namespaced: T::Scope::IS_NAMESPACED,
+        categories: &[],
+        verbs: ALL_VERBS,
+        subresources: &[],
+        strategy: READ_ONLY,
+        lists: &[],
+        columns: &[],
+        row: |_, _| Vec::new(),
+        selectable: &[],
+    }
+}
 
 /// Returns the strategy for a kind without special behaviour.
 pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> Strategy {
-    Strategy {
-        read: read::<T>,
-        default: noop_mutation,
-        prepare_create: noop_mutation,
-        prepare_update: noop_prepare_update,
-        drop_disabled: noop_drop_disabled,
-        settle: noop_settle,
-        validate: validate::<T>,
-        validate_update: validate_update::<T>,
-        removal: Removal::AtOnce,
-    }
+    Strategy { read: read::<T>, validate: validate::<T>, validate_update: validate_update::<T>, ..READ_ONLY }
 }
 
 /// Decodes an object through its `k8s_openapi` type.

@@ -155,9 +155,7 @@ impl Context {
 
     /// Watches a resource of the node's store from now on.
     pub(crate) fn watch_local(&self, resource: &Resource) -> Result<Watch, StorageError> {
-        let scope = resource.scope(None);
-        let revision = self.objects().storage(&scope.resource).revision();
-        self.objects().watch(scope, revision)
+        self.objects().watch_from_now(resource.scope(None))
     }
 
     /// Records an event for the Node when the cluster becomes reachable or unreachable.

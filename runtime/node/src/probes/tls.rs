@@ -1,16 +1,14 @@
 //! TLS for probes and hooks. As upstream, certificates are not verified, because the node connects to its own pod by
 //! address.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
+use husk_util::internal::unverified_client;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, InvalidMessage, SignatureScheme};
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{Error, InvalidMessage};
 
 use super::dial::{ConnectionError, go_style_message};
 
@@ -27,7 +25,7 @@ pub(super) async fn connect(
     host: &str,
     protocols: &[&[u8]],
 ) -> Result<TlsStream<TcpStream>, ConnectionError> {
-    let mut config = CONFIG.clone().map_err(ConnectionError::Tls)?;
+    let mut config = unverified_client().map_err(|error| ConnectionError::Tls(error.to_string()))?;
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     let name = ServerName::try_from(host.to_owned()).map_err(|error| ConnectionError::Tls(error.to_string()))?;
     TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map_err(|error| {
@@ -43,54 +41,4 @@ pub(super) async fn connect(
 /// Returns the protocol that the server selected.
 pub(super) fn negotiated(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
     stream.get_ref().1.alpn_protocol()
-}
-
-static CONFIG: LazyLock<Result<ClientConfig, String>> = LazyLock::new(|| {
-    let provider = Arc::new(ring::default_provider());
-    let any = Arc::new(AnyCertificate(provider.clone()));
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?;
-    let mut config = builder.dangerous().with_custom_certificate_verifier(any).with_no_client_auth();
-    // Probes never resume a session.
-    config.resumption = Resumption::disabled();
-    Ok(config)
-});
-
-/// A verifier that accepts every certificate, even one that cannot be parsed, because the server is not authenticated.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }

@@ -80,8 +80,7 @@ fn watch_objects(objects: &Objects, desired: &Desired<'_>) -> JoinSet<()> {
     }
     let mut tasks = JoinSet::new();
     for (resource, keys) in keys {
-        let since = objects.storage(&resource).revision();
-        let watch = objects.watch(Scope { resource, namespace: None }, since);
+        let watch = objects.watch_from_now(Scope { resource, namespace: None });
         tasks.spawn(async move {
             if let Ok(mut watch) = watch {
                 while let Ok(change) = watch.next().await {

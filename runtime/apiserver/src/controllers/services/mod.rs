@@ -40,9 +40,7 @@ pub(crate) async fn run_controller(registry: &Registry) -> Result<(), ApiError> 
     let failed = |error| api_error(error, &SERVICES, "");
     let mut watches = Vec::new();
     for resource in [&SERVICES, &ENDPOINTS, &ENDPOINT_SLICES, &PODS, &NODES] {
-        let scope = resource.scope(None);
-        let revision = objects.storage(&scope.resource).revision();
-        watches.push(objects.watch(scope, revision).map_err(failed)?);
+        watches.push(objects.watch_from_now(resource.scope(None)).map_err(failed)?);
     }
     let mut pending = Pending::new();
     add_all_namespaces(registry, &mut pending).await.map_err(failed)?;

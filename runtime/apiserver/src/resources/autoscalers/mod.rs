@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::ingresses::with_warning;
 use super::network::items;
 use super::typed;
-use crate::resource::{ALL_VERBS, DecodedObject, Resource, Strategy, Subresource};
+use crate::resource::{DecodedObject, Resource, Strategy, Subresource};
 
 const NO_EFFECT: &str =
     "is stored but has no effect, because Husk does not autoscale; set `spec.replicas` of the workload";
@@ -18,15 +18,8 @@ const NO_EFFECT: &str =
 const DEFAULT_UTILIZATION: i64 = 80;
 
 const V2: Resource = Resource {
-    group: "autoscaling",
-    version: "v2",
-    kind: "HorizontalPodAutoscaler",
-    plural: "horizontalpodautoscalers",
-    singular: "horizontalpodautoscaler",
     short_names: &["hpa"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy {
         read,
@@ -35,10 +28,9 @@ const V2: Resource = Resource {
         prepare_update: typed::keep_status,
         ..typed::plain::<HorizontalPodAutoscaler>()
     },
-    lists: &[],
     columns: table::COLUMNS,
     row: table::row,
-    selectable: &[],
+    ..typed::resource::<HorizontalPodAutoscaler>("horizontalpodautoscaler")
 };
 
 /// HorizontalPodAutoscalers, in the version in which they are stored.

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use husk_api::FieldError;
 use k8s_openapi::api::autoscaling::v1::HorizontalPodAutoscaler;
 use serde_json::{Value, json};
@@ -14,12 +13,21 @@ use crate::resource::{Endpoint, NodeInfo, Resource, Strategy};
 use crate::resources::ingresses::with_warning;
 use crate::resources::network::items;
 use crate::resources::typed::{self, put};
-use crate::storage::changes::{Change, Feed, Watch};
-use crate::storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError};
+use crate::storage::Shared;
+use crate::storage::view::Conversion;
 use crate::types::{Stage, Type, canonicalize};
 
-/// The resource name in the keys and scopes of this version. Nothing is stored under it.
-pub(crate) const STORAGE_NAME: &str = "horizontalpodautoscalers.v1.autoscaling";
+pub(crate) static AUTOSCALERS_AS_V1: Conversion = Conversion {
+    name: "horizontalpodautoscalers.v1.autoscaling",
+    served: &AUTOSCALERS_V1,
+    stored: &AUTOSCALERS,
+    to_served: to_v1,
+    to_stored: |autoscaler, stored| {
+        let mut autoscaler = to_v2(autoscaler, stored);
+        canonicalize(Type::from_resource(&AUTOSCALERS), &mut autoscaler, Stage::Stored);
+        autoscaler
+    },
+};
 
 const TARGET: &str = "targetCPUUtilizationPercentage";
 const CURRENT: &str = "currentCPUUtilizationPercentage";
@@ -102,61 +110,4 @@ pub(crate) fn to_v1(stored: Shared) -> Shared {
     take(status, "conditions");
     set_if_missing(status, "currentReplicas", 0.into());
     Arc::new(autoscaler)
-}
-
-/// A view of the storage that holds the autoscalers.
-pub(crate) struct View(pub(crate) Arc<dyn Storage>);
-
-fn stored_key(key: &Key) -> Key {
-    AUTOSCALERS.key(&key.namespace, &key.name)
-}
-
-#[async_trait]
-impl Storage for View {
-    fn revision(&self) -> u64 {
-        self.0.revision()
-    }
-
-    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        Ok(self.0.get(&stored_key(key)).await?.map(to_v1))
-    }
-
-    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
-        let page = self.0.list(&AUTOSCALERS.scope(scope.namespace.as_deref()), after.map(stored_key).as_ref()).await?;
-        Ok(Page { revision: page.revision, items: page.items.into_iter().map(to_v1).collect() })
-    }
-
-    async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
-        let key = stored_key(key);
-        // If the object changes after this read, it no longer meets `expected`.
-        let stored = self.0.get(&key).await?.unwrap_or_default();
-        let mut object = to_v2(object, &stored);
-        canonicalize(Type::from_resource(&AUTOSCALERS), &mut object, Stage::Stored);
-        self.0.put(&key, expected, object).await.map(to_v1)
-    }
-
-    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
-        self.0.delete(&stored_key(key), revision).await.map(to_v1)
-    }
-
-    fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
-        Ok(Box::new(ViewFeed(self.0.watch(AUTOSCALERS.scope(scope.namespace.as_deref()), since)?)))
-    }
-}
-
-struct ViewFeed(Watch);
-
-#[async_trait]
-impl Feed for ViewFeed {
-    async fn next(&mut self) -> Result<Arc<Change>, StorageError> {
-        let change = self.0.next().await?;
-        let [before, after, removed] =
-            [&change.before, &change.after, &change.removed].map(|object| object.clone().map(to_v1));
-        let key = AUTOSCALERS_V1.key(&change.key.namespace, &change.key.name);
-        Ok(Arc::new(Change { revision: change.revision, key, before, after, removed }))
-    }
-
-    fn revision(&self) -> u64 {
-        self.0.revision()
-    }
 }

@@ -4,9 +4,18 @@ use husk_api::{ErrorKind, FieldError};
 use serde_json::Value;
 
 use super::{COLUMNS, EVENTS, row};
-use crate::resource::{ALL_VERBS, DecodedObject, Endpoint, NodeInfo, Resource, Strategy};
+use crate::resource::{DecodedObject, Endpoint, NodeInfo, Resource, Strategy};
 use crate::resources::typed::{self, put, text};
+use crate::storage::view::Conversion;
 use crate::types::{Stage, Type, canonicalize};
+
+pub(crate) static EVENTS_AS_V1: Conversion = Conversion {
+    name: "events.events.k8s.io",
+    served: &EVENTS_V1,
+    stored: &EVENTS,
+    to_served: |event| convert(&event, &EVENTS_V1).into(),
+    to_stored: |event, _| convert(&event, &EVENTS),
+};
 
 /// The fields whose names differ, each with its name in the core group and in `events.k8s.io`.
 const RENAMED: [(&str, &str); 7] = [
@@ -24,18 +33,8 @@ const MAX_WORD_LENGTH: usize = 128;
 const MAX_NOTE_LENGTH: usize = 1024;
 
 pub(crate) static EVENTS_V1: Resource = Resource {
-    group: "events.k8s.io",
-    version: "v1",
-    kind: "Event",
-    plural: "events",
-    singular: "event",
     short_names: &["ev"],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy { read, validate, validate_update, ..typed::plain::<k8s_openapi::api::core::v1::Event>() },
-    lists: &[],
     columns: COLUMNS,
     row: |event, now| row(&convert(event, &EVENTS), now),
     selectable: &[
@@ -50,12 +49,13 @@ pub(crate) static EVENTS_V1: Resource = Resource {
         "reportingController",
         "type",
     ],
+    ..typed::resource::<k8s_openapi::api::events::v1::Event>("event")
 };
 
 /// Converts an event of one group to the other, `to`.
 ///
 /// The names are swapped, so that a field of the wrong group remains an unknown field.
-pub(super) fn convert(event: &Value, to: &Resource) -> Value {
+fn convert(event: &Value, to: &Resource) -> Value {
     let mut converted = event.clone();
     for (core, renamed) in RENAMED {
         put(&mut converted, core, event[renamed].clone());

@@ -15,22 +15,15 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::typed::{self, malformed};
-use crate::resource::{ALL_VERBS, Column, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
 
 const EVICTION: (&str, &str, &str) = ("policy", "v1", "Eviction");
 const TIMELINE: (&str, &str, &str) = ("husk.dev", "v1", "Timeline");
 
 /// Pods.
 pub static PODS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "Pod",
-    plural: "pods",
-    singular: "pod",
     short_names: &["po"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[
         endpoint("attach", Endpoint::Attach, &["create", "get"]),
         endpoint("ephemeralcontainers", Endpoint::EphemeralContainers, &["get", "patch", "update"]),
@@ -54,7 +47,6 @@ pub static PODS: Resource = Resource {
         validate_update,
         removal: Removal::Graceful,
     },
-    lists: &[],
     columns: &[
         Column::text(PodRow::COLUMNS[0], "Name of the pod"),
         Column::text(PodRow::COLUMNS[1], "Ready and total number of containers"),
@@ -76,6 +68,7 @@ pub static PODS: Resource = Resource {
         "status.podIP",
         "status.nominatedNodeName",
     ],
+    ..typed::resource::<Pod>("pod")
 };
 
 const fn endpoint(name: &'static str, endpoint: Endpoint, verbs: &'static [&'static str]) -> Subresource {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::columns::{self, AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count};
 use super::strategy::{self, increment_generation, workload};
 use super::{SCALE, STATUS};
-use crate::resource::{ALL_VERBS, Column, Endpoint, Resource, Strategy};
+use crate::resource::{Column, Endpoint, Resource, Strategy};
 use crate::resources::network::{items, label_pairs, or_none};
 use crate::resources::typed::{self, CREATED, age, text};
 
@@ -16,18 +16,10 @@ const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 /// Deployments.
 pub static DEPLOYMENTS: Resource = Resource {
-    group: "apps",
-    version: "v1",
-    kind: "Deployment",
-    plural: "deployments",
-    singular: "deployment",
     short_names: &["deploy"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
     strategy: Strategy { prepare_update: prepare_deployment_update, ..workload::<Deployment>() },
-    lists: &[],
     columns: &[
         NAME,
         Column::text("Ready", "Ready and desired number of pods"),
@@ -42,39 +34,25 @@ pub static DEPLOYMENTS: Resource = Resource {
         let [updated, available] = ["/status/updatedReplicas", "/status/availableReplicas"].map(|at| count(object, at));
         columns::row(object, &[columns::ready(object), updated.into(), available.into()], now)
     },
-    selectable: &[],
+    ..typed::resource::<Deployment>("deployment")
 };
 
 /// ReplicaSets.
 pub static REPLICA_SETS: Resource = Resource {
-    group: "apps",
-    version: "v1",
-    kind: "ReplicaSet",
-    plural: "replicasets",
-    singular: "replicaset",
     short_names: &["rs"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
     strategy: workload::<ReplicaSet>(),
-    lists: &[],
     columns: columns::REPLICAS,
     row: columns::replicas_row,
     selectable: &["status.replicas"],
+    ..typed::resource::<ReplicaSet>("replicaset")
 };
 
 /// DaemonSets.
 pub static DAEMON_SETS: Resource = Resource {
-    group: "apps",
-    version: "v1",
-    kind: "DaemonSet",
-    plural: "daemonsets",
-    singular: "daemonset",
     short_names: &["ds"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[STATUS],
     strategy: Strategy {
         prepare_create: |object| {
@@ -89,7 +67,6 @@ pub static DAEMON_SETS: Resource = Resource {
         },
         ..workload::<DaemonSet>()
     },
-    lists: &[],
     columns: &[
         NAME,
         Column::number("Desired", "Number of nodes that should run the pod"),
@@ -104,46 +81,27 @@ pub static DAEMON_SETS: Resource = Resource {
         SELECTOR,
     ],
     row: daemon_set_row,
-    selectable: &[],
+    ..typed::resource::<DaemonSet>("daemonset")
 };
 
 /// StatefulSets.
 pub static STATEFUL_SETS: Resource = Resource {
-    group: "apps",
-    version: "v1",
-    kind: "StatefulSet",
-    plural: "statefulsets",
-    singular: "statefulset",
     short_names: &["sts"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
     strategy: workload::<StatefulSet>(),
-    lists: &[],
     columns: &[NAME, Column::text("Ready", "Ready and desired number of pods"), AGE, CONTAINERS, IMAGES],
     row: |object, now| {
         let mut row = columns::row(object, &[columns::ready(object)], now);
         row.truncate(STATEFUL_SETS.columns.len());
         row
     },
-    selectable: &[],
+    ..typed::resource::<StatefulSet>("statefulset")
 };
 
 /// ControllerRevisions, which hold the past templates of DaemonSets and StatefulSets.
 pub static CONTROLLER_REVISIONS: Resource = Resource {
-    group: "apps",
-    version: "v1",
-    kind: "ControllerRevision",
-    plural: "controllerrevisions",
-    singular: "controllerrevision",
-    short_names: &[],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy { prepare_create: typed::noop_mutation, ..workload::<ControllerRevision>() },
-    lists: &[],
     columns: &[
         NAME,
         Column::text("Controller", "Workload that owns the revision"),
@@ -151,7 +109,7 @@ pub static CONTROLLER_REVISIONS: Resource = Resource {
         AGE,
     ],
     row: revision_row,
-    selectable: &[],
+    ..typed::resource::<ControllerRevision>("controllerrevision")
 };
 
 /// Prepares an update of a Deployment, whose annotations are copied to its ReplicaSets.

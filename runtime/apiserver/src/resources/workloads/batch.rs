@@ -7,21 +7,13 @@ use serde_json::Value;
 use super::columns::{self, AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count};
 use super::strategy::{self, workload};
 use super::{STATUS, job_labels};
-use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
+use crate::resource::{Column, Resource, Strategy};
 use crate::resources::network::items;
-use crate::resources::typed::{age, text};
+use crate::resources::typed::{self, age, text};
 
 /// Jobs.
 pub static JOBS: Resource = Resource {
-    group: "batch",
-    version: "v1",
-    kind: "Job",
-    plural: "jobs",
-    singular: "job",
-    short_names: &[],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[STATUS],
     strategy: Strategy {
         prepare_create: |job| {
@@ -32,7 +24,6 @@ pub static JOBS: Resource = Resource {
         settle: job_labels::add_name,
         ..workload::<Job>()
     },
-    lists: &[],
     columns: &[
         NAME,
         Column::text("Status", "Summary of the Job's conditions"),
@@ -45,22 +36,15 @@ pub static JOBS: Resource = Resource {
     ],
     row: job_row,
     selectable: &["status.successful"],
+    ..typed::resource::<Job>("job")
 };
 
 /// CronJobs.
 pub static CRON_JOBS: Resource = Resource {
-    group: "batch",
-    version: "v1",
-    kind: "CronJob",
-    plural: "cronjobs",
-    singular: "cronjob",
     short_names: &["cj"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[STATUS],
     strategy: workload::<CronJob>(),
-    lists: &[],
     columns: &[
         NAME,
         Column::text("Schedule", "Schedule in cron format"),
@@ -74,7 +58,7 @@ pub static CRON_JOBS: Resource = Resource {
         SELECTOR,
     ],
     row: cron_job_row,
-    selectable: &[],
+    ..typed::resource::<CronJob>("cronjob")
 };
 
 fn job_row(job: &Value, now: Timestamp) -> Vec<Value> {

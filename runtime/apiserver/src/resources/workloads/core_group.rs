@@ -5,41 +5,24 @@ use k8s_openapi::api::core::v1::{PodTemplate, ReplicationController};
 use super::columns::{self, NAME};
 use super::strategy::{increment_generation, keep_status_and_inherit_labels, workload};
 use super::{SCALE, STATUS};
-use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
+use crate::resource::{Column, Resource, Strategy};
 use crate::resources::network::{label_pairs, or_none};
-use crate::resources::typed::text;
+use crate::resources::typed::{self, text};
 
 /// ReplicationControllers.
 pub static REPLICATION_CONTROLLERS: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "ReplicationController",
-    plural: "replicationcontrollers",
-    singular: "replicationcontroller",
     short_names: &["rc"],
-    namespaced: true,
     categories: &["all"],
-    verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
     strategy: Strategy { prepare_update: keep_status_and_inherit_labels, ..workload::<ReplicationController>() },
-    lists: &[],
     columns: columns::REPLICAS,
     row: columns::replicas_row,
     selectable: &["status.replicas"],
+    ..typed::resource::<ReplicationController>("replicationcontroller")
 };
 
 /// PodTemplates.
 pub static POD_TEMPLATES: Resource = Resource {
-    group: "",
-    version: "v1",
-    kind: "PodTemplate",
-    plural: "podtemplates",
-    singular: "podtemplate",
-    short_names: &[],
-    namespaced: true,
-    categories: &[],
-    verbs: ALL_VERBS,
-    subresources: &[],
     strategy: Strategy {
         prepare_update: |old, new, _| {
             if new["template"] != old["template"] {
@@ -49,7 +32,6 @@ pub static POD_TEMPLATES: Resource = Resource {
         },
         ..workload::<PodTemplate>()
     },
-    lists: &[],
     columns: &[
         NAME,
         Column::text("Containers", "Names of the containers in the template"),
@@ -64,5 +46,5 @@ pub static POD_TEMPLATES: Resource = Resource {
             or_none(label_pairs(&object["template"]["metadata"]["labels"])).into(),
         ]
     },
-    selectable: &[],
+    ..typed::resource::<PodTemplate>("podtemplate")
 };
