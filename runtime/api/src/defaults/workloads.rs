@@ -30,6 +30,11 @@ impl WorkloadDefaults for ReplicaSet {
 impl WorkloadDefaults for DaemonSet {
     fn apply_defaults(&mut self) {
         objects::daemon_set(self);
+        // Upstream's internal type has no unset values here, which shows with the strategy `OnDelete`.
+        if let Some(rolling) = self.spec.update_strategy.as_mut().and_then(|update| update.rolling_update.as_mut()) {
+            rolling.max_unavailable.get_or_insert(IntOrString::Int(0));
+            rolling.max_surge.get_or_insert(IntOrString::Int(0));
+        }
         default_template(&mut self.spec.template);
     }
 }

@@ -118,6 +118,14 @@ fn runtime_class(class: &Value, errors: &mut Errors) {
     metadata::labels(selector.as_ref(), &path.child("nodeSelector"), errors);
     let tolerations: Vec<k8s::Toleration> = from_json(&scheduling["tolerations"]).unwrap_or_default();
     placement::tolerations(&tolerations, &Gates::default(), &path.child("tolerations"), errors);
+
+    let mut seen = std::collections::BTreeSet::new();
+    for (index, toleration) in tolerations.iter().enumerate() {
+        let k8s::Toleration { key, operator, value, effect, .. } = toleration;
+        if !seen.insert([key, operator, value, effect].map(|text| text.as_deref().unwrap_or_default())) {
+            errors.duplicate(&path.child("tolerations").index(index));
+        }
+    }
 }
 
 fn group(group: &Value, is_composite: bool, errors: &mut Errors) {

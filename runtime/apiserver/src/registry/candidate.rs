@@ -6,7 +6,7 @@ use husk_api::RawObject;
 use husk_api::internal::placeholder;
 use serde_json::Value;
 
-use crate::metadata::{remove_duplicate_owners, take_managed_fields};
+use crate::metadata::{remove_duplicate_owners, remove_metadata, take_managed_fields};
 use crate::registry::admission::Admission;
 use crate::registry::incoming::{self, FieldValidation, Origin, apply_path_identity};
 use crate::registry::live::Live;
@@ -69,6 +69,9 @@ pub(super) async fn candidate(
     apply_path_identity(resource, &mut object, target.namespace, target.name)?;
     preconditions(resource, target.name, old, &object)?;
     replicas::remove_marks(&mut object);
+    // A write that omits the marks of a deletion cannot remove them, but it ends their ownership.
+    let mut omitted = vec!["deletionTimestamp", "deletionGracePeriodSeconds"];
+    omitted.retain(|field| object["metadata"][field].is_null());
     for field in SERVER_MANAGED_FIELDS {
         put(&mut object["metadata"], field, old["metadata"][field].clone());
     }
@@ -79,7 +82,12 @@ pub(super) async fn candidate(
             let is_edited = target.subresource.is_none() && submitted != live.stored["metadata"]["managedFields"];
             let edited = is_edited.then(|| Owners::submitted(resource, &submitted, old)).flatten();
             let mut owners = edited.unwrap_or_else(|| live.owners.clone());
-            FieldManager::new(target, options).update(old, || as_decoded(resource, &object), &mut owners);
+            let written = || {
+                let mut written = as_decoded(resource, &object);
+                remove_metadata(&mut written, &omitted);
+                written
+            };
+            FieldManager::new(target, options).update(old, written, &mut owners);
             owners
         }
     };

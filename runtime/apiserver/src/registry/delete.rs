@@ -139,10 +139,11 @@ pub(super) async fn remove(
 /// Returns the object marked for deletion, or `None` if the request changes nothing.
 fn marked(registry: &Registry, resource: &Resource, current: &Value, options: &DeleteOptions) -> Option<Value> {
     let mut object = current.clone();
-    if registry.has_garbage_collector() {
+    let is_marked = !current["metadata"]["deletionTimestamp"].is_null();
+    let is_being_emptied = is_marked && resource.strategy.removal == Removal::WithContents;
+    if registry.has_garbage_collector() && !is_being_emptied {
         set_propagation(resource, &mut object, options.propagation_policy.as_deref().unwrap_or_default());
     }
-    let is_marked = !current["metadata"]["deletionTimestamp"].is_null();
     match resource.strategy.removal {
         // A mirror pod has no containers to wait for. If it were still there after the response, kubectl could mistake
         // its replacement for it.

@@ -85,7 +85,7 @@ pub(super) async fn allocate(
         return Ok(None);
     }
     let mut service = decode(object)?;
-    let (allocator, allocation) = lock_allocator(registry, &service).await?;
+    let (allocator, allocation) = lock_allocator(registry, old.is_some().then_some(&service)).await?;
     allocator.allocate(&mut service, old.map(decode).transpose()?.as_ref()).map_err(|error| {
         match error.field_error() {
             Some(invalid) => ApiError::invalid(resource, service.metadata.name.as_deref().unwrap_or(""), &[invalid]),
@@ -96,14 +96,18 @@ pub(super) async fn allocate(
     Ok(Some(allocation))
 }
 
-/// Takes the lock and returns an allocator in which all stored Services except `service` are reserved.
-async fn lock_allocator(registry: &Registry, service: &Service) -> Result<(ServiceAllocator, Allocation), ApiError> {
+/// Takes the lock and returns an allocator in which all stored Services except `replaced` are reserved.
+async fn lock_allocator(
+    registry: &Registry,
+    replaced: Option<&Service>,
+) -> Result<(ServiceAllocator, Allocation), ApiError> {
+    let identity = |service: &Service| (service.metadata.namespace.clone(), service.metadata.name.clone());
     let lock = registry.objects().service_allocation.clone().lock_owned().await;
     let stored = registry.objects().list(&SERVICES.scope(None)).await;
     let mut allocator = ServiceAllocator::new(registry.service_config().range);
     for other in stored.map_err(|error| api_error(error, &SERVICES, ""))?.items {
         let other = decode(&other)?;
-        if (&other.metadata.namespace, &other.metadata.name) != (&service.metadata.namespace, &service.metadata.name) {
+        if Some(identity(&other)) != replaced.map(identity) {
             allocator.reserve(&other);
         }
     }
@@ -122,7 +126,7 @@ impl Registry {
         let failed = |error| api_error(error, &SERVICES, KUBERNETES_SERVICE);
         for _ in 0..ATTEMPTS {
             let mut service = kubernetes_service(self.service_config().secure_port);
-            let (allocator, allocation) = lock_allocator(self, &service).await?;
+            let (allocator, allocation) = lock_allocator(self, Some(&service)).await?;
             allocator.allocate(&mut service, None).map_err(|error| ApiError::internal(error.to_string()))?;
             let mut desired = json!(service);
             let (expected, object) = match self.objects().get(&key).await.map_err(failed)? {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::metadata::{is_removable, remove_metadata, take_managed_fields};
 use crate::registry::admission::limits;
 use crate::registry::candidate::{Desired, Ownership, candidate};
-use crate::registry::incoming::Origin;
+use crate::registry::incoming::{self, Origin};
 use crate::registry::live::Live;
 use crate::registry::managed::{FieldManager, Owners};
 use crate::registry::patch::Patch;
@@ -57,7 +57,14 @@ pub(super) async fn put(
     }
 
     let has_version = decoded.value["metadata"]["resourceVersion"].as_str().is_some_and(|version| !version.is_empty());
-    if VERSION_REQUIRED.contains(&resource.kind) && !has_version && exists(registry, target).await? {
+    let is_missing = !exists(registry, target).await?;
+    let needs_version = VERSION_REQUIRED.contains(&resource.kind) && !has_version;
+    if is_missing || needs_version {
+        // As upstream, a body that cannot be decoded is reported first.
+        incoming::read(resource, &decoded, Origin::Body, options.field_validation)?;
+    }
+
+    if needs_version && !is_missing {
         let detail = "0: must be specified for an update".into();
         let error = FieldError { field: "metadata.resourceVersion".into(), kind: ErrorKind::Invalid, detail };
         return Err(ApiError::invalid(resource, target.name, &[error]));
@@ -125,10 +132,17 @@ async fn create_missing(
         let why = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
         return Err(ApiError::conflict(target.resource, target.name, &why));
     }
+    let version = raw.value["metadata"]["resourceVersion"].clone();
     if raw.value["metadata"].is_object() {
         remove_metadata(&mut raw.value, &["resourceVersion"]);
     }
-    Box::pin(create::create(registry, target, raw, options, applied)).await
+
+    let mut written = Box::pin(create::create(registry, target, raw, options, applied)).await?;
+    // As upstream, a dry run returns the client's version, because it gets none of its own.
+    if options.dry_run && version.as_str().is_some_and(|version| !version.is_empty()) {
+        Shared::make_mut(&mut written.object)["metadata"]["resourceVersion"] = version;
+    }
+    Ok(written)
 }
 
 /// Updates the target object. The closure computes the desired object from the current one, and is called again after a

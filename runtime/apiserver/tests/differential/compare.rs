@@ -51,6 +51,14 @@ impl Chosen {
                 all[key] = entry;
             }
         }
+        // Upstream's deletion of a namespace leaves them in the random order of a Go map.
+        if body["kind"] == "Namespace"
+            && body["metadata"]["deletionTimestamp"].is_string()
+            && let Some(Value::Array(finalizers)) = body.pointer_mut("/metadata/finalizers")
+        {
+            finalizers.sort_by_key(Value::to_string);
+        }
+
         self.latest.clear();
         self.replace("", &mut body);
         if !step.query.contains("dryRun") && body["kind"] != "Scale" && body["kind"] != "Status" {

@@ -2,8 +2,10 @@
 
 use serde_json::{Value, json};
 
+use crate::compare::Difference;
 use crate::run::{Disagreement, Runner};
 use crate::sequence::{Kind, Step, Verb};
+use crate::servers::NO_RESPONSE;
 
 /// The flags with which kube-apiserver 1.34 resembles Husk.
 pub(crate) const UPSTREAM_FLAGS: [&str; 4] = [
@@ -23,8 +25,11 @@ const SCALE_ENTRY: &str = "after a write to `scale` that changes nothing, upstre
 const EMPTY_VALUE: &str =
     "upstream sees a change where an empty list or map replaces an absent one, but stores neither";
 const INTERNAL_ERROR: &str =
-    "upstream responds with 500 to a repeated node port, a merge into raw data or an order for no items";
+    "upstream fails or panics on a repeated node port, a merge into raw data, bad Base64 or an order without keys";
 const KEYLESS_ITEM: &str = "upstream drops all owners if a list item has none of its keys, and Husk keeps them";
+const HIDDEN_POLICY: &str = "upstream keeps the traffic policy of an ExternalName Service, and shows it only at times";
+const SUSPENDED_JOB: &str =
+    "the resources of a suspended Job may change in the version that Husk follows, and not in 1.34";
 const POD_PHASE: &str = "only the node changes the phase of a pod, and a pod's condition needs a valid status";
 const EPHEMERAL: &str = "an update of a pod keeps its ephemeral containers in Husk, and must repeat them upstream";
 const EPHEMERAL_ORDER: &str = "Husk stores a new ephemeral container after the existing ones, wherever a write puts it";
@@ -38,7 +43,8 @@ const CONDITION_TIME: &str =
 const AUTOSCALER_V1: &str = "`autoscaling/v1` hides the fields of `v2` in Husk, and has them in annotations upstream";
 
 /// Parts of the messages that [`INTERNAL_ERROR`] describes.
-const INTERNAL_ERRORS: [&str; 3] = ["duplicate nodePort", "in struct RawExtension", "no elements in any"];
+const INTERNAL_ERRORS: [&str; 4] =
+    ["duplicate nodePort", "in struct RawExtension", "no elements in any", "illegal base64"];
 
 /// Returns the reason for a disagreement, if it is known. The rest of its sequence is not run.
 pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> Option<&'static str> {
@@ -65,21 +71,28 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
         ("Pod", [200, 200])
             if step.subresource == "ephemeralcontainers"
                 && any_path("/name")
-                && only_paths(&["/spec/ephemeralContainers/"]) =>
+                && only_paths(&["/spec/ephemeralContainers/", "/generation"]) =>
         {
             EPHEMERAL_ORDER
         }
         ("Service", [404, 201 | 422]) if step.subresource == "status" => MISSING_SERVICE,
         ("Pod", [200, 200]) if step.subresource == "status" && any_path("/status/phase") => POD_PHASE,
-        ("EndpointSlice", [200, 200]) if found.differences.iter().all(|found| found.upstream == Some(json!([]))) => {
-            EMPTY_VALUE
+        (_, [200, 200]) if found.differences.iter().all(is_empty_upstream) => EMPTY_VALUE,
+        ("ConfigMap" | "Secret" | "StorageClass", [200, 422]) if upstream_error.contains("Forbidden") => {
+            return agrees_without_empty_values(runner, kind, &found.steps).then_some(EMPTY_VALUE);
         }
-        ("StorageClass", [200, 422])
-            if body.contains(r#""parameters":{}"#) && upstream_error.contains("to parameters") =>
+        (_, [200 | 400 | 409 | 422, 500]) if INTERNAL_ERRORS.iter().any(|text| upstream_error.contains(text)) => {
+            INTERNAL_ERROR
+        }
+        (_, [200 | 422 | 500, NO_RESPONSE]) if body.contains("$setElementOrder") => INTERNAL_ERROR,
+        ("Service", [200, 200]) if only_paths(&["internalTrafficPolicy"]) && mentions("ExternalName") => HIDDEN_POLICY,
+        ("Job", [200, 422])
+            if upstream_error.contains("spec.template: Invalid")
+                && mentions(r#""suspend":true"#)
+                && body.contains("resources") =>
         {
-            EMPTY_VALUE
+            SUSPENDED_JOB
         }
-        (_, [200 | 422, 500]) if INTERNAL_ERRORS.iter().any(|text| upstream_error.contains(text)) => INTERNAL_ERROR,
         ("Service", [200, 200] | [201, 201]) if only_paths(&["ipFamil"]) && body.contains("None") => SINGLE_STACK,
         (_, [200, 422])
             if step.subresource == "status" && upstream_error.replace('[', "").contains("invalid: status.") =>
@@ -91,12 +104,16 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
         ("HorizontalPodAutoscaler", _) if uses_v1 && uses_v2 => AUTOSCALER_OWNERS,
         (_, [200, 200] | [201, 201])
             if step.verb != Verb::Apply && only_paths(&["/managedFields", "/generation"])
-                || only_paths(&["/generation"]) =>
+                || only_paths(&["/generation", "/time"]) =>
         {
             return agrees_without_empty_values(runner, kind, &found.steps).then_some(EMPTY_VALUE);
         }
         _ => return None,
     })
+}
+
+fn is_empty_upstream(difference: &Difference) -> bool {
+    difference.upstream == Some(json!([])) && difference.husk.as_ref().is_none_or(Value::is_null)
 }
 
 /// Returns whether the servers agree once the empty lists and maps are removed from the last step.

@@ -12,7 +12,6 @@ mod servers;
 mod template;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use husk_apiserver::RESOURCES;
 use husk_prerequisites::CONTROL_PLANE;
@@ -25,10 +24,16 @@ use crate::servers::Servers;
 /// Maximum number of different disagreements that are shrunk and printed.
 const MAX_REPORTS: usize = 50;
 
-fn seeds() -> Range<u64> {
-    let seeds = std::env::var("HUSK_SEEDS").unwrap_or_else(|_| "0..300".into());
+/// Seeds beyond the first 300 that have each shown a difference of their own.
+const REGRESSIONS: [u64; 26] = [
+    339, 366, 557, 570, 673, 1089, 1485, 2813, 2980, 3049, 3228, 3504, 3662, 4648, 5222, 5457, 6208, 7244, 7424, 7756,
+    8193, 8288, 8891, 9152, 9723, 9810,
+];
+
+fn seeds() -> Vec<u64> {
+    let Ok(seeds) = std::env::var("HUSK_SEEDS") else { return (0..300).chain(REGRESSIONS).collect() };
     let range = seeds.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
-    range.expect("HUSK_SEEDS must be a range such as 0..100")
+    range.expect("HUSK_SEEDS must be a range such as 0..100").collect()
 }
 
 /// Returns every kind that clients can write.

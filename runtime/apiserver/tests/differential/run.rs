@@ -218,7 +218,9 @@ impl Object<'_> {
         if let Some(version) = body.pointer_mut("/metadata/resourceVersion").filter(|version| *version == CURRENT) {
             version.clone_from(&self.versions[side]);
         }
-        if body.is_null() { String::new() } else { body.to_string() }
+        // Upstream's operation `test` compares JSON text, so it needs the escapes that Go writes.
+        let text = body.to_string().replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");
+        if body.is_null() { String::new() } else { text }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The two API servers, each with one connection that stays open.
 
-use std::io::{BufRead as _, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead as _, BufReader, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,20 @@ pub(crate) struct Connection(BufReader<Box<dyn Stream>>);
 /// A status code and a body.
 pub(crate) type Reply = (u16, Value);
 
+/// The code of a request after which the server has closed the connection without a response.
+pub(crate) const NO_RESPONSE: u16 = 599;
+
 impl Connection {
+    fn to_husk(address: SocketAddr) -> Self {
+        let husk = TcpStream::connect(address).expect("a connection");
+        husk.set_nodelay(true).and_then(|()| husk.set_read_timeout(Some(Duration::from_secs(180)))).expect("a socket");
+        Self(BufReader::new(Box::new(husk)))
+    }
+
+    fn to_upstream(plane: &ControlPlane) -> Self {
+        Self(BufReader::new(Box::new(plane.connect().expect("a connection"))))
+    }
+
     pub(crate) fn send(&mut self, method: &str, path: &str, media_type: &str, body: &str) {
         let length = body.len();
         let request = format!(
@@ -37,7 +50,9 @@ impl Connection {
     }
 
     pub(crate) fn receive(&mut self) -> Reply {
-        let code = self.line().split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status line");
+        let Some(code) = self.line().split(' ').nth(1).and_then(|code| code.parse().ok()) else {
+            return (NO_RESPONSE, Value::Null);
+        };
         let headers: Vec<_> = std::iter::from_fn(|| Some(self.line()).filter(|line| !line.is_empty())).collect();
         let length =
             headers.iter().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
@@ -58,7 +73,10 @@ impl Connection {
 
     fn line(&mut self) -> String {
         let mut line = String::new();
-        self.0.read_line(&mut line).expect("the server responds");
+        match self.0.read_line(&mut line) {
+            Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {}
+            read => drop(read.expect("the server responds")),
+        }
         line.trim_end().into()
     }
 
@@ -71,8 +89,9 @@ impl Connection {
 pub(crate) struct Servers {
     /// The connections to Husk and to upstream, in this order.
     pub(crate) connections: [Connection; 2],
+    address: SocketAddr,
     _runtime: Runtime,
-    _plane: ControlPlane,
+    plane: ControlPlane,
     _dir: TempDir,
 }
 
@@ -82,20 +101,17 @@ impl Servers {
         let apiserver_args = UPSTREAM_FLAGS.iter().map(|flag| (*flag).to_owned()).collect();
         let options = Options { apiserver_args, dir: Some(dir.path().into()), ..Options::default() };
         let plane = ControlPlane::start_without_controllers(options);
-        let upstream = plane.connect().expect("a connection");
 
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let listener = runtime.block_on(Listener::tcp(([127, 0, 0, 1], 0).into())).expect("a port");
-        let husk = TcpStream::connect(listener.address().expect("an address")).expect("a connection");
-        husk.set_nodelay(true).and_then(|()| husk.set_read_timeout(Some(Duration::from_secs(180)))).expect("a socket");
+        let address = listener.address().expect("an address");
         let api = Api::new(Objects::new(Arc::new(Memory::default())), Arc::new(NoNode), NodeInfo::default());
         api.registry().expect_garbage_collector();
         runtime.spawn(serve_connections(api, vec![listener]));
 
-        let streams: [Box<dyn Stream>; 2] = [Box::new(husk), Box::new(upstream)];
-        let connections = streams.map(|stream| Connection(BufReader::new(stream)));
-        Self { connections, _runtime: runtime, _plane: plane, _dir: dir }
+        let connections = [Connection::to_husk(address), Connection::to_upstream(&plane)];
+        Self { connections, address, _runtime: runtime, plane, _dir: dir }
     }
 
     /// Sends a request to both servers at once. Each gets its own body.
@@ -103,7 +119,11 @@ impl Servers {
         for (connection, body) in self.connections.iter_mut().zip(bodies) {
             connection.send(method, path, media_type, body);
         }
-        self.connections.each_mut().map(Connection::receive)
+        let replies = self.connections.each_mut().map(Connection::receive);
+        if replies.iter().any(|(code, _)| *code == NO_RESPONSE) {
+            self.connections = [Connection::to_husk(self.address), Connection::to_upstream(&self.plane)];
+        }
+        replies
     }
 }
 

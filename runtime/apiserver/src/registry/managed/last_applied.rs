@@ -40,6 +40,9 @@ pub(super) fn refresh(object: &mut Value, applied: &Value) {
     if let Some(annotations) = applied.pointer_mut("/metadata/annotations") {
         put(annotations, ANNOTATION, Value::Null);
     }
+    if applied.pointer("/metadata/annotations").is_some_and(Value::is_null) {
+        put(&mut applied["metadata"], "annotations", Value::Null);
+    }
 
     // Go escapes these characters, which JSON has only within strings.
     let text = format!("{applied}\n").replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");

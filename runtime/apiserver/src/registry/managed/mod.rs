@@ -161,9 +161,10 @@ impl<'a> FieldManager<'a> {
         if HUSK_MANAGERS.contains(&self.name) {
             owners.0.retain(|manager, _| !YIELDING_TO_HUSK.contains(&manager.name.as_str()));
         }
-        convert::drop_other_groups(owners, self.resource);
 
         let manager = self.identity(Operation::Apply);
+        let time = owners.0.get(&manager).and_then(|entry| entry.time.clone());
+        convert::drop_other_groups(owners, self.resource);
         let before = owners.0.remove(&manager);
         let mut set = fields_of(root, applied);
         self.filter(&mut set);
@@ -178,7 +179,7 @@ impl<'a> FieldManager<'a> {
 
         set.extract(&FieldSet::from_paths(&UNOWNED));
         let entry = if object == *live {
-            Entry { set, api_version: self.resource.api_version(), ..before.unwrap_or_default() }
+            Entry { set, api_version: self.resource.api_version(), time }
         } else {
             self.changed_entry(set, before)
         };

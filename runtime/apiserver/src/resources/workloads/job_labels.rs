@@ -3,6 +3,7 @@
 use husk_api::{JOB_NAME_LABELS, JOB_UID_LABELS};
 use serde_json::Value;
 
+use crate::metadata::is_removable;
 use crate::resource::NodeInfo;
 
 /// Adds the selector and the template labels that hold the UID of a new Job. Conflicting values are left for
@@ -37,7 +38,9 @@ pub(super) fn add_name(job: &mut Value, _: &NodeInfo) {
             }
         }
     }
-    inherit_labels(job);
+    if !is_removable(job) {
+        inherit_labels(job);
+    }
 }
 
 /// Gives a workload without labels those of its template.

@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::template;
+use crate::metadata::is_removable;
 use crate::resource::{DecodedObject, Endpoint, NodeInfo, Removal, Strategy};
 use crate::resources::typed::{self, malformed, put};
 
@@ -75,7 +76,10 @@ pub(super) fn prepare_create(object: &mut Value) {
 /// The `prepare_update` step for the kinds that get the labels of their template whenever they have none.
 pub(super) fn keep_status_and_inherit_labels(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
     let warnings = typed::keep_status(old, new, endpoint);
-    super::inherit_labels(new);
+    // For a status, upstream does this when it reads the object again, which a removed one never is.
+    if endpoint != Endpoint::Status || !is_removable(new) {
+        super::inherit_labels(new);
+    }
     warnings
 }
 
