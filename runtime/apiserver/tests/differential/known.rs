@@ -30,6 +30,7 @@ const KEYLESS_ITEM: &str = "upstream drops all owners if a list item has none of
 const HIDDEN_POLICY: &str = "upstream keeps the traffic policy of an ExternalName Service, and shows it only at times";
 const SUSPENDED_JOB: &str =
     "the resources of a suspended Job may change in the version that Husk follows, and not in 1.34";
+const FINALIZER_ORDER: &str = "upstream shuffles the finalizers of a deleted namespace, so an index means another one";
 const POD_PHASE: &str = "only the node changes the phase of a pod, and a pod's condition needs a valid status";
 const EPHEMERAL: &str = "an update of a pod keeps its ephemeral containers in Husk, and must repeat them upstream";
 const EPHEMERAL_ORDER: &str = "Husk stores a new ephemeral container after the existing ones, wherever a write puts it";
@@ -61,6 +62,7 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
     let [uses_v1, uses_v2] =
         ["autoscaling/v1", "autoscaling/v2"].map(|wanted| versions().any(|version| version == wanted));
     let mentions = |text: &str| found.steps.iter().any(|step| step.body.to_string().contains(text));
+    let is_deleted = found.steps.iter().any(|step| step.verb == Verb::Delete);
     let has_more_than_cpu = ["behavior", "conditions", "memory"].into_iter().any(mentions);
 
     Some(match (kind.resource.kind, found.codes) {
@@ -75,6 +77,7 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
         {
             EPHEMERAL_ORDER
         }
+        ("Namespace", _) if body.contains("/metadata/finalizers/") && is_deleted => FINALIZER_ORDER,
         ("Service", [404, 201 | 422]) if step.subresource == "status" => MISSING_SERVICE,
         ("Pod", [200, 200]) if step.subresource == "status" && any_path("/status/phase") => POD_PHASE,
         (_, [200, 200]) if found.differences.iter().all(is_empty_upstream) => EMPTY_VALUE,

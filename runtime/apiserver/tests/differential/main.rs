@@ -25,9 +25,9 @@ use crate::servers::Servers;
 const MAX_REPORTS: usize = 50;
 
 /// Seeds beyond the first 300 that have each shown a difference of their own.
-const REGRESSIONS: [u64; 26] = [
+const REGRESSIONS: [u64; 27] = [
     339, 366, 557, 570, 673, 1089, 1485, 2813, 2980, 3049, 3228, 3504, 3662, 4648, 5222, 5457, 6208, 7244, 7424, 7756,
-    8193, 8288, 8891, 9152, 9723, 9810,
+    8193, 8288, 8820, 8891, 9152, 9723, 9810,
 ];
 
 fn seeds() -> Vec<u64> {
