@@ -6,7 +6,6 @@ mod board;
 mod call_order;
 mod card;
 mod contents;
-mod cpio;
 pub(crate) mod cross;
 mod data;
 pub(crate) mod disk;
@@ -15,6 +14,7 @@ mod fat;
 mod husk;
 mod image;
 mod kernel;
+mod kit;
 mod loader;
 mod machine;
 pub(crate) mod mcu;
@@ -25,16 +25,18 @@ mod released;
 mod roots;
 mod strip;
 pub(crate) mod tier;
+mod uefi;
 mod update_file;
 mod wifi;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use pico_args::Arguments;
 
 use self::board::Board;
+pub(crate) use self::board::Optimization;
 use self::husk::Flavour;
 use self::machine::Start;
 use self::mcu::Mcu;
@@ -61,7 +63,7 @@ build   fetches the kernel (a Debian package, unpacked but not installed), build
         PID 1, and a data partition. For a real board these are combined in card.img.
         BOARD-VERSION.huskup is the signed update file, and system.img is a card without its data
         partition. BOARD-VERSION.cdx.json is the SBOM, and BOARD-VERSION.licenses.txt has the licence
-        notices. Builds are reproducible.
+        notices. husk-kit-VERSION-BOARD.tar.gz is the kit for `husk card build`. Builds are reproducible.
         The build fails if husk exceeds the size in the board's budget.toml.
 run     builds and starts the board under QEMU; its serial console is your terminal (type `help`;
         Ctrl-A X quits QEMU, which is a power cut for the board). Without --data or --pods, a virt
@@ -77,6 +79,7 @@ lock    writes the newest versions of the images' Debian packages to boards/linu
 
 --run-only   omit the compiler, so that the board runs only signed, precompiled code
 --compiler   include it, which is the default
+--quick      omit link-time optimisation and the size budgets, which saves most of the time
 --wifi       add wpa_supplicant and the radio's driver and firmware to the image
 --data       contents of the data partition: bundles/, trust.d/, credentials/, board.yaml, config.yaml
 --pods       fill the data partition with a signed bundle of these manifests, and with credentials
@@ -86,7 +89,8 @@ lock    writes the newest versions of the images' Debian packages to boards/linu
 --delta-from full update file of the version that boards run; a delta against it is also written
 --bundle     signed bundle to include in the update, with native code for a new engine
 --u-boot     start a virt machine through U-Boot from card.img, so that it can be updated; without
-             --data or --pods, it keeps the whole card from its last run
+             --data or --pods, it keeps the whole card from its last run. For uefi-aarch64, U-Boot
+             replaces EDK2.
 
 For a microcontroller (`mcu` selects all), build writes firmware.bin. run flashes it with the
 pods from --pods or the example, and exposes its serial port on 127.0.0.1:14444, for `husk --device`.
@@ -132,7 +136,10 @@ fn boards(mut arguments: Arguments) -> Result<()> {
     if !mcus.is_empty() {
         return mcu::run_subcommand(&subcommand, &mcus, arguments);
     }
-    let board = Board { with_wifi: arguments.contains("--wifi"), ..Board::find(&name)? };
+    let mut board = Board { with_wifi: arguments.contains("--wifi"), ..Board::find(&name)? };
+    if arguments.contains("--quick") {
+        board.set_optimization(Optimization::Quick);
+    }
     let flavour = match (arguments.contains("--compiler"), arguments.contains("--run-only")) {
         (true, true) => bail!("--compiler cannot be used with --run-only; remove one of them"),
         (false, true) if subcommand == "test" => bail!("the tests boot the board both ways; remove --run-only"),
@@ -145,17 +152,27 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             let updates = update_file::Options::from_args(&mut arguments)?;
             let data = data_dir_from_args(&board, arguments)?;
             let image = image::build(&board, flavour, version)?;
-            image.make_disk(&board, data.as_deref())?;
-            println!("{}\n{}", image.describe()?, updates.write(&board, &image)?);
+            if board.uefi().is_some() {
+                uefi::make_card(&board, data.as_deref(), &updates.key()?, &updates.to_arguments())?;
+            } else {
+                image.make_disk(&board, data.as_deref())?;
+                println!("{}\n{}", image.describe()?, updates.write(&board, &image)?);
+            }
+            println!("{}", kit::pack(&board, &board.output())?.display());
             Ok(())
         }
         "run" => {
             let memory: Option<String> = arguments.opt_value_from_str("--memory")?;
             let version = update_file::version_from_args(&mut arguments)?;
             // A real board's command specifies how it starts.
-            let uses_u_boot = arguments.contains("--u-boot") && board.card.is_none();
+            let uses_u_boot = arguments.contains("--u-boot") && !board.machine.u_boot.is_empty();
             let data = data_dir_from_args(&board, arguments)?;
             let image = image::build(&board, flavour, version)?;
+            if board.uefi().is_some() {
+                uefi::make_card(&board, data.as_deref(), &data::keys_built_on_demand()?.0, &[])?;
+                let start = if uses_u_boot { Start::UBoot } else { Start::Direct };
+                return machine::run(&board, &image, start, &image.disk, memory.as_deref());
+            }
             if uses_u_boot {
                 let card = board.output().join("card.img");
                 if data.is_some() || !card.is_file() {
@@ -169,7 +186,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             }
             machine::run(&board, &image, Start::Direct, &image.disk, memory.as_deref())
         }
-        "test" if board.card.is_some() => {
+        "test" if !board.is_testable() => {
             bail!("QEMU emulates too little of {name} for the tests; boot it with `cargo xtask boards run {name}`")
         }
         "test" => {
@@ -182,16 +199,42 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             crate::site::install_peers()?;
             guests::build_all()?;
 
-            let names = arguments.finish();
+            let mut names = arguments.finish();
+            let has_filter = names.iter().any(|name| !name.as_encoded_bytes().starts_with(b"-"));
+            match board.uefi() {
+                Some(_) if has_filter => {}
+                Some(_) => names.push("uefi::".into()),
+                None => names.extend(["--skip".into(), "uefi::".into()]),
+            }
             let is_selected = |name: &OsString| name.to_str().is_some_and(|name| RELEASED_TEST.contains(name));
-            let mut filters = names.iter().filter(|name| !name.as_encoded_bytes().starts_with(b"-")).peekable();
-            if filters.peek().is_none() || filters.any(is_selected) {
+            if board.uefi().is_none() && (!has_filter || names.iter().any(is_selected)) {
                 released::prepare(&board)?;
             }
             run_tests(&board.name, "boards", &names)
         }
         other => bail!("unknown subcommand `{other}`; expected list, build, run or test"),
     }
+}
+
+/// Builds the kits of Linux boards, with and without Wi-Fi, and packs them into `out`.
+pub(crate) fn write_kits(names: &[String], optimization: Optimization, out: &Path) -> Result<Vec<PathBuf>> {
+    let mut kits = Vec::new();
+    for name in names {
+        let variants = if Board::find(name)?.wifi.is_some() { &[false, true][..] } else { &[false] };
+        for with_wifi in variants.iter().copied() {
+            let mut board = Board { with_wifi, ..Board::find(name)? };
+            board.set_optimization(optimization);
+            image::build(&board, Flavour::WithCompiler, update_file::default_version()?)?;
+            kits.push(kit::pack(&board, out)?);
+        }
+    }
+    Ok(kits)
+}
+
+/// Returns the names of the real Linux boards whose Rust target starts with `architecture`.
+pub(crate) fn real_boards(architecture: &str) -> Result<Vec<String>> {
+    let is_wanted = |board: &Board| board.card.is_some() && board.target.split('-').next() == Some(architecture);
+    Ok(Board::all()?.into_iter().filter(is_wanted).map(|board| board.name).collect())
 }
 
 /// Returns the directory with the data partition's contents, according to `--data` or `--pods`.

@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: builds the release archives, a tarball and a Debian package for each architecture.
+//! `cargo xtask dist`: builds the release archives, a tarball and a Debian package for each architecture, and a kit for each board.
 
 mod archives;
 mod binary;
@@ -11,19 +11,23 @@ use anyhow::{Context, Result};
 use pico_args::Arguments;
 
 use self::binary::Target;
+use crate::boards::{self, Optimization};
 use crate::run::target_dir;
 use crate::{Task, debian, guests, reject_extra_args};
 
 pub(crate) const TASK: Task = Task {
     name: "dist",
-    summary: "Build a static tarball and a .deb, with checksums, into target/dist",
+    summary: "Build a static tarball, a .deb and the kits of boards, with checksums, into target/dist",
     help: "\
 Usage: cargo xtask dist [--target TARGET]... [--profile PROFILE] [--out DIRECTORY]
+                        [--kit BOARD]... [--no-kits]
 
   --target TARGET     x86-64, aarch64, armv7, riscv64, a Rust target that one of them stands for,
                       or all (default: this machine's architecture)
   --profile PROFILE   the Cargo profile (default: dist); `unoptimized` checks the packaging quickly
   --out DIRECTORY     where the archives and SHA256SUMS are written (default: target/dist)
+  --kit BOARD         build the kit of this board (default: of each real board with one of the targets)
+  --no-kits           build no kit, which is the default for the profile `unoptimized`
 
 Each archive contains an SBOM and licence notices, which are also written beside it.
 SHA256SUMS covers all these files in the output directory, including those of earlier runs.
@@ -36,7 +40,15 @@ fn dist(mut arguments: Arguments) -> Result<()> {
     let targets = Target::select(&arguments.values_from_str::<_, String>("--target")?)?;
     let profile = arguments.opt_value_from_str("--profile")?.unwrap_or_else(|| "dist".to_owned());
     let out: Option<PathBuf> = arguments.opt_value_from_str("--out")?;
+    let mut kits: Vec<String> = arguments.values_from_str("--kit")?;
+    let omits_kits = arguments.contains("--no-kits") || profile == "unoptimized";
     reject_extra_args(arguments)?;
+    if kits.is_empty() && !omits_kits {
+        for architecture in targets.iter().filter_map(|target| target.triple.split('-').next()) {
+            kits.extend(boards::real_boards(architecture)?);
+        }
+    }
+
     let out = std::path::absolute(out.unwrap_or_else(dir))?;
     fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
     // Checked before the build, which takes many minutes.
@@ -52,6 +64,10 @@ fn dist(mut arguments: Arguments) -> Result<()> {
         archives?.iter().for_each(|archive| println!("{}", archive.display()));
         archives::write_checksums(&out)?;
     }
+
+    let optimization = if profile == "dist" { Optimization::Full } else { Optimization::Quick };
+    boards::write_kits(&kits, optimization, &out)?.iter().for_each(|kit| println!("{}", kit.display()));
+    archives::write_checksums(&out)?;
     println!("{}", out.join(archives::CHECKSUMS).display());
     Ok(())
 }

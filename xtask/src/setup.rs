@@ -80,6 +80,7 @@ const TEST_PACKAGES: &[&str] = &[
     "procps",
     "python3",
     "systemd",
+    "tinyproxy-bin",
     "tmux",
     "tzdata",
     "util-linux",

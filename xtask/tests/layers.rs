@@ -13,7 +13,7 @@ const ENGINE: &str = "compat internal preflight engine instance host code limits
 const HOST: &str = "linker guest wasi fs sockets http lifecycle clocks config_store logging random peripherals \
                     buffers net stdio p3 signal abi";
 /// The modules of `husk-init`, from top to bottom.
-const INIT: &str = "supervise console provision update network storage time system settings journal paths";
+const INIT: &str = "internal supervise console provision update network storage time system settings journal paths";
 
 /// The module with deprecated aliases, which refer to items by their public paths.
 const ALIASES: &str = "compat";

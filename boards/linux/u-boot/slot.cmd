@@ -1,6 +1,11 @@
 # Boots the kernel of a slot. This script is part of the slot, so an update replaces it. select.cmd sets husk_slot,
 # husk_partition and husk_trial. The build sets husk_options, husk_boot and husk_watchdog.
-setenv bootargs "${husk_options} oops=panic softlockup_panic=1 husk.slot=${husk_slot}"
+# `husk card build` writes the owner's kernel options to options.txt.
+setenv husk_extra
+if test -e ${devtype} ${husk_partition} options.txt; then
+	load ${devtype} ${husk_partition} ${kernel_addr_r} options.txt && env import -t ${kernel_addr_r} ${filesize} husk_extra
+fi
+setenv bootargs "${husk_options} oops=panic softlockup_panic=1 ${husk_extra} husk.slot=${husk_slot}"
 
 # QEMU generates the device tree and passes it to U-Boot. On hardware, fdtfile names the one of the board's revision.
 setenv husk_fdt ${fdtcontroladdr}

@@ -275,6 +275,13 @@ pub struct HuskSettings {
     pub registries: Vec<RegistryConfig>,
     /// File with registry credentials, in the format that `docker login` writes. Default: none.
     pub registry_credentials: Option<PathBuf>,
+    /// Caches that are tried before a registry, such as `docker.io: cache.example/hub`. Images keep their names, so
+    /// their signatures stay valid. Default: none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub registry_mirrors: BTreeMap<String, String>,
+    /// PEM files with a client certificate and its key, by registry. Default: none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub registry_client_certificates: BTreeMap<String, PathBuf>,
     /// Time after which a pull that receives no data fails. Default: `1m`.
     pub image_pull_progress_timeout: Option<ConfigDuration>,
     /// Number of threads that run guests, at a lower priority than the agent's own threads. Default: the number of
@@ -315,6 +322,10 @@ pub struct HuskSettings {
     /// Whether only images from bundles signed by a trusted key are imported and run. They are pulled only from
     /// `husk.registries`. Cannot be combined with `husk.imageSources`. Default: `false`.
     pub require_signed_bundles: Option<bool>,
+    /// Directories to which `hostPath` and `local` volumes are limited. `[/]` lifts the limit. Default: `/data/volumes`
+    /// on a card from `husk card build`, and no limit elsewhere.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowed_host_paths: Option<Vec<PathBuf>>,
     /// Settings for the traffic of pods.
     pub network: NetworkSettings,
     /// Peripherals (pins, buses, ADCs and serial ports) that pods can claim, by resource name. Default: none.

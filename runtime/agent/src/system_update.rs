@@ -7,13 +7,16 @@ mod requests;
 mod tests;
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read, Write as _};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use husk_apiserver::{Objects, SystemUpdates};
+use husk_update::internal::WORKER_SOCKET;
 use husk_update::{Operation, Reply, RunDir, Status, WORKER_SUBCOMMAND};
 use husk_util::internal::supervise;
 use tokio::sync::{mpsc, watch};
@@ -49,9 +52,16 @@ impl Workers {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut command = Command::new(&self.command.0);
         command.arg(&self.command.1).arg(serde_json::to_string(operation).unwrap_or_default());
+        let socket = self.run_dir.path().join(WORKER_SOCKET);
+        let operation = serde_json::to_string(operation).unwrap_or_default();
+
         // The kernel kills the worker when its parent thread exits, so that cannot be a thread of Tokio's pool.
         let spawned = std::thread::Builder::new().name("update".into()).spawn(move || {
-            if let Err(error) = run_worker(command, &body, &sender) {
+            let result = match UnixStream::connect(socket) {
+                Ok(stream) => request_worker(&stream, &operation, &body, &sender),
+                Err(_) => run_worker(command, &body, &sender),
+            };
+            if let Err(error) = result {
                 let _ = sender.send(Reply::Failed(format!("cannot run the update worker: {error}")));
             }
         });
@@ -62,6 +72,29 @@ impl Workers {
     }
 }
 
+/// Uses a worker that process 1 starts for this connection. A confined agent could not give one access to the card.
+fn request_worker(
+    mut stream: &UnixStream,
+    operation: &str,
+    body: &[u8],
+    replies: &mpsc::UnboundedSender<Reply>,
+) -> io::Result<()> {
+    writeln!(stream, "{operation}")?;
+    // A worker that does not read its input reports the reason in its reply.
+    let _ = stream.write_all(body);
+    stream.shutdown(Shutdown::Write)?;
+
+    forward(stream, replies);
+    Ok(())
+}
+
+fn forward(output: impl Read, replies: &mpsc::UnboundedSender<Reply>) {
+    let lines = BufReader::new(output).lines().map_while(Result::ok);
+    for reply in lines.filter_map(|line| serde_json::from_str::<Reply>(&line).ok()) {
+        let _ = replies.send(reply);
+    }
+}
+
 /// Runs a worker to its end, and forwards its replies.
 fn run_worker(mut command: Command, body: &[u8], replies: &mpsc::UnboundedSender<Reply>) -> io::Result<()> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -69,10 +102,7 @@ fn run_worker(mut command: Command, body: &[u8], replies: &mpsc::UnboundedSender
         // A worker that does not read its input reports the reason in its reply.
         let _ = input.write_all(body);
     }
-    let lines = child.stdout.take().into_iter().flat_map(|output| BufReader::new(output).lines().map_while(Result::ok));
-    for reply in lines.filter_map(|line| serde_json::from_str::<Reply>(&line).ok()) {
-        let _ = replies.send(reply);
-    }
+    child.stdout.take().into_iter().for_each(|output| forward(output, replies));
     child.wait().map(drop)
 }
 

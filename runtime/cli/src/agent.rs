@@ -1,5 +1,7 @@
 //! `husk agent`: the long-running node agent, which runs static pods and pods created through the API.
 
+mod confinement;
+
 use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
@@ -14,6 +16,7 @@ use husk_agent::{
     BundlesConfig, Configuration, Daemon, DaemonConfig, LocalNode, StaticPodsConfig, default_data_dir, default_socket,
 };
 use husk_images::bundle::trusted_keys;
+use husk_images::internal::Helpers;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
 use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
 use husk_util::internal::Supervisor;
@@ -22,6 +25,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
+use self::confinement::Confinement;
 use crate::out::err;
 use crate::{INTERNAL, compile, pull};
 
@@ -64,6 +68,8 @@ pub(crate) struct Agent {
     /// Format of the agent's log
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: LogFormat,
+    #[command(flatten)]
+    confinement: Confinement,
     #[cfg(feature = "cluster")]
     #[command(flatten)]
     cluster: crate::cluster_flags::ClusterFlags,
@@ -90,12 +96,24 @@ impl Agent {
         let config = self.daemon_config(&file)?;
         check_open_files(config.max_pods);
         crate::agent_user::warn_if_foreign(&config.node.data_dir);
+        file.install_routes(Helpers::Ignored);
+        self.confinement.apply(&file, &config, &self.kubeconfigs(&file));
+
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         let result = runtime.block_on(self.serve(file, config));
 
         // Dropping the runtime would wait forever for a thread that is blocked on a lock or a dead disk.
         runtime.shutdown_timeout(THREAD_EXIT_TIMEOUT);
         result
+    }
+
+    /// Returns the files with the node's credentials that may be outside the data directory.
+    fn kubeconfigs(&self, file: &Configuration) -> Vec<PathBuf> {
+        #[cfg(feature = "cluster")]
+        let settings = self.cluster.settings(file).unwrap_or_else(|_| file.cluster());
+        #[cfg(not(feature = "cluster"))]
+        let settings = file.cluster();
+        Vec::from_iter(settings.kubeconfig)
     }
 
     fn read_config_file(&self) -> Result<Configuration> {

@@ -36,7 +36,7 @@ struct Location {
     /// The agent's data directory
     #[arg(long, value_name = "DIR", env = "HUSK_DATA_DIR")]
     data_dir: Option<PathBuf>,
-    /// The agent's configuration file, read for husk.dataDir and husk.cluster
+    /// The agent's configuration file, read for husk.dataDir, husk.cluster and the proxy
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
     config: Option<PathBuf>,
 }
@@ -82,6 +82,7 @@ pub(crate) struct Leave {
 impl Location {
     fn join_config(&self) -> Result<JoinConfig> {
         let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
+        file.install_routes(husk_images::internal::Helpers::Ignored);
         let data_dir = self.data_dir.clone().or_else(|| file.husk.data_dir.clone()).unwrap_or_else(default_data_dir);
         Ok(join_config(&file.cluster(), &data_dir))
     }

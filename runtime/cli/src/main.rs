@@ -11,6 +11,8 @@ mod board;
 mod builtin;
 mod bundle;
 mod cache_dir;
+#[cfg(feature = "tools")]
+mod card;
 mod cells;
 mod check;
 mod client;
@@ -128,6 +130,10 @@ enum Subcommands {
     /// Pack pods and their images into one file for offline nodes: build, sign, verify, import
     #[command(after_help = BUNDLE_HELP)]
     Bundle(bundle::Bundle),
+    /// Build a card image and a signed update for a Linux board from its kit
+    #[command(after_help = card::HELP)]
+    #[cfg(feature = "tools")]
+    Card(card::Card),
     /// Manage microcontrollers: create a flash image, deploy a bundle, show status, reset
     #[command(after_help = board::HELP)]
     #[cfg(feature = "mcu")]
@@ -267,6 +273,10 @@ Examples:
   husk completions fish > ~/.config/fish/completions/husk.fish";
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    if husk_init::internal::serve_module_request() {
+        return ExitCode::SUCCESS;
+    }
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     static_glibc::disable_nss_modules();
     #[cfg(feature = "builtin-images")]
@@ -316,6 +326,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "tools")]
         Subcommands::Simulate(simulate) => simulate.run(),
         Subcommands::Bundle(bundle) => bundle.run(),
+        #[cfg(feature = "tools")]
+        Subcommands::Card(card) => card.run(),
         #[cfg(feature = "tools")]
         Subcommands::Image(image) => image.run(),
         Subcommands::Client(verb) => Ok(verb.run()),

@@ -38,7 +38,7 @@ impl Server {
         })
     }
 
-    fn with_scheme(text: &str, scheme: &str, default_port: u16) -> Option<Self> {
+    pub(crate) fn with_scheme(text: &str, scheme: &str, default_port: u16) -> Option<Self> {
         let url = if text.contains("://") { text.to_owned() } else { format!("{scheme}://{text}") };
         let url = url.parse::<Uri>().ok().filter(|url| url.scheme_str() == Some(scheme) && url.query().is_none())?;
         let port = match url.authority()?.as_str().strip_prefix(url.host()?)? {

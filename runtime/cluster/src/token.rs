@@ -94,7 +94,7 @@ pub(crate) async fn maintain(context: Arc<Context>, request: TokenRequest, mut p
                 copies::set_eventually(context.objects(), CopyKind::Token, &name, Some(&copy)).await;
                 progress.ready();
                 backoff.reset();
-                jitter(renewal_age(&response, context.config.metered), 0.02)
+                jitter(renewal_age(&response, context.config.is_metered()), 0.02)
             }
             Err(error) => {
                 progress.failed(&format!("get a token of serviceaccount {}/{}", name.0, request.account), &error);

@@ -30,6 +30,8 @@ pub fn run_compile_worker(job_arg: &str) -> ExitCode {
 fn compile(job: &Job) -> Result<(), (u8, String)> {
     let failed = |error: io::Error| (FAILED, error.to_string());
     limit_this_process(job).map_err(failed)?;
+    #[cfg(target_os = "linux")]
+    husk_confine::internal::confine_compiler();
 
     let mut module = Vec::new();
     io::stdin().lock().read_to_end(&mut module).map_err(|error| match error.kind() {

@@ -59,7 +59,13 @@ pub use toolbox::{TOOLBOX, exec_programs};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bundle::migrate::{Compilers, migrate};
+    pub use crate::registry::access::{Helpers, RegistryAccess};
     pub use crate::store::other_engine::{ImageForEngine, images_for_engine};
     pub use crate::store::redundancy::protect_images;
     pub use crate::toolbox::is_shell_in_builtin;
+
+    /// Computes the digest of `bytes`.
+    pub fn digest(bytes: &[u8]) -> crate::Digest {
+        crate::Digest::of(bytes)
+    }
 }

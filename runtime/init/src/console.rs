@@ -1,5 +1,7 @@
 //! A minimal command prompt on the serial console, for inspecting a board on site.
 
+mod selftest;
+
 use std::io::BufRead as _;
 use std::path::PathBuf;
 use std::process::Child;
@@ -7,12 +9,12 @@ use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::journal;
 use crate::journal::stdio::out;
-use crate::storage::mounts;
+use crate::storage::{mounts, reset};
 use crate::system::child;
 use crate::system::event::Event;
 use crate::system::power::Power;
+use crate::{journal, settings};
 
 /// List of the console commands.
 const HELP: &str = "\
@@ -23,6 +25,8 @@ time        show the clock; `time set 2027-03-01T14:30:00Z` sets it
 network     show the interfaces and their addresses
 messages    show the persistent log: kernel warnings, init messages and the last output of exited agents
 crashes     show saved kernel crash logs
+selftest    check storage, watchdog, clock, network and peripherals, and print a report
+factory-reset   erase all data and reboot; it asks for a confirmation
 reboot      stop the pods gracefully and reboot
 poweroff    stop the pods gracefully and power off";
 
@@ -48,12 +52,24 @@ pub(crate) fn watch(sender: &Sender<Event>) {
                     foreground.run(&["get", "pods", "-A"]);
                 }
                 "events" => foreground.run(&["get", "events", "-A"]),
-                _ if args.first().is_some_and(|first| READ_ONLY_COMMANDS.contains(first)) => foreground.run(&args),
                 "time" => foreground.run(&["time", "status"]),
+                _ if settings::is_verified()
+                    && args.first().is_some_and(|first| first == &"time" || READ_ONLY_COMMANDS.contains(first)) =>
+                {
+                    out(
+                        "a verified board shows no objects or logs on its console, and takes no time from it; use the API",
+                    );
+                }
+                _ if args.first().is_some_and(|first| READ_ONLY_COMMANDS.contains(first)) => foreground.run(&args),
                 _ if args.first() == Some(&"time") => foreground.run(&args),
                 "network" => crate::network::summary().iter().for_each(out),
                 "messages" => print(&journal::files()),
                 "crashes" => print(&mounts::crashes()),
+                "selftest" => selftest::run(),
+                "factory-reset" => out(
+                    "this erases all pods, volumes, keys and settings; to do so, type `factory-reset erase everything`",
+                ),
+                "factory-reset erase everything" => factory_reset(&sender),
                 "help" => out(HELP),
                 "reboot" => drop(sender.send(Event::Shutdown(Power::Reboot, "reboot requested on the console"))),
                 "poweroff" => drop(sender.send(Event::Shutdown(Power::Off, "poweroff requested on the console"))),
@@ -61,6 +77,23 @@ pub(crate) fn watch(sender: &Sender<Event>) {
             }
         }
     });
+}
+
+fn factory_reset(sender: &Sender<Event>) {
+    // The slot that a rollback would start may not know the request.
+    if husk_update::is_on_trial() {
+        return out("an update is on trial; wait for its end");
+    }
+    if let Some(problem) = husk_node::host::storage::problem() {
+        return out(format_args!(
+            "{problem}; put a file named factory-reset on the settings partition, or write a new image"
+        ));
+    }
+
+    match reset::request() {
+        Ok(()) => drop(sender.send(Event::Shutdown(Power::Reboot, "factory reset requested on the console"))),
+        Err(error) => out(format_args!("cannot request the reset: {error}; write a new image to the card")),
+    }
 }
 
 /// The child process that is writing to the console, and its start time. It runs in the background, because it may

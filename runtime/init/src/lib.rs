@@ -16,16 +16,19 @@ mod time;
 mod update;
 
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::Duration;
 
-use husk_agent::Configuration;
+use husk_node::host::storage::problem as storage_problem;
 
 use self::journal::{log, logging};
 use self::paths::{CONFIG, DATA};
+use self::provision::setup::Setup;
 use self::provision::{hostname, join};
 use self::settings::Board;
+use self::storage::mounts::Mounted;
 pub use self::storage::slots;
-use self::storage::{journal_writer, mounts, system_slot};
+use self::storage::{card, journal_writer, mounts, reset, system_slot, vault};
 use self::system::modules;
 use self::system::power::Power;
 use self::system::watchdog::Watchdog;
@@ -58,9 +61,9 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     let watchdog = Watchdog::start();
     let mut board = Board::read(board_file);
     modules::load(modules::BOOT_ORDER);
-    watchdog.arm(&board.watchdog());
-    let data = mounts::data(&board.data, &watchdog);
-    board.override_by(&Path::new(DATA).join("board.yaml"));
+    let (data, setup) = open_card(&board, &watchdog);
+
+    let working = board.override_by_data_partition();
     watchdog.configure(&board.watchdog());
     clock::set();
     for dir in ["pods", "bundles", "trust.d"] {
@@ -70,13 +73,17 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     mounts::save_crash_logs();
     // The first DHCP request already carries the name.
     hostname::set(board.hostname.as_deref());
-    network::start(&board);
+    network::start(&board, working);
     journal_writer::start();
-    system_slot::mount_running();
-    let config = config();
+
+    let config = settings::agent_config(&|error| log(format_args!("{error}; falling back to {CONFIG}")));
+    setup.into_iter().for_each(|setup| setup.finish(&config, &watchdog));
+    vault::end_provisioning();
     join::from_data_partition(&config);
     update::start(board.update.unwrap_or_default(), data);
+
     let power = supervise::run(&board, &config, data, &watchdog);
+    update::stop();
     journal::write();
     clock::save();
     mounts::close(data);
@@ -88,14 +95,59 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     power.switch()
 }
 
-/// Returns the configuration on the data partition if it is valid, or else the image's. With an invalid one no agent
-/// would start, and the board could not be repaired.
-fn config() -> PathBuf {
-    let custom = Path::new(DATA).join("config.yaml");
-    match custom.exists().then(|| Configuration::read(&custom)) {
-        Some(Ok(_)) => return custom,
-        Some(Err(error)) => log(format_args!("{error}; falling back to {CONFIG}")),
-        None => {}
+/// Mounts the slot and the data, and takes the files of the settings partition. Returns that partition if it is usable.
+fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>) {
+    // Such an image does not know its hardware, so even the card and the watchdog need their drivers found first.
+    let is_generic = modules::has_early_drivers();
+    if is_generic {
+        modules::serve_requests();
+        card::discover(Duration::from_secs(board.data.wait_seconds), watchdog);
+        system_slot::mount_running(watchdog);
+        watchdog.provide_device();
     }
-    CONFIG.into()
+    watchdog.arm(&board.watchdog());
+    let mut data = mounts::data(&board.data, watchdog);
+    if !is_generic {
+        system_slot::mount_running(watchdog);
+    }
+
+    let mut setup = Setup::open();
+    if data == Mounted::Partition {
+        setup.iter_mut().for_each(Setup::take_reset_request);
+        reset::perform_if_requested(watchdog);
+    }
+    if let Some(cause) = settings::is_verified().then(|| vault::open(data).err()).flatten() {
+        data = mounts::replace_locked(data, &cause);
+    }
+
+    match data {
+        Mounted::Partition => setup.iter_mut().for_each(Setup::import_files),
+        _ => setup.take().into_iter().for_each(|setup| setup.refuse(&storage_problem().unwrap_or_default())),
+    }
+    (data, setup)
+}
+
+/// Items for Husk's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    use std::path::Path;
+
+    use crate::settings::Board;
+    use crate::system::modules;
+
+    /// Checks the content of a `board.yaml`. The error names the field and the remedy.
+    pub fn check_board_settings(content: &[u8]) -> Result<(), String> {
+        crate::network::check_settings(&Board::decode(content, Path::new("board.yaml"))?).map(drop)
+    }
+
+    /// Loads a module if the kernel has started this process to request one. Returns whether it has.
+    pub fn serve_module_request() -> bool {
+        let mut arguments = std::env::args_os();
+        let is_request = arguments.next().is_some_and(|program| program == modules::REQUEST_PROGRAM);
+        // The kernel passes modprobe's options first.
+        if let Some(name) = arguments.next_back().filter(|_| is_request) {
+            modules::request(&[name.to_string_lossy().into_owned()]);
+        }
+        is_request
+    }
 }

@@ -11,9 +11,12 @@ mod manager;
 mod messages;
 mod netlink;
 mod packet;
+mod ports;
+mod reachability;
 mod resolv_conf;
 mod selection;
 mod settings;
+mod trial;
 mod wifi;
 
 use std::sync::OnceLock;
@@ -24,7 +27,7 @@ use self::manager::Manager;
 use self::messages::Advertisement;
 use self::settings::Settings;
 use crate::journal::log;
-use crate::settings::Board;
+use crate::settings::{Board, Working};
 use crate::time;
 
 /// The kernel's index of the loopback interface.
@@ -43,6 +46,8 @@ pub(crate) enum Event {
     Advertised(Advertisement),
     /// The DHCP client of the interface with this index has finished an attempt.
     Dhcp(u32, Box<dhcp::Report>),
+    /// The uplink with this index has answered a check, or has not.
+    Checked(u32, bool),
     /// The board has a new host name.
     Renamed,
     /// The Wi-Fi supplicant has failed for this reason, or has connected.
@@ -50,7 +55,7 @@ pub(crate) enum Event {
 }
 
 /// Starts the threads that configure the interfaces and synchronise the clock.
-pub(crate) fn start(board: &Board) {
+pub(crate) fn start(board: &Board, working: Working) {
     if let Err(error) = netlink::request(&messages::link_up(LOOPBACK_INDEX)) {
         log(format_args!("lo: cannot bring up the interface: {error}"));
     }
@@ -62,13 +67,30 @@ pub(crate) fn start(board: &Board) {
     let Some(network) = board.network.clone() else { return };
     let (settings, problems) = Settings::new(network, board.wifi.clone());
     problems.iter().for_each(log);
+    let previous = working.board.as_ref().filter(|old| (&old.network, &old.wifi) != (&board.network, &board.wifi));
+    let previous = previous.and_then(|old| Some(Settings::new(old.network.clone()?, old.wifi.clone()).0));
+
     let (sender, events) = sync_channel(MAX_EVENTS);
     EVENTS.get_or_init(|| sender.clone());
     netlink::watch(sender.clone());
-    if let Some(wifi) = &board.wifi {
-        wifi::start(wifi, sender.clone());
+    let old_wifi = previous.as_ref().and_then(|old| old.wifi.as_ref());
+    if let Some(wifi) = board.wifi.as_ref().or(old_wifi) {
+        wifi::start(wifi, old_wifi.filter(|old| *old != wifi), sender.clone());
     }
-    thread::spawn(move || Manager::new(settings, sender, time_client).run(&events));
+    thread::spawn(move || Manager::new(settings, previous, working, sender, time_client).run(&events));
+}
+
+/// Returns the settings if all of their values are valid. Otherwise the error lists those that a boot would ignore.
+pub(crate) fn check_settings(board: &Board) -> Result<&Board, String> {
+    let mut problems = board.network.clone().map(|network| Settings::new(network, None).1).unwrap_or_default();
+    // These messages end with what a boot does instead.
+    problems.iter_mut().for_each(|problem| problem.truncate(problem.rfind("; ").unwrap_or(problem.len())));
+
+    problems.extend(board.wifi.as_ref().and_then(|wifi| wifi.supplicant_config().err()).map(String::from));
+    if let Some(name) = board.hostname.as_ref().filter(|name| name.len() > 63 || !resolv_conf::is_domain(name)) {
+        problems.push(format!("hostname: `{name}` is not a valid name such as pump-3"));
+    }
+    if problems.is_empty() { Ok(board) } else { Err(problems.join("; ")) }
 }
 
 /// Renews the leases, so that DHCP servers learn the board's new host name.
@@ -87,6 +109,8 @@ pub(crate) fn summary() -> Vec<String> {
         let mut parts = vec![format!("{}: link {}", interface.name, if interface.carrier { "up" } else { "down" })];
         parts.extend(interface.address);
         parts.extend(interface.gateway.map(|gateway| format!("gateway {gateway}")));
+        parts.extend(interface.metered.then(|| "metered".into()));
+        parts.extend(interface.unreachable.then(|| "unreachable".into()));
         parts.extend(interface.ipv6);
         parts.extend(interface.error);
         lines.push(parts.join(", "));

@@ -4,3 +4,10 @@
 pub(crate) const DATA: &str = "/data";
 /// The image's agent configuration.
 pub(crate) const CONFIG: &str = "/etc/husk/config.yaml";
+/// Mount point of the whole data partition on a verified system, where [`DATA`] is its encrypted directory.
+pub(crate) const PARTITION: &str = "/run/partition";
+
+/// Returns the root of the data partition.
+pub(crate) fn partition_root() -> &'static std::path::Path {
+    Some(std::path::Path::new(PARTITION)).filter(|path| path.exists()).unwrap_or(DATA.as_ref())
+}

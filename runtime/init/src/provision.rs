@@ -1,5 +1,6 @@
-//! Gives a board its name, its cluster and its software from the data partition or a USB drive.
+//! Gives a board its name, its cluster and its software from its card or a USB drive.
 
 pub(crate) mod hostname;
 pub(crate) mod join;
+pub(crate) mod setup;
 pub(crate) mod usb;

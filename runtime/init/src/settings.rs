@@ -7,10 +7,72 @@ mod sections;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
+use husk_agent::{Configuration, ConfigurationError};
+use husk_util::internal::{Durability, FileMode, Replacement};
+use serde::{Deserialize, Serialize};
 
-pub(crate) use self::sections::{Network, Time, Update, UsbJoin, Wifi};
+pub(crate) use self::sections::{Check, InterfaceEntry, Network, RouteEntry, Time, Update, UsbJoin, Vlan, Wifi};
 use crate::journal::log;
+use crate::paths::{CONFIG, DATA};
+
+/// The file of a verified system with the digests of the files in its slot.
+pub(crate) const DIGESTS: &str = "/etc/husk/verified";
+/// The copy of `board.yaml` with which the network has last worked, on the data partition.
+const WORKING: &str = "board.working.yaml";
+/// The file with its [`Proof`].
+const WORKING_PROOF: &str = "board.working.proof";
+
+/// Returns whether the system is signed for Secure Boot. It then trusts nothing that can be written to the card elsewhere.
+pub(crate) fn is_verified() -> bool {
+    Path::new(DIGESTS).exists()
+}
+
+/// Returns the agent's configuration on the data partition if it is valid, or else the image's. With an invalid one no
+/// agent would start, and the board could not be repaired.
+pub(crate) fn agent_config(on_error: &dyn Fn(ConfigurationError)) -> PathBuf {
+    let custom = Path::new(DATA).join("config.yaml");
+    let is_valid = custom.exists() && !is_verified() && Configuration::read(&custom).map_err(on_error).is_ok();
+    if is_valid { custom } else { CONFIG.into() }
+}
+
+/// The evidence that a network works, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Proof {
+    /// The network has no gateway, and a server has granted a lease if the settings ask for one.
+    Local,
+    /// A metered uplink has passed a check. A modem does so whatever the settings of the other ports are.
+    Metered,
+    /// Another uplink has passed a check.
+    Uplink,
+}
+
+/// The settings with which the network has last worked.
+pub(crate) struct Working {
+    /// `None` if it never has.
+    pub(crate) board: Option<Board>,
+    /// The evidence for them. Other settings must do as well.
+    pub(crate) proof: Proof,
+    /// The content of the file that is in use.
+    current: Vec<u8>,
+}
+
+impl Working {
+    /// Records that the settings in use work.
+    pub(crate) fn save_current(&mut self, proof: Proof) {
+        self.proof = proof;
+        let proof = serde_json::to_vec(&proof).unwrap_or_default();
+
+        for (path, content) in
+            [(WORKING, &self.current), (WORKING_PROOF, &proof)].map(|(name, it)| (Path::new(DATA).join(name), it))
+        {
+            if fs::read(&path).ok().as_ref() != Some(content)
+                && let Err(error) = Replacement::new(&path, FileMode::PRIVATE, Durability::New).write(content)
+            {
+                log(format_args!("{}: {error}", path.display()));
+            }
+        }
+    }
+}
 
 /// Board configuration from the image's `/etc/husk/board.yaml`. A `board.yaml` on the data partition overrides it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -79,21 +141,45 @@ impl Board {
         }
     }
 
-    /// Overrides settings with those in another file, if it exists.
-    pub(crate) fn override_by(&mut self, path: &Path) {
-        let Ok(bytes) = fs::read(path) else { return };
-        match Self::decode(&bytes, path) {
-            Ok(overrides) => {
-                self.hostname = overrides.hostname.or(self.hostname.take());
-                self.network = overrides.network.or(self.network.take());
-                self.wifi = overrides.wifi.or(self.wifi.take());
-                self.time = overrides.time.or(self.time.take());
-                self.watchdog = overrides.watchdog.or(self.watchdog.take());
-                self.usb_join = overrides.usb_join.or(self.usb_join);
-                self.update = overrides.update.or(self.update);
-            }
-            Err(error) => log(format_args!("{}: {error}; ignoring the file", path.display())),
+    /// Overrides settings with those of the data partition. If they are invalid, those that worked last apply.
+    pub(crate) fn override_by_data_partition(&mut self) -> Working {
+        let [current, working] = ["board.yaml", WORKING].map(|name| Path::new(DATA).join(name));
+        let mut previous = self.clone();
+        let has_worked = working.exists() && previous.override_by(&working);
+
+        let is_valid = self.override_by(&current);
+        if !is_valid && has_worked {
+            log("using the board.yaml with which the network has last worked");
+            self.clone_from(&previous);
         }
+        let current = fs::read(if is_valid { current } else { working }).unwrap_or_default();
+        let proof =
+            fs::read(Path::new(DATA).join(WORKING_PROOF)).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        Working {
+            board: has_worked.then_some(previous),
+            proof: proof.filter(|_| has_worked).unwrap_or(Proof::Local),
+            current,
+        }
+    }
+
+    /// Overrides settings with those in another file, if it exists. Returns false if it is invalid.
+    fn override_by(&mut self, path: &Path) -> bool {
+        let Ok(bytes) = fs::read(path) else { return true };
+        let decoded = Self::decode(&bytes, path);
+        let Ok(overrides) =
+            decoded.inspect_err(|error| log(format_args!("{}: {error}; ignoring the file", path.display())))
+        else {
+            return false;
+        };
+
+        self.hostname = overrides.hostname.or(self.hostname.take());
+        self.network = overrides.network.or(self.network.take());
+        self.wifi = overrides.wifi.or(self.wifi.take());
+        self.time = overrides.time.or(self.time.take());
+        self.watchdog = overrides.watchdog.or(self.watchdog.take());
+        self.usb_join = overrides.usb_join.or(self.usb_join);
+        self.update = overrides.update.or(self.update);
+        true
     }
 
     /// Returns the watchdog configuration, or its default.
@@ -102,16 +188,9 @@ impl Board {
     }
 
     /// Decodes the content of the file at `path`, and logs warnings about its syntax.
-    fn decode(bytes: &[u8], path: &Path) -> Result<Self, String> {
+    pub(crate) fn decode(bytes: &[u8], path: &Path) -> Result<Self, String> {
         let text = husk_api::decode_text(bytes).map_err(|error| format!("the file {error}"))?;
-        let mut settings = husk_api::Settings::parse(&text).map_err(|error| error.to_string())?;
-        // Wi-Fi settings are text. YAML would read the country `NO` as false, and the passphrase `01234567` as octal.
-        if let Some(wifi) = settings.json_mut().get_mut("wifi")
-            && let Ok(mut untyped) = husk_api::Settings::parse_untyped(&text)
-            && let Some(as_text) = untyped.json_mut().get_mut("wifi")
-        {
-            *wifi = as_text.take();
-        }
+        let settings = husk_api::internal::parse_board_settings(&text).map_err(|error| error.to_string())?;
         settings.warnings().iter().for_each(|warning| log(format_args!("{}: {warning}", path.display())));
         settings.decode().map_err(|error| error.to_string())
     }
@@ -148,7 +227,12 @@ mod tests {
         assert_eq!(board.network.expect("a network").gateway, Some(std::net::Ipv4Addr::new(10, 0, 0, 1)));
         assert_eq!(parse("usbJoin: Never").map(|board| board.usb_join), Ok(Some(UsbJoin::Never)));
         assert_eq!(parse("# nothing\n").unwrap_or_default(), Board::default());
-        for invalid in ["hostnam: x", "data: {size: 3}", "network: {}", "network: {address: dhcp, gateway: here}"] {
+        for invalid in [
+            "hostnam: x",
+            "data: {size: 3}",
+            "network: {interfaces: [{nam: a}]}",
+            "network: {address: dhcp, gateway: here}",
+        ] {
             assert!(parse(invalid).is_err(), "{invalid}");
         }
     }

@@ -16,6 +16,7 @@ use crate::console;
 use crate::journal::{self, log};
 use crate::provision::usb;
 use crate::settings::Board;
+use crate::storage::card::Card;
 use crate::storage::mounts::Mounted;
 use crate::system::child;
 use crate::system::event::Event;
@@ -25,6 +26,8 @@ use crate::system::watchdog::Watchdog;
 
 /// Path of the `sd_notify` socket.
 const NOTIFY: &str = "/run/notify";
+/// The directory to which `hostPath` volumes are limited on a new card, unless the configuration names others.
+const VOLUMES: &str = "/data/volumes";
 /// Maximum time between two heartbeats of the agent.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum time until the agent is ready. It may have to verify or restore much data on a slow card.
@@ -145,7 +148,11 @@ impl<'a> Agent<'a> {
     }
 
     fn start(&mut self) {
-        let mut command = child::husk_with_config(&["agent"], self.config);
+        let mut command = child::husk_with_config(&["agent", "--confine"], self.config);
+        // The pods of an earlier card may use any path.
+        if Card::find().is_some_and(|card| card.partitions.settings.is_some()) {
+            command.args(["--default-host-path", VOLUMES]);
+        }
         command.env("NOTIFY_SOCKET", NOTIFY).env("WATCHDOG_USEC", HEARTBEAT_TIMEOUT.as_micros().to_string());
         (self.started, self.last_heartbeat) = (Instant::now(), Instant::now());
         match command.stderr(Stdio::piped()).spawn() {

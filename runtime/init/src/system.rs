@@ -6,4 +6,5 @@ pub(crate) mod modules;
 pub(crate) mod power;
 pub(crate) mod progress;
 pub(crate) mod socket;
+pub(crate) mod tpm;
 pub(crate) mod watchdog;

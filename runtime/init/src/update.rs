@@ -6,6 +6,7 @@
 mod compile;
 mod health;
 mod host;
+mod listener;
 mod worker;
 
 use std::path::Path;
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 use husk_update::{Baseline, Boot, Error, Host as _, Operation, Phase, RunDir, Slots as _, Trial, Verdict};
 use rustix::process::{Pid, Signal, kill_process};
 
+pub(crate) use self::health::{local_node, responds_to_arp};
 use self::host::System;
 pub use self::worker::run_update_worker;
 use crate::journal::log;
@@ -38,6 +40,11 @@ pub(crate) fn start(settings: Update, data: Mounted) {
             return log(format_args!("update: cannot open the slots: {error}"));
         }
     };
+    listener::start();
+    if settings.download_when_metered {
+        let _ = std::fs::write(host::METERED_DOWNLOADS, "");
+    }
+
     let committed = slots.committed().ok();
     let is_on_trial = committed == Some(slots.running().other());
     if committed != Some(slots.running())
@@ -64,6 +71,14 @@ pub(crate) fn start(settings: Update, data: Mounted) {
         }
         Err(error) if is_on_trial => roll_back_now(Some(system), error.to_string()),
         Err(error) => log(format_args!("update: {error}")),
+    }
+}
+
+/// Ends any worker, which must not keep the data partition busy. That is as safe as a power cut.
+pub(crate) fn stop() {
+    if let Some(worker) = RunDir::default().busy_worker().and_then(Pid::from_raw).filter(|pid| *pid != Pid::INIT) {
+        let _ = kill_process(worker, Signal::KILL);
+        let _ = rustix::process::waitpid(Some(worker), rustix::process::WaitOptions::empty());
     }
 }
 

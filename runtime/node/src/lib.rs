@@ -61,5 +61,7 @@ pub mod internal {
     pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
     pub use crate::kubelet::engine;
     pub use crate::pod::job::JOB_NAME_LABEL;
+    pub use crate::volumes::allowed::limit_host_paths;
+    pub use crate::volumes::memory::memory_volumes_dir;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
 }

@@ -1,5 +1,7 @@
 //! Locates data in a FAT16 file system without mounting it, because a mount changes its bytes.
 
+pub(crate) mod write;
+
 use std::io;
 
 use crate::{Disk, SECTOR_SIZE, invalid, little_endian};
@@ -67,4 +69,24 @@ pub(crate) fn find(disk: &impl Disk, start: u64, name: &[u8; 11]) -> io::Result<
         }
     }
     Ok(None)
+}
+
+/// Returns the content of a file as `find` locates it, unless it is damaged or larger than `limit` bytes.
+#[doc(hidden)]
+pub fn read(disk: &impl Disk, start: u64, name: &[u8; 11], limit: usize) -> Option<Vec<u8>> {
+    let geometry = Geometry::read(disk, start).ok().filter(|geometry| geometry.cluster_size > 0)?;
+    let (offset, size) = find(disk, start, name).ok()??;
+    let size = usize::try_from(size).ok().filter(|size| *size <= limit)?;
+
+    let mut cluster = (offset - geometry.data) / geometry.cluster_size + FIRST_CLUSTER;
+    let mut content = Vec::new();
+    while content.len() < size {
+        for index in 0..geometry.cluster_size / SECTOR_SIZE {
+            content.extend(disk.read_sector(geometry.cluster_offset(cluster) + index * SECTOR_SIZE).ok()?);
+        }
+        let table = disk.read_sector(geometry.table + 2 * cluster / SECTOR_SIZE * SECTOR_SIZE).ok()?;
+        cluster = little_endian(&table[(2 * cluster % SECTOR_SIZE) as usize..][..2]);
+    }
+    content.truncate(size);
+    Some(content)
 }

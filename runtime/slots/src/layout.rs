@@ -1,4 +1,4 @@
-//! The partitions of a card. They are listed in a master boot record, which every firmware can read.
+//! The partitions of a card with slots of 64 MiB. They are listed in a master boot record, which every firmware can read.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use husk_update::Slot;
 
 use crate::{SECTOR_SIZE, Sector, little_endian};
 
-const MIB: u64 = 1 << 20;
+pub(crate) const MIB: u64 = 1 << 20;
 
 /// Byte range of partition 1, which selects the slot. No update changes its programs.
 pub const SELECTOR: Range<u64> = MIB..4 * MIB;
@@ -21,12 +21,12 @@ pub const DATA: Range<u64> = DATA_START..1024 * MIB;
 pub const DATA_PARTITION: usize = 4;
 
 /// Offset and size of the partition entries in the master boot record.
-const ENTRIES: usize = 446;
-const ENTRY_SIZE: usize = 16;
+pub(crate) const ENTRIES: usize = 446;
+pub(crate) const ENTRY_SIZE: usize = 16;
 const SIGNATURE: [u8; 2] = [0x55, 0xaa];
 /// Partition types.
-const FAT16_LBA: u8 = 0x0e;
-const LINUX: u8 = 0x83;
+pub(crate) const FAT16_LBA: u8 = 0x0e;
+pub(crate) const LINUX: u8 = 0x83;
 
 /// Returns the byte range of a slot.
 pub const fn slot_range(slot: Slot) -> Range<u64> {
@@ -50,22 +50,10 @@ pub fn slot_in_partition(number: u32) -> Option<Slot> {
 pub struct PartitionTable(Sector);
 
 impl PartitionTable {
-    /// Returns the table of a new card.
+    /// Returns the table of a card with slots of [`SLOT_SIZE`].
     pub fn with_slots() -> Self {
-        const LBA_ONLY_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
-        let partitions =
-            [(FAT16_LBA, SELECTOR), (FAT16_LBA, slot_range(Slot::A)), (FAT16_LBA, slot_range(Slot::B)), (LINUX, DATA)];
-        let mut sector: Sector = [0; _];
-        for (entry, (kind, range)) in sector[ENTRIES..].chunks_exact_mut(ENTRY_SIZE).zip(partitions) {
-            // U-Boot searches only the bootable partition for a script.
-            entry[0] = if range == SELECTOR { 0x80 } else { 0 };
-            entry[1..4].copy_from_slice(&LBA_ONLY_CHS);
-            entry[4] = kind;
-            entry[5..8].copy_from_slice(&LBA_ONLY_CHS);
-            set_range(entry, &range);
-        }
-        sector[510..].copy_from_slice(&SIGNATURE);
-        Self(sector)
+        let [a, b] = [Slot::A, Slot::B].map(slot_range);
+        Self(master_record(&[(FAT16_LBA, SELECTOR), (FAT16_LBA, a), (FAT16_LBA, b), (LINUX, DATA)]))
     }
 
     /// Parses the first sector of a disk. Returns `None` if it has no boot signature.
@@ -100,13 +88,35 @@ impl PartitionTable {
     }
 }
 
+/// Returns a boot record with these partitions, each with its type.
+pub(crate) fn record(partitions: &[(u8, Range<u64>)]) -> Sector {
+    const LBA_ONLY_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
+
+    let mut sector: Sector = [0; _];
+    for (entry, (kind, range)) in sector[ENTRIES..].chunks_exact_mut(ENTRY_SIZE).zip(partitions) {
+        entry[1..4].copy_from_slice(&LBA_ONLY_CHS);
+        entry[4] = *kind;
+        entry[5..8].copy_from_slice(&LBA_ONLY_CHS);
+        set_range(entry, range);
+    }
+    sector[510..].copy_from_slice(&SIGNATURE);
+    sector
+}
+
+/// Like [`record`], with the first partition marked as bootable. U-Boot searches only that one for a script.
+pub(crate) fn master_record(partitions: &[(u8, Range<u64>)]) -> Sector {
+    let mut sector = record(partitions);
+    sector[ENTRIES] = 0x80;
+    sector
+}
+
 /// Returns the byte range of a partition entry.
-fn range(entry: &[u8]) -> Range<u64> {
+pub(crate) fn range(entry: &[u8]) -> Range<u64> {
     let start = little_endian(&entry[8..12]) * SECTOR_SIZE;
     start..start + little_endian(&entry[12..16]) * SECTOR_SIZE
 }
 
-fn set_range(entry: &mut [u8], range: &Range<u64>) {
+pub(crate) fn set_range(entry: &mut [u8], range: &Range<u64>) {
     entry[8..12].copy_from_slice(&(range.start / SECTOR_SIZE).to_le_bytes()[..4]);
     entry[12..16].copy_from_slice(&((range.end - range.start) / SECTOR_SIZE).to_le_bytes()[..4]);
 }

@@ -1,12 +1,17 @@
 //! The SD card of a Linux board: its partitions, and the boot state that selects slot A or B.
 //!
 //! The image builder creates cards with this crate, and process 1 updates them with it. The other reader of the boot
-//! state is `boards/linux/u-boot/select.cmd`, or the firmware of a Raspberry Pi.
+//! state is `boards/linux/u-boot/select.cmd`, EFI Boot Guard, or the firmware of a Raspberry Pi.
 
 #![forbid(unsafe_code)]
 
+mod boot_guard;
 pub mod fat;
+#[cfg(test)]
+mod faulty_disk;
+mod gpt;
 pub mod layout;
+mod partitions;
 mod state;
 
 use std::fs::File;
@@ -14,6 +19,20 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 
 pub use self::state::BootState;
+
+/// Items for Husk's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::boot_guard::{BootGuard, KERNEL_FILE, LABEL_FILE, label, label_offset, write_label};
+    pub use crate::fat::read as read_fat_file;
+    pub use crate::fat::write::{FatFile, image as fat_image};
+    pub use crate::partitions::{
+        CARD_SIZE, LARGE_SLOT_SIZE, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, grow,
+    };
+
+    /// Name of the file that identifies a build. It is in the root of the slot, and in `/etc/husk` of the initramfs.
+    pub const BUILD_ID: &str = "BUILDID";
+}
 
 /// Size of a sector in bytes.
 pub const SECTOR_SIZE: u64 = 512;
@@ -41,6 +60,20 @@ impl Disk for File {
         self.write_all_at(sector, offset)?;
         self.sync_data()
     }
+}
+
+/// Writes a sector unless it already has this content.
+fn update(disk: &impl Disk, offset: u64, sector: &Sector) -> io::Result<()> {
+    if disk.read_sector(offset).is_ok_and(|present| present == *sector) {
+        return Ok(());
+    }
+    disk.write_sector(offset, sector)
+}
+
+fn crc32(bytes: &[u8]) -> u32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(bytes);
+    crc.sum()
 }
 
 /// Returns the little-endian number in `bytes`.

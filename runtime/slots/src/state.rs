@@ -8,7 +8,7 @@ use std::io;
 use husk_update::Slot;
 
 use crate::layout::SELECTOR;
-use crate::{Disk, SECTOR_SIZE, Sector, fat, invalid};
+use crate::{Disk, SECTOR_SIZE, Sector, fat, invalid, update};
 
 /// Byte offsets of U-Boot's record of the committed slot and of its copy. The first valid one applies.
 const COMMITTED: [u64; 2] = [0x200 * SECTOR_SIZE, 0x400 * SECTOR_SIZE];
@@ -96,14 +96,6 @@ impl BootState {
     }
 }
 
-/// Writes a sector unless it already has this content.
-fn update(disk: &impl Disk, offset: u64, sector: &Sector) -> io::Result<()> {
-    if disk.read_sector(offset).is_ok_and(|present| present == *sector) {
-        return Ok(());
-    }
-    disk.write_sector(offset, sector)
-}
-
 fn record(slot: Slot) -> Sector {
     let mut sector: Sector = [0; _];
     sector[..4].copy_from_slice(match slot {
@@ -119,30 +111,8 @@ fn parse_record(sector: &Sector) -> Option<Slot> {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::{Cell, RefCell};
-    use std::collections::BTreeMap;
-
     use super::*;
-
-    /// A disk that loses power during a chosen write, which leaves noise in that sector.
-    #[derive(Default)]
-    struct FaultyDisk {
-        sectors: RefCell<BTreeMap<u64, Sector>>,
-        writes_until_cut: Cell<Option<u32>>,
-    }
-
-    impl Disk for FaultyDisk {
-        fn read_sector(&self, offset: u64) -> io::Result<Sector> {
-            Ok(self.sectors.borrow().get(&offset).copied().unwrap_or([0; _]))
-        }
-
-        fn write_sector(&self, offset: u64, sector: &Sector) -> io::Result<()> {
-            let is_cut = self.writes_until_cut.get() == Some(0);
-            self.writes_until_cut.set(self.writes_until_cut.get().and_then(|writes| writes.checked_sub(1)));
-            self.sectors.borrow_mut().insert(offset, if is_cut { [0x5a; _] } else { *sector });
-            if is_cut { Err(io::Error::other("power cut")) } else { Ok(()) }
-        }
-    }
+    use crate::faulty_disk::FaultyDisk;
 
     /// Returns a disk whose selector partition has an `autoboot.txt` of `size` bytes.
     fn pi_card(size: u8) -> FaultyDisk {

@@ -166,7 +166,7 @@ impl<'a> Fields<'a> {
                 Some(_) => {
                     "the update file has a newer format than this husk reads; install an intermediate version first"
                 }
-                None => "not a Husk update file; use the .huskup file that `cargo xtask boards build` writes",
+                None => "not a Husk update file; use the .huskup file that `husk card build` writes",
             }));
         }
         let length = file.get(MAGIC.len()..).and_then(<[u8]>::first_chunk::<4>);

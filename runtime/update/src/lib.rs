@@ -43,5 +43,13 @@ pub use status::{Phase, Status};
 pub use updater::{Boot, Host, Source, Updater};
 pub use write::{UpdateSpec, Written, write_update};
 
+/// Items for Husk's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    /// Name of the socket in the [`RunDir`](crate::RunDir) at which process 1 starts a worker for each connection. The
+    /// client sends the operation as one line, followed by its body.
+    pub const WORKER_SOCKET: &str = "workers";
+}
+
 /// File name extension of update files.
 pub const EXTENSION: &str = "huskup";

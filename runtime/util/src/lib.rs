@@ -12,6 +12,7 @@ mod replace;
 mod shortage;
 mod spare;
 mod task;
+mod uplink;
 #[cfg(feature = "tls")]
 mod verifiers;
 
@@ -46,6 +47,7 @@ pub mod internal {
     pub use crate::remove::{remove_tree, remove_tree_in};
     pub use crate::replace::{Durability, FileMode, Replacement, StagedFile, parent_dir, sync_dir};
     pub use crate::shortage::{Shortage, check_descriptors};
+    pub use crate::uplink::{METERED_FILE, OwnProxy, is_metered, own_proxy};
     #[cfg(feature = "tls")]
     pub use crate::verifiers::unverified_client;
 }

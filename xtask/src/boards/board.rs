@@ -40,7 +40,7 @@ pub(super) struct Board {
 
 /// The trade-off between build time and size of an image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Optimization {
+pub(crate) enum Optimization {
     /// As released. The budgets apply to this build.
     #[default]
     Full,
@@ -56,10 +56,32 @@ pub(super) struct Card {
     pub(super) firmware: Option<Firmware>,
     /// Set if U-Boot boots the board.
     pub(super) u_boot: Option<UBoot>,
+    /// Set if the board boots through UEFI.
+    pub(super) uefi: Option<Uefi>,
     /// Maps a path in a slot to a path among the kernel's device trees.
+    #[serde(default)]
     pub(super) device_trees: BTreeMap<String, String>,
+    /// Aliases that are added to the device trees, with the paths of their nodes.
+    #[serde(default)]
+    pub(super) aliases: BTreeMap<String, String>,
+    /// The same for the labels to which overlays refer.
+    #[serde(default)]
+    pub(super) labels: BTreeMap<String, String>,
     /// Address of a memory region that survives a reset, for kernel crash logs.
     pub(super) ramoops: Option<u32>,
+}
+
+/// Settings for EFI Boot Guard.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Uefi {
+    /// The kernel command line.
+    pub(super) options: String,
+    /// UEFI's name of the architecture, such as `x64`.
+    pub(super) suffix: String,
+    /// Prefixes of the paths of the kernel's device trees that the kit offers.
+    #[serde(default)]
+    pub(super) trees: Vec<String>,
 }
 
 /// A directory of firmware files in a Debian package.
@@ -116,8 +138,12 @@ pub(super) struct Kernel {
     pub(super) package: String,
     pub(super) suite: String,
     pub(super) architecture: String,
-    /// Kernel modules to load.
+    /// Kernel modules to load at boot.
+    #[serde(default)]
     pub(super) modules: Vec<String>,
+    /// Kernel modules for the slot, which are loaded when their devices appear.
+    #[serde(default, rename = "on-demand")]
+    pub(super) on_demand: Vec<String>,
     /// Modules from `boards/linux/modules` to compile for this kernel and load after `modules`.
     #[serde(default)]
     pub(super) own: Vec<String>,
@@ -137,6 +163,12 @@ pub(super) struct Machine {
     /// Emulator arguments with which a `virt` machine starts U-Boot instead of the kernel.
     #[serde(default, rename = "u-boot")]
     pub(super) u_boot: Vec<String>,
+    /// Emulator arguments with which a UEFI board starts EDK2.
+    #[serde(default)]
+    pub(super) edk2: Vec<String>,
+    /// Packages of the kernel's suite with firmware. In arguments, `{NAME}` stands for the directory of one.
+    #[serde(default)]
+    pub(super) firmware: Vec<String>,
     pub(super) memory: String,
 }
 
@@ -178,6 +210,16 @@ impl Board {
         if let (Optimization::Quick, Some(running)) = (optimization, &mut self.budget.running) {
             running.memory.clone_from(&self.machine.memory);
         }
+    }
+
+    /// Returns the settings for UEFI, if the board boots through it.
+    pub(super) fn uefi(&self) -> Option<&Uefi> {
+        self.card.as_ref()?.uefi.as_ref()
+    }
+
+    /// Returns whether QEMU emulates enough of the board for its tests.
+    pub(super) fn is_testable(&self) -> bool {
+        self.card.is_none() || self.uefi().is_some()
     }
 
     /// Returns the board's output directory.

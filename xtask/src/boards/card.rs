@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use husk_card::internal::DeviceTree;
 use husk_slots::layout::{DATA_START, PartitionTable, SELECTOR, SLOT_SIZE, slot_range};
 use husk_slots::{BootState, Disk as _};
 use husk_update::Slot;
@@ -28,8 +29,24 @@ pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path)
         fs::create_dir_all(to.parent().unwrap_or(boot))?;
         fs::copy(from, to).with_context(|| format!("{}", from.display()))?;
     }
+
+    for path in card.device_trees.keys().map(|tree| boot.join(tree)) {
+        add_names(card, &path)?;
+    }
     let Some(address) = card.ramoops else { return Ok(()) };
     card.device_trees.keys().try_for_each(|tree| add_ramoops(&boot.join(tree), address))
+}
+
+/// Adds the board's aliases and labels to a device tree. Those of nodes that this tree lacks are skipped.
+fn add_names(card: &Card, path: &Path) -> Result<()> {
+    let mut tree =
+        DeviceTree::parse(&fs::read(path)?).with_context(|| format!("{}: not a device tree", path.display()))?;
+    for (list, names) in [("aliases", &card.aliases), ("__symbols__", &card.labels)] {
+        for (name, node) in names {
+            tree.add_name(list, name, node);
+        }
+    }
+    Ok(fs::write(path, tree.to_bytes())?)
 }
 
 /// Reserves 256 KiB for ramoops in a device tree, enough for four crash logs.

@@ -80,6 +80,14 @@ const CROSS: &[Cross] = &[
         final_flags: &[],
     },
     Cross {
+        target: "x86_64-unknown-linux-musl",
+        architecture: "amd64",
+        gcc: "x86_64-linux-gnu-gcc",
+        flags: &[],
+        link_flags: &[],
+        final_flags: &[],
+    },
+    Cross {
         target: "x86_64-unknown-linux-gnu",
         architecture: "amd64",
         gcc: "x86_64-linux-gnu-gcc",

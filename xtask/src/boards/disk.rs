@@ -21,9 +21,15 @@ const UUID: &str = "68757368-0000-4000-8000-626f61726473";
 
 /// Creates a file system in a byte range of an image, and fills it from the `content` directory.
 pub(crate) fn make(image: &Path, range: Range<u64>, content: Option<&Path>) -> Result<()> {
+    make_with(image, range, content, &[])
+}
+
+/// Like [`make`], with more options for `mke2fs`.
+pub(super) fn make_with(image: &Path, range: Range<u64>, content: Option<&Path>, options: &[&str]) -> Result<()> {
     let (offset, time) = (range.start, [("E2FSPROGS_FAKE_TIME", BUILD_TIME.to_string())]);
     let mut make = debian::program("mke2fs", "e2fsprogs")?;
     make.env("MKE2FS_CONFIG", boards_dir().join("mke2fs.conf"));
+    make.args(options);
     // No reserved blocks, since all space is for data, and no lazy initialization that the board would have to finish.
     make.args(["-q", "-F", "-t", "ext4", "-T", "default", "-m", "0", "-L", "husk-data", "-U", UUID, "-E"]);
     make.arg(format!("offset={offset},hash_seed={UUID},lazy_itable_init=0,lazy_journal_init=0,root_owner=0:0"));

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use husk_card::internal::Archive;
 
-use super::cpio::Archive;
 use crate::debian::{self, Deb, Request};
 use crate::run::output;
 

@@ -1,19 +1,22 @@
 //! A board's boot image: a kernel, the compiler and an initramfs that contains husk, as separate files and as the content of a slot.
 
 use std::fs;
+use std::io::Write as _;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use husk_card::internal::{Archive, Files, Modules};
 use husk_slots::layout;
 use husk_update::{RELEASE_FILE, Release, Slot, Version};
 
-use super::cpio::Archive;
 use super::husk::{Flavour, Program};
 use super::kernel::Unpacked;
 use super::strip::strip;
-use super::{BUILD_TIME, Board, card, disk, kernel, loader, own_modules, programs, roots};
+use super::{BUILD_TIME, Board, card, disk, kernel, kit, loader, own_modules, programs, roots};
 
 /// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time. The USB host
 /// is among them because pods and the network may depend on a USB adapter.
@@ -23,6 +26,9 @@ const SLOT_MODULES: &[&str] = &["vfat", "nls_cp437", "nls_ascii"];
 /// Kernel modules for USB drives.
 const USB_MODULES: &[&str] =
     &["exfat", "nls_utf8", "crct10dif_generic", "crc64_rocksoft_generic", "sd_mod", "usb-storage", "uas"];
+
+/// Kernel modules for the slot of every board: VLANs, USB modems and USB Ethernet.
+const ON_DEMAND_MODULES: &str = "8021q cdc_ether cdc_ncm huawei_cdc_ncm rndis_host asix ax88179_178a r8152";
 
 /// Size in bytes of a `virt` machine's disk, which consists only of the data partition.
 const DISK_SIZE: u64 = 256 << 20;
@@ -66,7 +72,9 @@ fn build_with_date(board: &Board, flavour: Flavour, version: Version, date: u64)
         card::gather(board, card, &kernel, &boot)?;
     }
     loader::gather(board, &selector, &boot)?;
+    kit::write_files(&boot.join("modules"), &on_demand_modules(board, &kernel)?)?;
     let mut archive = root_archive(board, &kernel)?;
+    let modules = if board.uefi().is_some() { Archive::default() } else { boot_modules(board, &kernel)? };
 
     flavour.programs().iter().try_for_each(|program| program.build(board))?;
     let image = Image {
@@ -80,7 +88,7 @@ fn build_with_date(board: &Board, flavour: Flavour, version: Version, date: u64)
         slot: board.output().join("slot.img"),
         system: board.output().join("system.img"),
     };
-    fs::copy(kernel.image()?, &image.kernel).with_context(|| format!("{}", image.kernel.display()))?;
+    fs::write(&image.kernel, kernel_image(board, &kernel)?).with_context(|| format!("{}", image.kernel.display()))?;
     let programs: Vec<_> = flavour.programs().iter().map(|program| program.for_sbom()).collect();
     super::contents::write_for_image(board, &image.release.version, &programs, &boot)?;
 
@@ -90,6 +98,23 @@ fn build_with_date(board: &Board, flavour: Flavour, version: Version, date: u64)
     own.file("init", 0o755, fs::read(Program::Husk.path(board))?);
     let base = archive.write(BUILD_TIME)?;
     let link = if flavour == Flavour::WithCompiler { add_compiler(board, &boot)? } else { Vec::new() };
+    let (release, kernel) = (&image.release, &kernel);
+    let parts = kit::Parts {
+        release,
+        date,
+        kernel,
+        selector: &selector,
+        boot: &boot,
+        base: &base,
+        modules: &modules,
+        own: &own,
+    };
+    kit::write(board, &parts)?;
+    if board.uefi().is_some() {
+        return Ok(image);
+    }
+
+    let base = [base, modules.write(BUILD_TIME)?].concat();
     card::make_slot(&image.slot, &boot, &[&base[..], &link, &own.write_uncompressed(date)?].concat())?;
     card::make_system(&image.system, &selector, &image.slot)?;
 
@@ -109,10 +134,37 @@ fn add_compiler(board: &Board, boot: &Path) -> Result<Vec<u8>> {
 
     let mut archive = Archive::default();
     archive.symlink(name, &format!("/boot/{name}"));
-    archive.write(BUILD_TIME)
+    Ok(archive.write(BUILD_TIME)?)
 }
 
-/// Returns the initramfs contents, except for the husk binary.
+/// Returns the kernel. The firmware of a Raspberry Pi decompresses it, which leaves room in a slot of 64 MiB.
+fn kernel_image(board: &Board, kernel: &Unpacked) -> Result<Vec<u8>> {
+    let image = fs::read(kernel.image()?)?;
+    if board.card.as_ref().is_none_or(|card| card.firmware.is_none()) {
+        return Ok(image);
+    }
+
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(&image)?;
+    Ok(encoder.finish()?)
+}
+
+/// Returns the modules that init loads from the slot when their devices appear.
+fn on_demand_modules(board: &Board, kernel: &Unpacked) -> Result<Files> {
+    let dir = kernel.indexed_modules()?;
+    // Secure Boot needs the modules' signatures.
+    if board.uefi().is_some() {
+        return Ok(Modules::read_for_gateways(&dir)?.0);
+    }
+
+    let mut files = Modules::read(&dir, &format!("{ON_DEMAND_MODULES} {}", board.kernel.on_demand.join(" ")))?.0;
+    for (_, content) in files.iter_mut().filter(|(path, _)| path.ends_with(".ko")) {
+        *content = strip(board, content)?;
+    }
+    Ok(files)
+}
+
+/// Returns the initramfs contents, except for the husk binary and the modules that every boot loads.
 fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     let mut archive = Archive::default();
     for dir in ["proc", "sys", "dev", "run", "tmp", "data"] {
@@ -120,6 +172,8 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     }
     // The kernel opens the console before anything is mounted.
     archive.device("dev/console", 0o600, 5, 1);
+    // Under this name, husk loads the module that the kernel requests.
+    archive.symlink("sbin/request-module", "/init");
     roots::add(&mut archive, board)?;
     if board.with_wifi {
         super::wifi::add(&mut archive, board, kernel)?;
@@ -132,6 +186,12 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
         // The file ends inside its `husk` section, so this key is added to that section.
         archive.append("etc/husk/config.yaml", &format!("  devices: {devices}\n"));
     }
+    Ok(archive)
+}
+
+/// Returns the modules that init loads from the initramfs, with their order files.
+fn boot_modules(board: &Board, kernel: &Unpacked) -> Result<Archive> {
+    let mut archive = Archive::default();
     let names: Vec<&str> = board
         .kernel
         .modules

@@ -9,13 +9,15 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 
 use super::{Board, packages};
-use crate::debian::{self, Content, Request};
+use crate::debian::{self, Content, Deb, Request};
+use crate::run::output;
 
 /// An unpacked kernel package.
 pub(super) struct Unpacked {
     /// Package name, such as `linux-image-6.1.0-50-arm64`.
     pub(super) name: String,
     dir: PathBuf,
+    deb: Deb,
 }
 
 /// Returns the request for a board's kernel and its headers.
@@ -26,7 +28,7 @@ pub(super) fn request(board: &Board) -> Request {
 /// Returns the locked kernel of a board.
 pub(super) fn fetch(board: &Board) -> Result<Unpacked> {
     let image = debian::fetch_one(&request(board))?;
-    Ok(Unpacked { dir: image.files()?, name: image.package.name })
+    Ok(Unpacked { dir: image.files()?, name: image.package.name.clone(), deb: image })
 }
 
 impl Unpacked {
@@ -44,6 +46,24 @@ impl Unpacked {
     /// Returns the path of one of the kernel's device trees.
     pub(super) fn device_tree(&self, path: &str) -> PathBuf {
         self.dir.join("usr/lib").join(&self.name).join(path)
+    }
+
+    /// Returns a directory with the modules and the index files of `depmod`, which the package does not contain.
+    pub(super) fn indexed_modules(&self) -> Result<PathBuf> {
+        let release = self.name.trim_start_matches("linux-image-");
+        let relative = Path::new("lib/modules").join(release);
+        let own = [self.dir.join(&relative), self.dir.join("usr").join(&relative)].into_iter().find(|dir| dir.is_dir());
+        let own = own.with_context(|| format!("{}: contains no modules", self.name))?;
+
+        let indexed = self.deb.derive("indexed", |new, _| {
+            fs::create_dir_all(new.join(&relative))?;
+            for entry in own.read_dir()? {
+                let name = entry?.file_name();
+                std::os::unix::fs::symlink(own.join(&name), new.join(&relative).join(name))?;
+            }
+            output(debian::program("depmod", "kmod")?.arg("--basedir").arg(new).arg(release)).map(drop)
+        })?;
+        Ok(indexed.join(relative))
     }
 
     /// Returns the named modules and their dependencies, uncompressed and in load order.

@@ -1,24 +1,28 @@
-//! The files that a board's boot loader needs: U-Boot scripts, or the firmware of a Raspberry Pi.
+//! The files that a board's boot loader needs: U-Boot scripts, EFI Boot Guard, or the firmware of a Raspberry Pi.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use husk_slots::BootState;
 use husk_update::Slot;
 
-use super::board::{Board, Firmware, UBoot, boards_dir};
+use super::board::{Board, Firmware, UBoot, Uefi, boards_dir};
 use super::{BUILD_TIME, machine};
 use crate::debian::{self, Request};
 use crate::run::output;
 
+/// The Debian package of EFI Boot Guard, and the name of its loader.
+const BOOT_GUARD: &str = "efibootguard";
+
 /// Writes the files of the selector partition to `selector`, and the loader's part of a slot to `boot`.
 pub(super) fn gather(board: &Board, selector: &Path, boot: &Path) -> Result<()> {
     match &board.card {
-        Some(card) => match (&card.u_boot, &card.firmware) {
-            (Some(u_boot), None) => write_scripts(board, u_boot, selector, boot),
-            (None, Some(firmware)) => copy_firmware(board, firmware, selector, boot),
-            _ => bail!("{}: board.toml must have either card.u-boot or card.firmware", board.name),
+        Some(card) => match (&card.u_boot, &card.firmware, &card.uefi) {
+            (Some(u_boot), None, None) => write_scripts(board, u_boot, selector, boot),
+            (None, Some(firmware), None) => copy_firmware(board, firmware, selector, boot),
+            (None, None, Some(uefi)) => copy_boot_guard(board, uefi, selector),
+            _ => bail!("{}: board.toml must have one of card.u-boot, card.firmware and card.uefi", board.name),
         },
         None => {
             let console = board.machine.console.as_deref().context("board.toml needs machine.console or card")?;
@@ -64,9 +68,32 @@ fn copy_firmware(board: &Board, firmware: &Firmware, selector: &Path, boot: &Pat
     Ok(fs::write(selector.join("autoboot.txt"), BootState::autoboot(Slot::A))?)
 }
 
+fn copy_boot_guard(board: &Board, uefi: &Uefi, selector: &Path) -> Result<()> {
+    let dir = selector.join("EFI/BOOT");
+    fs::create_dir_all(&dir)?;
+    fs::copy(boot_guard_file(board, BOOT_GUARD, uefi)?, dir.join(format!("BOOT{}.EFI", uefi.suffix.to_uppercase())))?;
+
+    // EDK2 falls back to its shell if a slot cannot be started. The next boot then uses the other slot.
+    Ok(fs::write(selector.join("startup.nsh"), "reset\r\n")?)
+}
+
+/// Returns the path of one of EFI Boot Guard's programs.
+pub(super) fn boot_guard_file(board: &Board, name: &str, uefi: &Uefi) -> Result<PathBuf> {
+    let files = debian::fetch_one(&boot_guard_request(board))?.files()?;
+    let architecture = board.target.split('-').next().unwrap_or_default();
+    Ok(files.join(format!("usr/lib/{architecture}-linux-gnu/{BOOT_GUARD}/{name}{}.efi", uefi.suffix)))
+}
+
+fn boot_guard_request(board: &Board) -> Request {
+    Request::package(&board.kernel.suite, &board.kernel.architecture, BOOT_GUARD)
+}
+
 /// Returns the request for a board's boot firmware, if its card has any.
 pub(super) fn request(board: &Board) -> Option<Request> {
-    Some(firmware_request(board, board.card.as_ref()?.firmware.as_ref()?))
+    match board.uefi() {
+        Some(_) => Some(boot_guard_request(board)),
+        None => Some(firmware_request(board, board.card.as_ref()?.firmware.as_ref()?)),
+    }
 }
 
 fn firmware_request(board: &Board, firmware: &Firmware) -> Request {

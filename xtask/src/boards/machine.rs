@@ -4,16 +4,18 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::Board;
 use super::husk::Flavour;
 use super::image::Image;
+use super::{Board, kit, uefi};
 use crate::debian;
 use crate::run::run as run_command;
 
 /// Host address that is forwarded to the API of a `virt` machine.
 pub(super) const API: &str = "127.0.0.1:16443";
+/// The emulator's model of the network interface of a `virt` machine.
+const NETWORK_DEVICE: &str = "virtio-net-device";
 /// RAM of a machine that starts U-Boot, which loads the initramfs at up to 195 MiB.
 const U_BOOT_MEMORY: &str = "256M";
 
@@ -76,14 +78,21 @@ pub(super) fn install(board: &Board) -> Result<()> {
 pub(super) fn run(board: &Board, image: &Image, start: Start, disk: &Path, memory: Option<&str>) -> Result<()> {
     install(board)?;
     let disk = format!("file={}", disk.display());
-    let default_memory = if start == Start::UBoot { U_BOOT_MEMORY } else { &board.machine.memory };
-    let mut args = command(board, image, start).into_iter().map(|arg| arg.replace("file=DISK", &disk));
+    let (args, default_memory, device) = match (board.uefi(), start) {
+        (Some(_), Start::UBoot) => {
+            (uefi::command(board, &board.machine.u_boot)?, &*board.machine.memory, uefi::NETWORK_DEVICE)
+        }
+        (Some(_), _) => (uefi::command(board, &board.machine.edk2)?, &*board.machine.memory, uefi::NETWORK_DEVICE),
+        (None, Start::UBoot) => (command(board, image, start), U_BOOT_MEMORY, NETWORK_DEVICE),
+        (None, _) => (command(board, image, start), &*board.machine.memory, NETWORK_DEVICE),
+    };
+    let mut args = args.into_iter().map(|arg| arg.replace("file=DISK", &disk));
     let mut emulator = Command::new(args.next().context("machine.command is empty")?);
     emulator.args(args).args(["-m", memory.unwrap_or(default_memory)]).current_dir(board.output());
-    if board.machine.console.is_some() {
+    if board.is_testable() {
         // An isolated network with one forwarded port.
         emulator.args(["-netdev", &format!("user,id=net,restrict=on,hostfwd=tcp:{API}-:6443")]);
-        emulator.args(["-device", "virtio-net-device,netdev=net"]);
+        emulator.args(["-device", &format!("{device},netdev=net")]);
     } else {
         // Some machines have a default interface, through which pods would reach the workstation's network.
         emulator.args(["-nic", "none"]);
@@ -97,7 +106,12 @@ pub(super) fn prepare(board: &Board, image: &Image) -> Result<()> {
     debian::program("mke2fs", "e2fsprogs")?;
     debian::program("mformat", "mtools")?;
     let path = super::tier::description(&board.name);
-    let description = json!({
+    let description = if board.uefi().is_some() { uefi::describe(board, image)? } else { describe(board, image)? };
+    std::fs::write(&path, format!("{description:#}")).with_context(|| format!("{}", path.display()))
+}
+
+fn describe(board: &Board, image: &Image) -> Result<Value> {
+    Ok(json!({
         "command": command(board, image, Start::Direct),
         "run_only_command": command(board, image, Start::DirectRunOnly),
         "u_boot": {
@@ -113,6 +127,7 @@ pub(super) fn prepare(board: &Board, image: &Image) -> Result<()> {
         "modules": ([&board.kernel.modules[..], &board.kernel.own].concat()),
         "has_simulated_radios": super::wifi::is_simulated(board),
         "budget": board.budget.running,
-    });
-    std::fs::write(&path, format!("{description:#}")).with_context(|| format!("{}", path.display()))
+        "network_device": NETWORK_DEVICE,
+        "kit": kit::directory(board),
+    }))
 }

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use pico_args::Arguments;
 
-use super::{Board, cross, kernel, loader, programs, roots, wifi};
+use super::{Board, cross, kernel, loader, programs, roots, uefi, wifi};
 use crate::debian::{self, Content, Lock, REFRESH, Request};
 use crate::reject_extra_args;
 
@@ -22,6 +22,7 @@ fn all_requests() -> Result<Vec<Request>> {
         requests.push(cross::libc_request(&board.target, &board.kernel.architecture));
         requests.extend(loader::request(board));
         requests.extend(wifi::requests(board));
+        requests.extend(uefi::requests(board));
     }
     Ok(requests)
 }

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use husk_card::internal::Archive;
 
-use super::cpio::Archive;
 use super::{Board, packages};
 use crate::debian::{self, Content, Request};
 

@@ -148,7 +148,7 @@ fn prepare_fixtures(board: &Board, tests: TestSet) -> Result<()> {
 
 fn prepare_linux(board: &Board) -> Result<()> {
     let image = image::build_for_tests(board, Flavour::WithCompiler)?;
-    if board.card.is_some() { image.make_disk(board, None) } else { machine::prepare(board, &image) }
+    if board.is_testable() { machine::prepare(board, &image) } else { image.make_disk(board, None) }
 }
 
 fn log_failure(board: &str, result: Result<()>) -> Option<&str> {
@@ -219,7 +219,7 @@ impl BoardSuite {
 
 /// Returns the tests of each selected board that runs under an emulator.
 pub(crate) fn testable(selection: &Selection) -> Result<Vec<BoardSuite>> {
-    let linux = selection.linux()?.into_iter().filter(|board| board.card.is_none()).map(|board| {
+    let linux = selection.linux()?.into_iter().filter(Board::is_testable).map(|board| {
         let tests = selection.tests(&board.name);
         Emulated::Linux(Box::new(board), tests)
     });

@@ -48,9 +48,20 @@ impl Options {
         Ok(options)
     }
 
+    /// Returns the key that signs the updates.
+    pub(super) fn key(&self) -> Result<PathBuf> {
+        self.key.clone().map_or_else(test_key, Ok)
+    }
+
+    /// Returns the other options as arguments of `husk card build`.
+    pub(super) fn to_arguments(&self) -> Vec<PathBuf> {
+        let bases = self.bases.iter().map(|base| ["--delta-from".into(), base.clone()]);
+        bases.chain(self.bundles.iter().map(|bundle| ["--code-bundle".into(), bundle.clone()])).flatten().collect()
+    }
+
     /// Writes the deltas and the full update, and returns a listing of them with their sizes.
     pub(super) fn write(&self, board: &Board, image: &Image) -> Result<String> {
-        let key = self.key.clone().map_or_else(test_key, Ok)?;
+        let key = self.key()?;
         let content = fs::read(&image.slot).with_context(|| format!("{}", image.slot.display()))?;
         let (release, mut listing) = (&image.release, Vec::new());
         // The full update comes last, because it replaces a base of the same version.

@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Context, Result};
+use husk_card::internal::Archive;
 use serde::Deserialize;
 
-use super::cpio::Archive;
 use super::dynamic::Packages;
 use super::kernel::{self, Unpacked};
 use super::strip::strip;

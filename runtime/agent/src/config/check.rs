@@ -1,5 +1,6 @@
 //! Validation of a parsed configuration.
 
+use std::path::{Component, Path};
 use std::time::Duration;
 
 use husk_api::{Gate, Gates};
@@ -73,6 +74,12 @@ impl Configuration {
         if let Some(problem) = self.images().problems().into_iter().chain(self.registries().problems()).next() {
             return Err(problem);
         }
+        if let Some(problem) = self.registry_access().problems().pop() {
+            return Err(problem);
+        }
+        if let Some(path) = self.husk.allowed_host_paths.iter().flatten().find(|path| !is_plain(path)) {
+            return Err(format!("husk.allowedHostPaths: `{}` must be an absolute path without `..`", path.display()));
+        }
         if !self.husk.image_sources.is_empty() && self.husk.require_signed_bundles == Some(true) {
             let problem = "provides unsigned images, which husk.requireSignedBundles rejects";
             return Err(format!("husk.imageSources: {problem}; remove one of them"));
@@ -114,4 +121,8 @@ impl Configuration {
         }
         Ok(())
     }
+}
+
+fn is_plain(path: &Path) -> bool {
+    path.is_absolute() && path.components().all(|part| part != Component::ParentDir)
 }

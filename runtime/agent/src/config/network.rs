@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use husk_engine::net::{Egress, Proxies};
+use husk_images::internal::{Helpers, RegistryAccess};
 use husk_node::net::NetworkConfig;
+use husk_util::internal::OwnProxy;
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
@@ -32,10 +34,12 @@ pub struct NetworkSettings {
     /// PEM files with root certificates for the `wasi:http` requests of guests, in addition to the system's. Default:
     /// none.
     pub ca_files: Vec<PathBuf>,
-    /// Proxy for the `http` requests of guests, such as `http://proxy.example:3128`. An empty string means none.
-    /// Default: the agent's `HTTP_PROXY`.
+    /// Proxy for `http` URLs. An empty string means none. Default: the agent's `HTTP_PROXY` for guests, and
+    /// `httpsProxy` for pulls and updates.
     pub http_proxy: Option<String>,
-    /// Proxy for the `https` requests of guests. An empty string means none. Default: the agent's `HTTPS_PROXY`.
+    /// Proxy for the cluster, the relay, pulls, updates and the `https` requests of guests, such as
+    /// `http://user:password@proxy.example:3128`. An empty string means none for guests. Default: the agent's `HTTPS_PROXY`,
+    /// except for the cluster and the relay.
     pub https_proxy: Option<String>,
     /// Comma-separated domains, addresses and ranges that are reached without a proxy. Pods and Services always are.
     /// Default: the agent's `NO_PROXY`.
@@ -56,6 +60,22 @@ impl Configuration {
     pub fn network(&self) -> NetworkConfig {
         // Validated when the configuration was parsed.
         self.checked_network().unwrap_or_default()
+    }
+
+    /// Makes the connections of this process use the proxy, the mirrors and the client certificates of the file.
+    #[doc(hidden)]
+    pub fn install_routes(&self, helpers: Helpers) {
+        let settings = &self.husk.network;
+        let https = settings.https_proxy.clone().unwrap_or_default();
+        let http = settings.http_proxy.clone().unwrap_or_else(|| https.clone());
+        OwnProxy { http, https, no_proxy: self.network().http.proxies.no_proxy }.install();
+        RegistryAccess { helpers, ..self.registry_access() }.install();
+    }
+
+    pub(super) fn registry_access(&self) -> RegistryAccess {
+        let (mirrors, client_certificates) =
+            (self.husk.registry_mirrors.clone(), self.husk.registry_client_certificates.clone());
+        RegistryAccess { mirrors, client_certificates, helpers: Helpers::Ignored }
     }
 
     pub(super) fn checked_network(&self) -> Result<NetworkConfig, String> {

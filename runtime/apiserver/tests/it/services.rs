@@ -54,7 +54,9 @@ async fn cluster_ip_is_held_only_while_stored() {
     let fixed = |name, ip: &str| service(name, json!({"clusterIP": ip, "ports": [{"port": 80}]}));
     client.post(&format!("{PATH}?dryRun=All"), &fixed("dry", "10.96.0.10")).await.ok();
     client.post(PATH, &fixed("web", "10.96.0.10")).await.ok();
-    assert_eq!(client.post(PATH, &fixed("web", "10.96.0.10")).await.code, 409);
+    // kube-apiserver allocates the address before it finds the name in use.
+    assert_eq!(client.post(PATH, &fixed("web", "10.96.0.10")).await.code, 422);
+    assert_eq!(client.post(PATH, &fixed("web", "10.96.0.11")).await.code, 409);
     for (ip, expected) in [
         ("10.96.0.10", "failed to allocate IP 10.96.0.10: provided IP is already allocated"),
         ("10.96.0.1", "provided IP is already allocated"),

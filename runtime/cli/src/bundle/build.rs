@@ -58,8 +58,37 @@ pub(crate) struct Build {
 }
 
 impl Build {
+    /// Returns the build of a card's pods, with only the code that the section `husk` of its configuration needs.
+    pub(crate) fn for_card(
+        files: Vec<PathBuf>,
+        images: Vec<(String, PathBuf)>,
+        target: &str,
+        settings: &serde_json::Value,
+        output: PathBuf,
+    ) -> Self {
+        let is_set =
+            |field: &str, value: &str| settings[field].as_str().is_some_and(|it| it.eq_ignore_ascii_case(value));
+        let (metering, fuel_counter) = match (is_set("metering", "epochs"), is_set("fuelCounter", "wasmtime")) {
+            (true, _) => (Meter::Epochs, None),
+            (false, true) => (Meter::Fuel, Some(Counter::Wasmtime)),
+            (false, false) => (Meter::Fuel, Some(Counter::Husk)),
+        };
+
+        let added = images.iter().map(|(name, _)| name.clone()).collect();
+        let target = Vec::from_iter(cfg!(feature = "cross").then(|| target.to_owned()));
+        Self { files, added, output, images, name: None, version: None, target, force: false, metering, fuel_counter }
+    }
+
     /// Builds the bundle.
     pub(crate) fn run(self) -> Result<ExitCode> {
+        let Some(description) = self.write()? else { return Ok(ExitCode::from(BAD_INPUT)) };
+        out(format_args!("{}: {description}", self.output.display()));
+        out(format_args!("not signed yet: husk bundle sign --key KEY.pem {}", self.output.display()));
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Writes the bundle and returns its description, or prints the problems of the manifests.
+    pub(crate) fn write(&self) -> Result<Option<String>> {
         let name = match &self.name {
             Some(name) => name.clone(),
             None => name_from_output(&self.output, self.version.as_ref())?,
@@ -115,11 +144,11 @@ impl Build {
             Err(error) => return Err(error.into()),
         };
         check::problems(&warnings, &[]);
-        Ok(self.report_built(&text::line(&bundle.summary(&Trust::default())?)))
+        Ok(Some(text::line(&bundle.summary(&Trust::default())?)))
     }
 
     #[cfg(feature = "mcu")]
-    fn build_for_mcu(&self, board: &str, name: &str, files: &[PodFile]) -> Result<ExitCode> {
+    fn build_for_mcu(&self, board: &str, name: &str, files: &[PodFile]) -> Result<Option<String>> {
         let known_targets: Vec<_> = husk_mcu_wire::BOARDS.iter().map(|board| format!("mcu:{}", board.name)).collect();
         let board = husk_mcu_wire::Board::named(board).filter(|_| self.target.len() == 1);
         let board = board
@@ -142,13 +171,7 @@ impl Build {
         }
         check::problems(&built.warnings, &[]);
         super::mcu::write(&self.output, &built.bundle)?;
-        Ok(self.report_built(&husk_mcu_host::describe(&built.bundle)?.0))
-    }
-
-    fn report_built(&self, description: &str) -> ExitCode {
-        out(format_args!("{}: {description}", self.output.display()));
-        out(format_args!("not signed yet: husk bundle sign --key KEY.pem {}", self.output.display()));
-        ExitCode::SUCCESS
+        Ok(Some(husk_mcu_host::describe(&built.bundle)?.0))
     }
 
     /// Reads the manifests. Returns each file with its directory, and a problem for each file that cannot be read.
@@ -171,10 +194,10 @@ impl Build {
     }
 }
 
-fn report_problems(problems: &[Problem]) -> ExitCode {
+fn report_problems(problems: &[Problem]) -> Option<String> {
     check::problems(&[], problems);
     err("no bundle was built");
-    ExitCode::from(BAD_INPUT)
+    None
 }
 
 /// Derives a bundle name from the output path: `edge` for `out/edge.tar`.

@@ -23,6 +23,9 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
+#[cfg(feature = "tools")]
+pub(crate) use self::build::Build;
+
 /// Arguments of `husk bundle`.
 #[derive(Args)]
 pub(crate) struct Bundle {

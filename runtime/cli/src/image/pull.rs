@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use husk_images::bundle::trusted_keys;
+use husk_images::internal::Helpers;
 use husk_images::{ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
 
 use crate::cells::bytes;
@@ -100,11 +101,13 @@ impl RegistryArgs {
     #[cfg(target_os = "linux")]
     fn configuration(&self) -> Result<Configured> {
         let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
+        file.install_routes(Helpers::Run);
         Ok(Configured { registries: file.registries(), trusted_keys: file.husk.trusted_keys })
     }
 
     #[cfg(not(target_os = "linux"))]
     fn configuration(&self) -> Result<Configured> {
+        husk_images::internal::RegistryAccess { helpers: Helpers::Run, ..Default::default() }.install();
         Ok(Configured::default())
     }
 

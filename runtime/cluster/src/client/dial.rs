@@ -4,7 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::{Tunnel, open_tunnel};
+use husk_util::internal::{Tunnel, open_tunnel, own_proxy};
+use hyper::header::HeaderValue;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -40,21 +42,65 @@ async fn dial_tls(credentials: &Credentials, protocol: &[u8]) -> io::Result<TlsS
     config.alpn_protocols = vec![protocol.to_vec()];
     let name = credentials.server_name.as_ref().unwrap_or(&credentials.server.host);
     let name = ServerName::try_from(name.clone()).map_err(|_| io::Error::other("tls-server-name is not a DNS name"))?;
-    let stream = match simulation::current() {
-        Some(simulation) => timeout(STEP_TIMEOUT, simulation.connect()).await??,
-        None => Transport::from_tcp(dial_tcp(credentials).await?)?,
+    let connector = TlsConnector::from(Arc::new(config));
+
+    let attempt = async |route| {
+        let stream = match simulation::current() {
+            Some(simulation) => timeout(STEP_TIMEOUT, simulation.connect()).await??,
+            None => Transport::from_tcp(dial_tcp(credentials, route).await?)?,
+        };
+        let handshake = timeout(STEP_TIMEOUT, connector.connect(name.clone(), stream));
+        handshake.await.map_err(|_| timed_out("the TLS handshake"))?
     };
-    let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, stream));
-    handshake.await.map_err(|_| timed_out("the TLS handshake"))?
+    match attempt(Route::Configured).await {
+        Err(cause) if has_direct_route(credentials) => attempt(Route::Direct).await.map_err(|error| {
+            io::Error::new(error.kind(), format!("through husk.network.httpsProxy: {cause}; without it: {error}"))
+        }),
+        result => result,
+    }
 }
 
-/// Returns a TCP connection to the server, which leads through the proxy if there is one.
-pub(crate) async fn dial_tcp(credentials: &Credentials) -> io::Result<TcpStream> {
-    let mut stream = connect(credentials.proxy.as_ref().unwrap_or(&credentials.server)).await?;
+/// The way to a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// Through the proxy, if there is one.
+    Configured,
+    /// Without the node's proxy.
+    Direct,
+}
+
+/// Returns whether [`Route::Direct`] is another route. A fallback uplink may not reach the proxy, and one that is meant for
+/// guests may intercept TLS.
+pub(crate) fn has_direct_route(credentials: &Credentials) -> bool {
+    credentials.proxy.is_none() && node_proxy(&credentials.server).is_some()
+}
+
+/// Returns a TCP connection to the server. The kubeconfig's proxy takes precedence over that of the node.
+pub(crate) async fn dial_tcp(credentials: &Credentials, route: Route) -> io::Result<TcpStream> {
+    let server = &credentials.server;
+    let stream = match (&credentials.proxy, node_proxy(server).filter(|_| route == Route::Configured)) {
+        (Some(proxy), _) => through_proxy(proxy, None, server).await?,
+        (None, Some(proxy)) => through_node_proxy(&proxy, server).await?,
+        (None, None) => connect(server).await?,
+    };
     stream.set_nodelay(true)?;
-    if credentials.proxy.is_some() {
-        timeout(STEP_TIMEOUT, tunnel(&mut stream, &credentials.server)).await.map_err(|_| timed_out("the proxy"))??;
-    }
+    Ok(stream)
+}
+
+fn node_proxy(server: &Server) -> Option<Intercept> {
+    let proxy = own_proxy()?;
+    Matcher::builder().https(&*proxy.https).no(&*proxy.no_proxy).build().intercept(&server.to_string().parse().ok()?)
+}
+
+async fn through_node_proxy(proxy: &Intercept, server: &Server) -> io::Result<TcpStream> {
+    let address = Server::with_scheme(&proxy.uri().to_string(), "http", 80);
+    let address = address.ok_or_else(|| io::Error::other("only an http:// proxy can reach a cluster"))?;
+    through_proxy(&address, proxy.basic_auth().map(HeaderValue::as_bytes), server).await
+}
+
+async fn through_proxy(proxy: &Server, authorization: Option<&[u8]>, server: &Server) -> io::Result<TcpStream> {
+    let mut stream = connect(proxy).await?;
+    timeout(STEP_TIMEOUT, tunnel(&mut stream, authorization, server)).await.map_err(|_| timed_out("the proxy"))??;
     Ok(stream)
 }
 
@@ -76,8 +122,8 @@ async fn connect(server: &Server) -> io::Result<TcpStream> {
 }
 
 /// Sends `CONNECT` and reads the response.
-async fn tunnel(stream: &mut TcpStream, server: &Server) -> io::Result<()> {
-    match open_tunnel(stream, &server.authority(), None).await? {
+async fn tunnel(stream: &mut TcpStream, authorization: Option<&[u8]>, server: &Server) -> io::Result<()> {
+    match open_tunnel(stream, &server.authority(), authorization).await? {
         Tunnel::Open => Ok(()),
         Tunnel::Refused(status) if status.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
         Tunnel::Refused(status) => Err(io::Error::other(format!("the proxy responded with {status:?}"))),

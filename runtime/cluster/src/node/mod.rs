@@ -141,7 +141,7 @@ impl NodeLoop {
     async fn reconcile(&mut self) -> Result<Option<Instant>, Error> {
         let context = self.context.clone();
         let config = &context.config;
-        let delay = if config.metered { METERED_RELEASE_DELAY } else { Duration::ZERO };
+        let delay = if config.is_metered() { METERED_RELEASE_DELAY } else { Duration::ZERO };
         self.reservation.update(&context.local_requests.borrow(), delay, Instant::now());
         let key = NODES.key("", &config.node_name);
         let copy = |local: &mut Value| self.remote.as_ref().is_some_and(|remote| extended::copy(remote, local));

@@ -57,13 +57,18 @@ impl ReplicaConfig {
         }
     }
 
+    /// Returns whether the link is metered, by the setting or because a board is using such an interface.
+    pub(crate) fn is_metered(&self) -> bool {
+        self.metered || husk_util::internal::is_metered()
+    }
+
     pub(crate) fn renewal_interval(&self) -> Duration {
         let configured = self.lease_interval.filter(|interval| !interval.is_zero());
-        configured.unwrap_or(if self.metered { METERED_LEASE_INTERVAL } else { LEASE_INTERVAL })
+        configured.unwrap_or(if self.is_metered() { METERED_LEASE_INTERVAL } else { LEASE_INTERVAL })
     }
 
     pub(crate) fn report_interval(&self) -> Option<Duration> {
         let configured = self.node_status_report_frequency.filter(|interval| !interval.is_zero());
-        configured.or((!self.metered).then_some(REPORT_INTERVAL))
+        configured.or((!self.is_metered()).then_some(REPORT_INTERVAL))
     }
 }

@@ -129,7 +129,7 @@ async fn follow(context: Arc<Context>, kind: CopyKind, name: Name, mut progress:
     // Whether the copy is known to be current. After an outage, a new pod must not start with the data from before it.
     let (mut is_current, mut confirm_at) = (false, None);
     let (mut permit, mut connections) = (None, context.client.connections());
-    let interval = if context.config.metered { METERED_POLL_INTERVAL } else { POLL_INTERVAL };
+    let interval = if context.config.is_metered() { METERED_POLL_INTERVAL } else { POLL_INTERVAL };
     loop {
         // After a list, the watcher opens its stream only when it is polled again.
         if is_current && permit.is_none() {

@@ -187,7 +187,7 @@ pub(super) async fn fetch_endpoints(context: Arc<Context>) {
                 tracing::debug!(namespace = name.0, service = name.1, %error, "cannot fetch the Endpoints");
             }
         }
-        pause(if context.config.metered { METERED_REFRESH_INTERVAL } else { REFRESH_INTERVAL }).await;
+        pause(if context.config.is_metered() { METERED_REFRESH_INTERVAL } else { REFRESH_INTERVAL }).await;
     }
 }
 

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use crate::client::dial::dial_tcp;
+use crate::client::dial::{Route, dial_tcp, has_direct_route};
 use crate::kubelet_api::tls;
 use crate::relay::protocol::{self, CONNECTION_WINDOW, STREAM_WINDOW, TUNNEL_PATH};
 use crate::{CertificateInfo, Client, Credentials, KubeletApiConfig, KubeletEndpoint, Server};
@@ -50,12 +50,22 @@ pub(super) enum Failure {
 /// Opens a tunnel with the node's current certificate.
 pub(super) async fn open(relay: &Server, config: &KubeletApiConfig, client: &Client) -> Result<Tunnel, Failure> {
     let credentials = credentials(relay, config, client).map_err(Failure::Unreachable)?;
+    match open_by(Route::Configured, &credentials, config).await {
+        Err(failure) if has_direct_route(&credentials) => {
+            open_by(Route::Direct, &credentials, config).await.or(Err(failure))
+        }
+        result => result,
+    }
+}
+
+async fn open_by(route: Route, credentials: &Credentials, config: &KubeletApiConfig) -> Result<Tunnel, Failure> {
     let tls = credentials.tls_config().map_err(|error| Failure::Unreachable(error.to_string()))?;
-    let stream = dial_tcp(&credentials).await.map_err(|error| {
+    let stream = dial_tcp(credentials, route).await.map_err(|error| {
         let route = if credentials.proxy.is_some() { " through the kubeconfig's proxy-url" } else { "" };
         Failure::Unreachable(format!("cannot connect: {error}; check that `husk relay` runs and can be reached{route}"))
     })?;
-    let opened = timeout(OPEN_TIMEOUT, request(relay, Arc::new(tls).into(), stream, config.metered)).await;
+    let is_metered = config.metered || husk_util::internal::is_metered();
+    let opened = timeout(OPEN_TIMEOUT, request(&credentials.server, Arc::new(tls).into(), stream, is_metered)).await;
     opened.unwrap_or_else(|_| Err("the request for a tunnel timed out".into())).map_err(Failure::Refused)
 }
 

@@ -65,6 +65,12 @@ pub(crate) enum Retry {
 }
 
 impl Failure {
+    /// Returns whether another route or a mirror might not fail in this way.
+    #[cfg(feature = "pull")]
+    pub(super) fn may_succeed_elsewhere(&self) -> bool {
+        !matches!(self.why(), PullErrorKind::NoRoom | PullErrorKind::Node) && self.unusable.is_none()
+    }
+
     pub(crate) fn new(why: PullErrorKind, message: impl Into<String>) -> Self {
         PullFailure::new(why, message).into()
     }

@@ -37,12 +37,17 @@ enum Top {
     Fetched(Digest, Vec<u8>),
 }
 
-/// Pulls the image.
-pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> Result<Imported, Failure> {
+/// Pulls the image of `request` from the registry of `source`, which may be a mirror with its own name for it.
+pub(super) async fn pull(
+    request: &Pull,
+    source: &Pull,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Imported, Failure> {
     let image: Reference = request.image.parse().map_err(crate::StoreError::from)?;
     let store = ImageStore::at(&request.store);
-    let transport = Transport::new(request, image.registry())?;
-    let (registry, top) = connect(request, &transport, &image, &store).await?;
+    let remote: Reference = source.image.parse().map_err(crate::StoreError::from)?;
+    let transport = Transport::new(source, remote.registry())?;
+    let (registry, top) = connect([request, source], &transport, [&image, &remote], &store).await?;
     let (top, (Resolved { digest, text, indexes }, annotations)) = match top {
         Top::Stored { top, manifest } => return add_names(&store, manifest, names(&image, top, manifest), &[]),
         Top::Fetched(top, text) => (top, select_platform(&registry, top, text).await?),
@@ -133,14 +138,14 @@ fn signer(
 
 /// Tries each login in turn. Returns the client that the registry accepts, and the image's top-level manifest.
 async fn connect<'a>(
-    request: &'a Pull,
+    [request, source]: [&'a Pull; 2],
     transport: &'a Transport,
-    image: &'a Reference,
+    [image, remote]: [&'a Reference; 2],
     store: &ImageStore,
 ) -> Result<(Registry<'a>, Top), Failure> {
     let mut denials: Vec<String> = Vec::new();
-    for login in request.logins_to_try() {
-        let registry = Registry::new(transport, image, login, request.idle);
+    for login in source.logins_to_try() {
+        let registry = Registry::new(transport, remote, login, request.idle);
         match top_manifest(request, &registry, image, store).await {
             Ok(top) => return Ok((registry, top)),
             Err(failure) if failure.why() == PullErrorKind::Denied => denials.push(failure.reported.message),

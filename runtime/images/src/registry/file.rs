@@ -8,6 +8,7 @@ use reqwest::header::{CONTENT_RANGE, RANGE};
 use reqwest::{Client, Response, StatusCode};
 use tokio::runtime::Runtime;
 
+use super::proxy::ProxySettings;
 use super::tls::{self, Trust};
 use super::transport::root_cause;
 use crate::message::one_line;
@@ -32,11 +33,23 @@ impl HttpFile {
     ///
     /// If the server does not support ranges, the bytes before `offset` are received and dropped.
     pub fn open(url: &str, offset: u64, ca: Option<&str>) -> io::Result<Self> {
+        let Some(proxy) = ProxySettings::current() else { return Self::open_through(None, url, offset, ca) };
+
+        // A fallback uplink may not reach the proxy.
+        Self::open_through(Some(&proxy), url, offset, ca)
+            .or_else(|error| Self::open_through(None, url, offset, ca).or(Err(error)))
+    }
+
+    fn open_through(proxy: Option<&ProxySettings>, url: &str, offset: u64, ca: Option<&str>) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let tls = tls::client_config(Trust::CaFileAndSystem, ca).map_err(invalid_input)?;
+        let tls = tls::client_config(Trust::CaFileAndSystem, ca, None).map_err(invalid_input)?;
         let response = runtime.block_on(async {
             // After a redirect, `Referer` would pass the URL's query to another server.
             let builder = Client::builder().tls_backend_preconfigured(tls).referer(false).connect_timeout(TIMEOUT);
+            let builder = match proxy {
+                Some(proxy) => proxy.apply(builder)?,
+                None => builder,
+            };
             let client =
                 builder.read_timeout(TIMEOUT).user_agent(concat!("husk/", env!("CARGO_PKG_VERSION"))).build()?;
             let request = client.get(url);
@@ -94,7 +107,7 @@ fn invalid_input(message: String) -> io::Error {
 fn describe(error: reqwest::Error) -> io::Error {
     let (is_permanent, error) = (error.is_builder() || error.is_redirect(), error.without_url());
     let cause = root_cause(&error);
-    let message = one_line(&cause.to_string());
+    let message = one_line(&cause.downcast_ref().map_or_else(|| cause.to_string(), tls::describe));
     match cause.downcast_ref::<tokio_rustls::rustls::Error>() {
         Some(tokio_rustls::rustls::Error::InvalidCertificate(_)) => {
             invalid_input(format!("{message} (check the clock, or add the server's CA to husk.network.caFiles)"))

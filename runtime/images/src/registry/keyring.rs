@@ -15,6 +15,8 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
 
+use super::access::{Helpers, RegistryAccess};
+use super::helper;
 use crate::{Reference, files};
 
 /// Maximum size of a credentials file in bytes, equal to the size limit of a Secret.
@@ -28,7 +30,17 @@ const DEFAULT_DOMAIN: &str = "docker.io";
 const SECRETS: [(&str, &str, bool); 2] =
     [("kubernetes.io/dockerconfigjson", ".dockerconfigjson", true), ("kubernetes.io/dockercfg", ".dockercfg", false)];
 
-const ENTRY: Shape = Shape::Struct(&[("username", Shape::Text), ("password", Shape::Text), ("auth", Shape::Text)]);
+/// The user name with which Docker marks a password as an identity token.
+pub(super) const TOKEN_USER: &str = "<token>";
+/// The name under which a credential helper knows the default registry.
+const DEFAULT_SERVER: &str = "https://index.docker.io/v1/";
+
+const ENTRY: Shape = Shape::Struct(&[
+    ("username", Shape::Text),
+    ("password", Shape::Text),
+    ("auth", Shape::Text),
+    ("identitytoken", Shape::Text),
+]);
 const AUTHS: Shape = Shape::Items(&ENTRY);
 const DOCKER_CONFIG: Shape =
     Shape::Struct(&[("auths", AUTHS), ("credsStore", Shape::Text), ("credHelpers", Shape::Items(&Shape::Text))]);
@@ -40,6 +52,8 @@ pub struct Keyring {
     rings: [Ring; 2],
     /// Descriptions of the credentials that are unusable.
     problems: Vec<String>,
+    /// The credential helpers of the node's config, by registry. That of all others has an empty key.
+    helpers: BTreeMap<String, String>,
 }
 
 /// Logins by registry, keyed by the name as written but without a scheme.
@@ -73,6 +87,7 @@ struct Entry {
     username: Option<String>,
     password: Option<String>,
     auth: Option<String>,
+    identitytoken: Option<String>,
 }
 
 impl Keyring {
@@ -132,8 +147,27 @@ impl Keyring {
                 Err(why) => self.problems.push(format!("{from}: {registry}: {why}")),
             }
         }
-        if config.creds_store.is_some() || !config.cred_helpers.is_empty() {
+
+        let helpers: BTreeMap<_, _> =
+            config.cred_helpers.into_iter().chain(config.creds_store.map(|name| (String::new(), name))).collect();
+        if ring == 1 && RegistryAccess::current().helpers == Helpers::Run {
+            self.helpers = helpers;
+        } else if !helpers.is_empty() {
             self.problems.push(format!("{from} names credential helpers, which are not supported"));
+        }
+    }
+
+    /// Adds the login that a credential helper has for an image's registry.
+    pub(super) fn ask_helper(&mut self, image: &Reference) {
+        let server = if image.registry() == DEFAULT_DOMAIN { DEFAULT_SERVER } else { image.registry() };
+        let Some(name) = self.helpers.get(server).or(self.helpers.get("")) else { return };
+
+        match helper::ask(name, server) {
+            Ok((username, password)) => {
+                let login = Login { username, password, from: format!("docker-credential-{name}") };
+                self.rings[1].0.entry(normalize_key(server)).or_default().insert(0, login);
+            }
+            Err(problem) => self.problems.push(problem),
         }
     }
 
@@ -169,6 +203,10 @@ impl Ring {
 
 impl Entry {
     fn login(self) -> Result<Option<(String, String)>, &'static str> {
+        if let Some(token) = self.identitytoken.filter(|token| !token.is_empty()) {
+            return Ok(Some((TOKEN_USER.into(), token)));
+        }
+
         let Some(auth) = self.auth.filter(|auth| !auth.is_empty()) else {
             let username = self.username.filter(|name| !name.is_empty());
             return Ok(username.map(|username| (username, self.password.unwrap_or_default())));
@@ -372,7 +410,7 @@ mod tests {
             (r#"{"Auth": "dXNlcjpw\r\nYXNz\n"}"#, Some(("user", "pass"))),
             ("null", None),
             ("{}", None),
-            (r#"{"identitytoken": "t"}"#, None),
+            (r#"{"identitytoken": "t"}"#, Some((TOKEN_USER, "t"))),
         ] {
             for (key, content) in [
                 (".dockercfg", format!(r#"{{"registry.io": {entry}}}"#)),

@@ -3,6 +3,7 @@
 //! Registry content is untrusted. It is downloaded by a separate process with resource limits, verified against its
 //! digests, and enters the store like an import. An interrupted download is kept, and the next pull resumes it.
 
+pub(crate) mod access;
 #[cfg(feature = "pull")]
 mod client;
 mod config;
@@ -15,10 +16,12 @@ mod fetch;
 mod file;
 #[cfg(feature = "pull")]
 mod finished;
+mod helper;
 mod keyring;
 #[cfg(feature = "pull")]
 mod partial;
 mod process;
+mod proxy;
 mod pull;
 #[cfg(feature = "pull")]
 mod push;

@@ -80,7 +80,15 @@ pub fn run_pull_worker() -> ExitCode {
         }
     };
     let message = match limit_this_process().and_then(|()| read_request()) {
-        Ok(request) => request.run_until(None, &mut progress).map_or_else(ChildMessage::Failed, ChildMessage::Done),
+        Ok(request) => {
+            #[cfg(target_os = "linux")]
+            if request.is_confined {
+                // A rule needs its directory to exist. The pull reports the cause if it does not.
+                let _ = crate::ImageStore::at(&request.store).create_dirs();
+                husk_confine::internal::confine_puller(&request.store, &request.trusted_keys);
+            }
+            request.run_until(None, &mut progress).map_or_else(ChildMessage::Failed, ChildMessage::Done)
+        }
         Err(error) => ChildMessage::Failed(Failure::new(PullErrorKind::Node, error.to_string())),
     };
     send(&message);

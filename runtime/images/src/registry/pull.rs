@@ -7,9 +7,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
+use super::access::RegistryAccess;
 use super::config::Registries;
 use super::failure::{Failure, PullErrorKind, PullFailure};
 use super::keyring::{Keyring, Login};
+use super::proxy::ProxySettings;
 use crate::code::metering_name;
 use crate::{ImageStore, Imported, Reference, files};
 
@@ -42,6 +44,18 @@ pub struct Pull {
     /// The failure of an earlier pull of this name whose download was unusable.
     #[serde(default)]
     pub(crate) refused: Option<Failure>,
+    /// The client certificate and its key, in PEM.
+    #[serde(default)]
+    pub(super) identity: Option<String>,
+    /// The proxy to try first.
+    #[serde(default)]
+    pub(super) proxy: Option<ProxySettings>,
+    /// The name and the settings with which a mirror is tried first.
+    #[serde(default)]
+    pub(super) mirror: Option<Box<Self>>,
+    /// Whether a child process must confine itself, because its parent has.
+    #[serde(default)]
+    pub(super) is_confined: bool,
 }
 
 /// Progress of a pull.
@@ -64,13 +78,15 @@ impl Pull {
         registries: &Registries,
         keys: &Keyring,
     ) -> Result<Self, PullFailure> {
-        if !registries.is_configured(image.registry()) {
+        let mirrored = RegistryAccess::current().mirrored(image);
+        if !registries.is_configured(image.registry()) && mirrored.is_none() {
             store.check_signed(Path::new(&image.to_string()), None)?;
         }
         let dir = std::path::absolute(store.folder());
         let dir = dir.map_err(|error| PullFailure::from_io(store.folder(), &error))?;
         let metering = metering_name(store.metering()).to_owned();
-        Ok(Self { store: dir, metering, ..Self::without_store(image, registries, keys)? })
+        let mirror = mirrored.map(|name| Self::without_store(&name, registries, keys).map(Box::new)).transpose()?;
+        Ok(Self { store: dir, metering, mirror, ..Self::without_store(image, registries, keys)? })
     }
 
     /// Creates a request that has only the settings for reaching the registry.
@@ -88,8 +104,15 @@ impl Pull {
             let has_some = text.contains("-----BEGIN CERTIFICATE-----");
             if has_some { Ok(text) } else { Err(wrong("no certificates in PEM".into())) }
         });
+        let identity = RegistryAccess::current().client_certificates.remove(image.registry()).map(|path| {
+            let bytes = files::read(&path, MAX_CA_FILE_BYTES);
+            let wrong = |error| node(format!("husk.registryClientCertificates: {}: {error}", path.display()));
+            bytes.map(|bytes| husk_util::internal::pem::normalize(&bytes)).map_err(wrong)
+        });
+
         let mut keys = keys.clone();
         registries.credentials.iter().for_each(|path| keys.add_file(path));
+        keys.ask_helper(image);
         Ok(Self {
             image: image.to_string(),
             store: PathBuf::new(),
@@ -102,6 +125,13 @@ impl Pull {
             trusted_keys: Vec::new(),
             metering: String::new(),
             refused: None,
+            identity: identity.transpose()?,
+            proxy: ProxySettings::current(),
+            mirror: None,
+            #[cfg(target_os = "linux")]
+            is_confined: husk_confine::internal::is_confined(),
+            #[cfg(not(target_os = "linux"))]
+            is_confined: false,
         })
     }
 
@@ -126,6 +156,7 @@ impl Pull {
     #[must_use]
     pub(crate) fn with_response_timeout(mut self, timeout: Duration) -> Self {
         self.answer = self.answer.min(timeout);
+        self.mirror = self.mirror.map(|mirror| Box::new(mirror.with_response_timeout(timeout)));
         self
     }
 
@@ -172,7 +203,24 @@ impl Pull {
 
     #[cfg(feature = "pull")]
     async fn execute(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, Failure> {
-        super::fetch::pull(self, progress).await
+        let mut failures: Vec<Failure> = Vec::new();
+        // A fallback uplink may reach neither the mirror nor the proxy.
+        for source in self.mirror.as_deref().into_iter().chain([self]) {
+            let direct = source.proxy.is_some().then(|| Self { proxy: None, ..source.clone() });
+            let known = failures.len();
+            for source in [source].into_iter().chain(&direct) {
+                match super::fetch::pull(self, source, progress).await {
+                    Err(failure) if failure.may_succeed_elsewhere() => failures.push(failure),
+                    result => return result,
+                }
+            }
+            // The first route is the one that the configuration asks for.
+            failures.truncate(known + 1);
+        }
+
+        // Only the registry knows that an image does not exist. The loop has tried it last.
+        let telling = failures.iter().position(|failure| failure.why() != PullErrorKind::Unknown);
+        Err(failures.swap_remove(telling.unwrap_or(failures.len() - 1)))
     }
 
     #[cfg(not(feature = "pull"))]

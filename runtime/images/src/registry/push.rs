@@ -27,7 +27,8 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Fails if the bundle has no such image, or if the registry is unreachable or rejects it.
 pub fn push(bundle: &Bundle, name: &Reference, registries: &Registries, keys: &Keyring) -> Result<Digest, PullFailure> {
     let image = bundle.signed_image(name).ok_or_else(|| local(format!("the bundle has no image {name}")))?;
-    let request = Pull::without_store(name, registries, keys)?;
+    // A workstation may share a node's configuration, but not its network.
+    let request = Pull { proxy: None, ..Pull::without_store(name, registries, keys)? };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| local(format!("cannot start Tokio: {error}")))?;
     runtime.block_on(push_with_logins(&request, &image)).map_err(|failure| failure.reported)

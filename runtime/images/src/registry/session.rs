@@ -11,12 +11,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_auth::ChallengeParser;
 use husk_api::internal::go_json::{self, Shape};
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, WWW_AUTHENTICATE};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, WWW_AUTHENTICATE};
 use reqwest::{Method, Response, StatusCode, Url};
 use serde_json::Value;
 
 use super::failure::{Failure, PullErrorKind};
-use super::keyring::Login;
+use super::keyring::{Login, TOKEN_USER};
 use super::rejection::Rejection;
 use super::transport::Transport;
 use crate::Reference;
@@ -129,7 +129,8 @@ impl<'a> Session<'a> {
             (Challenge::Bearer { realm, service, scope }, password) => {
                 let token_url =
                     self.token_url(url, realm, service.as_deref(), scope.as_deref().filter(|_| use_scope))?;
-                self.token(token_url, password).await?
+                let login = self.login.filter(|_| password.is_some());
+                self.token(token_url, login).await?
             }
             (Challenge::Basic, Some(password)) => password,
             (Challenge::Basic, None) => return Ok(false),
@@ -150,16 +151,20 @@ impl<'a> Session<'a> {
     }
 
     /// Requests a token and returns it as an `Authorization` header.
-    async fn token(&self, url: Url, password: Option<HeaderValue>) -> Result<HeaderValue, Failure> {
-        if password.is_some() && self.transport.base.scheme() == "https" && url.scheme() != "https" {
+    async fn token(&self, url: Url, login: Option<&Login>) -> Result<HeaderValue, Failure> {
+        if login.is_some() && self.transport.base.scheme() == "https" && url.scheme() != "https" {
             let detail = "is a token server without TLS, so the password was not sent; give the registry a token realm \
                           that starts with https://";
             let message = format!("{}: {} {detail}", self.image, self.transport.server(&url));
             return Err(Failure::new(PullErrorKind::Denied, message));
         }
-        let mut response = self
-            .follow(&Method::GET, url.clone(), &HeaderMap::new(), &Bytes::new(), Credentials::Password(password))
-            .await?;
+        let mut response = match login {
+            Some(login) if login.username == TOKEN_USER => self.exchange(&url, &login.password).await?,
+            _ => {
+                let password = Credentials::Password(login.and_then(basic_authorization));
+                self.follow(&Method::GET, url.clone(), &HeaderMap::new(), &Bytes::new(), password).await?
+            }
+        };
         if !response.status().is_success() {
             let rejection = Rejection::read(self.transport, response, true).await;
             let explanation = match rejection.status {
@@ -175,6 +180,22 @@ impl<'a> Session<'a> {
         token
             .and_then(|token| secret(&format!("Bearer {token}")))
             .ok_or_else(|| self.invalid(&url, "returned no token"))
+    }
+
+    /// Presents an identity token, which is a refresh token of OAuth 2.0. The request follows no redirect, because its
+    /// body holds the token.
+    async fn exchange(&self, url: &Url, identity: &str) -> Result<Response, Failure> {
+        let (scopes, others): (Vec<_>, Vec<_>) = url.query_pairs().partition(|(name, _)| name == "scope");
+        let scopes: Vec<&str> = scopes.iter().map(|(_, scope)| &**scope).collect();
+        let own = [("grant_type", "refresh_token"), ("client_id", "husk"), ("refresh_token", identity)];
+
+        let mut form = url.clone();
+        form.query_pairs_mut().clear().extend_pairs(own).extend_pairs(others).append_pair("scope", &scopes.join(" "));
+        let body = Bytes::from(form.query().unwrap_or_default().to_owned());
+        form.set_query(None);
+
+        let headers = [(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))];
+        self.transport.send(Method::POST, &form, headers.into_iter().collect(), &body).await
     }
 
     /// Returns the failure for a request that the registry rejected with 401 or 403.

@@ -7,9 +7,9 @@ use tokio_rustls::rustls::client::danger::{ServerCertVerified, ServerCertVerifie
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore};
+use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore};
 
 /// The CA certificates of the system. They are loaded on first use, and there may be none.
 static SYSTEM_CERTIFICATES: LazyLock<Vec<CertificateDer<'static>>> =
@@ -34,14 +34,41 @@ struct Verifier {
 }
 
 /// Returns a client configuration. `ca_file` is the content of the registry's `caFile`.
-pub(super) fn client_config(trust: Trust, ca_file: Option<&str>) -> Result<ClientConfig, String> {
+/// `identity` has a client certificate and its key, in PEM.
+pub(super) fn client_config(
+    trust: Trust,
+    ca_file: Option<&str>,
+    identity: Option<&str>,
+) -> Result<ClientConfig, String> {
     let ca_file = CertificateDer::pem_slice_iter(ca_file.unwrap_or_default().as_bytes()).collect::<Result<_, _>>();
     let ca_file = ca_file.map_err(|_| "caFile is not valid PEM")?;
     let provider = Arc::new(ring::default_provider());
     let verifier = Verifier { trust, ca_file, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
-    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+
+    let Some(identity) = identity.map(str::as_bytes) else { return Ok(builder.with_no_client_auth()) };
+    let chain = CertificateDer::pem_slice_iter(identity).filter_map(Result::ok).collect();
+    let config =
+        PrivateKeyDer::from_pem_slice(identity).ok().and_then(|key| builder.with_client_auth_cert(chain, key).ok());
+    config
+        .ok_or_else(|| "its file in husk.registryClientCertificates needs a certificate and its unencrypted key".into())
+}
+
+/// Returns the text of a failed handshake. That of rustls for an unknown algorithm is a list of bytes.
+pub(super) fn describe(error: &Error) -> String {
+    use CertificateError::{UnsupportedSignatureAlgorithmContext, UnsupportedSignatureAlgorithmForPublicKeyContext};
+    match error {
+        Error::InvalidCertificate(
+            UnsupportedSignatureAlgorithmContext { .. } | UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => {
+            "a certificate is signed with an unsupported algorithm, such as P-521 or SHA-1; issue it with RSA, P-256, \
+              P-384 or Ed25519"
+                .into()
+        }
+        _ => error.to_string(),
+    }
 }
 
 /// Returns the remedy for a failed handshake, if there is one.
@@ -63,6 +90,9 @@ pub(super) fn remedy(error: &Error, trust: Trust) -> Option<&'static str> {
             }
             _ => "its certificate is not signed by a trusted CA: add the CA to husk.registries[].caFile (--ca-file)",
         },
+        Error::AlertReceived(AlertDescription::CertificateRequired | AlertDescription::BadCertificate) => {
+            "it needs a client certificate: name one in husk.registryClientCertificates"
+        }
         _ => return None,
     })
 }

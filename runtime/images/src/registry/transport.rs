@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::header::HeaderMap;
-use reqwest::{Client, Method, Response, Url, redirect};
+use reqwest::{Client, ClientBuilder, Method, Response, Url, redirect};
 use tokio_rustls::rustls;
 
 use super::failure::{Failure, PullErrorKind, Retry};
@@ -34,12 +34,19 @@ impl Transport {
         let failed = |detail: String| {
             Failure::new(PullErrorKind::Node, format!("cannot set up the client for registry {host}: {detail}"))
         };
-        let client = |trust| {
+        let client = |trust, identity| {
             let builder = Client::builder()
-                .tls_backend_preconfigured(tls::client_config(trust, pull.ca.as_deref()).map_err(failed)?)
+                .tls_backend_preconfigured(tls::client_config(trust, pull.ca.as_deref(), identity).map_err(failed)?)
                 .redirect(redirect::Policy::none())
                 .user_agent(concat!("husk/", env!("CARGO_PKG_VERSION")));
-            builder.build().map(|client| (client, trust)).map_err(|error| failed(root_cause(&error).to_string()))
+            let builder = match &pull.proxy {
+                Some(proxy) => proxy.apply(builder),
+                None => Ok(builder),
+            };
+            builder
+                .and_then(ClientBuilder::build)
+                .map(|client| (client, trust))
+                .map_err(|error| failed(root_cause(&error).to_string()))
         };
         let (scheme, registry, others) = match (pull.insecure, &pull.ca) {
             (true, _) => ("http", Trust::Any, Trust::Any),
@@ -48,7 +55,7 @@ impl Transport {
         };
         let authority = if host == "docker.io" { "index.docker.io" } else { host };
         let base = Url::parse(&format!("{scheme}://{authority}/v2/")).map_err(|error| failed(error.to_string()))?;
-        let (registry, others) = (client(registry)?, client(others)?);
+        let (registry, others) = (client(registry, pull.identity.as_deref())?, client(others, None)?);
         Ok(Self { host: host.into(), base, timeout: pull.answer, upload_timeout: pull.answer, registry, others })
     }
 
@@ -88,7 +95,8 @@ impl Transport {
         let cause = root_cause(&error);
         let remedy = cause.downcast_ref::<rustls::Error>().and_then(|error| tls::remedy(error, *trust));
         let remedy = remedy.map(|remedy| format!("; {remedy}")).unwrap_or_default();
-        let failure = self.unreachable(url, &format!("{}{remedy}", one_line(&cause.to_string())));
+        let text = cause.downcast_ref::<rustls::Error>().map_or_else(|| cause.to_string(), tls::describe);
+        let failure = self.unreachable(url, &format!("{}{remedy}", one_line(&text)));
         let was_cut = cause
             .downcast_ref::<io::Error>()
             .is_some_and(|error| matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof));

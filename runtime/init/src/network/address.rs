@@ -19,6 +19,20 @@ pub(crate) struct Route {
     pub(crate) gateway: Option<Ipv4Addr>,
 }
 
+/// A route of either family.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AnyRoute {
+    pub(crate) destination: IpAddr,
+    pub(crate) prefix: u8,
+    pub(crate) gateway: Option<IpAddr>,
+}
+
+impl From<Route> for AnyRoute {
+    fn from(Route { destination, prefix, gateway }: Route) -> Self {
+        Self { destination: destination.into(), prefix, gateway: gateway.map(IpAddr::V4) }
+    }
+}
+
 impl Address {
     /// Returns whether both are IPv4 addresses, and the subnet of one contains the other.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {

@@ -7,8 +7,10 @@ use std::{fs, io};
 
 use husk_node::host::uplink::InterfaceStatus;
 
-use super::address::{Address, Route};
+use super::address::{Address, AnyRoute};
 use super::messages::{self, Advertisement, Change, DnsEntry};
+use super::ports::{MAX_METRIC, Port};
+use super::reachability::{Uplink, Verdict};
 use super::{Event, netlink, packet};
 use crate::journal::log;
 use crate::network::dhcp;
@@ -23,6 +25,8 @@ const ADVERTISED_METRIC: u32 = 1024;
 /// An interface that init configures.
 pub(super) struct Interface {
     pub(super) link: Link,
+    pub(super) port: Port,
+    pub(super) verdict: Verdict,
     /// Passes changes to the DHCP client, which ends when this is dropped.
     client: Option<Sender<dhcp::Change>>,
     /// The last report of the DHCP client.
@@ -35,8 +39,8 @@ pub(super) struct Interface {
     advertised: Vec<(DnsEntry, Instant)>,
     /// The addresses that init has given to the interface.
     pub(super) assigned: Vec<Address>,
-    /// The routes of the lease that init has added, apart from the default route of its address.
-    routes: Vec<Route>,
+    /// The routes that init has added, apart from the default routes of the addresses.
+    routes: Vec<AnyRoute>,
     /// The MTU that the interface has unless a lease specifies one, and the MTU that was requested last.
     default_mtu: u32,
     requested_mtu: u32,
@@ -49,20 +53,22 @@ pub(super) struct Interface {
 }
 
 impl Interface {
-    /// Starts managing an interface. With `events`, it gets a DHCP client that reports there.
-    pub(super) fn new(link: Link, events: Option<SyncSender<Event>>) -> io::Result<Self> {
+    /// Starts managing an interface. Any DHCP client reports to `events`.
+    pub(super) fn new(link: Link, port: Port, events: &SyncSender<Event>) -> io::Result<Self> {
         for (family, name, value) in [
             // With two interfaces on one network, replies for a lease must arrive at the interface that holds it.
             ("ipv4", "arp_ignore", 1),
             ("ipv4", "arp_announce", 2),
             ("ipv6", "ignore_routes_with_linkdown", 1),
-            ("ipv6", "ra_defrtr_metric", ADVERTISED_METRIC + link.metric()),
+            ("ipv6", "ra_defrtr_metric", ADVERTISED_METRIC + link.metric),
         ] {
             // The kernel may have no IPv6.
             let _ = fs::write(format!("/proc/sys/net/{family}/conf/{}/{name}", link.name), value.to_string());
         }
         Ok(Self {
-            client: events.map(|events| dhcp::start(link.clone(), events)).transpose()?,
+            client: port.addressing.uses_dhcp.then(|| dhcp::start(link.clone(), events.clone())).transpose()?,
+            port,
+            verdict: Verdict::default(),
             routes: Vec::new(),
             default_mtu: link.mtu,
             requested_mtu: link.mtu,
@@ -76,6 +82,59 @@ impl Interface {
             is_applied: false,
             error: None,
         })
+    }
+
+    /// Returns the metric of the default routes. An unreachable uplink keeps them, for its checks and as the last resort.
+    fn default_metric(&self) -> u32 {
+        self.link.metric + if self.verdict.is_unreachable { MAX_METRIC + 1 } else { 0 }
+    }
+
+    /// Returns the interface as an uplink, if it has a link and an IPv4 gateway.
+    pub(super) fn uplink(&self) -> Option<Uplink> {
+        self.assigned.iter().find_map(|address| match (address.ip, address.gateway) {
+            (IpAddr::V4(ip), Some(IpAddr::V4(gateway))) if self.link.has_carrier => {
+                Some(Uplink { link: self.link.clone(), ip, gateway, is_metered: self.port.is_metered })
+            }
+            _ => None,
+        })
+    }
+
+    pub(super) fn has_confirmed_lease(&self) -> bool {
+        self.dhcp.is_confirmed && self.dhcp.lease.is_some()
+    }
+
+    /// Records the result of a check, and moves the default routes if that changes the verdict.
+    pub(super) fn record_check(&mut self, has_answered: bool, threshold: u32) {
+        let before = self.default_metric();
+        if !self.verdict.record(has_answered, threshold) {
+            return;
+        }
+
+        for gateway in self.assigned.iter().filter_map(|address| address.gateway) {
+            for (change, metric) in [(Change::Add, self.default_metric()), (Change::Remove, before)] {
+                let _ = netlink::request(&messages::default_route(change, self.link.index, gateway, metric));
+            }
+        }
+        let state = if has_answered { "reachable again" } else { "unreachable; preferring other uplinks" };
+        log(format_args!("{}: {state}", self.link.name));
+    }
+
+    /// Records a report of the DHCP client. One may still arrive from the client of earlier settings.
+    pub(super) fn record_lease(&mut self, report: dhcp::Report) {
+        if self.client.is_some() {
+            self.dhcp = report;
+        }
+    }
+
+    /// Undoes the configuration, before other settings apply.
+    pub(super) fn release(mut self) {
+        self.withdraw(&[]);
+        self.apply_routes(Vec::new());
+        (self.dhcp, self.port) = Default::default();
+        self.apply_mtu();
+        if self.link.is_vlan {
+            let _ = netlink::request(&messages::remove_link(self.link.index));
+        }
     }
 
     /// Passes a change to the DHCP client, if there is one.
@@ -150,13 +209,14 @@ impl Interface {
 
     /// Removes the assigned addresses that are not wanted.
     pub(super) fn withdraw(&mut self, wanted: &[Address]) {
-        let (index, metric) = (self.link.index, self.link.metric());
+        let (index, metric) = (self.link.index, self.link.metric);
         for address in self.assigned.iter().filter(|address| !wanted.contains(address)) {
             // The kernel drops all routes with the last address.
             self.is_applied = false;
             // The kernel may have removed the route and the address already.
             if let Some(gateway) = address.gateway {
-                let _ = netlink::request(&messages::default_route(Change::Remove, index, gateway, metric));
+                let _ =
+                    netlink::request(&messages::default_route(Change::Remove, index, gateway, self.default_metric()));
             }
             // A lease that changes only its gateway keeps its address.
             if !wanted.iter().any(|other| (other.ip, other.prefix) == (address.ip, address.prefix)) {
@@ -172,7 +232,10 @@ impl Interface {
         self.apply_mtu();
 
         let lease = self.dhcp.lease.as_ref().filter(|_| self.uses_routes);
-        let routes = lease.map(|lease| lease.routes.clone()).unwrap_or_default();
+        let leased = lease.into_iter().flat_map(|lease| &lease.routes).map(|route| AnyRoute::from(*route));
+        // A route through an interface without a link would only lose packets.
+        let fixed = self.port.routes.iter().copied().filter(|_| self.link.has_carrier && !wanted.is_empty());
+        let routes: Vec<_> = fixed.chain(leased).collect();
         if !self.is_applied || self.assigned.len() != wanted.len() || self.routes != routes {
             let mut result = netlink::request(&messages::link_up(self.link.index));
             for address in wanted {
@@ -195,10 +258,11 @@ impl Interface {
         self.ipv6 = ipv6;
     }
 
-    /// Sets the MTU of the lease, even if that is not in use. Some drivers reset the link for a new MTU, which suspends
+    /// Sets the MTU of the settings, or that of the lease even if that is not in use. Some drivers reset the link for a new MTU, which suspends
     /// the lease, so the two would otherwise alternate forever.
     fn apply_mtu(&mut self) {
-        let mtu = self.dhcp.lease.as_ref().and_then(|lease| lease.mtu).map_or(self.default_mtu, u32::from);
+        let leased = self.dhcp.lease.as_ref().and_then(|lease| lease.mtu).map(u32::from);
+        let mtu = self.port.mtu.or(leased).unwrap_or(self.default_mtu);
         if std::mem::replace(&mut self.requested_mtu, mtu) == mtu {
             return;
         }
@@ -207,36 +271,43 @@ impl Interface {
         self.is_applied = false;
         match netlink::request(&messages::link_mtu(self.link.index, mtu)) {
             Ok(()) => log(format_args!("{}: MTU {mtu}", self.link.name)),
-            Err(error) => log(format_args!("{}: cannot use MTU {mtu}: {error}; check DHCP option 26", self.link.name)),
+            Err(error) => log(format_args!(
+                "{}: cannot use MTU {mtu}: {error}; check DHCP option 26 and board.yaml",
+                self.link.name
+            )),
         }
     }
 
-    /// Replaces the routes of the lease. One that the kernel rejects does not affect the others.
-    fn apply_routes(&mut self, wanted: Vec<Route>) {
+    /// Replaces the routes. One that the kernel rejects does not affect the others.
+    fn apply_routes(&mut self, wanted: Vec<AnyRoute>) {
         let link = &self.link;
-        let request = |change, route| netlink::request(&messages::route(change, link.index, route, link.metric()));
+        let request = |change, route| netlink::request(&messages::route(change, link.index, route, link.metric));
         for &route in self.routes.iter().filter(|route| !wanted.contains(route)) {
             let _ = request(Change::Remove, route);
         }
 
         for &route in &wanted {
             if let Err(error) = request(Change::Add, route) {
-                let Route { destination, prefix, .. } = route;
-                log(format_args!("{}: cannot route {destination}/{prefix}: {error}; check DHCP option 121", link.name));
+                let AnyRoute { destination, prefix, .. } = route;
+                log(format_args!(
+                    "{}: cannot route {destination}/{prefix}: {error}; check DHCP option 121 and board.yaml",
+                    link.name
+                ));
             }
         }
         self.routes = wanted;
     }
 
     fn add(&mut self, address: &Address) -> io::Result<()> {
-        let (index, metric) = (self.link.index, self.link.metric());
+        let (index, metric) = (self.link.index, self.link.metric);
         netlink::request(&messages::address(Change::Add, index, address, metric))?;
         if let (IpAddr::V4(ip), true) = (address.ip, self.link.has_carrier) {
             // Without the announcement, other hosts find the interface once their ARP entries have expired.
             let _ = packet::announce(&self.link, ip);
         }
         // Without a gateway the board is still reachable from its own subnet.
-        let route = |gateway| netlink::request(&messages::default_route(Change::Add, index, gateway, metric));
+        let route =
+            |gateway| netlink::request(&messages::default_route(Change::Add, index, gateway, self.default_metric()));
         let via = match address.gateway.map(|gateway| (gateway, route(gateway))) {
             Some((gateway, Ok(()))) => format!(" via {gateway}"),
             Some((gateway, Err(error))) => format!("; cannot use gateway {gateway}: {error}"),
@@ -255,6 +326,7 @@ impl Interface {
         let mut status = InterfaceStatus::default();
         status.name.clone_from(&self.link.name);
         (status.wireless, status.carrier) = (self.link.is_wireless, self.link.has_carrier);
+        (status.metered, status.unreachable) = (self.port.is_metered, self.verdict.is_unreachable);
         status.address = ipv4.map(Address::to_string);
         status.saved_lease = ipv4.is_some() && self.dhcp.lease.is_some() && !self.dhcp.has_reached_server;
         status.gateway = ipv4.and_then(|address| address.gateway).map(|gateway| gateway.to_string());

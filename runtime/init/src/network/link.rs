@@ -10,14 +10,17 @@ use crate::network::frames::Mac;
 const INTERFACES: &str = "/sys/class/net";
 /// `ARPHRD_CAN`.
 const CAN_TYPE: &str = "280";
-/// Route metrics of `eth0` and `wlan0`. The number in an interface's name is added.
+/// Route metrics of `eth0`, `wlan0` and a metered `usb0`. The number in an interface's name is added.
 const WIRED_METRIC: u32 = 100;
 const WIRELESS_METRIC: u32 = 600;
+const METERED_METRIC: u32 = 900;
+/// The drivers of the Ethernet ports that boards have on their internal USB.
+const BUILT_IN_USB: [&str; 2] = ["lan78xx", "smsc95xx"];
 /// `IFA_F_TENTATIVE` and `IFA_F_DADFAILED`.
 const UNUSABLE_FLAGS: u32 = 0x40 | 0x08;
 
 /// The state of an interface at one time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) name: String,
     /// The kernel's interface index. A re-enumerated interface has the same name, but a new index and no address.
@@ -27,6 +30,11 @@ pub(crate) struct Link {
     /// Whether it is a physical interface with Ethernet frames, which includes Wi-Fi and excludes CAN and tunnels.
     pub(crate) is_ethernet: bool,
     pub(crate) is_wireless: bool,
+    pub(crate) is_vlan: bool,
+    /// Whether it is a USB modem or an Ethernet adapter that is plugged in.
+    pub(crate) is_usb: bool,
+    /// The metric of the interface's routes. The kernel uses the route with the lowest.
+    pub(crate) metric: u32,
     /// Whether it can carry traffic. A Wi-Fi interface can once it has authenticated.
     pub(crate) has_carrier: bool,
     /// The kernel's count of carrier changes, which reveals a short interruption.
@@ -38,7 +46,7 @@ impl Link {
     pub(crate) fn all() -> Vec<Self> {
         let entries = fs::read_dir(INTERFACES).into_iter().flatten().flatten();
         let mut links: Vec<_> = entries.filter_map(|entry| Self::read(&entry.path())).collect();
-        links.sort_unstable_by(|a, b| (a.metric(), &a.name).cmp(&(b.metric(), &b.name)));
+        links.sort_unstable_by(|a, b| (a.metric, &a.name).cmp(&(b.metric, &b.name)));
         links
     }
 
@@ -55,23 +63,31 @@ impl Link {
         }
 
         let mac: Vec<u8> = text("address").split(':').filter_map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
-        Some(Self {
+        let target = |link: &str| fs::canonicalize(dir.join(link)).unwrap_or_default();
+        let is_built_in = BUILT_IN_USB.iter().any(|driver| target("device/driver").ends_with(driver));
+
+        let link = Self {
             name: dir.file_name()?.to_str()?.to_owned(),
             index: text("ifindex").parse().ok()?,
             mac: mac.try_into().unwrap_or_default(),
             mtu: text("mtu").parse().unwrap_or_default(),
             is_ethernet: text("type") == "1" && dir.join("device").exists(),
             is_wireless: dir.join("phy80211").exists(),
+            is_vlan: text("uevent").contains("DEVTYPE=vlan"),
+            is_usb: target("device/subsystem").ends_with("usb") && !is_built_in && !dir.join("phy80211").exists(),
+            metric: 0,
             // Some drivers never report an operational state.
             has_carrier: text("carrier") == "1" && matches!(text("operstate").as_str(), "up" | "unknown"),
             carrier_changes: text("carrier_changes").parse().unwrap_or_default(),
-        })
+        };
+        Some(Self { metric: link.default_metric(false), ..link })
     }
 
-    /// Returns the metric of the interface's routes. The kernel uses the route with the lowest.
-    pub(crate) fn metric(&self) -> u32 {
+    /// Returns the metric that the interface has unless its settings name one.
+    pub(crate) fn default_metric(&self, is_metered: bool) -> u32 {
         let number = self.name.trim_start_matches(|c: char| !c.is_ascii_digit()).parse::<u8>().unwrap_or(u8::MAX);
-        u32::from(number) + if self.is_wireless { WIRELESS_METRIC } else { WIRED_METRIC }
+        let kind = if self.is_wireless { WIRELESS_METRIC } else { WIRED_METRIC };
+        u32::from(number) + if is_metered { METERED_METRIC } else { kind }
     }
 
     /// Returns the usable IPv6 addresses, except link-local ones.
@@ -123,7 +139,7 @@ mod tests {
             fs::write(dir.join(file), text).expect("written");
         }
         let link = Link::read(&dir).expect("a link");
-        assert_eq!((link.has_carrier, link.metric()), (false, 601));
+        assert_eq!((link.has_carrier, link.metric), (false, 601));
         fs::write(dir.join("operstate"), "up\n").expect("written");
         assert!(Link::read(&dir).expect("a link").has_carrier);
     }

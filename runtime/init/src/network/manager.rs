@@ -5,14 +5,19 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender};
 use std::time::{Duration, Instant};
 
 use husk_node::host::uplink::{InterfaceStatus, NetworkStatus};
+use husk_util::internal::METERED_FILE;
 
 use super::address::Address;
 use super::interface::Interface;
+use super::ports::Selector;
+use super::reachability::{self, Plan};
 use super::settings::Settings;
-use super::{Event, selection};
+use super::trial::Trial;
+use super::{Event, messages, netlink, selection, wifi};
 use crate::journal::log;
 use crate::network::link::Link;
 use crate::network::resolv_conf::{self, ResolvConf};
+use crate::settings::{Proof, Working};
 use crate::system::progress::Step;
 use crate::time::Uplink;
 
@@ -24,6 +29,17 @@ const WARN_AFTER: Duration = Duration::from_secs(30);
 /// The state of the loop.
 pub(super) struct Manager {
     settings: Settings,
+    /// The settings with which these alternate during their trial.
+    other_settings: Option<Settings>,
+    trial: Trial,
+    working: Working,
+    /// Whether the settings in use have been saved as working during this boot.
+    is_saved: bool,
+    /// The thread that checks the uplinks, once there is any need, and its last plan.
+    checker: Option<Sender<Plan>>,
+    plan: Plan,
+    /// The reasons why VLANs could not be created, so that each is logged once.
+    vlan_errors: Vec<String>,
     /// The sender that DHCP clients use.
     events: SyncSender<Event>,
     time_client: Sender<Uplink>,
@@ -36,9 +52,39 @@ pub(super) struct Manager {
 }
 
 impl Manager {
-    pub(super) fn new(settings: Settings, events: SyncSender<Event>, time_client: Sender<Uplink>) -> Self {
-        let (interfaces, written_dns) = (Vec::new(), ResolvConf::default());
-        Self { settings, events, time_client, interfaces, wifi_error: None, written_dns, published: None }
+    /// `previous` are the settings that worked last, if they differ from `settings`.
+    pub(super) fn new(
+        settings: Settings,
+        previous: Option<Settings>,
+        mut working: Working,
+        events: SyncSender<Event>,
+        time_client: Sender<Uplink>,
+    ) -> Self {
+        if settings.check.trial_seconds == 0 {
+            working.proof = Proof::Local;
+        }
+        let trial = match &previous {
+            Some(_) if settings.check.trial_seconds > 0 => Trial::New(Instant::now() + trial_time(&settings)),
+            None if working.proof == Proof::Uplink => Trial::Settled,
+            _ => Trial::First,
+        };
+
+        Self {
+            settings,
+            other_settings: previous,
+            trial,
+            working,
+            is_saved: false,
+            checker: None,
+            plan: Plan::default(),
+            vlan_errors: Vec::new(),
+            events,
+            time_client,
+            interfaces: Vec::new(),
+            wifi_error: None,
+            written_dns: ResolvConf::default(),
+            published: None,
+        }
     }
 
     /// Handles events for as long as the board runs.
@@ -47,8 +93,12 @@ impl Manager {
         loop {
             let step = Step::start("network");
             let now = Instant::now();
-            let is_complete = self.scan(now);
+            self.advance_trial(now);
+            let has_vlans = self.create_vlans();
+            let is_complete = self.scan(now) && has_vlans;
             self.configure();
+            self.confirm_local();
+            self.plan_checks();
             self.interfaces.iter_mut().for_each(Interface::announce_hostname);
             self.write_dns();
             self.publish();
@@ -57,7 +107,8 @@ impl Manager {
             }
             let has_failed = !is_complete || self.interfaces.iter().any(|interface| interface.error.is_some());
             let retry = has_failed.then(|| now + RETRY_DELAY);
-            let wake = self.interfaces.iter().filter_map(Interface::next_expiry).chain(retry).chain(warn_at).min();
+            let expiries = self.interfaces.iter().filter_map(Interface::next_expiry);
+            let wake = expiries.chain(retry).chain(warn_at).chain(self.trial.deadline()).min();
             let timeout = wake.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
             drop(step);
 
@@ -77,12 +128,96 @@ impl Manager {
             }
             Event::Dhcp(index, report) => {
                 if let Some(interface) = self.find(index) {
-                    interface.dhcp = *report;
+                    interface.record_lease(*report);
                 }
             }
+            Event::Checked(index, has_answered) => self.record_check(index, has_answered),
             Event::Renamed => self.interfaces.iter_mut().for_each(|interface| interface.is_renamed = true),
             Event::Wifi(error) => self.wifi_error = error,
         }
+    }
+
+    fn record_check(&mut self, index: u32, has_answered: bool) {
+        let threshold = self.settings.check.threshold;
+        let Some(interface) = self.find(index).filter(|interface| interface.uplink().is_some()) else { return };
+        interface.record_check(has_answered, threshold);
+
+        let proof = if interface.port.is_metered { Proof::Metered } else { Proof::Uplink };
+        if has_answered {
+            self.confirm(proof);
+        }
+    }
+
+    /// A network without a gateway has nothing to check but its DHCP server.
+    fn confirm_local(&mut self) {
+        let has_uplink = self.interfaces.iter().any(|interface| interface.uplink().is_some());
+        if !self.settings.expects_uplink()
+            || (!has_uplink && self.interfaces.iter().any(Interface::has_confirmed_lease))
+        {
+            self.confirm(Proof::Local);
+        }
+    }
+
+    fn confirm(&mut self, proof: Proof) {
+        if proof < self.working.proof {
+            return;
+        }
+
+        let is_news = self.trial.confirm() || (self.is_saved && proof > self.working.proof);
+        if is_news && !wifi::uses_previous_network() {
+            self.working.save_current(proof);
+            self.is_saved = true;
+        }
+    }
+
+    fn advance_trial(&mut self, now: Instant) {
+        let Some(other) = &mut self.other_settings else { return };
+        let is_new = matches!(self.trial, Trial::New(_));
+        if !self.trial.advance(now, trial_time(if is_new { &self.settings } else { other })) {
+            return;
+        }
+
+        let previous = "the settings that worked last (network.check.trialSeconds: 0 prevents that)";
+        let which = if is_new { previous } else { "board.yaml again" };
+        log(format_args!("network: no uplink works; trying {which}"));
+        self.interfaces.drain(..).for_each(Interface::release);
+        std::mem::swap(&mut self.settings, other);
+    }
+
+    /// Passes the uplinks to the checker. A single one is checked only for the trial, or until it has its rank back.
+    fn plan_checks(&mut self) {
+        let mut uplinks: Vec<_> = self.interfaces.iter().filter_map(Interface::uplink).collect();
+        let has_unreachable = self.interfaces.iter().any(|interface| interface.verdict.is_unreachable);
+        if uplinks.len() < 2 && self.trial == Trial::Settled && !has_unreachable {
+            uplinks.clear();
+        }
+
+        let plan = Plan { settings: self.settings.check.clone(), uplinks };
+        if plan != self.plan && (self.checker.is_some() || !plan.uplinks.is_empty()) {
+            self.plan = plan;
+            let checker = self.checker.get_or_insert_with(|| reachability::start(self.events.clone()));
+            let _ = checker.send(self.plan.clone());
+        }
+    }
+
+    /// Creates the VLANs whose parents exist. Returns false if that fails.
+    fn create_vlans(&mut self) -> bool {
+        let mut errors = Vec::new();
+        for entry in &self.settings.entries {
+            let (Selector::Name(name), Some((id, parent))) = (&entry.selector, &entry.vlan) else { continue };
+            let links = Link::all();
+            let Some(parent) = links.iter().find(|link| parent.matches(link)) else { continue };
+
+            if !links.iter().any(|link| link.name == *name) {
+                let requests = [messages::link_up(parent.index), messages::add_vlan(name, parent.index, *id)];
+                let created = requests.iter().try_for_each(|request| netlink::request(request));
+                errors.extend(created.err().map(|error| format!("{name}: cannot create the VLAN: {error}")));
+            }
+        }
+
+        errors.iter().filter(|error| !self.vlan_errors.contains(error)).for_each(log);
+        self.vlan_errors = errors;
+        self.vlan_errors.is_empty()
     }
 
     fn find(&mut self, index: u32) -> Option<&mut Interface> {
@@ -93,13 +228,10 @@ impl Manager {
     /// disappeared is dropped with its DHCP client.
     fn scan(&mut self, now: Instant) -> bool {
         let (mut known, mut is_complete) = (std::mem::take(&mut self.interfaces), true);
-        for link in self.settings.select(Link::all()) {
+        for (link, port) in self.settings.select(Link::all()) {
             let interface = match known.iter().position(|interface| interface.link.index == link.index) {
                 Some(position) => Ok(known.swap_remove(position)),
-                None => {
-                    let events = self.settings.uses_dhcp.then(|| self.events.clone());
-                    Interface::new(Link { has_carrier: false, ..link.clone() }, events)
-                }
+                None => Interface::new(Link { has_carrier: false, ..link.clone() }, port, &self.events),
             };
             match interface {
                 Ok(mut interface) => {
@@ -117,11 +249,14 @@ impl Manager {
 
     /// Gives each interface the addresses that it should have.
     fn configure(&mut self) {
-        let (interfaces, static_addresses) = (&mut self.interfaces, &self.settings.static_addresses);
-        let has_carrier: Vec<bool> = interfaces.iter().map(|it| it.link.has_carrier).collect();
+        let interfaces = &mut self.interfaces;
         let is_confirmed: Vec<bool> = interfaces.iter().map(|it| it.link.has_carrier && it.dhcp.is_confirmed).collect();
-        let current = interfaces.iter().position(|it| it.assigned.iter().any(|one| static_addresses.contains(one)));
-        let holder = selection::static_holder(&has_carrier, current);
+
+        let sharing: Vec<&Interface> = interfaces.iter().filter(|it| it.port.is_shared).collect();
+        let has_carrier: Vec<bool> = sharing.iter().map(|it| it.link.has_carrier).collect();
+        let current =
+            sharing.iter().position(|it| it.assigned.iter().any(|one| it.port.addressing.addresses.contains(one)));
+        let holder = sharing.get(selection::static_holder(&has_carrier, current)).map(|it| it.link.index);
 
         let leased = |interface: &Interface| interface.dhcp.lease.as_ref().map(|lease| lease.address);
         let mut in_use = Vec::new();
@@ -130,32 +265,35 @@ impl Manager {
             in_use.extend(leased(interface).filter(|_| interface.uses_routes));
         }
 
-        let wanted = |position: usize, interface: &Interface| -> Vec<Address> {
+        let wanted = |interface: &Interface| -> Vec<Address> {
             let lease = match leased(interface) {
                 Some(address) if interface.uses_routes => Some(address),
                 Some(address) if interface.link.has_carrier => selection::subnet_only(address, &in_use),
                 _ => None,
             };
-            let fixed = static_addresses.iter().copied().filter(|_| position == holder);
+            let Interface { port, link, .. } = interface;
+            let fixed = port.addressing.addresses.iter().filter(|_| !port.is_shared || Some(link.index) == holder);
+            // A gateway behind a dead link must not attract traffic.
+            let fixed =
+                fixed.map(|address| Address { gateway: address.gateway.filter(|_| link.has_carrier), ..*address });
             lease.into_iter().chain(fixed).collect()
         };
         // An address that moves is removed first, so that it never conflicts with itself.
         for step in [Interface::withdraw, Interface::apply] {
-            for (position, interface) in interfaces.iter_mut().enumerate() {
-                let addresses = wanted(position, interface);
+            for interface in interfaces.iter_mut() {
+                let addresses = wanted(interface);
                 step(interface, &addresses);
             }
         }
     }
 
-    /// Returns the interfaces that have a link, or all of them if none has. Those whose lease yields to another are last.
+    /// Returns the interfaces that have a link, or all of them if none has. Those that yield to another are last.
     fn active(&self) -> impl Iterator<Item = &Interface> {
         let has_any = self.interfaces.iter().any(|interface| interface.link.has_carrier);
-        let active = self.interfaces.iter().filter(move |interface| interface.link.has_carrier || !has_any);
-        active
-            .clone()
-            .filter(|interface| interface.uses_routes)
-            .chain(active.filter(|interface| !interface.uses_routes))
+        let mut active: Vec<_> =
+            self.interfaces.iter().filter(|interface| interface.link.has_carrier || !has_any).collect();
+        active.sort_by_key(|interface| (interface.verdict.is_unreachable, !interface.uses_routes));
+        active.into_iter()
     }
 
     fn write_dns(&mut self) {
@@ -194,6 +332,9 @@ impl Manager {
             if let Err(error) = state.0.publish() {
                 log(format_args!("cannot publish the state of the network: {error}"));
             }
+            let is_metered =
+                state.0.interfaces.iter().any(|it| it.metered && Some(&it.name) == state.0.uplink.as_ref());
+            let _ = if is_metered { std::fs::write(METERED_FILE, "") } else { std::fs::remove_file(METERED_FILE) };
             let _ = self.time_client.send(Uplink { is_up: state.0.has_uplink(), servers: state.1.clone() });
             self.published = Some(state);
         }
@@ -210,8 +351,13 @@ impl Manager {
     }
 }
 
-/// Returns the first interface with a link and an address. One with an IPv4 gateway takes precedence.
+/// Returns the first interface with a link and an address. One with a gateway that answers takes precedence.
 fn uplink(interfaces: &[InterfaceStatus]) -> Option<String> {
     let usable = interfaces.iter().filter(|it| it.carrier && (it.address.is_some() || !it.ipv6.is_empty()));
-    usable.min_by_key(|it| it.gateway.is_none()).map(|it| it.name.clone())
+    usable.min_by_key(|it| (it.gateway.is_none(), it.unreachable)).map(|it| it.name.clone())
+}
+
+/// Returns the time for which new settings are tried. It leaves room for a DHCP lease and a check.
+fn trial_time(new: &Settings) -> Duration {
+    Duration::from_secs(new.check.trial_seconds.max(10).into())
 }

@@ -3,10 +3,11 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use super::address::{Address, Route};
+use super::address::{Address, AnyRoute};
 
 const HEADER_SIZE: usize = 16;
 const NLMSG_ERROR: u16 = 2;
+const RTM_NEWLINK: u16 = 16;
 const RTM_SETLINK: u16 = 19;
 const RTM_NEWADDR: u16 = 20;
 const RTM_NEWROUTE: u16 = 24;
@@ -16,7 +17,13 @@ const RTM_NEWNDUSEROPT: u16 = 68;
 const REQUEST: u16 = 0x1 | 0x4;
 const NLM_F_CREATE: u16 = 0x400;
 const IFF_UP: u32 = 1;
+const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
+const IFLA_LINK: u16 = 5;
+const IFLA_LINKINFO: u16 = 18;
+const IFLA_INFO_KIND: u16 = 1;
+const IFLA_INFO_DATA: u16 = 2;
+const IFLA_VLAN_ID: u16 = 1;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_BROADCAST: u16 = 4;
@@ -54,6 +61,24 @@ pub(super) fn link_mtu(index: u32, mtu: u32) -> Vec<u8> {
     message(RTM_SETLINK, 0, &body)
 }
 
+/// Returns the request that creates a VLAN on the interface `parent`.
+pub(super) fn add_vlan(name: &str, parent: u32, id: u16) -> Vec<u8> {
+    let (mut tag, mut info, mut body) = (Vec::new(), Vec::new(), vec![0; 16]);
+    attribute(&mut tag, IFLA_VLAN_ID, &id.to_ne_bytes());
+    attribute(&mut info, IFLA_INFO_KIND, b"vlan\0");
+    attribute(&mut info, IFLA_INFO_DATA, &tag);
+
+    attribute(&mut body, IFLA_IFNAME, format!("{name}\0").as_bytes());
+    attribute(&mut body, IFLA_LINK, &parent.to_ne_bytes());
+    attribute(&mut body, IFLA_LINKINFO, &info);
+    request(Change::Add, RTM_NEWLINK, &body)
+}
+
+/// Returns the request that removes a virtual interface.
+pub(super) fn remove_link(index: u32) -> Vec<u8> {
+    request(Change::Remove, RTM_NEWLINK, [0, index, 0, 0].map(u32::to_ne_bytes).as_flattened())
+}
+
 /// Returns the request for an address. `metric` applies to the route to its subnet.
 pub(super) fn address(change: Change, index: u32, address: &Address, metric: u32) -> Vec<u8> {
     let (family, ip) = encode(address.ip);
@@ -74,9 +99,9 @@ pub(super) fn default_route(change: Change, index: u32, gateway: IpAddr, metric:
     route_to(change, index, (any, 0), Some(gateway), metric)
 }
 
-/// Returns the request for a route of a lease.
-pub(super) fn route(change: Change, index: u32, route: Route, metric: u32) -> Vec<u8> {
-    route_to(change, index, (route.destination.into(), route.prefix), route.gateway.map(IpAddr::V4), metric)
+/// Returns the request for a route.
+pub(super) fn route(change: Change, index: u32, route: AnyRoute, metric: u32) -> Vec<u8> {
+    route_to(change, index, (route.destination, route.prefix), route.gateway, metric)
 }
 
 fn route_to(change: Change, index: u32, (ip, prefix): (IpAddr, u8), gateway: Option<IpAddr>, metric: u32) -> Vec<u8> {
@@ -101,10 +126,11 @@ fn encode(ip: IpAddr) -> (u8, Vec<u8>) {
     }
 }
 
-/// Appends an attribute. The length of the value must be a multiple of four.
+/// Appends an attribute and its padding.
 fn attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
     body.extend([4 + value.len() as u16, kind].map(u16::to_ne_bytes).as_flattened());
     body.extend(value);
+    body.resize(body.len().next_multiple_of(4), 0);
 }
 
 /// Completes a request. Each `RTM_DEL*` type follows its `RTM_NEW*` type.

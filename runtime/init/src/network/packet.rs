@@ -98,10 +98,15 @@ pub(crate) fn announce(link: &Link, ip: Ipv4Addr) -> io::Result<()> {
 
 /// Returns another host of the link that uses the address, if one answers.
 pub(crate) fn probe(link: &Link, ip: Ipv4Addr) -> io::Result<Option<Mac>> {
+    resolve(link, Ipv4Addr::UNSPECIFIED, ip)
+}
+
+/// Like [`probe`], for an interface that has the address `own`.
+pub(crate) fn resolve(link: &Link, own: Ipv4Addr, ip: Ipv4Addr) -> io::Result<Option<Mac>> {
     let socket = open()?;
     bind(&socket, link, ARP)?;
     for _ in 0..PROBES {
-        broadcast(link, ARP, &frames::arp_request(link.mac, Ipv4Addr::UNSPECIFIED, ip))?;
+        broadcast(link, ARP, &frames::arp_request(link.mac, own, ip))?;
         let host = receive(&socket, PROBE_INTERVAL, |packet| frames::conflicting_host(packet, link.mac, ip))?;
         if host.is_some() {
             return Ok(host);

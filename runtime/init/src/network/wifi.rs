@@ -7,6 +7,7 @@ use std::io::{self, BufRead as _, BufReader};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::thread;
 use std::time::Duration;
@@ -33,12 +34,19 @@ const RESTART_DELAY: Duration = Duration::from_secs(10);
 const SEARCHING: &str =
     "searching for the network; if this lasts, check wifi.ssid, wifi.country and that it offers WPA2";
 
+static USES_PREVIOUS: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether the supplicant has connected to the network that worked last, in place of the configured one.
+pub(crate) fn uses_previous_network() -> bool {
+    USES_PREVIOUS.load(Ordering::Relaxed)
+}
+
 /// Starts a thread that keeps the supplicant running, and that sends an event whenever its state changes.
-pub(crate) fn start(wifi: &Wifi, events: SyncSender<Event>) {
-    let wifi = wifi.clone();
+pub(crate) fn start(wifi: &Wifi, previous: Option<&Wifi>, events: SyncSender<Event>) {
+    let (wifi, previous) = (wifi.clone(), previous.cloned());
     thread::spawn(move || {
         let mut reporter = Reporter { events, error: None };
-        if let Err(error) = write_config(&wifi) {
+        if let Err(error) = write_config(&wifi, previous.as_ref()) {
             return reporter.report(Some(error));
         }
         modules::load(MODULE_ORDER);
@@ -71,11 +79,17 @@ impl Reporter {
     }
 }
 
-fn write_config(wifi: &Wifi) -> Result<(), String> {
+fn write_config(wifi: &Wifi, previous: Option<&Wifi>) -> Result<(), String> {
     if !Path::new(SUPPLICANT).exists() {
-        return Err("this image has no supplicant; build it with `cargo xtask boards build --wifi`".into());
+        return Err("this image has no supplicant; use the kit with Wi-Fi, or `cargo xtask boards build --wifi`".into());
     }
-    let config = wifi.supplicant_config()?;
+    let fallback = previous.and_then(|previous| previous.supplicant_config().ok());
+    let fallback =
+        fallback.map(|config| config.replace("network={\n", "network={\nid_str=\"previous\"\npriority=-1\n"));
+    let config = match (wifi.supplicant_config(), fallback) {
+        (Ok(config), fallback) => fallback.unwrap_or_default() + &config,
+        (Err(error), fallback) => fallback.inspect(|_| log(format_args!("Wi-Fi: {error}"))).ok_or(error)?,
+    };
     let written =
         DirBuilder::new().recursive(true).mode(0o700).create(CONFIG_DIR).and_then(|()| fs::write(CONFIG, config));
     written.map_err(|error| format!("{CONFIG}: {error}"))
@@ -108,6 +122,9 @@ fn supervise(interface: &str, reporter: &mut Reporter) -> io::Result<String> {
     let lines = child.stdout.take().into_iter().flat_map(|output| BufReader::new(output).split(b'\n'));
     for line in lines.map_while(Result::ok) {
         last_line = String::from_utf8_lossy(&line).into_owned();
+        if state(&last_line) == Some(Ok(())) {
+            USES_PREVIOUS.store(last_line.contains("id_str=previous"), Ordering::Relaxed);
+        }
         // Each failed attempt ends with a disconnection, which must not hide its cause.
         if let Some(state) = state(&last_line).filter(|state| *state != Err(SEARCHING) || reporter.error.is_none()) {
             reporter.report(state.err().map(str::to_owned));

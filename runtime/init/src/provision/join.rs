@@ -28,13 +28,18 @@ pub(crate) fn from_data_partition(config: &Path) {
     if !file.exists() {
         return;
     }
-    name_board(config);
-    let status = child::start(&mut command(&file, config)).and_then(|mut child| child.wait().ok());
+    let status = child::start(&mut prepare(&file, config)).and_then(|mut child| child.wait().ok());
     if status.is_some_and(|status| status.success()) {
         // A file that cannot be removed only causes another certificate request at the next boot.
         let _ = fs::remove_file(file);
         rustix::fs::sync();
     }
+}
+
+/// Names the board before its agent has started, and returns the command that submits a file.
+pub(crate) fn prepare(file: &Path, config: &Path) -> Command {
+    name_board(config);
+    command(file, config)
 }
 
 /// Returns whether a board is in service without a cluster: it has manifests, bundled pods or API credentials.

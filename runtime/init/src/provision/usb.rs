@@ -13,6 +13,7 @@ use crate::journal::log;
 use crate::paths::DATA;
 use crate::provision::join;
 use crate::settings::UsbJoin;
+use crate::storage::card::Card;
 use crate::storage::disks;
 use crate::system::progress::Step;
 use crate::system::{child, modules};
@@ -39,13 +40,15 @@ pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin, restart_agent: impl Fn()
         // Let the pods start first.
         thread::sleep(POLL_INTERVAL);
         modules::load(modules::USB_ORDER);
+        let own = Card::find();
         let (mut known, started) = (Vec::new(), Instant::now());
         loop {
             let _step = Step::with_timeout("USB", IMPORT_TIMEOUT);
             // Another drive may have received the same name since the last poll, but its device file has a new inode.
             let with_inode = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
-            let present: Vec<_> =
-                disks::all().into_iter().filter(|disk| disks::is_on_usb(disk)).filter_map(with_inode).collect();
+            let is_drive =
+                |disk: &PathBuf| disks::is_on_usb(disk) && own.as_ref().is_none_or(|card| !card.contains(disk));
+            let present: Vec<_> = disks::all().into_iter().filter(is_drive).filter_map(with_inode).collect();
             present
                 .iter()
                 .filter(|disk| !known.contains(*disk))

@@ -1,15 +1,15 @@
 //! Grows the data partition and its file system to fill the card.
 //!
-//! The partition table changes with one write of a sector, and the kernel journals the resize. Whatever a power cut
+//! The partition table stays valid after each write, and the kernel journals the resize. Whatever a power cut
 //! interrupts is continued at the next boot.
 
 use std::fs::File;
 use std::path::Path;
 use std::{io, thread};
 
-use husk_slots::layout::PartitionTable;
-use husk_slots::{Disk as _, SECTOR_SIZE};
-use rustix::ioctl::{NoArg, Opcode, ioctl, opcode};
+use husk_slots::SECTOR_SIZE;
+use husk_slots::internal::Partitions;
+use rustix::ioctl::{NoArg, Opcode, Updater, ioctl, opcode};
 
 use crate::journal::log;
 use crate::paths::DATA;
@@ -19,32 +19,61 @@ use crate::system::watchdog::Watchdog;
 
 /// `BLKRRPART` of linux/fs.h.
 const REREAD_PARTITIONS: Opcode = opcode::none(0x12, 95);
+/// `BLKPG` and `BLKPG_RESIZE_PARTITION` of linux/blkpg.h.
+const CHANGE_PARTITION: Opcode = opcode::none(0x12, 105);
+const RESIZE: i32 = 3;
 /// Minimum number of bytes by which a file system grows. The kernel omits a last block group that has no room for its
 /// own metadata, so a smaller remainder would be retried at every boot.
 const MIN_GROWTH: u64 = 16 << 20;
 
-/// Extends a partition to the end of its disk, if it is the last one in a master boot record. No partition of the disk
-/// may be in use.
+/// `struct blkpg_ioctl_arg`.
+#[repr(C)]
+struct Request {
+    operation: i32,
+    flags: i32,
+    length: i32,
+    partition: *mut NewSize,
+}
+
+/// `struct blkpg_partition`.
+#[repr(C)]
+struct NewSize {
+    start: u64,
+    length: u64,
+    number: i32,
+    names: [u8; 128],
+}
+
+/// Extends a partition to the end of its disk, if it is the last one.
 pub(crate) fn partition(device: &Path) {
     let Some(disk) = disks::parent(device) else { return };
     let (Some(start), Some(size)) = (disks::bytes(device, "start"), disks::bytes(&disk, "size")) else { return };
     // The table counts in the disk's own sectors.
     if disks::attribute(&disk, "queue/logical_block_size") == Some(SECTOR_SIZE)
-        && let Err(error) = rewrite_table(&disk, start, size)
+        && let Err(error) = rewrite_table(&disk, device, start, size)
     {
         log(format_args!("{}: cannot grow the partition: {error}", device.display()));
     }
 }
 
-fn rewrite_table(disk: &Path, start: u64, disk_size: u64) -> io::Result<()> {
+fn rewrite_table(disk: &Path, device: &Path, start: u64, disk_size: u64) -> io::Result<()> {
     let disk = File::options().read(true).write(true).open(disk)?;
-    let Some(mut table) = PartitionTable::parse(disk.read_sector(0)?) else { return Ok(()) };
-    if table.grow(start, disk_size) {
-        disk.write_sector(0, table.as_sector())?;
-        // SAFETY: this request has no argument.
-        unsafe { ioctl(&disk, NoArg::<{ REREAD_PARTITIONS }>::new()) }?;
+    if !husk_slots::internal::grow(&disk, start, disk_size)? {
+        return Ok(());
     }
-    Ok(())
+
+    // The kernel reads a whole table only while no partition is mounted, and the slot may be.
+    let Some(data) = Partitions::read(&disk, disk_size).map(|card| card.data).filter(|data| data.range.start == start)
+    else {
+        // SAFETY: this request has no argument.
+        return Ok(unsafe { ioctl(&disk, NoArg::<{ REREAD_PARTITIONS }>::new()) }?);
+    };
+    let number = disks::attribute(device, "partition").unwrap_or_default() as i32;
+    let mut partition = NewSize { start, length: data.size(), number, names: [0; _] };
+    let mut request =
+        Request { operation: RESIZE, flags: 0, length: size_of::<NewSize>() as i32, partition: &raw mut partition };
+    // SAFETY: both structs have the kernel's layout, and are valid during the call.
+    Ok(unsafe { ioctl(&disk, Updater::<CHANGE_PARTITION, _>::new(&mut request)) }?)
 }
 
 /// Extends the mounted ext4 file system to the end of its device. The agent starts afterwards, so that it reports the

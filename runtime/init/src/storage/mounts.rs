@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use rustix::mount::{MountFlags, UnmountFlags, mount};
 
 use crate::journal::{self, log};
-use crate::paths::DATA;
+use crate::paths::{DATA, PARTITION};
 use crate::settings::Data;
 use crate::storage::superblock::Superblock;
-use crate::storage::{disks, grow, repair, slots};
+use crate::storage::{card, disks, grow, repair};
 use crate::system::watchdog::Watchdog;
 use crate::time::clock;
 
@@ -33,6 +33,9 @@ const SYSTEM: &[(&str, &str, &str, &str)] = &[
 /// Mount flags of the data partition and of its replacements.
 const DATA_FLAGS: MountFlags = MountFlags::NOATIME.union(MountFlags::NOSUID).union(MountFlags::NODEV);
 
+/// Mount point of a partition that is under an overlay.
+pub(crate) const READ_ONLY_CARD: &str = "/run/card";
+
 /// Mount point of pstore, where the kernel saves its log when it crashes.
 const PSTORE: &str = "/sys/fs/pstore";
 
@@ -48,6 +51,12 @@ pub(crate) fn system() {
         {
             log(format_args!("{mount_point}: cannot mount {kind}: {error}"));
         }
+    }
+
+    // Released images give the header's bus of a Pi 4 this name, because they number the buses of HDMI first.
+    let alias = |name: &str| fs::read(Path::new("/proc/device-tree/aliases").join(name)).ok();
+    if alias("i2c20").is_some_and(|path| path.starts_with(b"/soc/i2c@7ef04500")) && alias("i2c3").is_none() {
+        let _ = std::os::unix::fs::symlink("i2c-1", "/dev/i2c-3");
     }
 }
 
@@ -81,12 +90,17 @@ pub(crate) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
     let _ = fs::create_dir_all(DATA);
     let (name, kind) = (&data.device, data.file_system.as_str());
     let deadline = Instant::now() + Duration::from_secs(data.wait_seconds);
-    while disks::find(name).is_none() && Instant::now() < deadline {
+    // Another disk may have the same label, and a card with a settings partition is known to have its own data.
+    let on_new_card =
+        || card::partition(|all| all.settings.as_ref().map(|_| &all.data)).filter(|_| name.starts_with("LABEL="));
+    let find = || on_new_card().or_else(|| disks::find(name));
+    while find().is_none() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(50));
         watchdog.report_progress();
     }
+
     // A damaged superblock has no label, but e2fsck can restore it from a copy.
-    let device = disks::find(name).or_else(|| name.starts_with("LABEL=").then(slots::data_partition).flatten());
+    let device = find().or_else(|| card::partition(|all| Some(&all.data)).filter(|_| name.starts_with("LABEL=")));
     let mounted = match &device {
         Some(device) => mount_partition(device, kind, watchdog),
         None => {
@@ -96,12 +110,23 @@ pub(crate) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
     };
     repair::remove_program();
     if matches!(mounted, Mounted::Memory | Mounted::Damaged) {
-        report_problem("no data partition: changes are kept in memory and will be lost at power-off");
-        if let Err(error) = mount("tmpfs", DATA, "tmpfs", DATA_FLAGS, Some(c"mode=0755,size=50%")) {
-            log(format_args!("{DATA}: cannot mount tmpfs: {error}"));
-        }
+        mount_memory("no data partition");
     }
     mounted
+}
+
+fn mount_memory(cause: &str) {
+    report_problem(&format!("{cause}: changes are kept in memory and will be lost at power-off"));
+    if let Err(error) = mount("tmpfs", DATA, "tmpfs", DATA_FLAGS, Some(c"mode=0755,size=50%")) {
+        log(format_args!("{DATA}: cannot mount tmpfs: {error}"));
+    }
+}
+
+/// Replaces a partition whose encrypted data cannot be opened, so that nothing is written to it in the clear.
+pub(crate) fn replace_locked(data: Mounted, cause: &str) -> Mounted {
+    let _ = rustix::mount::unmount(DATA, UnmountFlags::DETACH);
+    mount_memory(&format!("the data is locked ({cause})"));
+    if data == Mounted::Damaged { data } else { Mounted::Memory }
 }
 
 /// Mounts a partition read-write, or else read-only.
@@ -163,11 +188,11 @@ fn report_problem(message: &str) {
 /// Mounts a read-only partition, such as a worn-out SD card, under a tmpfs overlay, because the agent cannot run
 /// without writing.
 fn mount_with_overlay(device: &Path, kind: &str, flags: MountFlags) -> std::io::Result<()> {
-    ["/run/card", "/run/changes"].into_iter().try_for_each(fs::create_dir_all)?;
+    [READ_ONLY_CARD, "/run/changes"].into_iter().try_for_each(fs::create_dir_all)?;
     let read_only = flags | MountFlags::RDONLY;
     // After a power cut the file system journal needs replaying, which also requires writes.
-    mount(device, "/run/card", kind, read_only, None)
-        .or_else(|_| mount(device, "/run/card", kind, read_only, c"norecovery"))?;
+    mount(device, READ_ONLY_CARD, kind, read_only, None)
+        .or_else(|_| mount(device, READ_ONLY_CARD, kind, read_only, c"norecovery"))?;
     mount("tmpfs", "/run/changes", "tmpfs", flags, c"mode=0755,size=50%")?;
     ["/run/changes/upper", "/run/changes/work"].into_iter().try_for_each(fs::create_dir)?;
     let layers = c"lowerdir=/run/card,upperdir=/run/changes/upper,workdir=/run/changes/work,redirect_dir=on";
@@ -215,6 +240,7 @@ pub(crate) fn close(data: Mounted) {
     if data != Mounted::Partition {
         return;
     }
+    let _ = rustix::mount::unmount(PARTITION, UnmountFlags::empty());
     // A file may still be open. Then remount read-only, which flushes the data and prevents further writes.
     if rustix::mount::unmount(DATA, UnmountFlags::empty()).is_err() {
         let read_only = MountFlags::RDONLY;

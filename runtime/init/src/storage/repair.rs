@@ -14,7 +14,7 @@ use std::time::Duration;
 use rustix::fs::{Advice, fadvise};
 
 use crate::journal::{self, log};
-use crate::paths::DATA;
+use crate::paths::{self, DATA};
 use crate::system::modules;
 use crate::system::watchdog::Watchdog;
 
@@ -89,7 +89,7 @@ pub(crate) fn record_boot(was_damaged: bool) -> Result<(), String> {
         thread::spawn(move || {
             thread::sleep(RESET_AFTER);
             if !journal::is_unwritable() {
-                let _ = history.after_boot(false).write(&path);
+                let _ = history.after_boot(false).write(&paths::partition_root().join(HISTORY));
             }
         });
     }

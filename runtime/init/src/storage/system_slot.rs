@@ -1,4 +1,4 @@
-//! Access to the files of a slot. The compiler is kept there, because a file in the initramfs would always occupy RAM.
+//! Access to the files of a slot. The compiler and most modules are kept there, because a file in the initramfs would always occupy RAM.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,11 +9,15 @@ use std::time::Duration;
 
 use husk_engine::internal::{COMPILER_PROGRAM, installed_compiler};
 use husk_update::Slot;
-use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount};
 
 use crate::journal::log;
-use crate::storage::{disks, slots};
+use crate::settings;
+use crate::storage::{card, disks};
+use crate::system::modules::{self, Devices};
+use crate::system::power::Power;
 use crate::system::progress::Step;
+use crate::system::watchdog::Watchdog;
 
 /// Mount point of the running slot. The symlink to the compiler in the initramfs points into it.
 const RUNNING: &str = "/boot";
@@ -22,12 +26,15 @@ const OTHER: &str = "/run/other-slot";
 /// The volume label of a slot, and its offset in a FAT16 file system.
 const LABEL: &[u8; 11] = b"HUSK-SLOT  ";
 const LABEL_OFFSET: u64 = 43;
+/// Delay before drivers are loaded that no pod waits for.
+const ON_DEMAND_DELAY: Duration = Duration::from_secs(3);
 /// Interval at which a failed mount is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Mounts the running slot if the image has a compiler. A failed mount is retried in the background.
-pub(crate) fn mount_running() {
-    if installed_compiler().is_none() {
+/// Mounts the running slot if the image has files there, and loads drivers from it. A failed mount is retried in the
+/// background.
+pub(crate) fn mount_running(watchdog: &Watchdog) {
+    if installed_compiler().is_none() && card::booted_slot().is_none() {
         return;
     }
 
@@ -36,22 +43,59 @@ pub(crate) fn mount_running() {
         let device = running_device().ok_or_else(|| io::Error::other("no disk holds it"))?;
         mount_read_only(&device, RUNNING)
     };
-    let Err(error) = attempt() else { return };
+    let mounted = attempt();
+    if settings::is_verified() {
+        require_intact(watchdog);
+    }
+    let Err(error) = mounted else { return load_drivers() };
 
     log(format_args!("cannot mount the slot with the compiler: {error}; only precompiled code runs meanwhile"));
+    // The agent may have a mount namespace of its own by then.
+    let _ = mount_change("/", MountPropagationFlags::SHARED);
     thread::spawn(move || {
         while attempt().is_err() {
             thread::sleep(RETRY_INTERVAL);
         }
         log("mounted the slot with the compiler");
+        load_drivers();
     });
+}
+
+fn load_drivers() {
+    let mut devices = Devices::default();
+    modules::serve_requests();
+    if !modules::has_early_drivers() {
+        // The image has listed all that its pods need at boot.
+        return modules::watch_devices(devices, ON_DEMAND_DELAY);
+    }
+
+    devices.load_drivers();
+    modules::remove_early_drivers();
+    modules::watch_devices(devices, Duration::ZERO);
+}
+
+/// Resets the board unless each file in the slot has the digest that the signed system lists. That ends a trial.
+fn require_intact(watchdog: &Watchdog) {
+    let listed = fs::read_to_string(settings::DIGESTS).unwrap_or_default();
+    let is_intact = |(digest, name): &(&str, &str)| {
+        watchdog.report_progress();
+        fs::read(Path::new(RUNNING).join(name))
+            .is_ok_and(|content| husk_images::internal::digest(&content).hex() == *digest)
+    };
+
+    if let Some((_, name)) = listed.lines().filter_map(|line| line.split_once("  ")).find(|entry| !is_intact(entry)) {
+        log(format_args!("the slot's {name} is not the signed one; refusing to boot. Write a new image to the card"));
+        thread::sleep(RETRY_INTERVAL);
+        Power::Reboot.switch();
+    }
 }
 
 /// Opens the compiler in the slot that is not running. Returns `None` if that system has no separate compiler.
 ///
 /// The slot is unmounted when the file is closed, even if this process is killed, so that a later update can overwrite it.
 pub(crate) fn open_compiler(slot: Slot) -> io::Result<Option<File>> {
-    let device = slots::partition(slot).ok_or_else(|| io::Error::other("the card has no such partition"))?;
+    let device = card::partition(|all| Some(all.slot(slot)))
+        .ok_or_else(|| io::Error::other("the card has no such partition"))?;
     // A process that was killed here has left its mount behind, with a cache of the slot's earlier content.
     let _ = unmount(OTHER, UnmountFlags::DETACH);
     mount_read_only(&device, OTHER)?;
@@ -66,8 +110,8 @@ pub(crate) fn open_compiler(slot: Slot) -> io::Result<Option<File>> {
 
 /// Returns the partition from which the board booted. An emulator that starts the kernel directly has a disk instead.
 fn running_device() -> Option<PathBuf> {
-    if let Some(slot) = slots::booted_slot() {
-        return slots::partition(slot);
+    if let Some(slot) = card::booted_slot() {
+        return card::partition(|all| Some(all.slot(slot)));
     }
 
     // Anyone can plug in a USB drive, and the compiler's output runs unchecked.

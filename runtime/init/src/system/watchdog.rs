@@ -57,6 +57,13 @@ impl Watchdog {
         watchdog
     }
 
+    /// Loads the kernel's own watchdog if no driver has found one.
+    pub(crate) fn provide_device(&self) {
+        if !settings::Watchdog::default().device.exists() {
+            super::modules::request(&["softdog".into()]);
+        }
+    }
+
     /// Opens the device if it already exists. Its driver may still be waiting for another driver.
     pub(crate) fn arm(&self, board: &settings::Watchdog) {
         let _ = self.open(board);

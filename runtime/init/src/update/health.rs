@@ -42,6 +42,12 @@ pub(super) fn observe(socket: &Path) -> Observation {
     Observation { pods, checks }
 }
 
+/// Returns the agent's own Node, if it responds.
+pub(crate) fn local_node() -> Option<Value> {
+    let mut list: Value = serde_json::from_slice(&get(&super::host::agent_socket(), "/api/v1/nodes")?).ok()?;
+    list.pointer_mut("/items/0").map(Value::take)
+}
+
 /// Returns whether an interface has a link and an address. A saved lease does not count, because it would let a system
 /// with a broken DHCP client pass its trial.
 fn is_connected(interface: &uplink::InterfaceStatus) -> bool {
@@ -61,7 +67,7 @@ fn get(socket: &Path, path: &str) -> Option<Vec<u8>> {
 
 /// Returns whether a neighbour is reachable. Unlike a ping, ARP is not filtered, and it also proves that an interface
 /// with a static address can send and receive.
-fn responds_to_arp(neighbour: Ipv4Addr) -> bool {
+pub(crate) fn responds_to_arp(neighbour: Ipv4Addr) -> bool {
     // Any packet makes the kernel resolve the address.
     let _ =
         UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| socket.send_to(&[], (neighbour, DISCARD_PORT)));

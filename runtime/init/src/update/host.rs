@@ -14,7 +14,11 @@ use husk_update::{
 };
 
 use crate::journal::log;
-use crate::paths::{CONFIG, DATA};
+use crate::paths::DATA;
+use crate::settings;
+
+/// The file through which process 1 tells the workers that `update.downloadWhenMetered` is set.
+pub(super) const METERED_DOWNLOADS: &str = "/run/husk-update/download-when-metered";
 
 /// The parts of an [`Updater`] for this board.
 pub(super) struct System {
@@ -45,8 +49,11 @@ pub(super) fn agent_data_dir() -> PathBuf {
 
 /// Returns the configuration that process 1 chooses for the agent.
 pub(super) fn configuration() -> Configuration {
-    let custom = Configuration::read(&Path::new(DATA).join("config.yaml"));
-    custom.or_else(|_| Configuration::read(Path::new(CONFIG))).unwrap_or_default()
+    Configuration::read(&settings::agent_config(&drop)).unwrap_or_default()
+}
+
+pub(super) fn agent_socket() -> PathBuf {
+    configuration().husk.socket.unwrap_or_else(husk_agent::default_socket)
 }
 
 /// Returns the number of bytes that must stay free of a resource with `capacity` bytes, or else pods are evicted.
@@ -106,7 +113,7 @@ impl Host for BoardHost {
     }
 
     fn observe(&self) -> Observation {
-        super::health::observe(&configuration().husk.socket.unwrap_or_else(husk_agent::default_socket))
+        super::health::observe(&agent_socket())
     }
 
     fn publish(&self, status: &Status) {
@@ -122,7 +129,14 @@ impl Host for BoardHost {
 
 #[cfg(feature = "pull")]
 fn open_url(url: &str, offset: u64) -> io::Result<Source> {
-    let ca_files = configuration().husk.network.ca_files;
+    if husk_util::internal::is_metered() && !Path::new(METERED_DOWNLOADS).exists() {
+        let message = "the uplink is metered; wait for another one, or set update.downloadWhenMetered in board.yaml";
+        return Err(io::Error::other(message));
+    }
+
+    let configuration = configuration();
+    configuration.install_routes(husk_images::internal::Helpers::Ignored);
+    let ca_files = configuration.husk.network.ca_files;
     let ca: String =
         ca_files.iter().flat_map(std::fs::read).map(|file| husk_util::internal::pem::normalize(&file)).collect();
     let file = husk_images::HttpFile::open(url, offset, Some(&ca))?;

@@ -1,11 +1,12 @@
 //! The process that performs one operation on the slots, for the agent or for a USB drive.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io::{self, BufRead as _, Read as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use husk_update::{Error, Operation, Reply, RunDir};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, Signal};
 
 use super::host::System;
@@ -14,6 +15,10 @@ use crate::journal::log;
 use crate::journal::stdio::out;
 use crate::storage::slots;
 
+/// The argument with which a worker reads its operation from the first line of its standard input.
+pub(super) const ON_STANDARD_INPUT: &str = "-";
+/// Maximum size of that line in bytes.
+const MAX_OPERATION_SIZE: u64 = 1 << 20;
 /// Niceness of the worker, so that pods keep their share of the CPU during an update.
 const NICE: i32 = 10;
 /// Delay before a reboot, in which the agent responds to the client and reports the phase to the cluster.
@@ -22,7 +27,13 @@ const REBOOT_DELAY: Duration = Duration::from_secs(1);
 /// Entry point of an update worker. `operation` is an [`Operation`] in JSON.
 #[must_use = "this is the exit code of the process"]
 pub fn run_update_worker(operation: &str) -> ExitCode {
-    let Ok(operation) = serde_json::from_str::<Operation>(operation) else {
+    let line = (operation == ON_STANDARD_INPUT).then(|| {
+        std::thread::spawn(exit_with_client);
+        let mut line = String::new();
+        let _ = io::stdin().lock().take(MAX_OPERATION_SIZE).read_line(&mut line);
+        line
+    });
+    let Ok(operation) = serde_json::from_str::<Operation>(line.as_deref().unwrap_or(operation)) else {
         log("this is an internal command that the agent of a board runs; use `husk update`");
         return ExitCode::FAILURE;
     };
@@ -47,6 +58,14 @@ pub fn run_update_worker(operation: &str) -> ExitCode {
         _ => reboot_if_switching(),
     }
     ExitCode::SUCCESS
+}
+
+/// Ends the process when the agent has closed its connection, so that the next agent finds the lock free.
+fn exit_with_client() {
+    let input = io::stdin();
+    // Without any requested event, only a hang-up ends the wait.
+    let _ = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&input, PollFlags::empty())], None));
+    std::process::exit(1);
 }
 
 fn perform(operation: &Operation, started: &dyn Fn()) -> Result<Reply, Error> {

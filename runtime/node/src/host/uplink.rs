@@ -39,6 +39,12 @@ pub struct InterfaceStatus {
     pub saved_lease: bool,
     /// The IPv4 default gateway.
     pub gateway: Option<String>,
+    /// Whether it is the last resort, because its traffic is paid for.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub metered: bool,
+    /// Whether its checks fail, so that its default route yields to the others.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unreachable: bool,
     /// The IPv6 addresses with their prefix lengths, except link-local ones.
     pub ipv6: Vec<String>,
     /// The configured Wi-Fi network.

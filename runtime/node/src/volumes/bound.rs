@@ -8,6 +8,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 use serde_json::Value;
 
+use super::host_path::Origin;
+
 /// Subdirectory of the data directory that holds the claims of a node without an API server.
 const STANDALONE_DIR: &str = "claims";
 
@@ -21,6 +23,7 @@ pub struct BoundClaim {
     /// Whether the access mode is `ReadWriteOncePod`.
     pub(super) is_exclusive: bool,
     pub(super) source: HostPathVolumeSource,
+    pub(super) origin: Origin,
     /// Whether the pod's `fsGroup` applies. As upstream, it does not for a `hostPath` that a user has chosen.
     pub(super) applies_fs_group: bool,
     /// The size limit in bytes.
@@ -65,7 +68,8 @@ impl BoundClaim {
             }
         };
         let applies_fs_group = directory.is_some() || host_path.is_null();
-        Ok(Self { applies_fs_group, ..Self::at(claim, path, kind, storage::capacity_bytes(volume)) })
+        let origin = if directory.is_some() { Origin::Node } else { Origin::User };
+        Ok(Self { applies_fs_group, origin, ..Self::at(claim, path, kind, storage::capacity_bytes(volume)) })
     }
 
     fn at(claim: &Value, path: String, kind: &str, capacity: u64) -> Self {
@@ -78,6 +82,7 @@ impl BoundClaim {
             deleted_at: metadata["deletionTimestamp"].as_str().and_then(|time| time.parse().ok()),
             is_exclusive: claim["spec"]["accessModes"][0] == "ReadWriteOncePod",
             source: HostPathVolumeSource { path, type_: Some(kind.to_owned()) },
+            origin: Origin::Node,
             applies_fs_group: true,
             capacity,
         }

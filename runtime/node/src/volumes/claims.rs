@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -15,6 +16,7 @@ use k8s_openapi::api::core::v1::{Pod, Volume};
 
 use super::bound::{BoundClaim, ClaimError};
 use super::fs_group::{self, ChangePolicy};
+use super::host_path::HostPath;
 use super::{FieldError, VolumeContext, create_private_dir, empty_dir, host_path, usage};
 use crate::references::References;
 use crate::security::users::{PODS_DIR, VolumeOwner};
@@ -33,6 +35,8 @@ type QuotasByClaim = BTreeMap<(String, String), Weak<Quota>>;
 /// A claim that one pod has mounted.
 pub(super) struct MountedClaim {
     pub(super) path: PathBuf,
+    /// The descriptor to which `path` refers, if any.
+    pub(super) held: Option<Arc<OwnedFd>>,
     /// The size limit. A volume that is a single file has none.
     pub(super) quota: Option<Arc<Quota>>,
 }
@@ -137,7 +141,7 @@ pub(super) fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), F
             why.strip_prefix(UNSCHEDULABLE).unwrap_or(&why).trim_end_matches('.').into(),
         )
     })?;
-    host_path::check(&claim.source).map(drop).map_err(|(_, why)| ("", why))
+    host_path::check(&claim.source, claim.origin).map(drop).map_err(|(_, why)| ("", why))
 }
 
 /// Mounts the claim of a volume. `volumes_dir` holds the volumes that the pod owns.
@@ -148,12 +152,12 @@ pub(super) fn mount(
     owner: VolumeOwner,
 ) -> Result<MountedClaim, FieldError> {
     let failed = |path: &Path, error: io::Error| ("", format!("cannot prepare {}: {error}", path.display()));
-    let (path, size) = if is_pod_owned(volume, context.references) {
+    let (HostPath { path, held }, size) = if is_pod_owned(volume, context.references) {
         let path = volumes_dir.join(&volume.name);
         let created =
             create_private_dir(volumes_dir).and_then(|()| empty_dir::create(&path, &Default::default(), owner));
         created.map_err(|error| failed(&path, error))?;
-        (path, template_bytes(volume))
+        (HostPath { path, held: None }, template_bytes(volume))
     } else {
         let claim = resolve(volume, context.pod, context.references)?;
         let pod_dir = volumes_dir.parent().unwrap_or(volumes_dir);
@@ -162,18 +166,18 @@ pub(super) fn mount(
         let policy = if is_repeated { ChangePolicy::OnRootMismatch } else { ChangePolicy::from_pod(context.pod) };
 
         acquire(&claim, volume, context, pod_dir)?;
-        let path = host_path::create(&claim.source).map_err(|(_, why)| ("", why))?;
+        let HostPath { path, held } = host_path::create(&claim.source, claim.origin).map_err(|(_, why)| ("", why))?;
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
         if let Some(group) = owner.host_group().filter(|_| claim.applies_fs_group && !is_read_only) {
             fs_group::apply(&path, group, policy)
                 .and_then(|()| owner.claim_for_range(&path))
                 .map_err(|error| failed(&path, error))?;
         }
-        (path, claim.capacity)
+        (HostPath { path, held }, claim.capacity)
     };
-    let path = fs::canonicalize(&path).map_err(|error| failed(&path, error))?;
-    let quota = path.is_dir().then(|| shared_quota(volume, context, &path, size));
-    Ok(MountedClaim { path, quota })
+    let resolved = fs::canonicalize(&path).map_err(|error| failed(&path, error))?;
+    let quota = resolved.is_dir().then(|| shared_quota(volume, context, &resolved, size));
+    Ok(MountedClaim { path: if held.is_some() { path } else { resolved }, held, quota })
 }
 
 /// Applies the current capacity of a volume's claim.

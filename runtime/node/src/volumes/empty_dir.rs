@@ -176,7 +176,7 @@ mod tests {
             let path = place.path().join(name);
             fs::create_dir(&path).expect("made");
             fs::write(path.join("file"), vec![7; bytes]).expect("written");
-            (name.to_owned(), CreatedVolume { path, disk: None, read_only: false, tracks_objects: false })
+            (name.to_owned(), CreatedVolume { path, held: None, disk: None, read_only: false, tracks_objects: false })
         };
         let made = BTreeMap::from([made("disk", 9 << 20), made("mem", 800 << 10), made("small", 800 << 10)]);
         let volumes = Volumes { created: made, ..Volumes::default() };

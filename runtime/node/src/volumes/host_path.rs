@@ -2,19 +2,47 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
 use super::FieldError;
+use super::allowed::Beneath;
+
+/// Who has chosen a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A pod or a PersistentVolume, which `husk.allowedHostPaths` limits.
+    User,
+    /// The node's provisioner.
+    Node,
+}
+
+/// A directory or file on the host.
+pub(super) struct HostPath {
+    pub(super) path: PathBuf,
+    /// The descriptor to which `path` refers, if host paths are limited.
+    pub(super) held: Option<Arc<OwnedFd>>,
+}
+
+fn limit(path: &Path, origin: Origin) -> Result<Option<Beneath<'_>>, FieldError> {
+    if origin == Origin::User { Beneath::find(path) } else { Ok(None) }
+}
 
 /// Creates the path if its `type` requires that, then checks and returns it.
-pub(super) fn create(source: &HostPathVolumeSource) -> Result<PathBuf, FieldError> {
-    let path = PathBuf::from(&source.path);
-    let made = match kind(source) {
+pub(super) fn create(source: &HostPathVolumeSource, origin: Origin) -> Result<HostPath, FieldError> {
+    let path = Path::new(&source.path);
+    let beneath = limit(path, origin)?;
+
+    let made = match (kind(source), &beneath) {
+        _ if path.exists() => Ok(()),
         // Container runtimes create a missing source of a bind mount.
-        "" | "DirectoryOrCreate" if !path.exists() => fs::create_dir_all(&path),
-        "FileOrCreate" if !path.exists() => File::create_new(&path).map(drop),
+        ("" | "DirectoryOrCreate", None) => fs::create_dir_all(path),
+        ("" | "DirectoryOrCreate", Some(beneath)) => beneath.create_dir(),
+        ("FileOrCreate", None) => File::create_new(path).map(drop),
+        ("FileOrCreate", Some(beneath)) => beneath.create_file(),
         _ => Ok(()),
     };
     match made {
@@ -22,12 +50,23 @@ pub(super) fn create(source: &HostPathVolumeSource) -> Result<PathBuf, FieldErro
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) => return Err(("hostPath.path", format!("can't make {}: {error}", path.display()))),
     }
-    check(source)
+
+    let path = check(source, origin)?;
+    let Some(beneath) = beneath else { return Ok(HostPath { path, held: None }) };
+    let held = beneath.open().map_err(|error| {
+        let rule = "a symlink must be relative, and stay inside its directory of husk.allowedHostPaths";
+        ("hostPath.path", format!("can't open {}: {error}; {rule}", path.display()))
+    })?;
+    // With the dot, even a call that follows no symlink finds the directory.
+    let path = format!("/proc/self/fd/{}{}", held.as_raw_fd(), if path.is_dir() { "/." } else { "" });
+    Ok(HostPath { path: path.into(), held: Some(Arc::new(held)) })
 }
 
 /// Returns the path if it matches its `type` or can be created.
-pub(super) fn check(source: &HostPathVolumeSource) -> Result<PathBuf, FieldError> {
+pub(super) fn check(source: &HostPathVolumeSource, origin: Origin) -> Result<PathBuf, FieldError> {
     let path = PathBuf::from(&source.path);
+    limit(&path, origin)?;
+
     let metadata = fs::metadata(&path);
     let failed =
         |problem: &str| Err(("hostPath.path", format!("hostPath type check failed: {} {problem}", path.display())));

@@ -168,6 +168,11 @@ impl AgentDir {
     }
 }
 
+/// Returns the directory below which the agents of this user keep their memory-backed volumes.
+pub fn memory_volumes_dir() -> Option<PathBuf> {
+    RuntimeDir::for_current_user().map(|dir| dir.path.join(AGENTS_DIR))
+}
+
 impl RuntimeDir {
     /// Returns `/run` for root and `XDG_RUNTIME_DIR` otherwise. The system creates both. `/dev/shm` is not used because
     /// it is world-writable.

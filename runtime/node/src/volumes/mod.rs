@@ -8,6 +8,7 @@
 //! | `configMap`, `secret`, `downwardAPI`, `projected` | files from objects, kept up to date | no |
 //! | `image` | the files of an image | no |
 
+pub(crate) mod allowed;
 mod atomic;
 mod bound;
 mod claims;
@@ -18,7 +19,7 @@ mod files;
 mod fs_group;
 mod host_path;
 mod image;
-mod memory;
+pub(crate) mod memory;
 mod secrets;
 mod usage;
 
@@ -39,6 +40,7 @@ use k8s_openapi::api::core::v1::{
 
 use self::disk::Disk;
 use self::files::Files;
+use self::host_path::{HostPath, Origin};
 use crate::host::machine::ThisMachine;
 use crate::references::References;
 use crate::security::users::VolumeOwner;
@@ -71,6 +73,8 @@ pub(crate) struct Volumes {
 #[derive(Debug)]
 struct CreatedVolume {
     path: PathBuf,
+    /// The descriptor to which `path` refers, if any.
+    held: Option<Arc<OwnedFd>>,
     /// The disk that holds the volume, if it is on one that can fail: a separate disk or the node's.
     disk: Option<Disk>,
     /// Whether the volume is read-only for all containers.
@@ -221,7 +225,7 @@ impl Volumes {
                 ("subPathExpr", expanded(expression, env).map_err(|why| ("subPathExpr", why))?)
             }
             (Some(path), _) if !path.is_empty() => ("subPath", path.clone()),
-            _ => return Ok(Mount::new(&made.path, &mount.mount_path, read_only)),
+            _ => return Ok(Mount { held: made.held.clone(), ..Mount::new(&made.path, &mount.mount_path, read_only) }),
         };
         let open = match confined::open(&made.path, &path, (!made.read_only).then_some(self.owner)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && made.tracks_objects => open_stand_in(&made.path),
@@ -304,23 +308,27 @@ fn make(
                 .map_err(|error| ("", format!("can't make {}: {error}", path.display())))?;
             let disk =
                 if in_memory.is_some() { None } else { Some(disk_of(&path).map_err(|field_error| ("", field_error))?) };
-            Ok(CreatedVolume { path, disk, read_only: false, tracks_objects: false })
+            Ok(CreatedVolume { path, held: None, disk, read_only: false, tracks_objects: false })
         }
         Kind::HostPath(source) => {
-            let path = host_path::create(source)?;
+            let HostPath { path, held } = host_path::create(source, Origin::User)?;
             let disk = disk_of(&path).map_err(|field_error| ("hostPath.path", field_error))?;
-            Ok(CreatedVolume { path, disk: Some(disk), read_only: false, tracks_objects: false })
+            Ok(CreatedVolume { path, held, disk: Some(disk), read_only: false, tracks_objects: false })
         }
         Kind::Claim => {
-            let claims::MountedClaim { path, quota } = claims::mount(volume, context, dir, owner)?;
+            let claims::MountedClaim { path, held, quota } = claims::mount(volume, context, dir, owner)?;
             quotas.extend(quota.map(|quota| (volume.name.clone(), quota)));
             let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
             let disk = disk_of(&path).map_err(|why| ("", why))?;
-            Ok(CreatedVolume { path, disk: Some(disk), read_only, tracks_objects: false })
+            Ok(CreatedVolume { path, held, disk: Some(disk), read_only, tracks_objects: false })
         }
-        Kind::Image => {
-            Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false })
-        }
+        Kind::Image => Ok(CreatedVolume {
+            path: context.images.dir(volume)?,
+            held: None,
+            disk: None,
+            read_only: true,
+            tracks_objects: false,
+        }),
         Kind::Files(files) => {
             let own_dir = if files.has_secrets() {
                 secrets::location(own_dir, &volume.name, context)
@@ -337,7 +345,7 @@ fn make(
                 let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
                 tracing::warn!(pod, volume = volume.name, why, "volume keeps its previous files");
             }
-            Ok(CreatedVolume { path: own_dir, disk: None, read_only: true, tracks_objects: true })
+            Ok(CreatedVolume { path: own_dir, held: None, disk: None, read_only: true, tracks_objects: true })
         }
     }
 }
@@ -345,7 +353,7 @@ fn make(
 fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> {
     match kind(volume)? {
         Kind::EmptyDir(_) => Ok(()),
-        Kind::HostPath(source) => host_path::check(source).map(|_| ()),
+        Kind::HostPath(source) => host_path::check(source, Origin::User).map(|_| ()),
         Kind::Claim => claims::check(volume, context),
         Kind::Image => context.images.dir(volume).map(|_| ()),
         Kind::Files(files) => files.collect(context).map(|_| ()).map_err(|why| ("", why)),

@@ -7,6 +7,7 @@ use super::test_sets::TestSet;
 use crate::boards::board::{Board, Optimization};
 use crate::boards::cross::Cross;
 use crate::boards::mcu::Mcu;
+use crate::boards::uefi;
 
 /// The Linux board of the default tier, which also runs the long tests.
 pub(super) const MAIN_BOARD: &str = "virt-aarch64";
@@ -24,7 +25,7 @@ const LONG_SHARDS: [(&str, TestSet); 5] = [
 ];
 
 /// Packages that the image of every Linux board is assembled with.
-const IMAGE_PACKAGES: [&str; 4] = ["e2fsprogs", "make", "mtools", "u-boot-tools"];
+const IMAGE_PACKAGES: [&str; 5] = ["e2fsprogs", "kmod", "make", "mtools", "u-boot-tools"];
 
 /// A set of boards to build and test.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +38,7 @@ pub(crate) enum Selection {
     All,
     /// Every microcontroller.
     Mcus,
-    /// The real Linux boards, which are built but not tested.
+    /// The Linux boards that QEMU does not emulate, which are built but not tested.
     Cards,
     /// One emulated Linux board, with a part of its tests.
     Linux { shard: String, board: String, tests: TestSet },
@@ -52,6 +53,10 @@ impl Selection {
         let emulated = Board::all()?.into_iter().filter(|board| board.card.is_none());
         shards.extend(emulated.map(|board| linux(&board.name, &board.name, TestSet::Standard)));
         shards.extend(LONG_SHARDS.map(|(shard, tests)| linux(shard, MAIN_BOARD, tests)));
+        for board in Board::all()?.into_iter().filter(|board| board.uefi().is_some()) {
+            shards.push(linux(&board.name, &board.name, TestSet::Uefi));
+            shards.push(linux(&format!("{}-cuts", board.name), &board.name, TestSet::UefiPowerCuts));
+        }
         shards.push(Self::Cards);
         Ok(shards)
     }
@@ -104,7 +109,7 @@ impl Selection {
             Self::Empty | Self::Mcus => false,
             Self::Default => DEFAULT_BOARDS.contains(&board.name.as_str()),
             Self::All => true,
-            Self::Cards => board.card.is_some(),
+            Self::Cards => !board.is_testable(),
             Self::Linux { board: name, .. } => board.name == *name,
         });
 
@@ -131,6 +136,7 @@ impl Selection {
         match self {
             Self::Default => TestSet::Quick,
             Self::All if board == MAIN_BOARD => TestSet::Every,
+            Self::All if board.starts_with("uefi-") => TestSet::EveryUefi,
             Self::Linux { tests, .. } => *tests,
             _ => TestSet::Standard,
         }
@@ -159,9 +165,10 @@ impl Selection {
 pub(super) fn linux_packages(board: &Board) -> Vec<String> {
     let mut packages = Cross::packages(&board.target);
     packages.extend(IMAGE_PACKAGES.map(String::from));
-    match board.card {
-        Some(_) => packages.push("device-tree-compiler".into()),
-        None => packages.extend_from_slice(&board.machine.packages),
+    packages.extend(board.card.iter().map(|_| "device-tree-compiler".into()));
+    packages.extend(board.uefi().into_iter().flat_map(|_| uefi::TEST_PACKAGES).map(String::from));
+    if board.is_testable() {
+        packages.extend_from_slice(&board.machine.packages);
     }
     packages
 }

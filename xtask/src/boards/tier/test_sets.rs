@@ -2,6 +2,8 @@
 
 const NETWORK: &str = "test(/^(cluster::|outage::|budget::joined_|uplink::|wifi::|time::(cron|future|saved)_)/)";
 const POWER_CUTS: &str = "test(/^update_cuts::/)";
+const UEFI: &str = "test(/^uefi::/)";
+const UEFI_POWER_CUTS: &str = "test(/^uefi::power_cuts::/)";
 const SITE: &str = "test(/^demo_site_soak::/)";
 const UPGRADE: &str = "test(/^engine_update::/)";
 /// Tests of system updates and recovery, including [`POWER_CUTS`] and [`ONE_UPDATE`].
@@ -29,7 +31,13 @@ pub(crate) enum TestSet {
     Upgrade,
     /// The soak of the demo site.
     Site,
+    /// All tests of a `virt` machine.
     Every,
+    /// The tests of a UEFI board, without the next set.
+    Uefi,
+    /// Power failures during the update of a UEFI board.
+    UefiPowerCuts,
+    EveryUefi,
 }
 
 impl TestSet {
@@ -42,13 +50,16 @@ impl TestSet {
     pub(super) fn filter(self) -> String {
         match self {
             Self::Quick => QUICK.into(),
-            Self::Standard => format!("not ({NETWORK} | {UPDATES} | {UPGRADE} | {SITE}) | {ONE_UPDATE}"),
+            Self::Standard => format!("not ({NETWORK} | {UPDATES} | {UPGRADE} | {SITE} | {UEFI}) | {ONE_UPDATE}"),
             Self::Network => NETWORK.into(),
             Self::Update => format!("{UPDATES} - ({POWER_CUTS} | {ONE_UPDATE})"),
             Self::PowerCuts => POWER_CUTS.into(),
             Self::Upgrade => UPGRADE.into(),
             Self::Site => SITE.into(),
-            Self::Every => "all()".into(),
+            Self::Every => format!("not {UEFI}"),
+            Self::Uefi => format!("{UEFI} - {UEFI_POWER_CUTS}"),
+            Self::UefiPowerCuts => UEFI_POWER_CUTS.into(),
+            Self::EveryUefi => UEFI.into(),
         }
     }
 }
@@ -75,6 +86,7 @@ mod tests {
         ("engine_update", "rollback", &[Upgrade]),
         ("storage", "recurring_damage", &[Update]),
         ("time", "cron_job", &[Network]),
+        ("uefi", "card_boots", &[Uefi]),
         ("update", "delta_is_staged", &[Quick, Standard]),
         ("update_cuts", "hundred_cuts", &[PowerCuts]),
         ("update_faults", "hang", &[Update]),
@@ -89,14 +101,18 @@ mod tests {
         fs::write(dir.path().join("lib.rs"), modules.collect::<String>()).expect("written");
         fs::write(dir.path().join("Cargo.toml"), manifest).expect("written");
 
-        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Site, Every] {
+        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Site, Every, Uefi, UefiPowerCuts] {
             let mut list = tool(&nextest);
             list.args(["nextest", "list", "--profile", "default", "--color", "never", "--target-dir", "target"]);
             let listed = output(list.args(["--filterset", &set.filter()]).current_dir(&dir)).expect("a list");
 
             for (module, test, sets) in SAMPLES {
                 let is_listed = listed.split_whitespace().any(|name| name == format!("{module}::{test}"));
-                assert_eq!(is_listed, set == Every || sets.contains(&set), "{module}::{test} in {set:?}");
+                assert_eq!(
+                    is_listed,
+                    (set == Every && *module != "uefi") || sets.contains(&set),
+                    "{module}::{test} in {set:?}"
+                );
             }
         }
     }

@@ -17,7 +17,7 @@ impl Wifi {
     }
 
     /// Returns the content of `wpa_supplicant.conf`. The error never contains the passphrase.
-    pub(super) fn supplicant_config(&self) -> Result<String, &'static str> {
+    pub(crate) fn supplicant_config(&self) -> Result<String, &'static str> {
         if !(1..=32).contains(&self.ssid.len()) {
             return Err("wifi.ssid: must have 1 to 32 bytes; correct board.yaml");
         }

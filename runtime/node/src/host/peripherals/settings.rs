@@ -86,6 +86,12 @@ struct PortEntry {
 }
 
 impl PeripheralSettings {
+    /// Returns whether any peripheral is a CAN bus.
+    #[doc(hidden)]
+    pub fn has_can_buses(&self) -> bool {
+        !self.options.buses.is_empty()
+    }
+
     /// Checks the constraints that the types cannot express.
     pub fn check(&self) -> Result<(), String> {
         let Options { lines, pins, buses } = &self.options;

@@ -4,12 +4,16 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use husk_confine::internal::{is_board, is_confined};
+
 use super::FileId;
 
 /// Returns whether another process has a file open, or whether a failure prevents the search. Processes that the agent
 /// may not inspect are skipped. This blocks.
 pub(super) fn have_open(file: FileId) -> bool {
-    search(file).unwrap_or(true)
+    // Landlock hides the descriptors of all other programs.
+    let is_blind = is_confined() && !is_board();
+    is_blind || search(file).unwrap_or(true)
 }
 
 fn search(file: FileId) -> io::Result<bool> {

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use anyhow::{Context, Result};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
 /// Entries keyed by path, without the leading slash. They are sorted, so the output is reproducible.
 #[derive(Default)]
-pub(super) struct Archive(BTreeMap<String, Entry>);
+pub struct Archive(BTreeMap<String, Entry>);
 
 struct Entry {
     mode: u32,
@@ -29,19 +28,19 @@ const CHARACTER_DEVICE: u32 = 0o020_000;
 
 impl Archive {
     /// Adds a file and its parent directories.
-    pub(super) fn file(&mut self, path: &str, mode: u32, content: Vec<u8>) {
+    pub fn file(&mut self, path: &str, mode: u32, content: Vec<u8>) {
         self.parents(path);
         self.0.insert(path.into(), Entry { mode: FILE | mode, major_minor: (0, 0), content });
     }
 
     /// Appends to a text file, creating it if necessary.
-    pub(super) fn append(&mut self, path: &str, text: &str) {
+    pub fn append(&mut self, path: &str, text: &str) {
         let before = self.0.remove(path).map(|entry| entry.content).unwrap_or_default();
         self.file(path, 0o644, [&before, text.as_bytes()].concat());
     }
 
     /// Adds a directory.
-    pub(super) fn directory(&mut self, path: &str) {
+    pub fn directory(&mut self, path: &str) {
         self.parents(path);
         self.0.entry(path.into()).or_insert(Entry {
             mode: DIRECTORY | 0o755,
@@ -51,20 +50,20 @@ impl Archive {
     }
 
     /// Adds a symlink.
-    pub(super) fn symlink(&mut self, path: &str, target: &str) {
+    pub fn symlink(&mut self, path: &str, target: &str) {
         self.parents(path);
         self.0.insert(path.into(), Entry { mode: SYMLINK | 0o777, major_minor: (0, 0), content: target.into() });
     }
 
     /// Adds a character device.
-    pub(super) fn device(&mut self, path: &str, mode: u32, major: u32, minor: u32) {
+    pub fn device(&mut self, path: &str, mode: u32, major: u32, minor: u32) {
         self.parents(path);
         let entry = Entry { mode: CHARACTER_DEVICE | mode, major_minor: (major, minor), content: Vec::new() };
         self.0.insert(path.into(), entry);
     }
 
     /// Adds the contents of a directory recursively, if it exists.
-    pub(super) fn tree(&mut self, from: &Path, to: &str) -> Result<()> {
+    pub fn tree(&mut self, from: &Path, to: &str) -> io::Result<()> {
         let Ok(entries) = fs::read_dir(from) else { return Ok(()) };
         for entry in entries {
             let entry = entry?;
@@ -75,7 +74,8 @@ impl Archive {
                 self.directory(&inside);
                 self.tree(&path, &inside)?;
             } else {
-                let content = fs::read(&path).with_context(|| format!("{}", path.display()))?;
+                let content =
+                    fs::read(&path).map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
                 let executable = fs::metadata(&path)?.permissions().mode() & 0o100 != 0;
                 self.file(&inside, if executable { 0o755 } else { 0o644 }, content);
             }
@@ -84,8 +84,14 @@ impl Archive {
     }
 
     /// Moves the entries whose paths start with `prefix` to a new archive.
-    pub(super) fn split_off(&mut self, prefix: &str) -> Self {
+    pub fn split_off(&mut self, prefix: &str) -> Self {
         Self(self.0.extract_if(.., |path, _| path.starts_with(prefix)).collect())
+    }
+
+    /// Returns the path and the content of each regular file.
+    pub fn files(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        let regular = self.0.iter().filter(|(_, entry)| entry.mode & 0o170_000 == FILE);
+        regular.map(|(path, entry)| (path.as_str(), entry.content.as_slice()))
     }
 
     fn parents(&mut self, path: &str) {
@@ -97,7 +103,7 @@ impl Archive {
     /// Returns the compressed archive. All entries get the mtime `time`, in seconds since the Unix epoch.
     ///
     /// The kernel accepts several archives in sequence. The result is padded, so that another one may follow.
-    pub(super) fn write(&self, time: u64) -> Result<Vec<u8>> {
+    pub fn write(&self, time: u64) -> io::Result<Vec<u8>> {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         encoder.write_all(&self.write_uncompressed(time)?)?;
         let mut out = encoder.finish()?;
@@ -106,7 +112,7 @@ impl Archive {
     }
 
     /// Like [`write`](Self::write), but without compression.
-    pub(super) fn write_uncompressed(&self, time: u64) -> Result<Vec<u8>> {
+    pub fn write_uncompressed(&self, time: u64) -> io::Result<Vec<u8>> {
         let mut out = Vec::new();
         let end = Entry { mode: 0, major_minor: (0, 0), content: Vec::new() };
         let entries = self.0.iter().map(|(name, entry)| (name.as_str(), entry));
@@ -120,7 +126,8 @@ impl Archive {
                 0,
                 links,
                 u32::try_from(time).unwrap_or(u32::MAX),
-                u32::try_from(entry.content.len()).context("a file is too big for an initramfs")?,
+                u32::try_from(entry.content.len())
+                    .map_err(|_| io::Error::other("a file is too big for an initramfs"))?,
                 0,
                 0,
                 major,

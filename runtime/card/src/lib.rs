@@ -1,0 +1,36 @@
+//! Assembles the card and the update of a Linux board from a kit, without a compiler, root or any other program. This
+//! crate has no public API.
+//!
+//! ```text
+//! kit ──▶ system (a slot's image) ──┬─▶ card, with the owner's settings
+//!                                   └─▶ update file
+//! ```
+
+#![forbid(unsafe_code)]
+
+mod authenticode;
+mod card;
+mod cpio;
+mod device_tree;
+mod error;
+mod files;
+mod kit;
+mod modules;
+mod overlay;
+mod pe;
+mod system;
+
+/// Items for Husk's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::authenticode::{Signer, signed_public_key};
+    pub use crate::card::{CardOptions, VendorLoader, write_card};
+    pub use crate::cpio::Archive;
+    pub use crate::device_tree::DeviceTree;
+    pub use crate::error::Error;
+    pub use crate::files::{Files, read_file, read_tree};
+    pub use crate::kit::{Kit, KitInfo, Loader, parts};
+    pub use crate::modules::{ESSENTIAL, GATEWAY_DRIVERS, Modules};
+    pub use crate::pe::section;
+    pub use crate::system::{System, SystemOptions, VendorKernel};
+}

@@ -1,0 +1,148 @@
+//! `husk card`: turns a board's kit and one YAML file into a card image and a signed update.
+
+mod description;
+mod secure_boot;
+mod settings;
+mod system;
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use husk_card::internal::{CardOptions, Kit, System, VendorLoader, read_file, write_card};
+use husk_images::bundle::PrivateKey;
+use husk_update::{EXTENSION, UpdateSpec, write_update};
+
+use self::description::Description;
+use crate::out::{err, out};
+
+pub(crate) const HELP: &str = "\
+A description needs only a kit and a key. Its paths are relative to its own directory:
+
+  kit: husk-kit-VERSION-uefi-x86-64.tar.gz
+  key: release.pem                       # from `husk bundle keygen release`
+  network: {interfaces: [{name: eth1, address: 192.168.7.1/24}]}
+  proxy: http://user:password@proxy.example:3128
+  join: kubeadm join 10.0.0.1:6443 --token … --discovery-token-ca-cert-hash sha256:…
+  pods: [pods]
+
+The card contains the secrets of the description until its first boot. An update contains none,
+except that with secureBoot it has the configuration, and so the proxy's password.
+
+Examples:
+  husk card build gateway.yaml -o out
+  husk card build gateway.yaml -o new --delta-from out/uefi-x86-64-1.0.0.huskup";
+
+/// Arguments of `husk card`.
+#[derive(Args)]
+pub(crate) struct Card {
+    #[command(subcommand)]
+    verb: CardCommand,
+}
+
+#[derive(Subcommand)]
+enum CardCommand {
+    /// Write card.img and a signed update from a kit and a description
+    #[command(after_help = HELP)]
+    Build(Build),
+}
+
+/// Arguments of `husk card build`.
+#[derive(Args)]
+struct Build {
+    /// The description of the card, in YAML
+    #[arg(value_name = "FILE")]
+    description: PathBuf,
+    /// Directory for the card and the update
+    #[arg(short, long, value_name = "DIR", default_value = ".")]
+    output: PathBuf,
+    /// The board's kit, instead of the one in the description
+    #[arg(long, value_name = "FILE")]
+    kit: Option<PathBuf>,
+    /// A full update that boards run; a delta against it is also written
+    #[arg(long, value_name = "FILE")]
+    delta_from: Vec<PathBuf>,
+    /// A signed bundle with native code for the kit's engine, to include in the update
+    #[arg(long, value_name = "FILE")]
+    code_bundle: Vec<PathBuf>,
+}
+
+/// Prints each step as it starts.
+struct Progress(Instant);
+
+impl Progress {
+    fn step(&self, text: impl Display) {
+        err(format_args!("[{:4.1} s] {text}", self.0.elapsed().as_secs_f32()));
+    }
+}
+
+impl Card {
+    /// Runs the subcommand.
+    pub(crate) fn run(self) -> Result<ExitCode> {
+        let CardCommand::Build(build) = self.verb;
+        build.run().map(|()| ExitCode::SUCCESS)
+    }
+}
+
+impl Build {
+    fn run(&self) -> Result<()> {
+        let progress = Progress(Instant::now());
+        let in_file = || self.description.display().to_string();
+        let description = Description::read(&self.description).with_context(in_file)?;
+        let key = description
+            .key
+            .as_ref()
+            .context("key: missing; name a key from `husk bundle keygen`")
+            .with_context(in_file)?;
+        let private = PrivateKey::read(key)?;
+
+        let kit = self.kit.as_ref().or(description.kit.as_ref());
+        let kit = kit.context("kit: missing; name the board's kit, or pass --kit").with_context(in_file)?;
+        progress.step(format_args!("reading {}", kit.display()));
+        let kit = Kit::open(kit)?;
+
+        let settings = settings::gather(&description, &kit, &private, &progress).with_context(in_file)?;
+        progress.step(format_args!("assembling the system for {}", kit.info.release.board));
+        let options = system::options(&description, &kit, settings.system).with_context(in_file)?;
+        let system = System::build(&kit, &options).with_context(in_file)?;
+
+        std::fs::create_dir_all(&self.output).with_context(|| format!("cannot create {}", self.output.display()))?;
+        progress.step("writing the card");
+        let card = self.output.join("card.img");
+        write_card(&kit, &system, &card_options(&description, settings.partition)?, &card)?;
+        out(format_args!("{}: for a card or a disk of at least 2 GB", card.display()));
+
+        self.write_updates(&system, key, &progress)?;
+        progress.step("done");
+        Ok(())
+    }
+
+    fn write_updates(&self, system: &System, key: &Path, progress: &Progress) -> Result<()> {
+        let release = &system.release;
+        let prefix = format!("{}-", release.board);
+
+        // The full update comes last, because it replaces a base of the same version.
+        for base in self.delta_from.iter().map(|base| Some(base.as_path())).chain([None]) {
+            let stem = base.and_then(Path::file_stem).map(|stem| stem.to_string_lossy());
+            let suffix = stem.map(|stem| format!("-from-{}", stem.strip_prefix(&prefix).unwrap_or(&stem)));
+            let path =
+                self.output.join(format!("{prefix}{}{}.{EXTENSION}", release.version, suffix.unwrap_or_default()));
+
+            progress.step(if base.is_some() { "writing a delta" } else { "writing the update" });
+            let spec = UpdateSpec { release, image: &system.image, base, bundles: &self.code_bundle, key };
+            out(format_args!("{}: {}", path.display(), write_update(&spec, &path)?));
+        }
+        Ok(())
+    }
+}
+
+fn card_options(description: &Description, settings: husk_card::internal::Files) -> Result<CardOptions> {
+    let read = |loader: &description::VendorLoader| {
+        Ok(VendorLoader { offset: loader.offset, content: read_file(&loader.file)? })
+    };
+    let vendor_loaders = description.vendor_loaders.iter().map(read).collect::<Result<_>>()?;
+    Ok(CardOptions { settings, vendor_loaders, watchdog_seconds: description.loader_watchdog_seconds })
+}

@@ -1,0 +1,171 @@
+//! Turns a description into the files that a board takes from its settings partition.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use husk_card::internal::{Files, Kit, parts, read_file, read_tree};
+use husk_images::bundle::{Bundle, PrivateKey, PublicKey, Trust, sign};
+use husk_util::internal::pem;
+use serde_json::{Value, json};
+
+use super::Progress;
+use super::description::Description;
+use crate::bundle::Build;
+
+const CONFIG: &str = "config.yaml";
+const KEYS: &str = "trust.d/";
+/// The directory of the initramfs with the default settings.
+const IN_SYSTEM: &str = "etc/husk/";
+/// The start of an Ed25519 key in DER (RFC 8410).
+const KEY_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
+
+/// The owner's files.
+pub(super) struct Settings {
+    /// Those for the settings partition.
+    pub(super) partition: Files,
+    /// Those for the initramfs of a verified system, which takes its keys and its configuration from nowhere else.
+    pub(super) system: Files,
+}
+
+pub(super) fn gather(description: &Description, kit: &Kit, key: &PrivateKey, progress: &Progress) -> Result<Settings> {
+    let mut files = description.settings.as_deref().map(read_tree).transpose()?.unwrap_or_default();
+    if !description.board.is_empty() {
+        add(&mut files, "board.yaml", board(&description.board)?)?;
+    }
+    if let Some(command) = &description.join {
+        #[cfg(feature = "cluster")]
+        husk_cluster::Bootstrap::parse(command.as_bytes(), Path::new("join"))?;
+        add(&mut files, "join.txt", format!("{command}\n").into_bytes())?;
+    }
+    for (name, content) in description.credentials.as_deref().map(read_tree).transpose()?.unwrap_or_default() {
+        add(&mut files, &format!("credentials/{name}"), content)?;
+    }
+
+    let config = config(description, kit)?;
+    if let Some(config) = &config {
+        add(&mut files, CONFIG, serde_saphyr::to_string(config)?.into_bytes())?;
+        check_config(&files[CONFIG])?;
+    }
+
+    let mut trust = Trust::default();
+    let others = description.trusted_keys.iter().map(|path| PublicKey::read(path));
+    for key in others.chain([Ok(key.public())]) {
+        let key = key?;
+        let text = pem::encode("PUBLIC KEY", &[KEY_PREFIX, key.as_bytes()].concat());
+        files.insert(format!("{KEYS}{:.16}.pem", key.id().hex()), text.into_bytes());
+        trust.add(key);
+    }
+
+    let trust = trust.signed_only(true);
+    for path in &description.bundles {
+        let remedy = "sign it with the card's key, or list its key in trustedKeys";
+        trust.check(&Bundle::open(path)?).with_context(|| format!("bundles: {remedy}"))?;
+        add(&mut files, &format!("bundles/{}", path.file_name().unwrap_or_default().display()), read_file(path)?)?;
+    }
+    if !description.pods.is_empty() || !description.images.is_empty() {
+        progress.step(format_args!("compiling the pods for {}", kit.info.code));
+        add(&mut files, "bundles/card.tar", pods(description, kit, &config.unwrap_or_default(), key)?)?;
+    }
+
+    let is_in_system = |path: &String| description.secure_boot.is_some() && (path == CONFIG || path.starts_with(KEYS));
+    let (system, partition): (Files, Files) = files.into_iter().partition(|(path, _)| is_in_system(path));
+    let system = system.into_iter().map(|(path, content)| (format!("{IN_SYSTEM}{path}"), content)).collect();
+    Ok(Settings { partition, system })
+}
+
+fn add(files: &mut Files, name: &str, content: Vec<u8>) -> Result<()> {
+    ensure!(files.insert(name.into(), content).is_none(), "two settings provide {name}; remove one of them");
+    Ok(())
+}
+
+fn board(fields: &serde_json::Map<String, Value>) -> Result<Vec<u8>> {
+    let content = serde_saphyr::to_string(fields)?.into_bytes();
+    // Elsewhere, the board checks the file, and leaves a report.
+    #[cfg(target_os = "linux")]
+    husk_init::internal::check_board_settings(&content).map_err(|error| anyhow::anyhow!(without_line(&error)))?;
+    Ok(content)
+}
+
+/// Returns the kit's configuration with the description's changes, or `None` if there are none.
+fn config(description: &Description, kit: &Kit) -> Result<Option<Value>> {
+    let changes = [
+        description.proxy.as_ref().map(|url| json!({"husk": {"network": {"httpsProxy": url}}})),
+        description.no_proxy.as_ref().map(|list| json!({"husk": {"network": {"noProxy": list}}})),
+        description.secure_boot.as_ref().map(|_| json!({"husk": {"trustedKeys": [format!("/{IN_SYSTEM}trust.d")]}})),
+    ];
+    let changes: Vec<_> = description.config.iter().chain(changes.iter().flatten()).collect();
+    if changes.is_empty() {
+        return Ok(None);
+    }
+    ensure!(changes[0].is_object(), "config: expected fields of a KubeletConfiguration");
+
+    let default = String::from_utf8_lossy(kit.file(&format!("{}{IN_SYSTEM}{CONFIG}", parts::ROOT))?);
+    let mut config =
+        husk_api::Settings::parse(&default).context("the kit is damaged; get a new copy")?.json_mut().take();
+    changes.into_iter().for_each(|change| merge(&mut config, change));
+
+    let proxies = ["httpProxy", "httpsProxy"].map(|name| config["husk"]["network"][name].as_str());
+    if description.secure_boot.is_some() && proxies.iter().flatten().any(|url| url.contains('@')) {
+        crate::out::err(
+            "warning: the proxy's password is part of a verified system, which is signed but not encrypted",
+        );
+    }
+    Ok(Some(config))
+}
+
+fn merge(target: &mut Value, change: &Value) {
+    match (target, change) {
+        (Value::Object(target), Value::Object(fields)) => {
+            fields.iter().for_each(|(name, value)| merge(target.entry(name).or_insert(Value::Null), value));
+        }
+        (target, _) => *target = change.clone(),
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn check_config(content: &[u8]) -> Result<()> {
+    let parsed = husk_agent::Configuration::from_yaml(&String::from_utf8_lossy(content));
+    parsed.map(drop).map_err(|error| anyhow::anyhow!("config: {}", without_line(&error.to_string())))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn check_config(_: &[u8]) -> Result<()> {
+    Ok(())
+}
+
+/// Removes the line of a generated file from a message.
+fn without_line(message: &str) -> String {
+    let rest = message.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
+    rest.map_or(message, |(_, rest)| rest).to_owned()
+}
+
+/// Returns a signed bundle with the pods and the images.
+fn pods(description: &Description, kit: &Kit, config: &Value, key: &PrivateKey) -> Result<Vec<u8>> {
+    let mut files = Vec::new();
+    for path in &description.pods {
+        files.extend(manifests(path)?);
+    }
+
+    let dir = tempfile::tempdir().context("cannot create a temporary directory")?;
+    let path = dir.path().join("card.tar");
+    let images = description.images.clone().into_iter().collect();
+    if Build::for_card(files, images, &kit.info.code, &config["husk"], path.clone()).write()?.is_none() {
+        bail!("pods: correct the errors above");
+    }
+
+    sign(&path, key)?;
+    Ok(read_file(&path)?)
+}
+
+/// Returns a file, or the manifests in a directory.
+fn manifests(path: &Path) -> Result<Vec<PathBuf>> {
+    let Ok(entries) = path.read_dir() else { return Ok(vec![path.to_owned()]) };
+    let is_manifest =
+        |name: &str| !name.starts_with('.') && [".yaml", ".yml", ".json"].iter().any(|end| name.ends_with(end));
+    let entries = entries.flatten().filter(|entry| is_manifest(&entry.file_name().to_string_lossy().to_lowercase()));
+
+    let mut files: Vec<_> = entries.map(|entry| entry.path()).collect();
+    files.sort();
+    ensure!(!files.is_empty(), "pods: {} has no .yaml or .json file; name another directory", path.display());
+    Ok(files)
+}

@@ -1,0 +1,187 @@
+//! The console command `selftest`, whose report tells whether a new kind of board works. It contains no secret.
+
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::path::Path;
+use std::time::Instant;
+
+use husk_node::host::{storage, time, uplink};
+use husk_update::{RELEASE_FILE, Release, Slots as _};
+use rustix::fs::{Advice, fadvise};
+
+use crate::journal::stdio::out;
+use crate::paths::DATA;
+use crate::storage::{slots, vault};
+use crate::system::modules::Devices;
+use crate::system::tpm;
+use crate::{network, update};
+
+/// Size of the file that is written and read back, in blocks of 64 KiB.
+const BLOCKS: u8 = 32;
+const WATCHDOG: &str = "/sys/class/watchdog/watchdog0";
+/// The prefixes of the device files of peripherals.
+const PERIPHERALS: [&str; 7] = ["gpiochip", "i2c-", "iio:", "spidev", "ttyACM", "ttyAMA", "ttyUSB"];
+
+#[derive(Default)]
+struct Report {
+    failures: usize,
+}
+
+impl Report {
+    fn info(&self, area: &str, text: impl Display) {
+        out(format_args!("INFO {area}: {text}"));
+    }
+
+    fn check(&mut self, area: &str, result: Result<String, String>) {
+        self.failures += usize::from(result.is_err());
+        out(result.map_or_else(|text| format!("FAIL {area}: {text}"), |text| format!("PASS {area}: {text}")));
+    }
+}
+
+/// Prints the report.
+pub(super) fn run() {
+    let mut report = Report::default();
+    out("----- selftest -----");
+    describe_system(&report);
+
+    report.check("storage", test_data_partition());
+    match slots::open() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => report.info("slots", error),
+        slots => {
+            let state = slots
+                .and_then(|slots| Ok((slots.running(), slots.committed()?, slots.capacity(slots.running()) >> 20)));
+            let describe =
+                |(running, committed, size)| format!("{running} runs, {committed} is committed, {size} MiB each");
+            report.check("slots", state.map(describe).map_err(|error| error.to_string()));
+        }
+    }
+    report.check("watchdog", test_watchdog());
+    test_clock(&mut report);
+    test_network(&mut report);
+    test_peripherals(&mut report);
+    out(format_args!("----- selftest: {} failed -----", report.failures));
+}
+
+/// Returns the first line of a file of the kernel, or an empty string.
+fn text(path: impl AsRef<Path>) -> String {
+    let bytes = fs::read(path).unwrap_or_default();
+    String::from_utf8_lossy(&bytes).split(['\n', '\0']).next().unwrap_or_default().to_owned()
+}
+
+fn describe_system(report: &Report) {
+    let release =
+        Release::read(Path::new(RELEASE_FILE)).map(|release| format!("{} {}", release.board, release.version));
+    report
+        .info("system", format_args!("{}, Linux {}", release.unwrap_or_default(), text("/proc/sys/kernel/osrelease")));
+
+    let names = ["/proc/device-tree/model", "/sys/class/dmi/id/sys_vendor", "/sys/class/dmi/id/product_name"];
+    report.info(
+        "machine",
+        format_args!("{}; {}", names.map(text).join(" ").trim(), text("/proc/meminfo").replace("  ", "")),
+    );
+
+    let secure_boot = if vault::has_secure_boot() { "on" } else { "off" };
+    let tpm = if Path::new(tpm::DEVICE).exists() { "present" } else { "absent" };
+    report.info("boot", format_args!("Secure Boot {secure_boot}, TPM {tpm}"));
+}
+
+fn test_data_partition() -> Result<String, String> {
+    if let Some(problem) = storage::problem() {
+        return Err(problem);
+    }
+    let test = || {
+        let (mut file, started) = (tempfile::tempfile_in(DATA)?, Instant::now());
+        (0..BLOCKS).try_for_each(|block| file.write_all(&vec![block; 64 << 10]))?;
+        file.sync_all()?;
+        let time = started.elapsed();
+
+        fadvise(&file, 0, None, Advice::DontNeed)?;
+        io::Seek::rewind(&mut file)?;
+        let is_intact = (0..BLOCKS).all(|block| reads_as(&file, block));
+        is_intact.then_some(time).ok_or_else(|| io::Error::other("a file reads back changed; replace the card"))
+    };
+
+    let time = test().map_err(|error: io::Error| format!("{DATA}: {error}"))?.as_millis();
+    let free = rustix::fs::statvfs(DATA).map_or(0, |stats| stats.f_bavail.saturating_mul(stats.f_frsize) >> 20);
+    Ok(format!("wrote and synced {} MiB in {time} ms, and read them back; {free} MiB free", BLOCKS / 16))
+}
+
+fn reads_as(mut file: &File, byte: u8) -> bool {
+    let mut block = vec![0; 64 << 10];
+    file.read_exact(&mut block).is_ok() && block.iter().all(|found| *found == byte)
+}
+
+fn test_watchdog() -> Result<String, String> {
+    let [name, state, timeout] = ["identity", "state", "timeout"].map(|file| text(Path::new(WATCHDOG).join(file)));
+    match state.as_str() {
+        "active" => Ok(format!("{name} is running, with a timeout of {timeout} s")),
+        "" => Err("there is none, so a kernel that hangs needs a power cycle".into()),
+        _ => Err(format!("{name} is not running; check watchdog.device in board.yaml")),
+    }
+}
+
+fn test_clock(report: &mut Report) {
+    let status = time::status();
+    let description = format!("{:.0}; {}", jiff::Timestamp::now(), status.message());
+    report.check("clock", if status.known { Ok(description) } else { Err(description) });
+
+    let name = text("/sys/class/rtc/rtc0/name");
+    report.info("real-time clock", if name.is_empty() { "none" } else { &name });
+}
+
+fn test_network(report: &mut Report) {
+    network::summary().iter().for_each(|line| report.info("network", line));
+    let status = uplink::status().unwrap_or_default();
+    report.check("uplink", status.uplink.ok_or_else(|| "no interface has a link and an address".into()));
+
+    for interface in status.interfaces.iter().filter(|interface| interface.carrier) {
+        let Some(gateway) = interface.gateway.as_ref().and_then(|gateway| gateway.parse().ok()) else { continue };
+        let name = &interface.name;
+        let result = match update::responds_to_arp(gateway) {
+            true if interface.unreachable => {
+                Err(format!("{gateway} on {name} responds, but no target of network.check does"))
+            }
+            true => Ok(format!("{gateway} on {name} responds")),
+            false => Err(format!("{gateway} on {name} does not respond")),
+        };
+        report.check("gateway", result);
+    }
+}
+
+/// The agent checks the peripherals. Opening one here would disturb the pod that uses it.
+fn test_peripherals(report: &mut Report) {
+    let files = fs::read_dir("/dev")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let mut files: Vec<_> = files.filter(|name| PERIPHERALS.iter().any(|prefix| name.starts_with(prefix))).collect();
+    files.sort();
+    report.info("device files", if files.is_empty() { "none".into() } else { files.join(" ") });
+
+    for device in Devices::all().iter().filter(|device| !device.join("driver").exists()) {
+        let alias = text(device.join("modalias"));
+        // Bridges and displays need none.
+        if alias.starts_with("usb:")
+            || (alias.starts_with("pci:") && !alias.contains("bc06") && !alias.contains("bc03"))
+        {
+            report.info("no driver", alias);
+        }
+    }
+
+    let Some(node) = update::local_node() else { return report.check("agent", Err("it does not respond".into())) };
+    report.check("agent", Ok(format!("it runs the node {}", node["metadata"]["name"])));
+    for name in node["status"]["capacity"]
+        .as_object()
+        .into_iter()
+        .flat_map(|all| all.keys())
+        .filter(|name| name.contains(".husk.dev/"))
+    {
+        let is_available = node["status"]["allocatable"][name].as_str().is_some_and(|count| count != "0");
+        report.check(
+            "peripheral",
+            if is_available { Ok(name.clone()) } else { Err(format!("{name}; `events` has the cause")) },
+        );
+    }
+}

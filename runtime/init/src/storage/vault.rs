@@ -1,0 +1,175 @@
+//! The encrypted data of a verified system.
+//!
+//! Everything is in one directory of the data partition, which ext4 encrypts with a key that is sealed to the TPM. That
+//! directory is mounted in place of the partition, so no other part of Husk knows of the encryption.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use husk_util::internal::{Durability, FileMode, Replacement};
+use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
+use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, unmount};
+
+use crate::journal::log;
+use crate::paths::{DATA, PARTITION};
+use crate::storage::mounts::{self, Mounted};
+use crate::system::tpm::{self, Tpm};
+
+const DIRECTORY: &str = "encrypted";
+/// Two copies of the sealed key. Without it, all data is lost.
+const SEALED_KEYS: [&str; 2] = ["key.sealed", "key.sealed.spare"];
+/// The key of a directory that has disappeared, which a repair may have moved to `lost+found`.
+const EARLIER_KEY: &str = "key.sealed.old";
+/// The file in the encrypted directory that lets the settings partition provide anything. Only the boot that creates a key
+/// writes it, and nobody can without that key.
+const UNPROVISIONED: &str = "unprovisioned";
+const KEY_SIZE: usize = 64;
+
+const VARIABLES: &str = "/sys/firmware/efi/efivars";
+const SECURE_BOOT: &str = "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c";
+/// Number of polls for the TPM's driver, and the delay between them.
+const TPM_POLLS: usize = 100;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Requests of linux/fscrypt.h. Their numbers contain the sizes of older or shorter arguments.
+const SET_POLICY: Opcode = opcode::read::<[u8; 12]>(b'f', 19);
+const GET_POLICY: Opcode = opcode::read_write::<[u8; 9]>(b'f', 22);
+const ADD_KEY: Opcode = opcode::read_write::<[u8; 80]>(b'f', 23);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Created,
+    Unsealed,
+}
+
+/// `struct fscrypt_add_key_arg`, with the key.
+#[repr(C)]
+struct NewKey {
+    kind: u32,
+    reserved: u32,
+    identifier: [u8; 32],
+    size: u32,
+    more_reserved: [u32; 9],
+    key: [u8; KEY_SIZE],
+}
+
+/// `struct fscrypt_policy_v2`.
+type Policy = [u8; 24];
+
+/// `struct fscrypt_get_policy_ex_arg`.
+#[repr(C)]
+struct PolicyQuery {
+    size: u64,
+    policy: Policy,
+}
+
+/// Replaces the mounted partition with its encrypted directory. If that fails, the data stays locked and untouched, and
+/// the error has the reason.
+pub(crate) fn open(data: Mounted) -> Result<(), String> {
+    (0..TPM_POLLS).take_while(|_| !Path::new(tpm::DEVICE).exists()).for_each(|_| thread::sleep(POLL_INTERVAL));
+    let mut tpm =
+        Tpm::open().map_err(|error| format!("{}: {error}; enable the TPM 2.0 in the firmware", tpm::DEVICE))?;
+    let key = if matches!(data, Mounted::Partition | Mounted::ReadOnly) { key(&mut tpm).map(Some) } else { Ok(None) };
+
+    // Whatever runs later must not be able to unseal a key, even if it comes from a partition that someone has replaced.
+    let opened = tpm.lock().and(key).and_then(|key| {
+        let Some((key, origin)) = key else { return Ok(()) };
+        unlock(&key, data)?;
+
+        if origin == Origin::Created {
+            File::create(Path::new(DATA).join(UNPROVISIONED))?;
+            rustix::fs::sync();
+        }
+        Ok(())
+    });
+    opened.map_err(|error| error.to_string())
+}
+
+/// Returns whether the board has not completed a boot since its key was created.
+pub(crate) fn is_unprovisioned() -> bool {
+    Path::new(DATA).join(UNPROVISIONED).exists()
+}
+
+pub(crate) fn end_provisioning() {
+    if fs::remove_file(Path::new(DATA).join(UNPROVISIONED)).is_ok() {
+        rustix::fs::sync();
+    }
+}
+
+/// Returns whether the firmware has verified this system.
+pub(crate) fn has_secure_boot() -> bool {
+    let _ = mount("efivarfs", VARIABLES, "efivarfs", MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV, None);
+    // The value follows four bytes of attributes.
+    fs::read(Path::new(VARIABLES).join(SECURE_BOOT)).is_ok_and(|variable| variable.get(4) == Some(&1))
+}
+
+/// Unseals the key, or creates one for a partition without encrypted data.
+fn key(tpm: &mut Tpm) -> io::Result<([u8; KEY_SIZE], Origin)> {
+    // A key that was sealed now would open without Secure Boot, and no longer with it.
+    if !has_secure_boot() {
+        return Err(io::Error::other("Secure Boot is off; enrol the certificate, and turn it on in the firmware"));
+    }
+    let root = Path::new(DATA);
+    let store =
+        |name: &str, blob: &[u8]| Replacement::new(&root.join(name), FileMode::PRIVATE, Durability::New).write(blob);
+
+    // An empty directory is all that a power cut has left of the first boot.
+    let _ = fs::remove_dir(root.join(DIRECTORY));
+    if !root.join(DIRECTORY).try_exists()? {
+        let _ = fs::hard_link(root.join(SEALED_KEYS[0]), root.join(EARLIER_KEY));
+
+        // Unlike /dev/urandom, this device waits until the kernel has gathered entropy.
+        let mut key = [0; KEY_SIZE];
+        File::open("/dev/random")?.read_exact(&mut key)?;
+        let blob = tpm.seal(&key)?;
+        SEALED_KEYS.iter().try_for_each(|name| store(name, &blob))?;
+        log("sealed a new key for the data to the TPM");
+        return Ok((key, Origin::Created));
+    }
+
+    let mut unseal = |name: &str| {
+        let blob = husk_util::internal::read_file_limited(&root.join(name), 2048)?;
+        let key = tpm.unseal(&blob)?.try_into().map_err(|_| io::Error::other("the sealed key has a wrong size"))?;
+        io::Result::Ok((key, blob))
+    };
+    let (key, blob) = unseal(SEALED_KEYS[0]).or_else(|error| unseal(SEALED_KEYS[1]).or(Err(error)))?;
+    for damaged in SEALED_KEYS.iter().filter(|name| fs::read(root.join(name)).ok().as_ref() != Some(&blob)) {
+        let _ = store(damaged, &blob);
+    }
+    Ok((key, Origin::Unsealed))
+}
+
+fn unlock(key: &[u8; KEY_SIZE], data: Mounted) -> io::Result<()> {
+    let root = Path::new(if data == Mounted::ReadOnly { mounts::READ_ONLY_CARD } else { DATA });
+    // The kernel derives the key's identifier.
+    let mut new =
+        NewKey { kind: 2, reserved: 0, identifier: [0; 32], size: KEY_SIZE as u32, more_reserved: [0; 9], key: *key };
+    // SAFETY: the argument has the layout of the request, followed by `size` bytes of key.
+    unsafe { ioctl(File::open(root)?, Updater::<ADD_KEY, _>::new(&mut new)) }?;
+
+    // Version 2, AES-256-XTS for contents, AES-256-CTS for names, and names padded to 16 bytes.
+    let mut policy: Policy = [0; _];
+    policy[..4].copy_from_slice(&[2, 1, 4, 2]);
+    policy[8..].copy_from_slice(&new.identifier[..16]);
+
+    let _ = fs::create_dir(root.join(DIRECTORY));
+    let dir = File::open(root.join(DIRECTORY))?;
+    let mut query = PolicyQuery { size: size_of::<Policy>() as u64, policy: [0; _] };
+    // SAFETY: each argument has the layout of its request. Setting succeeds only for an empty directory.
+    unsafe {
+        let _ = ioctl(&dir, Updater::<SET_POLICY, _>::new(&mut policy));
+        let _ = ioctl(&dir, Updater::<GET_POLICY, _>::new(&mut query));
+    }
+    if query.policy != policy {
+        return Err(io::Error::other("the directory is not encrypted with the sealed key; reset the board"));
+    }
+    drop(dir);
+
+    fs::create_dir_all(PARTITION)?;
+    mount_bind(DATA, PARTITION)?;
+    unmount(DATA, UnmountFlags::DETACH)?;
+    Ok(mount_bind(Path::new(PARTITION).join(DIRECTORY), DATA)?)
+}
