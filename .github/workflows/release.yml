@@ -51,7 +51,7 @@ jobs:
     - uses: ./.github/actions/prepare
     # With qemu-user, `dist` starts each binary before it packages it.
     - run: apt-get install --yes --no-install-recommends qemu-user
-    - run: cargo xtask dist --target ${{ matrix.target }} --out release
+    - run: cargo xtask dist --target ${{ matrix.target }} --no-kits --out release
     - uses: actions/upload-artifact@v4
       with:
         name: archives-${{ matrix.target }}
@@ -62,7 +62,7 @@ jobs:
     needs: version
     strategy:
       matrix:
-        board: [raspberry-pi, visionfive2]
+        board: [raspberry-pi, visionfive2, uefi-aarch64, uefi-x86-64]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container: rust:1.95-bookworm
@@ -75,12 +75,16 @@ jobs:
     - uses: ./.github/actions/prepare
     - run: cargo xtask boards build "$BOARD"
     # The update file is left out: it has only a test signature, and each fleet trusts its own keys.
-    - name: Collect the card image, its SBOM and its notices
+    - name: Collect the kit, the card image, its SBOM and its notices
       shell: bash
       run: |
         mkdir release
         name="$BOARD-${GITHUB_REF_NAME#v}"
-        xz --threads=0 --stdout "target/boards/$BOARD/card.img" >"release/husk-$name.img.xz"
+        cp "target/boards/$BOARD"/husk-kit-*.tar.gz release/
+        # A UEFI card would trust the test key, so its owners build their own.
+        if [[ $BOARD != uefi-* ]]; then
+          xz --threads=0 --stdout "target/boards/$BOARD/card.img" >"release/husk-$name.img.xz"
+        fi
         for file in "$name.cdx.json" "$name.licenses.txt"; do
           cp "target/boards/$BOARD/$file" "release/husk-$file"
         done

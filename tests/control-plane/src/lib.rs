@@ -7,6 +7,7 @@ mod api;
 mod link;
 mod pki;
 mod process;
+mod proxy;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,6 +19,7 @@ use husk_prerequisites::{CONTROL_PLANE, find_program};
 pub use link::Link;
 pub use pki::{Authority, Issued};
 pub use process::{Process, free_port};
+pub use proxy::Proxy;
 use tempfile::TempDir;
 use tokio_rustls::rustls::ClientConfig;
 

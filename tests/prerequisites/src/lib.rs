@@ -75,6 +75,8 @@ pub const TZDATA: Prerequisite = Prerequisite { name: "tzdata", remedy: RUN_SETU
 pub const DNSMASQ: Prerequisite = Prerequisite { name: "dnsmasq", remedy: RUN_SETUP };
 /// The time server.
 pub const CHRONY: Prerequisite = Prerequisite { name: "chrony", remedy: RUN_SETUP };
+/// An HTTP proxy.
+pub const TINYPROXY: Prerequisite = Prerequisite { name: "tinyproxy", remedy: RUN_SETUP };
 /// The MQTT broker and its clients.
 pub const MOSQUITTO: Prerequisite = Prerequisite { name: "mosquitto", remedy: RUN_SETUP };
 /// The program that verifies systemd units.

@@ -23,7 +23,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    pub(crate) fn start(dir: &Path) -> Result<Self> {
+    /// Starts the broker and the subscriber, with their files in `dir`.
+    pub fn start(dir: &Path) -> Result<Self> {
         let authority = Authority::generate();
         let mut broker = Self {
             dir: dir.to_owned(),
@@ -73,7 +74,8 @@ impl Broker {
         self.dir.join("mosquitto.log")
     }
 
-    pub(crate) fn port(&self) -> u16 {
+    /// Returns the port on loopback.
+    pub fn port(&self) -> u16 {
         self.port
     }
 
@@ -87,7 +89,7 @@ impl Broker {
     }
 
     /// Returns the manifest of the Secret with the gateway's credentials.
-    pub(crate) fn secret(&self) -> String {
+    pub fn secret(&self) -> String {
         let files = json!({"ca.crt": self.ca, "tls.crt": self.gateway.certificate, "tls.key": self.gateway.key});
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "broker-tls"}, "stringData": files})
             .to_string()

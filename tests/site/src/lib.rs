@@ -26,6 +26,7 @@ use husk_control_plane::{Link, Process, free_port};
 
 pub use self::board::{Board, Forward, Machine};
 pub use self::broker::Broker;
+pub use self::meter::start as start_meter;
 pub use self::wait::wait_until;
 
 /// The manifests in `examples/site`, in the order in which they are applied.

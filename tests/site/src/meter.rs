@@ -10,7 +10,7 @@ use crate::example;
 use crate::wait::wait_for_log;
 
 /// Starts the meter. Returns it with the port on loopback that carries the bytes of its serial line.
-pub(crate) fn start(dir: &Path) -> Result<(Process, u16)> {
+pub fn start(dir: &Path) -> Result<(Process, u16)> {
     let python = husk_prerequisites::pymodbus::installed();
     let mut command = Command::new(python.context("pymodbus is not installed; run `cargo xtask setup`")?);
     let port = free_port();

@@ -127,3 +127,21 @@ fn push_needs_signature_and_credentials() {
         assert_eq!(registry.requests("PUT /v2/app/blobs/"), 6, "each blob is uploaded once");
     }
 }
+
+#[test]
+fn signed_image_is_pulled_through_a_mirror_with_a_prefix() {
+    let (Some(mut origin), Some(mirror)) = (Registry::start(), Registry::start()) else { return };
+    let mut world = world(&origin, true);
+    publish(&world, &origin.name("plant/app:1"), "app", "release");
+    mirror.copy_from(&origin, "cache");
+    origin.stop();
+
+    let key = world.path("release.pub.pem");
+    let mirrors = json!({&origin.host: mirror.name("cache")});
+    let more = format!("trustedKeys: [{key:?}], requireSignedBundles: true, registryMirrors: {mirrors}");
+    world.configure(&insecure(&[&origin.host, &mirror.host], &more));
+    world.start();
+    world.create("app", &pod_with_image(&origin.name("plant/app:1"), ""));
+    world.wait_until_running("app");
+    assert_eq!(compiled_count(&world), 0, "the signed code is used");
+}

@@ -47,7 +47,7 @@ impl Board {
     pub(crate) fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Response {
         self.wait_for_console(READY);
         if self.address.is_none_or(|address| address.is_ipv4()) {
-            self.wait_for_console("eth0: 10.0.2.15/24");
+            self.wait_for_console(": 10.0.2.15/24");
         }
         until(path, || self.try_request(method, path, body))
     }

@@ -91,7 +91,7 @@ impl Board {
                     Some(tap) => format!("tap,id=net,ifname={tap},script=no,downscript=no"),
                     None => format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443{}", self.network_options),
                 };
-                emulator.args(["-netdev", &network, "-device", "virtio-net-device,netdev=net"])
+                emulator.args(["-netdev", &network, "-device", &format!("{},netdev=net", BOARD_SPEC.network_device)])
             }
             None => emulator.args(["-nic", "none"]),
         };

@@ -1,5 +1,6 @@
 //! The board under test, as `cargo xtask boards test` describes it.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
@@ -26,6 +27,21 @@ pub(crate) struct BoardSpec {
     pub(crate) has_simulated_radios: bool,
     pub(crate) budget: Budget,
     pub(crate) u_boot: UBoot,
+    /// The emulator's model of a network interface.
+    pub(crate) network_device: String,
+    pub(crate) kit: PathBuf,
+    pub(crate) uefi: Option<Uefi>,
+}
+
+/// The programs for a board that boots through UEFI.
+#[derive(Deserialize)]
+pub(crate) struct Uefi {
+    /// The directory of each firmware package.
+    pub(crate) firmware: BTreeMap<String, PathBuf>,
+    /// The command that starts QEMU 10.
+    pub(crate) newer_qemu: Option<Vec<String>>,
+    /// `virt-fw-vars`.
+    pub(crate) enroller: PathBuf,
 }
 
 /// Description of the same board with a whole card, which U-Boot boots.

@@ -112,6 +112,11 @@ fn download_resumes_and_rollback_returns() {
 }
 
 #[test]
+fn card_from_the_kit_is_updated() {
+    crate::kit::assert_updates(Board::use_u_boot);
+}
+
+#[test]
 fn usb_drive_installs_once() {
     let mut board = Board::with_slots(Workstation::with(&[idle_pod("bundled")]), 150, 3);
     board.workstation.delta_update(NEWER[0], &[]);

@@ -93,7 +93,7 @@ fn hundred_cuts_leave_one_whole_version() {
     println!("the board survived {} power cuts", cuts.len());
 }
 
-fn copy_card(from: &Path, to: &Path) {
+pub(crate) fn copy_card(from: &Path, to: &Path) {
     stdout_of(Command::new("cp").arg("--sparse=always").arg(from).arg(to));
 }
 

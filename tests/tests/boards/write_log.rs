@@ -20,8 +20,8 @@ pub(crate) const PLAIN_WRITES: &str =
 const FLUSH: u64 = 1;
 /// The first bytes of a commit block in the journal of ext4: `JBD2_MAGIC_NUMBER` and `JBD2_COMMIT_BLOCK`.
 const COMMIT_HEADER: [u8; 8] = [0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 2];
-/// Offset of the second of the two sectors of the data partition's superblock. That sector holds the checksum.
-const SUPERBLOCK_MIDDLE: u64 = DATA_START + 1024 + SECTOR_SIZE;
+/// Offset in the data partition of the second of the two sectors of its superblock. That sector holds the checksum.
+const SUPERBLOCK_MIDDLE: u64 = 1024 + SECTOR_SIZE;
 /// Stands for whatever a torn write leaves on the disk.
 const GARBAGE: u8 = 0x5a;
 
@@ -37,6 +37,9 @@ pub(crate) fn drive_options(image: &Path, log: &Path) -> String {
 pub(crate) struct WriteLog {
     file: File,
     entries: Vec<Entry>,
+    /// The bytes of the disk that hold the boot state.
+    boot_state: Range<u64>,
+    data_start: u64,
 }
 
 struct Entry {
@@ -62,7 +65,12 @@ impl WriteLog {
             Entry { position, range: sector * SECTOR_SIZE..(sector + sectors) * SECTOR_SIZE }
         };
         let entries = (0..count).map(entry).collect();
-        Self { file, entries }
+        Self { file, entries, boot_state: 0..SELECTOR.start, data_start: DATA_START }
+    }
+
+    /// Adapts the log to a card with another layout.
+    pub(crate) fn with_layout(self, boot_state: Range<u64>, data_start: u64) -> Self {
+        Self { boot_state, data_start, ..self }
     }
 
     /// Returns the number of requests that had been completed when the log had this size.
@@ -89,7 +97,7 @@ impl WriteLog {
 
     /// Returns whether a request writes the superblock of the data partition.
     pub(crate) fn is_superblock_write(&self, request: usize) -> bool {
-        self.entries[request].range.contains(&SUPERBLOCK_MIDDLE)
+        self.entries[request].range.contains(&(self.data_start + SUPERBLOCK_MIDDLE))
     }
 
     /// Applies only the writes that were flushed to a copy of the original disk.
@@ -111,7 +119,7 @@ impl WriteLog {
         let flushed = self.entries[..cut].iter().rposition(|entry| entry.range.is_empty()).unwrap_or_default();
         for (index, entry @ Entry { range, .. }) in self.entries[..=cut].iter().enumerate() {
             let mut bytes = self.bytes(entry);
-            if index == cut && range.start < SELECTOR.start {
+            if index == cut && self.boot_state.contains(&range.start) {
                 // The boot state must survive even a sector that holds neither its old nor its new content.
                 bytes.fill(GARBAGE);
             } else if index == cut && self.is_journal_commit(cut) {
@@ -119,7 +127,7 @@ impl WriteLog {
                 bytes[SECTOR_SIZE as usize..].fill(GARBAGE);
             } else if index == cut && self.is_superblock_write(cut) {
                 // The worst case: new fields with the old checksum.
-                bytes.truncate((SUPERBLOCK_MIDDLE - range.start) as usize);
+                bytes.truncate((self.data_start + SUPERBLOCK_MIDDLE - range.start) as usize);
             } else if index == cut {
                 bytes.truncate((random_below(bytes.len() as u64 / SECTOR_SIZE + 1) * SECTOR_SIZE) as usize);
             } else if index > flushed && random_below(2) == 0 {

@@ -21,35 +21,35 @@ spec:
 ";
 
 /// A working directory that also contains a node's data directory.
-struct Workspace(TempDir);
+pub(crate) struct Workspace(TempDir);
 
 impl Workspace {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let workspace = Self(tempfile::tempdir().expect("a directory"));
         workspace.write("web.yaml", POD);
         workspace.write("app.wat", r#"(module (func (export "_start")))"#);
         workspace
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.path(name), text).expect("written");
     }
 
-    fn husk(&self, command_line: &str) -> CommandOutput {
+    pub(crate) fn husk(&self, command_line: &str) -> CommandOutput {
         let mut husk = command();
         husk.current_dir(self.0.path()).args(command_line.split_whitespace()).stdin(Stdio::null());
         CommandOutput::new(husk.env("HUSK_DATA_DIR", self.path("data")).output().expect("husk starts"))
     }
 
-    fn succeeds(&self, command_line: &str) -> String {
+    pub(crate) fn succeeds(&self, command_line: &str) -> String {
         self.husk(command_line).ok()
     }
 
-    fn rejects(&self, command_line: &str) -> String {
+    pub(crate) fn rejects(&self, command_line: &str) -> String {
         let output = self.husk(command_line);
         assert_eq!(output.code, 2, "{command_line}: {output:?}");
         output.err

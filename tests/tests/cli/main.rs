@@ -13,6 +13,7 @@ mod agent;
 mod build_script;
 mod builtin;
 mod bundles;
+mod cards;
 mod compile;
 mod consoles;
 mod copy;

@@ -188,3 +188,20 @@ fn device_works_with_loss_and_delay() {
     assert!(device.link.lost() > 0);
     assert_eq!(fleet.relay_log().matches("tunnel opened").count(), 1);
 }
+
+#[test]
+fn node_and_relay_use_the_configured_proxy() {
+    let Some(fleet) = Fleet::start(Options { scheduler: false, ..Options::default() }) else { return };
+    let Some(proxy) = husk_control_plane::Proxy::start(CLUSTER) else { return };
+    let _relay = fleet.start_relay();
+    let config =
+        json!({"husk": {"cluster": {"relay": format!("{CLUSTER}:10270")}, "network": {"httpsProxy": proxy.url()}}});
+    let _device = fleet.join("proxied", Host::public(1), &config.to_string());
+
+    create_pod(&fleet, "proxied", false);
+    wait_for_log(&fleet, "proxied");
+    for port in [fleet.plane.port(), 10270] {
+        assert!(proxy.log().contains(&format!("CONNECT {CLUSTER}:{port}")), "{}", proxy.log());
+    }
+    assert!(!fleet.relay_log().contains(&public_address(1)));
+}

@@ -82,6 +82,8 @@ fn package_and_tarball_run_pods() {
     dpkg.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").arg("--root").arg(&root);
     dpkg.arg("--log").arg(installation.path("dpkg.log"));
     succeed(dpkg.args(["--force-not-root", "--force-script-chrootless", "--install"]).arg(archive(&out, ".deb")));
+    let drop_in = fs::read_to_string(root.join("etc/systemd/system/husk.service.d/confine.conf"));
+    assert_eq!(drop_in.expect("a new installation is confined"), "[Service]\nEnvironment=HUSK_CONFINE=true\n");
     let agent = installation.start_agent(&root.join("etc/husk/config.yaml"));
     installation.assert_agent_runs_pod();
     drop(agent);

@@ -9,4 +9,4 @@ mod web;
 pub(crate) use self::faulty::{Fault, FaultyRegistry};
 pub(crate) use self::image::{Artifact, Image, digest};
 pub(crate) use self::process::{PASSWORD, Registry, Settings, USER};
-pub(crate) use self::tokens::{TokenServer, pem};
+pub(crate) use self::tokens::{IDENTITY_TOKEN, TokenServer, pem};

@@ -28,6 +28,8 @@ pub(crate) struct Settings {
     pub(crate) has_password: bool,
     /// Certificate and key for TLS.
     pub(crate) tls: Option<[PathBuf; 2]>,
+    /// The CA whose client certificates are required.
+    pub(crate) client_ca: Option<PathBuf>,
     /// Realm and certificate of the token server, if tokens are required.
     pub(crate) token: Option<(String, PathBuf)>,
 }
@@ -101,7 +103,8 @@ impl Registry {
         let Self { dir, setting, host, .. } = self;
         let path_of = |name: &str| dir.path().join(name).display().to_string();
         let tls = setting.tls.iter().map(|[certificate, key]| {
-            format!("  tls: {{certificate: '{}', key: '{}'}}\n", certificate.display(), key.display())
+            let clients = Vec::from_iter(&setting.client_ca);
+            format!("  tls: {}\n", serde_json::json!({"certificate": certificate, "key": key, "clientcas": clients}))
         });
         let password = format!("auth: {{htpasswd: {{realm: test, path: '{}'}}}}\n", path_of("htpasswd"));
         let token = setting.token.iter().map(|(realm, certificate)| {
@@ -118,6 +121,17 @@ impl Registry {
             token.collect::<String>(),
             tls.collect::<String>(),
         )
+    }
+
+    /// Serves the images of another registry below a prefix, as a caching proxy does.
+    pub(crate) fn copy_from(&self, other: &Self, prefix: &str) {
+        let [from, to] = [other, self].map(|registry| registry.dir.path().join("storage/docker/registry/v2"));
+        fs::create_dir_all(to.join("repositories")).expect("created");
+        for (source, target) in [("blobs", to.join("blobs")), ("repositories", to.join("repositories").join(prefix))] {
+            assert!(
+                Command::new("cp").arg("-r").arg(from.join(source)).arg(target).status().expect("cp starts").success()
+            );
+        }
     }
 
     /// Returns the registry's log.

@@ -15,6 +15,9 @@ use serde_json::{Value, json};
 
 use super::process::{BASIC, Settings};
 
+/// The refresh token that the server accepts in place of a password.
+pub(crate) const IDENTITY_TOKEN: &str = "identity";
+
 /// A running token server.
 pub(crate) struct TokenServer {
     realm: String,
@@ -65,10 +68,18 @@ fn serve(mut stream: TcpStream, key: &KeyPair, certificate: &[u8]) -> Option<Str
         head.push(byte[0]);
     }
     let head = String::from_utf8_lossy(&head).into_owned();
-    let path = head.split(' ').nth(1)?.to_owned();
-    let is_authorized =
-        head.lines().any(|line| line.to_ascii_lowercase().starts_with("authorization: ") && line.ends_with(BASIC));
+    let mut path = head.split(' ').nth(1)?.to_owned();
+    if let Some(length) = head.lines().find_map(|line| line.strip_prefix("content-length: ")) {
+        let mut form = vec![0; length.parse().ok()?];
+        stream.read_exact(&mut form).ok()?;
+        path += &format!("?{}", String::from_utf8_lossy(&form));
+    }
+
+    let is_refresh = head.starts_with("POST") && path.contains(&format!("&refresh_token={IDENTITY_TOKEN}&"));
+    let is_authorized = is_refresh
+        || head.lines().any(|line| line.to_ascii_lowercase().starts_with("authorization: ") && line.ends_with(BASIC));
     let (status, body) = match is_authorized {
+        true if is_refresh => ("200 OK", json!({"access_token": token(&path, key, certificate)})),
         true => ("200 OK", json!({"token": token(&path, key, certificate)})),
         false => ("401 Unauthorized", json!({"details": "who are you?"})),
     };

@@ -1,0 +1,113 @@
+//! `husk card build`, with a kit whose programs are placeholders. The board tests boot real cards.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+
+use husk_card::internal::{Files, Kit, KitInfo, Loader, parts};
+use husk_slots::internal::{CARD_SIZE, Partitions, read_fat_file};
+use husk_update::Release;
+
+use crate::bundles::Workspace;
+
+const START: &str = "kit: kit.tar.gz\nkey: release.pem\n";
+const CONFIG: &str = include_str!("../../../boards/linux/rootfs/etc/husk/config.yaml");
+
+fn workspace() -> Workspace {
+    let workspace = Workspace::new();
+    workspace.succeeds("bundle keygen release");
+    let release = Release::new("test", "1.0.0".parse().expect("a version"), true);
+    let info = KitInfo::new(release, "x86_64".into(), Loader::UBoot, String::new(), 0);
+
+    let names = [parts::KERNEL, parts::BASE, parts::BOOT_MODULES, "root/init", "loader/boot.scr"];
+    let mut files = Files::from(names.map(|name| (name.into(), name.into())));
+    files.insert("root/etc/husk/config.yaml".into(), CONFIG.into());
+    Kit { info, files }.write(&workspace.path("kit.tar.gz")).expect("a kit");
+    workspace
+}
+
+/// Returns the content of the card's settings partition.
+fn settings(workspace: &Workspace) -> String {
+    let card = File::open(workspace.path("out/card.img")).expect("a card");
+    let partitions = Partitions::read(&card, CARD_SIZE).expect("a table");
+    assert_eq!(
+        read_fat_file(&card, partitions.loader.range.start, b"BOOT    SCR", 15),
+        Some(b"loader/boot.scr".into())
+    );
+
+    let mut start = vec![0; 1 << 20];
+    std::os::unix::fs::FileExt::read_exact_at(&card, &mut start, partitions.settings.expect("a partition").range.start)
+        .expect("read");
+    String::from_utf8_lossy(&start).into_owned()
+}
+
+#[test]
+fn secrets_are_on_the_card_and_not_in_the_update() {
+    let workspace = workspace();
+    workspace.write("plain.yaml", START);
+    workspace.succeeds("card build plain.yaml -o plain");
+
+    let join = format!(
+        "kubeadm join 10.0.0.1:6443 --token abcdef.0123456789abcdef --discovery-token-ca-cert-hash sha256:{:064}",
+        0
+    );
+    let rest = "wifi: {ssid: 1.10, passphrase: 01234567, country: NO}\nproxy: http://a:hush@proxy:3128\n\
+                pods: [web.yaml]\nimages: {'registry.example/app:1': app.wat}";
+    workspace.write("card.yaml", &format!("\u{feff}{START}join: {join}\n{rest}").replace('\n', "\r\n"));
+    let output = workspace.husk("card build card.yaml -o out");
+    assert!(output.code == 0 && output.err.contains("compiling the pods for x86_64"), "{output:?}");
+
+    let settings = settings(&workspace);
+    for text in [
+        join.as_str(),
+        "1.10",
+        "01234567",
+        "NO",
+        "a:hush@proxy",
+        "requireSignedBundles",
+        "BEGIN PUBLIC KEY",
+        "name: web",
+    ] {
+        assert!(settings.contains(text), "{text}");
+    }
+    assert!(!settings.contains("PRIVATE KEY"));
+    assert_eq!(workspace.path("out/card.img").metadata().expect("a card").mode() & 0o077, 0);
+    let [plain, update] =
+        ["plain", "out"].map(|dir| fs::read(workspace.path(dir).join("test-1.0.0.huskup")).expect("an update"));
+    assert_eq!(plain, update);
+}
+
+#[test]
+fn wrong_description_names_the_field_and_keeps_the_earlier_card() {
+    let workspace = workspace();
+    workspace.write("card.yaml", &format!("{START}hostname: earlier"));
+    workspace.succeeds("card build card.yaml -o out");
+    workspace.succeeds("bundle build web.yaml --image app=app.wat -o unsigned.tar");
+
+    for (line, cause) in [
+        ("netwrok: {}", "`network`"),
+        ("network: {interfaces: [{mac: eth0}]}", "network.interfaces[0].mac"),
+        ("network: {address: 10.0.0.300/24}", "network.address"),
+        ("config: {maxPod: 3}", "maxPod"),
+        ("config: config.yaml", "config: expected fields"),
+        ("proxy: 'ftp://'", "httpsProxy"),
+        ("join: kubeadm join 10.0.0.1:6443", "token"),
+        ("version: one", "version"),
+        ("pods: [missing.yaml]", "missing.yaml"),
+        ("bundles: [unsigned.tar]", "sign it"),
+        ("trustedKeys: [release.pem]", "private key"),
+        ("kernel: {modules: .}", "kernel.image"),
+        ("kernel: {image: app.wat, modules: .}", "modules.dep"),
+        ("deviceTrees: [other.dtb]", "neither a file nor"),
+        ("deviceTrees: [app.wat]", "not a compiled device tree"),
+        ("rootFiles: {../a: app.wat}", "not a valid path"),
+        ("slotFiles: {a: /dev/zero}", "not a regular file"),
+        ("secureBoot: {key: release.pem, certificate: app.wat}", "openssl req"),
+        ("vendorLoaders: [{file: app.wat, offset: 0}]", "vendorLoaders"),
+    ] {
+        workspace.write("card.yaml", &format!("{START}{line}"));
+        let error = workspace.rejects("card build card.yaml -o out");
+        assert!(error.contains(cause), "{line}: {error}");
+    }
+    assert!(workspace.rejects("card build card.yaml --kit web.yaml").contains("not a complete kit"));
+    assert!(settings(&workspace).contains("earlier"));
+}
