@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 
 use husk_card::internal::{Files, Kit, KitInfo, Loader, parts};
-use husk_slots::internal::{CARD_SIZE, Partitions, read_fat_file};
-use husk_update::Release;
+use husk_slots::internal::{BootGuard, CARD_SIZE, Partitions, read_fat_file};
+use husk_update::{Release, Slot};
 
 use crate::bundles::Workspace;
 
@@ -110,4 +110,25 @@ fn wrong_description_names_the_field_and_keeps_the_earlier_card() {
     }
     assert!(workspace.rejects("card build card.yaml --kit web.yaml").contains("not a complete kit"));
     assert!(settings(&workspace).contains("earlier"));
+}
+
+#[test]
+fn layout_3_opens() {
+    let workspace = Workspace::new();
+    let mut tar = std::process::Command::new("tar");
+    tar.args(["-xf", concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/v3/cards.tar.gz"), "-C"]).arg(workspace.path(""));
+    assert!(tar.status().expect("tar starts").success());
+
+    for (name, slot_b, data) in [("mbr.img", 260, 6), ("gpt.img", 304, 4)] {
+        let card = File::options().read(true).write(true).open(workspace.path(name)).expect("a card");
+        let partitions = Partitions::read(&card, CARD_SIZE).expect("a table");
+        assert_eq!(partitions.slot(Slot::B).range, slot_b << 20..(slot_b + 256) << 20);
+        assert_eq!((partitions.data.number, partitions.data.range.start), (data, 640 << 20));
+        assert_eq!(partitions.settings.map(|settings| settings.number), Some(5));
+
+        if let Some(guard) = partitions.states.map(BootGuard) {
+            guard.request_trial(&card, Slot::B).expect("requested");
+            assert_eq!([guard.booted(&card), guard.committed(&card)], [Slot::B, Slot::A]);
+        }
+    }
 }

@@ -82,6 +82,8 @@ pub(super) struct Uefi {
     /// Prefixes of the paths of the kernel's device trees that the kit offers.
     #[serde(default)]
     pub(super) trees: Vec<String>,
+    /// Instructions of the kernel's stub, and those that replace them.
+    pub(super) patch: Option<[Vec<u32>; 2]>,
 }
 
 /// A directory of firmware files in a Debian package.

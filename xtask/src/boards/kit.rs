@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use husk_card::internal::{Archive, Files, Kit, KitInfo, Loader, parts, read_file, read_tree};
 use husk_slots::internal::NEW_DATA;
 use husk_update::Release;
@@ -51,7 +51,9 @@ pub(super) fn write(board: &Board, gathered: &Parts<'_>) -> Result<()> {
 
     let (kind, options) = match (board.uefi(), loader::request(board)) {
         (Some(uefi), _) => {
-            files.insert(parts::STUB.into(), read_file(&loader::boot_guard_file(board, "kernel-stub", uefi)?)?);
+            let mut stub = read_file(&loader::boot_guard_file(board, "kernel-stub", uefi)?)?;
+            uefi.patch.iter().try_for_each(|change| patch(&mut stub, change))?;
+            files.insert(parts::STUB.into(), stub);
             for prefix in &uefi.trees {
                 files.extend(trees(gathered.kernel, prefix)?);
             }
@@ -67,6 +69,18 @@ pub(super) fn write(board: &Board, gathered: &Parts<'_>) -> Result<()> {
 
     let _ = fs::remove_dir_all(directory(board));
     write_files(&directory(board), &files)
+}
+
+/// Replaces the only occurrence of some instructions.
+fn patch(program: &mut [u8], change: &[Vec<u32>; 2]) -> Result<()> {
+    let [old, new] = change.each_ref().map(|words| Vec::from_iter(words.iter().flat_map(|word| word.to_le_bytes())));
+    let places: Vec<_> =
+        program.windows(old.len()).zip(0..).filter(|(found, _)| *found == old).map(|(_, at)| at).collect();
+
+    let remedy = "remove it if the package has the fix, or else adapt it";
+    ensure!(places.len() == 1 && old.len() == new.len(), "card.uefi.patch does not fit this stub; {remedy}");
+    program[places[0]..][..new.len()].copy_from_slice(&new);
+    Ok(())
 }
 
 /// Writes files below a directory.
