@@ -26,10 +26,15 @@ fn missing_partition_runs_from_memory_then_reboots() {
 fn board_reboots_when_partition_turns_read_only() {
     let workstation = Workstation::with(&[idle_pod("neighbour"), script("shell", "sleep 100000")]);
     workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 25}");
+    // The kernel finds the damage only when the file is used.
+    workstation.write("data/worn/file", "");
+    let mut debugfs = std::process::Command::new("/sbin/debugfs");
+    crate::workstation::stdout_of(debugfs.args(["-w", "-R", "clri worn/file"]).arg(workstation.partition()));
+
     let mut board = Board::new(workstation);
     board.power_on();
     let before = board.wait_until_ready("neighbour-husk");
-    board.run("for disk in /sys/fs/ext4/vd*; do echo worn > $disk/trigger_fs_error; done");
+    board.run("! cat /books/worn/file");
     let status = || board.request("GET", "/ui/status", None).body;
     until("the status page's warning", || status().contains("read-only after an error").then_some(()));
     board.wait_for_console("data partition is no longer writable: stopping pods");

@@ -17,6 +17,54 @@ use crate::workstation::{Workstation, stdout_of};
 
 const MIB: u64 = 1 << 20;
 
+fn unified_kernel(board: &Board) -> Vec<u8> {
+    let slot = board.partitions().slot(husk_update::Slot::A).range.start;
+    let image = format!("{}@@{slot}", board.card.as_ref().expect("a card").display());
+    stdout_of(program("mcopy").args(["-i", &image, "::husk.efi"]).arg(board.workstation.path("husk.efi")));
+    fs::read(board.workstation.path("husk.efi")).expect("a file")
+}
+
+#[test]
+fn overlays_give_the_same_tree_as_fdtoverlay() {
+    let workstation = Workstation::new();
+    let dir = workstation.path("");
+    let run = |name: &str, args: &str| stdout_of(program(name).args(args.split(' ')).current_dir(&dir));
+    for (name, source) in [
+        ("base", "/ { soc { gpio: gpio { a = <1>; }; spi: spi { status = \"disabled\"; pins = <&gpio>; }; }; };"),
+        (
+            "hat",
+            "/plugin/; &spi { status = \"okay\"; can: can { irq = <&gpio 25>; clock = <&osc>; }; }; &{/} { osc: osc { }; };",
+        ),
+        ("more", "/plugin/; &can { rate = <1000>; others = <&osc &gpio>; };"),
+    ] {
+        workstation.write("source.dts", format!("/dts-v1/; {source}"));
+        run("dtc", &format!("-q -@ -o {name}.dtb source.dts"));
+    }
+    run("fdtoverlay", "-i base.dtb -o expected.dtb hat.dtb more.dtb");
+
+    let mut description = workstation.describe(&[plain_pod("bundled")]);
+    description["deviceTrees"] = json!(["base.dtb"]);
+    description["overlays"] = json!(["hat.dtb", "more.dtb"]);
+    let board = Board::from_description(workstation, &description);
+    board
+        .workstation
+        .write("actual.dtb", husk_card::internal::section(&unified_kernel(&board), ".dtb-1").expect("a tree"));
+    assert_eq!(run("dtc", "-q -s -O dts actual.dtb"), run("dtc", "-q -s -O dts expected.dtb"));
+}
+
+/// Debian's kernel stands in for the vendor's. Its modules are compressed, as theirs often are.
+#[test]
+fn vendors_kernel_and_modules_boot() {
+    let workstation = Workstation::new();
+    let mut description = workstation.describe(&[plain_pod("bundled")]);
+    let [image, modules] = ["kernel", "modules"].map(|name| BOARD_SPEC.kit.join(name));
+    description["kernel"] = json!({"image": image, "modules": modules, "options": "loglevel=6 vendor=acme"});
+    let mut board = Board::from_description(workstation, &description);
+    board.power_on();
+    board.wait_for_console("vendor=acme");
+    board.wait_until_ready("bundled-husk");
+}
+
 #[test]
 fn card_is_valid_and_grows_around_the_vendors_loader() {
     let workstation = Workstation::new();
@@ -119,10 +167,7 @@ fn pod_runs_on_imx8mp_evk() {
     description["deviceTrees"] = json!(["imx8mp-evk.dtb"]);
     let mut board = Board::from_description(workstation, &description);
 
-    let slot = board.partitions().slot(husk_update::Slot::A).range.start;
-    let image = format!("{}@@{slot}", board.card.as_ref().expect("a card").display());
-    stdout_of(program("mcopy").args(["-i", &image, "::husk.efi"]).arg(board.workstation.path("husk.efi")));
-    let unified = fs::read(board.workstation.path("husk.efi")).expect("a file");
+    let unified = unified_kernel(&board);
     for name in [".kernel", ".initrd", ".dtb-1"] {
         board.workstation.write(&name[1..], husk_card::internal::section(&unified, name).expect(name));
     }

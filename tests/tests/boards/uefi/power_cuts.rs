@@ -34,11 +34,8 @@ fn assert_survives(choose_firmware: fn(&mut Board)) {
     let workstation = Workstation::new();
     let mut writer = writer_pod("writer");
     writer["spec"]["terminationGracePeriodSeconds"] = 1.into();
-    writer["spec"]["volumes"].as_array_mut().expect("volumes").truncate(1);
-    for list in ["containers", "initContainers"] {
-        writer["spec"][list][0]["volumeMounts"].as_array_mut().expect("mounts").truncate(1);
-    }
-    let description = workstation.describe(&[writer]);
+    let mut description = workstation.describe(&[writer]);
+    description["config"] = json!({"husk": {"allowedHostPaths": ["/proc", "/sys"]}});
     let mut board = Board::from_description(workstation, &description);
     let delta = board.workstation.build_delta(&description, VERSIONS[0], VERSIONS[1]);
 
