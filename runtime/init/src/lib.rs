@@ -4,6 +4,8 @@
 //! is kept small and treats no error as fatal: whatever is broken on the board, the rest keeps running.
 
 mod console;
+#[doc(hidden)]
+pub mod internal;
 mod journal;
 mod network;
 mod paths;
@@ -125,29 +127,4 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>) {
         _ => setup.take().into_iter().for_each(|setup| setup.refuse(&storage_problem().unwrap_or_default())),
     }
     (data, setup)
-}
-
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    use std::path::Path;
-
-    use crate::settings::Board;
-    use crate::system::modules;
-
-    /// Checks the content of a `board.yaml`. The error names the field and the remedy.
-    pub fn check_board_settings(content: &[u8]) -> Result<(), String> {
-        crate::network::check_settings(&Board::decode(content, Path::new("board.yaml"))?).map(drop)
-    }
-
-    /// Loads a module if the kernel has started this process to request one. Returns whether it has.
-    pub fn serve_module_request() -> bool {
-        let mut arguments = std::env::args_os();
-        let is_request = arguments.next().is_some_and(|program| program == modules::REQUEST_PROGRAM);
-        // The kernel passes modprobe's options first.
-        if let Some(name) = arguments.next_back().filter(|_| is_request) {
-            modules::request(&[name.to_string_lossy().into_owned()]);
-        }
-        is_request
-    }
 }

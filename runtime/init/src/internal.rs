@@ -1,0 +1,22 @@
+//! Items for Husk's other crates. They may change in any release.
+
+use std::path::Path;
+
+use crate::settings::Board;
+use crate::system::modules;
+
+/// Checks the content of a `board.yaml`. The error names the field and the remedy.
+pub fn check_board_settings(content: &[u8]) -> Result<(), String> {
+    crate::network::check_settings(&Board::decode(content, Path::new("board.yaml"))?).map(drop)
+}
+
+/// Loads a module if the kernel has started this process to request one. Returns whether it has.
+pub fn serve_module_request() -> bool {
+    let mut arguments = std::env::args_os();
+    let is_request = arguments.next().is_some_and(|program| program == modules::REQUEST_PROGRAM);
+    // The kernel passes modprobe's options first.
+    if let Some(name) = arguments.next_back().filter(|_| is_request) {
+        modules::request(&[name.to_string_lossy().into_owned()]);
+    }
+    is_request
+}
