@@ -104,10 +104,13 @@ impl Apply {
         }
 
         let (code, object) = self.patch(agent, resolved, &body, mode).await?;
-        let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
         let action = match before {
             None if code == 201 => "created",
-            Some(before) if change == ModuleChange::None && version(&before) == version(&object) => "unchanged",
+            Some(before)
+                if change == ModuleChange::None && is_unchanged(&self.field_manager, &body, &before, &object) =>
+            {
+                "unchanged"
+            }
             _ => "configured",
         };
         Ok(Outcome { object, action })
@@ -132,6 +135,32 @@ impl Apply {
 
         let applied = agent.status_and_json(request.query(query)).await;
         applied.map_err(|error| with_conflict_advice(resolved.source.explain(error, "applying")))
+    }
+}
+
+/// Returns whether applying `body` had no effect.
+///
+/// A controller can write the object between the two requests, so a new resource version does not show an effect. Only
+/// the fields that `manager` owns, and their values, do.
+fn is_unchanged(manager: &str, body: &Value, before: &Value, after: &Value) -> bool {
+    let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
+    let owned = |object: &Value| {
+        let mut entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
+        entries
+            .find(|entry| entry["manager"] == manager && entry["operation"] == "Apply")
+            .map(|entry| entry["fieldsV1"].clone())
+    };
+    let mut fields = body.as_object().into_iter().flatten().filter(|(key, _)| *key != "status");
+
+    version(before) == version(after)
+        || (owned(before) == owned(after) && fields.all(|(key, named)| is_equal_in(named, &before[key], &after[key])))
+}
+
+/// Compares two values in the fields that `named` has.
+fn is_equal_in(named: &Value, before: &Value, after: &Value) -> bool {
+    match named.as_object() {
+        Some(fields) => fields.iter().all(|(key, named)| is_equal_in(named, &before[key], &after[key])),
+        None => before == after,
     }
 }
 
@@ -190,5 +219,30 @@ async fn check_creation(agent: &Agent, resolved: &ResolvedObject, body: &Value) 
         // The server looks for an existing object last.
         Err(Failure::Server(status)) if status.reason == "AlreadyExists" => Ok(()),
         result => result.map(drop).map_err(|error| resolved.source.explain(error, "applying")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored(version: &str, fields: Value, data: Value, status: Value) -> Value {
+        let owners = json!([{"manager": "husk", "operation": "Apply", "fieldsV1": fields}]);
+        json!({"metadata": {"name": "a", "resourceVersion": version, "managedFields": owners}, "data": data, "status": status})
+    }
+
+    #[test]
+    fn only_own_fields_count_as_a_change() {
+        let body = json!({"metadata": {"name": "a"}, "data": {"k": "1"}, "status": {"active": 0}});
+        let own = || json!({"f:data": {"f:k": {}}});
+        let after = stored("2", own(), json!({"k": "1", "other": "x"}), json!({"active": 1}));
+        let check = |fields, data| is_unchanged("husk", &body, &stored("1", fields, data, json!({})), &after);
+
+        assert!(check(own(), json!({"k": "1"})), "another client wrote the object");
+        assert!(!check(own(), json!({"k": "0"})), "a value changed");
+        assert!(
+            !check(json!({"f:data": {"f:k": {}, "f:old": {}}}), json!({"k": "1", "old": "y"})),
+            "a field was removed"
+        );
     }
 }
