@@ -27,3 +27,32 @@ pub fn is_replica(object: &Value) -> bool {
 pub fn is_replica_metadata(metadata: &ObjectMeta) -> bool {
     metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION) && !all.contains_key(CONFIG_SOURCE))
 }
+
+/// The annotation of a pod that keeps running after its deletion, until its successor can start. The value is `true`, or
+/// the time for which the node waits for a successor to appear.
+#[doc(hidden)]
+pub const HAND_OVER: &str = "husk.dev/hand-over";
+
+/// The annotation of a replica that runs on under [`HAND_OVER`], although the cluster has deleted its pod.
+#[doc(hidden)]
+pub const HELD: &str = "husk.dev/held";
+
+/// The annotation with the address at which the pods on the same device reach a pod of the cluster.
+#[doc(hidden)]
+pub const LOCAL_IP: &str = "husk.dev/local-ip";
+
+/// The annotation of a Node with the name of the Secret that holds its settings document.
+#[doc(hidden)]
+pub const SETTINGS: &str = "husk.dev/settings";
+
+/// The namespace of those Secrets.
+#[doc(hidden)]
+pub const SETTINGS_NAMESPACE: &str = "husk-system";
+
+/// The key of the document in such a Secret.
+#[doc(hidden)]
+pub const SETTINGS_KEY: &str = "settings.json";
+
+/// The annotation in which a Node reports its keys, CAs and settings, in JSON.
+#[doc(hidden)]
+pub const DEVICE: &str = "husk.dev/device";

@@ -3,6 +3,14 @@
 /// The label with the version of the running system.
 pub const VERSION_LABEL: &str = "husk.dev/system-version";
 
+/// The label with the version that a reset would boot. It changes when an update is committed.
+#[doc(hidden)]
+pub const COMMITTED_LABEL: &str = "husk.dev/committed-version";
+
+/// The label with the name of the board.
+#[doc(hidden)]
+pub const BOARD_LABEL: &str = "husk.dev/board";
+
 /// The annotation with the update status in JSON. Only the Node of a board with A/B slots has it.
 pub const STATUS: &str = "husk.dev/update-status";
 

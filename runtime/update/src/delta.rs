@@ -13,6 +13,7 @@
 //! full update is a delta against an empty base. Applying a delta needs constant memory.
 
 mod encode;
+pub(crate) mod packing;
 #[cfg(test)]
 mod tests;
 

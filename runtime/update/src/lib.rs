@@ -46,6 +46,8 @@ pub use write::{UpdateSpec, Written, write_update};
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::delta::packing::{pack, unpack};
+
     /// Name of the socket in the [`RunDir`](crate::RunDir) at which process 1 starts a worker for each connection. The
     /// client sends the operation as one line, followed by its body.
     pub const WORKER_SOCKET: &str = "workers";

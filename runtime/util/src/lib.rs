@@ -6,6 +6,7 @@ mod heap;
 mod http;
 mod limited;
 mod progress;
+mod recent_log;
 #[cfg(target_os = "linux")]
 mod remove;
 mod replace;
@@ -30,6 +31,11 @@ pub mod internal {
     /// Wrappers for spawning tasks.
     pub mod task {
         pub use crate::task::{detach, spawn, spawn_blocking};
+    }
+
+    /// The end of this process's own log.
+    pub mod recent_log {
+        pub use crate::recent_log::{append, text};
     }
 
     /// Spare copies of small files.
