@@ -121,6 +121,34 @@ fn runs_under(code: &str, node: &str) -> bool {
     code == node || (code == HUSK_FUEL && node == metering_name(Metering::Fuel))
 }
 
+/// Returns whether a layer is code for wasmtime's fuel counter, and the image also has the faster kind, which a node
+/// prefers.
+#[cfg(feature = "pull")]
+pub(crate) fn is_superseded(manifest: &Manifest, layer: &Descriptor) -> bool {
+    let Some(code) = CodeLayer::of(layer).ok().filter(|code| code.metering == metering_name(Metering::Fuel)) else {
+        return false;
+    };
+    let faster = CodeLayer { metering: HUSK_FUEL.into(), ..code };
+    manifest.code().any(|other| CodeLayer::of(other).as_ref() == Ok(&faster))
+}
+
+/// Returns whether a pull downloads a code layer that is for this node. Only a node without a compiler needs the code
+/// for another metering mode, in case its configuration changes.
+#[cfg(feature = "pull")]
+pub(crate) fn is_needed(
+    manifest: &Manifest,
+    layer: &Descriptor,
+    metering: &str,
+    counter: husk_engine::FuelCounter,
+) -> bool {
+    let runs = CodeLayer::of(layer).is_ok_and(|code| runs_under(&code.metering, metering));
+    let is_for_other_counter = match counter == husk_engine::FuelCounter::Wasmtime {
+        true => CodeLayer::of(layer).is_ok_and(|code| code.metering == HUSK_FUEL),
+        false => is_superseded(manifest, layer),
+    };
+    !is_for_other_counter && (runs || !can_compile())
+}
+
 /// The code layers of an image that the node stores, and those that it does not run.
 pub(crate) struct CodeSelection {
     pub(crate) accepted: Vec<AcceptedCode>,

@@ -48,6 +48,8 @@ pub(crate) struct Staged {
     /// Accepted precompiled code.
     pub(crate) code: Vec<AcceptedCode>,
     pub(crate) signed_by: Option<Digest>,
+    /// All trusted keys that have signed the image, if there may be several.
+    pub(crate) signers: Vec<Digest>,
     notes: Vec<String>,
 }
 
@@ -190,7 +192,18 @@ impl ImageStore {
         let notes = code.notes(&image);
         let modules = image.module_files().map(|(_, module)| module.into()).collect();
         let (names, index_names) = (names.to_vec(), Vec::new());
-        Ok(Staged { staging, digest, files, names, index_names, modules, code: code.accepted, signed_by, notes })
+        Ok(Staged {
+            staging,
+            digest,
+            files,
+            names,
+            index_names,
+            modules,
+            code: code.accepted,
+            signed_by,
+            signers: Vec::new(),
+            notes,
+        })
     }
 
     /// Rejects an unsigned image if the store requires signatures.

@@ -1,6 +1,6 @@
 //! The store's index: maps names to images, and holds the metadata of each image and bundle.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -75,6 +75,9 @@ pub(crate) struct Record {
     /// ID of the trusted key, if the image came from a signed bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) signed_by: Option<Digest>,
+    /// IDs of further keys that have signed the image while the node trusted them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) also_signed_by: BTreeSet<Digest>,
     /// Precompiled code among the image's blobs. Always empty without a trusted signature.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) code: Vec<AcceptedCode>,

@@ -58,8 +58,15 @@ pub use toolbox::{TOOLBOX, exec_programs};
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::bundle::managed::{MANAGED_KEYS, or as managed_keys_or};
     pub use crate::bundle::migrate::{Compilers, migrate};
+    pub use crate::bundle::settings::{Document, DocumentError, MAX_DOCUMENT_BYTES};
+    pub use crate::bundle::trust::is_read_failure;
     pub use crate::registry::access::{Helpers, RegistryAccess};
+    #[cfg(feature = "pull")]
+    pub use crate::registry::post::Poster;
+    #[cfg(feature = "pull")]
+    pub use crate::registry::push::{Pushed, push_with_deltas};
     pub use crate::store::other_engine::{ImageForEngine, images_for_engine};
     pub use crate::store::redundancy::protect_images;
     pub use crate::toolbox::is_shell_in_builtin;

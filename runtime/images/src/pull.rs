@@ -46,8 +46,6 @@ struct Inner {
     data_dir: PathBuf,
     /// `requireSignedBundles`, as configured when the agent started.
     signed_only: bool,
-    /// Paths of the keys that are trusted to sign the images in registries.
-    trusted_keys: sync::Mutex<Vec<PathBuf>>,
     image_locks: ImageLocks,
     backoff: RegistryBackoff,
     rate_limits: RateLimits,
@@ -119,13 +117,11 @@ impl Images {
         let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
         let (image_locks, backoff) = (ImageLocks::default(), RegistryBackoff::default());
         let (data_dir, rate_limits) = (data_dir.to_owned(), RateLimits::default());
-        let trusted_keys = sync::Mutex::default();
         Self(Arc::new(Inner {
             settings,
             store,
             data_dir,
             signed_only,
-            trusted_keys,
             image_locks,
             backoff,
             rate_limits,
@@ -135,13 +131,17 @@ impl Images {
     }
 
     /// Sets the keys that are trusted to sign pulled images: PEM files, or directories of them. Each pull reads them.
+    ///
+    /// A stored image whose key is not among them counts as unsigned.
     pub fn set_trusted_keys(&self, paths: Vec<PathBuf>) {
-        *self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner) = paths;
+        self.0.store.trust_only(paths);
     }
 
     /// Opens a stored image, unless it lacks a signature that the node requires.
     fn open_permitted(&self, reference: &Reference) -> Result<Option<LeasedImage>, StoreError> {
-        Ok(self.0.store.open_leased(reference)?.filter(|held| held.is_signed || !self.0.signed_only))
+        let has_lost_code = |held: &LeasedImage| held.removed_key.is_some() && !husk_engine::internal::can_compile();
+        let is_permitted = |held: &LeasedImage| held.is_signed || !(self.0.signed_only || has_lost_code(held));
+        Ok(self.0.store.open_leased(reference)?.filter(is_permitted))
     }
 
     /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
@@ -244,7 +244,7 @@ impl Images {
         if can_pull && *policy == PullPolicy::Always {
             return Ok(LocalLookup::NeedsPull(reference));
         }
-        match self.0.store.open_leased(&reference) {
+        match self.open_permitted(&reference) {
             Ok(Some(held)) => here(present(&reference, held)),
             // A damaged image may be repaired by pulling it again.
             Ok(None) | Err(_) if can_pull => Ok(LocalLookup::NeedsPull(reference)),
@@ -325,7 +325,7 @@ impl Images {
         let (store, named, settings, keys) =
             (self.0.store.clone(), reference.clone(), registries.clone(), context.keys.clone());
         let pull = blocking(move || Pull::new(&store, &named, &settings, &keys)).await?;
-        let pull = pull.with_trusted_keys(&self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner));
+        let pull = pull.with_trusted_keys(&self.0.store.trusted_keys().unwrap_or_default());
         let mut pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
         pull.refused = self.0.refusals.get(reference);
         let account = (host.to_owned(), pull.users());

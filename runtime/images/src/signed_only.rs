@@ -31,7 +31,10 @@ pub(super) fn find(
     };
     match store.open_leased(&reference) {
         Ok(Some(held)) if held.is_signed => Ok(present(&reference, held)),
-        Ok(Some(_)) => Err(refused(name, "is not signed")),
+        Ok(Some(held)) => Err(match held.removed_key {
+            Some(key) => refused(name, &format!("is signed by key {key}, which is no longer trusted")),
+            None => refused(name, "is not signed"),
+        }),
         Ok(None) => table.guest_of_node(name).map_err(|_| refused(name, "is not on the node")).and_then(open),
         Err(error) => Err(damaged(&error)),
     }

@@ -19,6 +19,7 @@
 mod code;
 pub(crate) mod other_engine;
 pub(crate) mod redundancy;
+mod revocation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -51,6 +52,8 @@ struct Inner {
     folder: PathBuf,
     /// Metering mode that precompiled code must match to be used.
     metering: Metering,
+    /// Paths of the keys whose signatures still count, or `None` if this process does not know them.
+    trusted_keys: Mutex<Option<Vec<PathBuf>>>,
     /// Cache of the images that this process has opened and verified.
     opened: Mutex<BTreeMap<Digest, Opened>>,
     /// Leases held by this process: one open file per image, however many pods use it.
@@ -91,6 +94,8 @@ pub(crate) struct LeasedImage {
     pub(crate) bytes: u64,
     /// Whether the image came from a bundle with a trusted signature.
     pub(crate) is_signed: bool,
+    /// The key that has signed the image, if the node no longer trusts it.
+    pub(crate) removed_key: Option<Digest>,
     pub(crate) lease: Option<Arc<Lease>>,
 }
 
@@ -101,7 +106,13 @@ impl ImageStore {
     }
 
     fn metered(folder: PathBuf, metering: Metering) -> Self {
-        Self(Arc::new(Inner { folder, metering, opened: Mutex::default(), leases: Mutex::default() }))
+        Self(Arc::new(Inner {
+            folder,
+            metering,
+            trusted_keys: Mutex::default(),
+            opened: Mutex::default(),
+            leases: Mutex::default(),
+        }))
     }
 
     /// Returns the store in an agent's data directory.
@@ -214,10 +225,14 @@ impl ImageStore {
         let Some((digest, record)) = digest.and_then(|digest| Some((digest, index.images.get(&digest)?))) else {
             return Ok(None);
         };
+        let removed_key = self.removed_key(record);
+        let unsigned = removed_key.map(|_| Record { signed_by: None, code: Vec::new(), ..record.clone() });
+        let record = unsigned.as_ref().unwrap_or(record);
+
         let (lease, bytes, is_signed) = (self.lease(digest)?, record.bytes, record.signed_by.is_some());
         let known = self.opened().get(&digest).filter(|opened| opened.code == record.code).cloned();
         if let Some(Opened { image, .. }) = known {
-            return Ok(Some(LeasedImage { image, digest, bytes, is_signed, lease }));
+            return Ok(Some(LeasedImage { image, digest, bytes, is_signed, removed_key, lease }));
         }
         let image = match self.open_image(digest, record)? {
             Some(image) => image,
@@ -228,7 +243,7 @@ impl ImageStore {
             }
         };
         self.opened().insert(digest, Opened { image: image.clone(), code: record.code.clone() });
-        Ok(Some(LeasedImage { image, digest, bytes, is_signed, lease }))
+        Ok(Some(LeasedImage { image, digest, bytes, is_signed, removed_key, lease }))
     }
 
     /// Leases those of the named images that exist. They stay in the store until the result is dropped.
@@ -352,7 +367,7 @@ impl ImageStore {
 
     /// Moves a staged image into the store and adds it to `index`, which the caller saves. The store must be locked.
     fn place(&self, image: Staged, index: &mut Index) -> Result<(), StoreError> {
-        let Staged { staging, digest, files, names, index_names, mut code, mut signed_by, .. } = image;
+        let Staged { staging, digest, files, names, index_names, mut code, mut signed_by, signers, .. } = image;
         let known = index.images.get(&digest);
         if let Some(known) = known.filter(|known| signed_by.is_none() && known.signed_by.is_some()) {
             // The same image was imported from a signed bundle before, and that signature remains valid.
@@ -371,7 +386,10 @@ impl ImageStore {
         let size = |blob: &Digest| fs::metadata(self.blob(*blob)).map_or(0, |metadata| metadata.len());
         let bytes = blobs.iter().map(size).sum::<u64>() + files::dir_size(&self.root(digest));
         let blobs = blobs.into_iter().collect();
-        index.images.insert(digest, Record { imported, bytes, blobs, files, signed_by, code });
+
+        let earlier = known.into_iter().flat_map(|known| known.also_signed_by.iter().copied().chain(known.signed_by));
+        let also_signed_by = earlier.chain(signers).filter(|key| Some(*key) != signed_by).collect();
+        index.images.insert(digest, Record { imported, bytes, blobs, files, signed_by, also_signed_by, code });
         index.references.extend(names.into_iter().chain(index_names).map(|name| (name, digest)));
         Ok(())
     }

@@ -20,6 +20,11 @@ const SIGNED_INDEX: &str = "dev.husk.signed.index";
 /// Prefix of the annotations that hold a signature in Base64. The key's ID follows in hexadecimal.
 const SIGNATURE: &str = "dev.husk.signed.by.";
 
+/// Returns whether the annotations of an index are those of a pushed bundle.
+pub(crate) fn is_attested(annotations: &BTreeMap<String, String>) -> bool {
+    annotations.contains_key(SIGNED_INDEX)
+}
+
 /// An image of a bundle in the form in which it is pushed.
 pub(crate) struct SignedImage<'a> {
     pub(crate) layout: &'a Layout,
@@ -65,23 +70,26 @@ impl Trust {
         annotations: &BTreeMap<String, String>,
         name: &Reference,
         manifest: Digest,
-    ) -> Result<Digest, String> {
+    ) -> Result<Vec<Digest>, String> {
         let decoded = |annotation: &str| STANDARD.decode(annotations.get(annotation)?).ok();
         let text = decoded(SIGNED_INDEX).ok_or("the image is not signed")?;
         let signatures = self.keys().filter_map(|key| Some((key, decoded(&format!("{SIGNATURE}{}", key.id().hex()))?)));
-        let mut signer = None;
+        let mut signers = Vec::new();
         for (key, signature) in signatures {
             if !signature.try_into().is_ok_and(|signature| key.verifies(&text, &signature)) {
                 return Err(format!("the image's signature by key {} is invalid", key.id()));
             }
-            signer.get_or_insert(key.id());
+            signers.push(key.id());
         }
-        let signer = signer.ok_or("the image is not signed by a key in husk.trustedKeys")?;
+        if signers.is_empty() {
+            return Err("the image is not signed by a key in husk.trustedKeys".into());
+        }
+
         let index: Index = husk_api::internal::go_json::from_slice(&text, crate::oci::DOCUMENT).unwrap_or_default();
         let entries = index.manifests.iter().filter(|entry| entry.digest == manifest);
         let mut names = entries.filter_map(|entry| entry.annotations.get(REF_NAME)?.parse::<Reference>().ok());
         match names.any(|signed| signed.path() == name.path() && (!name.has_tag() || signed.tag() == name.tag())) {
-            true => Ok(signer),
+            true => Ok(signers),
             false => Err("the image's signature is for another name or other content".into()),
         }
     }

@@ -121,6 +121,7 @@ fn import_once(
     let images = bundle.images.iter().map(|image| {
         let origin = Origin::Layout(bundle.layout(), image.descriptor.clone());
         let mut staged = store.stage(&origin, &[image.name.tagged()], signed.key())?;
+        staged.signers = trust.signers(&bundle);
         staged.index_names = image.name.image_ids(&image.indexes);
         // Reject an image that cannot run here, because it would replace one that does.
         match node.has_compiler || staged.has_code(node.metering) {

@@ -16,7 +16,7 @@ use super::error::BundleError;
 use crate::{Digest, files};
 
 /// Maximum size of a key file in bytes.
-const MAX_KEY_FILE: u64 = 16 << 10;
+pub(super) const MAX_KEY_FILE: u64 = 16 << 10;
 
 const PUBLIC: &str = "PUBLIC KEY";
 const PRIVATE: &str = "PRIVATE KEY";
@@ -45,6 +45,17 @@ impl PublicKey {
     /// Reads a file with one or more keys.
     pub(super) fn read_all(path: &Path) -> Result<Vec<Self>, BundleError> {
         Self::from_blocks(&read(path)?).map_err(|detail| BundleError::Key { path: path.to_path_buf(), detail })
+    }
+
+    /// Parses the PEM text of one or more keys.
+    pub(super) fn parse_all(text: &str) -> Result<Vec<Self>, String> {
+        Self::from_blocks(&husk_util::internal::pem::blocks(text.as_bytes()))
+    }
+
+    /// Returns the key in PEM.
+    pub(super) fn to_pem(&self) -> String {
+        // The encoding of a valid key cannot fail.
+        self.key.to_public_key_pem(LineEnding::LF).unwrap_or_default()
     }
 
     fn from_blocks(blocks: &[Block]) -> Result<Vec<Self>, String> {

@@ -28,8 +28,9 @@ pub fn import_once(
 ) -> Result<Option<TakenBundle>, BundleError> {
     let store = ImageStore::of(data_dir);
     let installed = store.bundles()?.remove(&header.name).filter(|installed| installed.digest == header.digest);
-    let became_trusted = installed.as_ref().is_some_and(|installed| installed.signed_by.is_none())
-        && matches!(trust.check_header(header), Ok(Signed::By(_)));
+    let became_trusted =
+        installed.as_ref().is_some_and(|installed| installed.signed_by.is_none_or(|key| !trust.knows(key)))
+            && matches!(trust.check_header(header), Ok(Signed::By(_)));
     if !became_trusted && store.inbox()?.get(&file_name(path)) == Some(&header.digest) {
         return Ok(None);
     }

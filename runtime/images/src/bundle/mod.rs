@@ -26,9 +26,10 @@ pub mod ledger;
 pub(crate) mod migrate;
 mod pods;
 mod read;
+pub(crate) mod settings;
 mod sign;
 mod summary;
-mod trust;
+pub(crate) mod trust;
 mod version;
 mod write;
 
@@ -36,7 +37,7 @@ mod write;
 pub use crate::compat::{build_with_images, build_with_version};
 pub use add_code::add_trusted_code;
 #[cfg(feature = "pull")]
-pub(crate) use attestation::SignedImage;
+pub(crate) use attestation::{SignedImage, is_attested};
 pub use build::{BuildOptions, CompileFor, CompileWithHuskFuel, Plan, build, build_with_options};
 pub use error::BundleError;
 pub(crate) use import::pods_path;
@@ -49,6 +50,7 @@ pub use semver::Version;
 pub use sign::sign;
 pub use summary::{CodeSummary, ImageSummary, PodsSummary, SignatureSummary, Summary};
 pub use trust::{Signed, Trust, trusted_keys};
+pub(crate) use trust::{is_read_failure, managed};
 
 /// Index annotation that holds the bundle's name.
 const NAME: &str = "dev.husk.bundle.name";

@@ -40,6 +40,29 @@ pub fn trusted_keys(configured: Option<&[PathBuf]>, data_dir: &Path) -> Vec<Path
     configured.map_or_else(|| vec![data_dir.join(DEFAULT_DIR)], <[PathBuf]>::to_vec)
 }
 
+/// The keys that a signed settings document has set.
+pub(crate) mod managed {
+    use std::path::{Path, PathBuf};
+
+    /// Path of their file in the data directory.
+    pub const MANAGED_KEYS: &str = "managed/keys.pem";
+
+    /// Returns the path of that file if it exists, and otherwise `own`.
+    pub fn or(own: Vec<PathBuf>, data_dir: &Path) -> Vec<PathBuf> {
+        Some(data_dir.join(MANAGED_KEYS)).filter(|path| path.exists()).map_or(own, |path| vec![path])
+    }
+}
+
+/// Returns whether a problem of [`Trust::read`] may hide a key. A missing or invalid file does not.
+pub fn is_read_failure(problem: &BundleError) -> bool {
+    let BundleError::Key { path, .. } = problem else { return false };
+    let attempt = match path.is_dir() {
+        true => files_at(path).map(drop),
+        false => crate::files::read(path, super::keys::MAX_KEY_FILE).map(drop),
+    };
+    attempt.is_err_and(|error| error.raw_os_error().is_some() && error.kind() != io::ErrorKind::NotFound)
+}
+
 impl Trust {
     /// Reads keys from files, and from the `.pem` files in directories. An invalid file, or a key with another
     /// extension, is returned as an error and does not affect the other keys.
@@ -80,8 +103,13 @@ impl Trust {
         self.keys.values()
     }
 
-    pub(super) fn knows(&self, key: Digest) -> bool {
+    pub(crate) fn knows(&self, key: Digest) -> bool {
         self.keys.contains_key(&key)
+    }
+
+    /// Returns all trusted keys that have signed a bundle which has passed [`check`](Self::check).
+    pub(super) fn signers(&self, bundle: &Bundle) -> Vec<Digest> {
+        bundle.header.signatures.iter().map(|signature| signature.key).filter(|key| self.knows(*key)).collect()
     }
 
     pub(super) fn is_signed_only(&self) -> bool {

@@ -28,6 +28,8 @@ pub struct RegistryAccess {
     pub client_certificates: BTreeMap<String, PathBuf>,
     /// Whether credential helpers are run.
     pub helpers: Helpers,
+    /// `husk.fuelCounter`, which selects the code that a pull downloads.
+    pub fuel_counter: husk_engine::FuelCounter,
 }
 
 impl RegistryAccess {

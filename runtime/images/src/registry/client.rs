@@ -91,6 +91,29 @@ impl<'a> Registry<'a> {
         }
     }
 
+    /// Fetches the manifest with another tag of the repository. Returns `None` if the registry does not serve it.
+    pub(super) async fn tagged(&self, tag: &str) -> Result<Option<Vec<u8>>, Failure> {
+        self.optional(&self.url("manifests", tag), &header(ACCEPT, &MANIFESTS.join(", "))).await
+    }
+
+    /// Returns the tags of the repository, as far as the registry lists them in one response.
+    pub(super) async fn tags(&self) -> Result<Vec<String>, Failure> {
+        let text = self.optional(&self.url("tags", "list"), &HeaderMap::new()).await?.unwrap_or_default();
+        let mut list: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&text).unwrap_or_default();
+        Ok(list.remove("tags").and_then(|tags| serde_json::from_value(tags).ok()).unwrap_or_default())
+    }
+
+    async fn optional(&self, url: &Url, headers: &HeaderMap) -> Result<Option<Vec<u8>>, Failure> {
+        retrying(async || {
+            let mut response = self.session.send(Method::GET, url, headers).await?;
+            let is_served = response.status().is_success();
+            // The body of an error is read too, so that the connection can be used again.
+            let body = self.session.transport.body(&mut response, MAX_DOCUMENT).await?;
+            Ok(is_served.then_some(body))
+        })
+        .await
+    }
+
     async fn request_manifest(&self, method: Method, digest: Option<Digest>) -> Result<Response, Failure> {
         let image = self.session.image;
         let name = digest.or(image.digest()).map_or_else(|| image.tag().to_owned(), String::from);

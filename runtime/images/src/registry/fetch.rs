@@ -13,10 +13,11 @@ use super::client::Registry;
 use super::download::{download, lock_partial};
 use super::failure::{Candidate, Failure, PullErrorKind, PullFailure};
 use super::finished;
+use super::packed::Offer;
 use super::pull::{Progress, Pull};
 use super::transport::Transport;
-use crate::bundle::Trust;
-use crate::code::CodeSelection;
+use crate::bundle::{Trust, is_attested};
+use crate::code::{CodeSelection, is_needed};
 use crate::digest::Digest;
 use crate::gc::Disk;
 use crate::layout::{MAX_DOCUMENT, MAX_NESTING, Resolved};
@@ -45,6 +46,9 @@ pub(super) async fn pull(
 ) -> Result<Imported, Failure> {
     let image: Reference = request.image.parse().map_err(crate::StoreError::from)?;
     let store = ImageStore::at(&request.store);
+    if !request.trusted_keys.is_empty() {
+        store.trust_only(request.trusted_keys.clone());
+    }
     let remote: Reference = source.image.parse().map_err(crate::StoreError::from)?;
     let transport = Transport::new(source, remote.registry())?;
     let (registry, top) = connect([request, source], &transport, [&image, &remote], &store).await?;
@@ -53,14 +57,17 @@ pub(super) async fn pull(
         Top::Fetched(top, text) => (top, select_platform(&registry, top, text).await?),
     };
     let (names, index_names) = (names(&image, top, digest), image.image_ids(&indexes));
-    let signed_by = signer(request, &store, &annotations, &image, digest).map_err(|detail| registry.refused(detail))?;
+    let signers = signers(request, &store, &annotations, &image, digest).map_err(|detail| registry.refused(detail))?;
+    let signed_by = signers.first().copied();
     if signed_by.is_none() && stored(&store, &image, digest).is_some() {
         return add_names(&store, digest, names, &index_names);
     }
     let manifest = Manifest::parse(&text).map_err(|detail| registry.refused(detail))?;
     let code = CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| registry.refused(detail))?;
     let usable_code = manifest.code().filter(|layer| code.usable().any(|code| code.blob == layer.digest));
-    let blobs: Vec<_> = manifest.blobs().chain(usable_code).collect();
+    let needed_code =
+        usable_code.filter(|layer| is_needed(&manifest, layer, &request.metering, request.fuel_counter()));
+    let blobs: Vec<_> = manifest.blobs().chain(needed_code).collect();
     let (partials, missing_blobs) = (store.partials(), missing(&store, &registry, &blobs)?);
     let candidate = Candidate { manifest: digest, signed_by };
     let mut is_downloaded = false;
@@ -75,6 +82,12 @@ pub(super) async fn pull(
         drop(store.lock_swept()?);
         check_free_space(&store, &missing_blobs)?;
 
+        // Only `husk bundle push` publishes packed blobs.
+        let offer = match is_attested(&annotations) {
+            true => Offer::fetch(&registry, digest, &missing_blobs).await?,
+            false => Offer::default(),
+        };
+
         let staging = Staging::begin(&store)?;
         staging.put(MANIFEST, &text)?;
         let mut bytes =
@@ -86,7 +99,7 @@ pub(super) async fn pull(
                 progress(bytes);
             };
             let is_layer = blob.digest != manifest.config.digest;
-            fetch(&registry, &store, &staging, blob, is_layer, &mut report).await?;
+            fetch(&registry, &store, &staging, &offer, blob, is_layer, &mut report).await?;
             report(blob.size);
         }
         is_downloaded = true;
@@ -99,6 +112,7 @@ pub(super) async fn pull(
                 registry.refused(format!("this node has no compiler, and the image has no code for it; {remedy}"))
             );
         }
+        staged.signers = signers;
         staged.index_names = index_names;
         let imported = staged.imported();
         store.commit(vec![staged], |_| Ok(()), || Ok(()))?;
@@ -116,21 +130,21 @@ pub(super) async fn pull(
 }
 
 /// Returns the trusted key that signed the image, if any. Fails if there is none and the node cannot do without.
-fn signer(
+fn signers(
     request: &Pull,
     store: &ImageStore,
     annotations: &BTreeMap<String, String>,
     image: &Reference,
     manifest: Digest,
-) -> Result<Option<Digest>, String> {
+) -> Result<Vec<Digest>, String> {
     let (trust, problems) = Trust::read(&request.trusted_keys);
     let (cause, rule) = match trust.check_image(annotations, image, manifest) {
-        Ok(key) => return Ok(Some(key)),
+        Ok(keys) => return Ok(keys),
         Err(cause) if store.is_signed_only() => {
             (cause, "this node runs only signed images (husk.requireSignedBundles)")
         }
         Err(cause) if !can_compile() => (cause, "this node has no compiler and runs only signed code"),
-        Err(_) => return Ok(None),
+        Err(_) => return Ok(Vec::new()),
     };
     let problems = problems.iter().map(ToString::to_string);
     Err([format!("{cause}, and {rule}; {SIGN_AND_PUSH}")].into_iter().chain(problems).collect::<Vec<_>>().join("; "))
@@ -200,7 +214,7 @@ fn add_names(
 }
 
 /// Resolves a multi-platform image to the manifest for Wasm. Also returns the annotations of its indexes.
-async fn select_platform(
+pub(super) async fn select_platform(
     registry: &Registry<'_>,
     mut digest: Digest,
     mut text: Vec<u8>,
@@ -286,17 +300,20 @@ async fn fetch(
     registry: &Registry<'_>,
     store: &ImageStore,
     staging: &Staging,
+    offer: &Offer,
     blob: &Descriptor,
     is_layer: bool,
     report: &mut dyn FnMut(u64),
 ) -> Result<(), Failure> {
     let (dir, staged) = (store.partials(), staging.blob(blob.digest));
     let disk_error = |error: std::io::Error| Failure::from(PullFailure::from_io(&dir, &error));
-    let partial = lock_partial(registry, &dir, blob).await?;
+    let mut partial = lock_partial(registry, &dir, blob).await?;
     // An earlier pull, or the previous holder of the lock, may have downloaded the blob or committed it to the store.
     if finished::reuse(&dir, blob.digest, &staged).map_err(disk_error)? || store.checked_blob(blob.digest).is_ok() {
         return partial.discard().map_err(disk_error);
     }
+
+    offer.fill(registry, store, blob, &mut partial, report).await?;
     let complete = download(registry, partial, blob, report).await?;
     if !is_layer {
         return complete.finish(&staged).map_err(disk_error);

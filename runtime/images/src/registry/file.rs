@@ -104,7 +104,7 @@ fn invalid_input(message: String) -> io::Error {
     io::Error::new(ErrorKind::InvalidInput, message)
 }
 
-fn describe(error: reqwest::Error) -> io::Error {
+pub(super) fn describe(error: reqwest::Error) -> io::Error {
     let (is_permanent, error) = (error.is_builder() || error.is_redirect(), error.without_url());
     let cause = root_cause(&error);
     let message = one_line(&cause.downcast_ref().map_or_else(|| cause.to_string(), tls::describe));

@@ -19,12 +19,16 @@ mod finished;
 mod helper;
 mod keyring;
 #[cfg(feature = "pull")]
+mod packed;
+#[cfg(feature = "pull")]
 mod partial;
+#[cfg(feature = "pull")]
+pub(crate) mod post;
 mod process;
 mod proxy;
 mod pull;
 #[cfg(feature = "pull")]
-mod push;
+pub(crate) mod push;
 #[cfg(feature = "pull")]
 mod rejection;
 #[cfg(feature = "pull")]

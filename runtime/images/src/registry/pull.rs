@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use husk_engine::FuelCounter;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -41,6 +42,8 @@ pub struct Pull {
     pub(super) trusted_keys: Vec<PathBuf>,
     /// Name of the metering mode that precompiled code must have.
     pub(super) metering: String,
+    #[serde(default)]
+    pub(super) uses_wasmtime_fuel: bool,
     /// The failure of an earlier pull of this name whose download was unusable.
     #[serde(default)]
     pub(crate) refused: Option<Failure>,
@@ -68,6 +71,10 @@ pub struct Progress {
 }
 
 impl Pull {
+    pub(super) fn fuel_counter(&self) -> FuelCounter {
+        if self.uses_wasmtime_fuel { FuelCounter::Wasmtime } else { FuelCounter::default() }
+    }
+
     /// Creates a request from the settings of the image's registry. Blocks on disk I/O.
     ///
     /// # Errors
@@ -124,6 +131,7 @@ impl Pull {
             idle: registries.patience,
             trusted_keys: Vec::new(),
             metering: String::new(),
+            uses_wasmtime_fuel: RegistryAccess::current().fuel_counter == FuelCounter::Wasmtime,
             refused: None,
             identity: identity.transpose()?,
             proxy: ProxySettings::current(),

@@ -11,6 +11,7 @@ use super::client::Registry;
 use super::config::Registries;
 use super::failure::{Failure, PullErrorKind, PullFailure};
 use super::keyring::Keyring;
+use super::packed;
 use super::pull::Pull;
 use super::rejection::Rejection;
 use super::transport::Transport;
@@ -26,27 +27,48 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// # Errors
 /// Fails if the bundle has no such image, or if the registry is unreachable or rejects it.
 pub fn push(bundle: &Bundle, name: &Reference, registries: &Registries, keys: &Keyring) -> Result<Digest, PullFailure> {
+    let pushed = push_with_deltas(bundle, name, registries, keys, &[])?;
+    pushed.warning.iter().for_each(|warning| tracing::warn!("{warning}"));
+    Ok(pushed.digest)
+}
+
+/// The result of a push.
+pub struct Pushed {
+    /// The digest that the image's tag has.
+    pub digest: Digest,
+    /// The reason why the registry has no smaller forms of the image's blobs.
+    pub warning: Option<String>,
+}
+
+/// Like [`push`], with deltas against the tags `bases`. Without any, they are the preceding tags of the repository.
+pub fn push_with_deltas(
+    bundle: &Bundle,
+    name: &Reference,
+    registries: &Registries,
+    keys: &Keyring,
+    bases: &[String],
+) -> Result<Pushed, PullFailure> {
     let image = bundle.signed_image(name).ok_or_else(|| local(format!("the bundle has no image {name}")))?;
     // A workstation may share a node's configuration, but not its network.
     let request = Pull { proxy: None, ..Pull::without_store(name, registries, keys)? };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| local(format!("cannot start Tokio: {error}")))?;
-    runtime.block_on(push_with_logins(&request, &image)).map_err(|failure| failure.reported)
+    runtime.block_on(push_with_logins(&request, &image, bases)).map_err(|failure| failure.reported)
 }
 
-fn local(message: String) -> PullFailure {
+pub(super) fn local(message: String) -> PullFailure {
     PullFailure::new(PullErrorKind::Node, message)
 }
 
 /// Tries each login in turn, until the registry accepts one.
-async fn push_with_logins(request: &Pull, image: &SignedImage<'_>) -> Result<Digest, Failure> {
+async fn push_with_logins(request: &Pull, image: &SignedImage<'_>, bases: &[String]) -> Result<Pushed, Failure> {
     let mut transport = Transport::new(request, image.name.registry())?;
     transport.upload_timeout = UPLOAD_TIMEOUT;
     let mut denials = Vec::new();
     for login in request.logins_to_try() {
         let mut registry = Registry::new(&transport, image.name, login, request.idle);
         registry.session.actions = "pull,push";
-        match upload(&registry, image).await {
+        match upload(&registry, image, bases).await {
             Err(failure) if failure.why() == PullErrorKind::Denied => denials.push(failure.reported.message),
             result => return result,
         }
@@ -56,26 +78,44 @@ async fn push_with_logins(request: &Pull, image: &SignedImage<'_>) -> Result<Dig
 }
 
 /// Uploads the blobs, the manifest and the index. The tag moves last, so an interrupted push leaves it unchanged.
-async fn upload(registry: &Registry<'_>, image: &SignedImage<'_>) -> Result<Digest, Failure> {
+async fn upload(registry: &Registry<'_>, image: &SignedImage<'_>, bases: &[String]) -> Result<Pushed, Failure> {
     registry.authenticate().await?;
     for blob in std::iter::once(&image.manifest.config).chain(&image.manifest.layers) {
-        upload_blob(registry, image, blob).await?;
+        upload_bytes(registry, blob.digest, || read_blob(image, blob)).await?;
     }
     let url = registry.url("manifests", &image.digest.to_string());
     send(registry, Method::PUT, &url, MANIFEST, image.layout.verified_document(image.digest)?).await?;
+
+    let warning = match packed::publish::publish(registry, image, bases).await {
+        Ok(()) => None,
+        Err(failure) if !bases.is_empty() => return Err(failure),
+        // Some registries accept only the media types that they know.
+        Err(failure) => Some(format!("nodes will download the whole image: {}", failure.reported.message)),
+    };
+
     let index = serde_json::to_vec(&image.index).map_err(|error| local(error.to_string()))?;
     let digest = Digest::of(&index);
     send(registry, Method::PUT, &registry.url("manifests", image.name.tag()), INDEX, index).await?;
-    Ok(digest)
+    Ok(Pushed { digest, warning })
 }
 
 /// Maximum size of a blob, which is held in memory during its upload.
 const MAX_BLOB_BYTES: u64 = 4 << 30;
 
+pub(super) fn read_blob(image: &SignedImage<'_>, blob: &Descriptor) -> Result<Vec<u8>, Failure> {
+    let stored = image.layout.blob(blob.digest)?;
+    let read = check_size(blob.size, MAX_BLOB_BYTES).and_then(|()| read_limited(stored, blob.size));
+    Ok(read.map_err(|error| PullFailure::from_io(image.layout.path(), &error))?)
+}
+
 /// Uploads a blob in one request, unless the registry has it.
-async fn upload_blob(registry: &Registry<'_>, image: &SignedImage<'_>, blob: &Descriptor) -> Result<(), Failure> {
+pub(super) async fn upload_bytes(
+    registry: &Registry<'_>,
+    digest: Digest,
+    content: impl FnOnce() -> Result<Vec<u8>, Failure>,
+) -> Result<(), Failure> {
     const BINARY: &str = "application/octet-stream";
-    let digest = blob.digest.to_string();
+    let digest = digest.to_string();
     if registry.session.send(Method::HEAD, &registry.url("blobs", &digest), &HeaderMap::new()).await?.status() == 200 {
         return Ok(());
     }
@@ -84,14 +124,11 @@ async fn upload_blob(registry: &Registry<'_>, image: &SignedImage<'_>, blob: &De
     let url = location.and_then(|location| started.url().join(location).ok());
     let mut url = url.ok_or_else(|| registry.session.invalid(started.url(), "names no location for the upload"))?;
     url.query_pairs_mut().append_pair("digest", &digest);
-    let stored = image.layout.blob(blob.digest)?;
-    let read = check_size(blob.size, MAX_BLOB_BYTES).and_then(|()| read_limited(stored, blob.size));
-    let content = read.map_err(|error| PullFailure::from_io(image.layout.path(), &error))?;
-    send(registry, Method::PUT, &url, BINARY, content).await.map(drop)
+    send(registry, Method::PUT, &url, BINARY, content()?).await.map(drop)
 }
 
 /// Sends a request with a body, and fails unless the registry accepts it.
-async fn send(
+pub(super) async fn send(
     Registry { session, .. }: &Registry<'_>,
     method: Method,
     url: &Url,
