@@ -323,8 +323,12 @@ impl Driver {
     /// Passes the core the attributes of a pod that its record does not hold, or clears them if the pod is gone. Must
     /// precede the pod's admission.
     fn declare(&mut self, pod: &PodUid) {
-        self.node.set_bound(pod, self.pods.get(pod).is_some_and(LocalPod::is_replica));
-        if self.pods.get(pod).and_then(|local| local.pod.status.as_ref()?.start_time.as_ref()).is_some() {
+        let is_replica = self.pods.get(pod).is_some_and(LocalPod::is_replica);
+        self.node.set_bound(pod, is_replica);
+
+        // The cluster's scheduler no longer counts a held pod, so a pod that does not fit waits for its end.
+        let has_started = self.pods.get(pod).and_then(|local| local.pod.status.as_ref()?.start_time.as_ref()).is_some();
+        if has_started || (is_replica && self.pods.values().any(LocalPod::is_held)) {
             self.node.set_resumed(pod);
         }
         self.declare_host_ports(pod);

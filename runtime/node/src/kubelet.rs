@@ -28,6 +28,7 @@ use crate::net::addresses::Addresses;
 use crate::net::{NetworkConfig, NodeNetwork};
 use crate::pod::LocalPod;
 use crate::pod::preflight::{self, PreflightError};
+use crate::pod::preparation::{self, Prepared};
 use crate::pod::sandbox::NodeDeps;
 use crate::security::users::Users;
 use crate::stats::histories::Histories;
@@ -130,6 +131,16 @@ impl Kubelet {
         restored: Option<RestoredState>,
         options: KubeletOptions,
     ) -> Result<Self, KubeletError> {
+        Self::start_trusting(config, network, restored, options, None)
+    }
+
+    fn start_trusting(
+        config: KubeletConfig,
+        network: NetworkConfig,
+        restored: Option<RestoredState>,
+        options: KubeletOptions,
+        trusted_keys: Option<Vec<PathBuf>>,
+    ) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
         let defaults = EngineConfig::default();
@@ -151,6 +162,8 @@ impl Kubelet {
         let (updates, _) = broadcast::channel(update_capacity());
         let images =
             Images::new(config.images.clone(), config.images_config.clone(), &config.data_dir, config.limits.metering);
+        // A restored pod must not start with the code of a removed key.
+        trusted_keys.into_iter().for_each(|paths| images.set_trusted_keys(paths));
         let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
         let users = Users::new(path, config.limits.ids_per_pod);
         let memory = restored.as_ref().map_or_else(MemoryVolumes::none, |state| state.memory.clone());
@@ -164,6 +177,7 @@ impl Kubelet {
             memory,
             claims: Default::default(),
             stop_signals: Default::default(),
+            prepared: Default::default(),
         };
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
@@ -218,7 +232,7 @@ impl Kubelet {
     /// Returns all problems that are known to prevent a pod from running on this node. `base` is the directory of its
     /// manifest.
     pub async fn preflight(&self, pod: &Pod, base: &Path) -> Vec<PreflightError> {
-        preflight::check(pod, base, &self.deps, &self.engine).await
+        preflight::check(pod, base, &self.deps, &self.engine, preflight::Scope::Everything).await
     }
 
     /// Returns the node's Prometheus metrics.
@@ -362,4 +376,26 @@ impl Kubelet {
     pub fn epoch(&self) -> SystemTime {
         self.epoch
     }
+}
+
+/// Returns a future that gets a pod ready to start. `base` is the agent's data directory.
+pub fn prepare(
+    kubelet: &Kubelet,
+    pod: Pod,
+    base: PathBuf,
+) -> impl Future<Output = Result<Prepared, String>> + Send + use<> {
+    let deps = kubelet.deps.clone();
+    let engine = kubelet.engine.clone();
+    async move { preparation::prepare(&pod, &base, &deps, &engine).await }
+}
+
+/// Like [`Kubelet::start_with_options`], with the keys that are trusted to sign images.
+pub fn start_trusting(
+    config: KubeletConfig,
+    network: NetworkConfig,
+    restored: Option<RestoredState>,
+    options: KubeletOptions,
+    trusted_keys: Option<Vec<PathBuf>>,
+) -> Result<Kubelet, KubeletError> {
+    Kubelet::start_trusting(config, network, restored, options, trusted_keys)
 }

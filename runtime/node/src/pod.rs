@@ -4,6 +4,7 @@ pub mod directory;
 pub(crate) mod env_sources;
 pub(crate) mod job;
 pub(crate) mod preflight;
+pub(crate) mod preparation;
 pub(crate) mod sandbox;
 pub(crate) mod start;
 pub(crate) mod target_view;
@@ -122,6 +123,11 @@ impl LocalPod {
     /// Returns whether the pod belongs to a cluster that the node has joined.
     pub(crate) fn is_replica(&self) -> bool {
         husk_api::replica::is_replica_metadata(&self.pod.metadata)
+    }
+
+    /// Returns whether the pod runs on until its successor can start, although the cluster has deleted it.
+    pub(crate) fn is_held(&self) -> bool {
+        self.pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(husk_api::replica::HELD))
     }
 
     /// Sets the pod and host IPs in the object's status, for the downward API. Returns the pod IPs.

@@ -34,7 +34,10 @@ impl Driver {
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let image = local.container(&instance.container).and_then(|c| c.image.clone()).unwrap_or_default();
         let (images, engine, base) = (self.deps.images.clone(), self.engine.clone(), local.base.clone());
-        let policy = self.pull_policy(&instance).unwrap_or_default();
+        let policy = match self.pull_policy(&instance).unwrap_or_default() {
+            PullPolicy::Always if self.deps.prepared.contains(&instance.pod) => PullPolicy::IfNotPresent,
+            policy => policy,
+        };
         let pull_context = self.pull_context(&instance, &image, local);
         let programs = local.container(&instance.container).map(exec_programs).unwrap_or_default();
         let (key, toolbox) = (instance.clone(), self.toolbox());

@@ -71,6 +71,7 @@ mod tests {
     fn process(pod: &Pod, container: &Container) -> Result<Process, String> {
         let deps = NodeDeps {
             stop_signals: Default::default(),
+            prepared: Default::default(),
             references: Arc::new(MemoryReferences::default()),
             images: Images::new(ImageTable::new([]), ImagesConfig::default(), Path::new("/"), Metering::default()),
             machine: ThisMachine::new(Path::new("/"), ResourceList::new(), EvictionConfig::default()),

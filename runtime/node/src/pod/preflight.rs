@@ -24,8 +24,22 @@ pub struct PreflightError {
     pub message: String,
 }
 
+/// The parts of a pod that are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Everything,
+    /// Not the images of containers, and not the peripherals, which a running pod may be using.
+    References,
+}
+
 /// Returns all reasons why a pod cannot run on this node.
-pub(crate) async fn check(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &Engine) -> Vec<PreflightError> {
+pub(crate) async fn check(
+    pod: &Pod,
+    base: &Path,
+    deps: &NodeDeps,
+    engine: &Engine,
+    scope: Scope,
+) -> Vec<PreflightError> {
     let Some(spec) = &pod.spec else { return Vec::new() };
     let pull_context = PullContext::with(deps.pull_secrets(pod).0);
     let mounted = MountedImages::ensure_pulled(spec, base, &deps.images, &pull_context).await;
@@ -47,7 +61,7 @@ pub(crate) async fn check(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &Engi
         ("ephemeralContainers", Some(&ephemeral)),
     ];
     for (list, containers) in lists {
-        for (n, container) in containers.into_iter().flatten().enumerate() {
+        for (n, container) in containers.unwrap_or_default().iter().enumerate() {
             let field = format!("spec.{list}[{n}]");
             let sources = Sources::new(pod, deps, None);
             if let Err(message) =
@@ -55,6 +69,10 @@ pub(crate) async fn check(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &Engi
             {
                 found.push(PreflightError { field: format!("{field}.env"), message });
             }
+            if scope == Scope::References {
+                continue;
+            }
+
             for (device, message) in deps.devices.unavailable_claims(container).await {
                 found.push(PreflightError { field: format!("{field}.resources.limits[{device}]"), message });
             }

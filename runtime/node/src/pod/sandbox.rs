@@ -58,6 +58,8 @@ pub(crate) struct NodeDeps {
     pub(crate) users: Users,
     /// The location of memory-backed volumes.
     pub(crate) memory: MemoryVolumes,
+    /// The pods that need no pull, whatever their policy.
+    pub(crate) prepared: super::preparation::PreparedPods,
     /// The claims that pods have mounted.
     pub(crate) claims: MountedClaims,
     /// The effective stop signals of the containers.
