@@ -76,6 +76,9 @@ pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageErro
 #[doc(hidden)]
 pub mod internal {
     pub use crate::http::backup::{Backups, Claims, Existing, set_backups};
+    pub use crate::http::exposition::{Exposition, Family, Sample};
+    pub use crate::http::kubelet::device::{Restart, Restarter, set_restarter};
+    pub use crate::http::proxy::scrape::scrape_pods;
     pub use crate::objects::extended_resources::extended_resources;
     pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
     pub use crate::resources::versions::{is_alias, to_stored_version};

@@ -10,6 +10,7 @@ use crate::access::token_file::TokenFile;
 use crate::backend::{Backend, BoxFuture};
 use crate::http::backup::Backups;
 use crate::http::credentials::Credentials;
+use crate::http::kubelet::device::Restarter;
 use crate::http::status_page::Inspector;
 use crate::http::system_update::SystemUpdates;
 use crate::objects::Objects;
@@ -30,6 +31,7 @@ struct Inner {
     inspector: OnceLock<Arc<dyn Inspector>>,
     backups: OnceLock<Arc<dyn Backups>>,
     system_updates: OnceLock<Arc<dyn SystemUpdates>>,
+    restarter: OnceLock<Restarter>,
     /// The credentials of the TLS listeners, for token reviews.
     credentials: OnceLock<Vec<Arc<Credentials>>>,
 }
@@ -47,6 +49,7 @@ impl Api {
             inspector: OnceLock::new(),
             backups: OnceLock::new(),
             system_updates: OnceLock::new(),
+            restarter: OnceLock::new(),
             credentials: OnceLock::new(),
         }))
     }
@@ -91,6 +94,10 @@ impl Api {
 
     pub(crate) fn backups(&self) -> &OnceLock<Arc<dyn Backups>> {
         &self.0.backups
+    }
+
+    pub(crate) fn restarter(&self) -> &OnceLock<Restarter> {
+        &self.0.restarter
     }
 
     pub(crate) fn inspector(&self) -> Option<&Arc<dyn Inspector>> {

@@ -266,6 +266,9 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
                 Peer::Remote(_, credentials) => api.handle_guarded(Some(credentials), &mut request).await,
                 Peer::Cluster(access) => kubelet::handle(&api, &**access, &mut request).await,
             };
+            if matches!(peer, Peer::Remote(..) | Peer::Cluster(_)) {
+                super::compression::compress(request.headers(), &mut response);
+            }
             session.follow(&mut response);
             Body::drain(request.body_mut()).await;
             Ok::<_, std::convert::Infallible>(Outgoing::wrap(response, None))

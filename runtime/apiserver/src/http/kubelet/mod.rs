@@ -1,5 +1,7 @@
 //! The paths of a kubelet, which the API server of a cluster and metrics scrapers call.
 
+mod container_metrics;
+pub(crate) mod device;
 mod resource_metrics;
 
 use async_trait::async_trait;
@@ -8,9 +10,11 @@ use hyper::header::{ACCEPT, CONNECTION, HeaderValue};
 use hyper::{HeaderMap, Method, Request};
 use serde_json::{Value, json};
 
+use self::device::Restart;
 use crate::backend::Target;
 use crate::http::api::Api;
 use crate::http::health::{self, HealthEndpoint};
+use crate::http::proxy::scrape::scrape_pods;
 use crate::http::query::Query;
 use crate::http::query::percent_decode;
 use crate::http::respond::{self, Response};
@@ -19,6 +23,7 @@ use crate::resources::PODS;
 use crate::status::ApiError;
 use crate::storage::Shared;
 
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 /// The kubelet's names for the parameters that request stdin, stdout and stderr.
 const STREAM_PARAMETERS: [&str; 3] = ["input", "output", "error"];
 
@@ -46,7 +51,7 @@ pub(super) async fn handle(api: &Api, access: &dyn KubeletAccess, request: &mut 
 
 /// Returns an error as plain text, because an API server shows the body to its client unchanged.
 fn plain_error(error: ApiError) -> Response {
-    respond::bytes(error.code, "text/plain; charset=utf-8", error.message.into())
+    respond::bytes(error.code, PLAIN_TEXT, error.message.into())
 }
 
 struct Kubelet<'a> {
@@ -62,9 +67,11 @@ impl Kubelet<'_> {
         let root = segments.next().unwrap_or_default();
         let rest: Vec<String> = segments.map(percent_decode).collect();
         let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
-        let allows_post = matches!(root, "exec" | "attach" | "portForward");
-        if request.method() != Method::GET && !(allows_post && request.method() == Method::POST) {
-            return Err(ApiError::method_not_allowed());
+        match (request.method().as_str(), root) {
+            ("POST", "exec" | "attach" | "portForward" | "device" | "restart" | "reboot") => {}
+            ("GET", root) if !matches!(root, "restart" | "reboot") => {}
+            (_, "device") => return Err(device::read_only()),
+            _ => return Err(ApiError::method_not_allowed()),
         }
         match (root, rest.as_slice()) {
             ("containerLogs", [namespace, name, container]) => {
@@ -99,11 +106,39 @@ impl Kubelet<'_> {
                 let text = resource_metrics::render(api.backend().usage().as_ref(), &self.pods().await?);
                 Ok(respond::bytes(200, metrics::PROMETHEUS_TEXT, text.into()))
             }
+            ("metrics", [part @ ("cadvisor" | "probes")]) => {
+                let all = api.backend().metrics().ok_or_else(ApiError::no_such_path)?;
+                let prefix = if *part == "probes" { "prober_" } else { "container_" };
+                let selected = container_metrics::select(&all.text, prefix, &self.pods().await?);
+                Ok(respond::bytes(200, metrics::PROMETHEUS_TEXT, selected.to_string().into()))
+            }
+            ("metrics", ["pods"]) => {
+                let scraped = scrape_pods(api, self.pods().await?).await;
+                Ok(respond::bytes(200, metrics::PROMETHEUS_TEXT, scraped.to_string().into()))
+            }
+            ("logs", []) => Ok(respond::bytes(200, PLAIN_TEXT, "agent\nsystem\n".into())),
+            ("logs", ["agent"]) => Ok(respond::bytes(200, PLAIN_TEXT, husk_util::internal::recent_log::text().into())),
+            ("logs", ["system"]) => self.system_log().await,
+            ("device", _) => self.device(request).await,
+            ("restart", []) => self.restart(Restart::Agent),
+            ("reboot", []) => self.restart(Restart::Board),
             ("healthz", check @ ([] | [_])) => {
                 let response = health::serve(api, HealthEndpoint::Healthy, check.first().copied(), &query).await;
                 response.ok_or_else(ApiError::no_such_path)
             }
             _ => Err(ApiError::no_such_path()),
+        }
+    }
+
+    /// Returns the persistent log of a board, which reaches back over restarts.
+    async fn system_log(&self) -> Result<Response, ApiError> {
+        let files = self.api.inspector().ok_or_else(ApiError::no_such_path)?.files().await;
+        let text: String =
+            ["data/messages.old", "data/messages"].iter().filter_map(|name| files.get(*name)?.as_str()).collect();
+
+        match text.is_empty() {
+            true => Err(not_found("only a board has a system log; the agent's log is at /logs/agent".into())),
+            false => Ok(respond::bytes(200, PLAIN_TEXT, text.into())),
         }
     }
 

@@ -4,6 +4,7 @@
 
 mod headers;
 mod redirects;
+pub(crate) mod scrape;
 mod target;
 mod tls;
 mod tunnel;

@@ -76,7 +76,7 @@ async fn list(api: &Api, resource: &Resource, namespace: &str) -> Result<Vec<Sha
 }
 
 /// Returns the port of a pod with a number or a name. The default is its first port, or 80 if it declares none.
-fn pod_port(pod: &Value, port: &str) -> Option<u16> {
+pub(super) fn pod_port(pod: &Value, port: &str) -> Option<u16> {
     let mut declared = items(&pod["spec"]["containers"]).iter().flat_map(|container| items(&container["ports"]));
     match port.parse() {
         Ok(number) => Some(number).filter(|number| *number != 0),

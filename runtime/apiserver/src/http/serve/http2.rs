@@ -120,6 +120,7 @@ impl Connection {
             Err(error) => return refuse(error),
         };
         let mut response = self.api.handle_guarded(Some(&self.credentials), &mut request).await;
+        crate::http::compression::compress(request.headers(), &mut response);
 
         if response.headers_mut().remove(CONNECTION).is_some() {
             // The client is not authenticated, so it must not hold a lease by reading slowly.
