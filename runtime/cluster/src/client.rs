@@ -2,6 +2,7 @@
 
 mod connection;
 pub(crate) mod dial;
+pub(crate) mod plugin;
 mod session;
 mod tls;
 pub(crate) mod transport;
@@ -12,11 +13,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use flate2::read::GzDecoder;
 use http_body_util::{BodyExt as _, Full};
-use husk_util::internal::{idle, progress};
-use hyper::Method;
+use husk_util::internal::{idle, progress, read_limited};
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
+use hyper::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
+use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -169,7 +171,10 @@ impl Client {
         progress();
         self.session.check_throttle(path)?;
         let connection = self.session.connection().await?;
+        connection.refresh_token().await?;
         let request = connection.request(path).method(method).header(ACCEPT, self.accept);
+        // The events of a watch are read as they arrive.
+        let request = if path.contains("watch=true") { request } else { request.header(ACCEPT_ENCODING, "gzip") };
         let request = request.header(USER_AGENT, concat!("husk/", env!("CARGO_PKG_VERSION")));
         let request = match body {
             Some((kind, value)) => request.header(CONTENT_TYPE, kind).body(Full::from(value.to_string())),
@@ -191,14 +196,21 @@ impl Client {
             Ok(seconds) => Some(Duration::from_secs(seconds)),
             Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(date?).ok(),
         });
-        let body = Body { incoming, connection: Arc::clone(&connection) };
+        let body =
+            Body { incoming, connection: Arc::clone(&connection), is_gzip: header(CONTENT_ENCODING) == Some("gzip") };
         if head.status.is_success() {
             self.session.observe(&connection, path, date, None);
             return Ok(body);
         }
         let bytes = self.bytes(body).await.unwrap_or_default();
         let status = serde_json::from_slice::<Value>(&bytes).ok().filter(|status| status["kind"] == "Status");
-        let status = status.unwrap_or_else(|| json!({"message": head.status.canonical_reason()}));
+        // A kubelet reports its errors in plain text.
+        let text = str::from_utf8(&bytes).ok().filter(|text| path.contains("/proxy/") && !text.trim().is_empty());
+        let status =
+            status.unwrap_or_else(|| json!({"message": text.map(str::trim).or(head.status.canonical_reason())}));
+        if head.status == StatusCode::UNAUTHORIZED {
+            connection.credentials.plugin.iter().for_each(plugin::Plugin::forget);
+        }
         let error = Error::from_status(head.status.as_u16(), &status, retry_after);
         self.session.observe(&connection, path, date, Some(&error));
         Err(error)
@@ -217,6 +229,7 @@ impl Client {
             match connection.within(self.timeout, body.chunk()).await.ok_or_else(|| self.timed_out(&connection))?? {
                 Some(chunk) if bytes.len() + chunk.len() > MAX_BODY_BYTES => return Err(too_large()),
                 Some(chunk) => bytes.extend_from_slice(&chunk),
+                None if body.is_gzip => return gunzip(&bytes),
                 None => return Ok(bytes),
             }
         }
@@ -241,6 +254,7 @@ impl fmt::Debug for Client {
 pub(crate) struct Body {
     incoming: Incoming,
     connection: Arc<Connection>,
+    is_gzip: bool,
 }
 
 impl Body {
@@ -255,6 +269,16 @@ impl Body {
         progress();
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
+}
+
+/// Returns the body of a successful response that is not JSON.
+pub async fn get_bytes(client: &Client, path: &str) -> Result<Vec<u8>, Error> {
+    client.bytes(client.send(Method::GET, path, None).await?).await
+}
+
+fn gunzip(bytes: &[u8]) -> Result<Vec<u8>, Error> {
+    let decoded = read_limited(GzDecoder::new(bytes), MAX_BODY_BYTES as u64);
+    decoded.map_err(|error| Error::Invalid(format!("cannot decompress the response: {error}")))
 }
 
 fn lost(connection: &Connection, error: &hyper::Error) -> Error {

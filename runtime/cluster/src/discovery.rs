@@ -11,7 +11,8 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use crate::certificates::{digest, read_file};
 use crate::join_text::find_command;
 use crate::kubeconfig::{document, embedded_or_file, parse_authorities};
-use crate::{CertificateInfo, Client, Credentials, Error, Server};
+use crate::supervisor::{self, Token};
+use crate::{CertificateInfo, Client, Credentials, Error, Server, k0s};
 
 const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
 pub(crate) const NEW_COMMAND: &str = "get a join command with `kubeadm token create --print-join-command`";
@@ -33,10 +34,27 @@ impl Bootstrap {
 
     /// Parses either format. `path` names the source in errors, and locates the files that a kubeconfig refers to.
     pub fn parse(bytes: &[u8], path: &Path) -> Result<Self, Error> {
-        match find_command(&decode_pasted(bytes).unwrap_or_default()) {
-            Some(Ok(command)) => Ok(Self::Command(command)),
-            Some(Err(error)) => Err(Error::Invalid(format!("{}: {error}", path.display()))),
-            None => Credentials::parse(bytes, path).map(Self::Kubeconfig),
+        let invalid = |cause: &dyn fmt::Display| Error::Invalid(format!("{}: {cause}", path.display()));
+        let text = decode_pasted(bytes).unwrap_or_default();
+
+        let credentials = match find_command(&text) {
+            Some(command) => return command.map(Self::Command).map_err(|error| invalid(&error)),
+            None if k0s::is_k0s_token(&text) => {
+                Credentials::parse(&k0s::decode(&text).map_err(|it| invalid(&it))?, path)?
+            }
+            None if Token::parse(text.trim()).is_some() => {
+                return Err(invalid(
+                    &"a token of k3s does not name its server; write `husk join SERVER:6443 --token TOKEN`",
+                ));
+            }
+            None => Credentials::parse(bytes, path)?,
+        };
+        // The file may come from a USB drive or from another person.
+        match credentials.plugin {
+            Some(_) => Err(invalid(
+                &"a file to join with may not run a credential plugin; pass it to `husk agent --kubeconfig`",
+            )),
+            None => Ok(Self::Kubeconfig(credentials)),
         }
     }
 
@@ -52,6 +70,9 @@ impl Bootstrap {
     pub fn trusts(&self, current: &Credentials) -> bool {
         match self {
             Self::Kubeconfig(credentials) => credentials.authorities.iter().all(|ca| current.authorities.contains(ca)),
+            Self::Command(JoinCommand { token, .. }) if let Some(token) = Token::parse(token) => {
+                current.authorities.iter().any(|authority| token.pins(authority))
+            }
             Self::Command(JoinCommand { ca_hashes, .. }) => {
                 let is_known = |hash: &String| current.authorities.iter().any(|ca| ca_hash(ca) == *hash);
                 !ca_hashes.is_empty() && ca_hashes.iter().all(is_known)
@@ -64,6 +85,7 @@ impl Bootstrap {
         match self {
             Self::Kubeconfig(credentials) => credentials.to_kubeconfig(),
             Self::Command(JoinCommand { server, token, ca_hashes }) => match ca_hashes.join(",").as_str() {
+                _ if Token::parse(token).is_some() => format!("husk join {server} --token {token}\n"),
                 "" => format!("husk join {server} --token {token} --discovery-token-unsafe-skip-ca-verification\n"),
                 hashes => format!("husk join {server} --token {token} --discovery-token-ca-cert-hash {hashes}\n"),
             },
@@ -79,7 +101,7 @@ impl Bootstrap {
     }
 }
 
-/// The arguments of `kubeadm join`.
+/// The arguments of `kubeadm join`, or a server and a token of k3s or RKE2.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinCommand {
     server: Server,
@@ -93,8 +115,13 @@ impl JoinCommand {
     pub fn new(server: &str, token: &str, ca_hashes: &[String], skip_ca_verification: bool) -> Result<Self, Error> {
         let invalid = |cause: &str| Err(Error::Invalid(format!("{cause}; {NEW_COMMAND}")));
         let server = Server::parse(server)?;
+        if Token::parse(token).is_some() {
+            return Ok(Self { server, token: token.to_owned(), ca_hashes: Vec::new() });
+        }
         if !is_bootstrap_token(token) {
-            return invalid("--token: expected a bootstrap token such as abcdef.0123456789abcdef");
+            return invalid(
+                "--token: expected a bootstrap token such as abcdef.0123456789abcdef, or a whole token of k3s, which starts with K10",
+            );
         }
         let ca_hashes: Vec<_> =
             ca_hashes.iter().flat_map(|list| list.split(',')).map(str::to_ascii_lowercase).collect();
@@ -115,6 +142,10 @@ impl JoinCommand {
     ///
     /// A token that the cluster does not know is reported with the code 404, because a new one takes a moment to appear.
     pub async fn discover(&self) -> Result<Credentials, Error> {
+        if let Some(token) = Token::parse(&self.token) {
+            return supervisor::discover(&self.server, &self.token, &token).await;
+        }
+
         let (server, (id, secret)) = (&self.server, self.token.split_once('.').unwrap_or_default());
         let unverified = Credentials { unverified: true, ..Credentials::new(server.clone(), Vec::new()) };
         let info = Client::quiet(unverified).get(CLUSTER_INFO).await.map_err(|error| match error.code() {
@@ -187,6 +218,6 @@ fn published_authorities(kubeconfig: &str) -> Result<Vec<CertificateDer<'static>
 }
 
 /// Returns the digest of a certificate's public key, as kubeadm prints it.
-fn ca_hash(certificate: &CertificateDer<'_>) -> String {
+pub(crate) fn ca_hash(certificate: &CertificateDer<'_>) -> String {
     CertificateInfo::parse(certificate).map(|info| format!("sha256:{}", digest(&info.public_key))).unwrap_or_default()
 }

@@ -1,6 +1,7 @@
 //! Finds the join command in text that was copied from a terminal, a document or an email.
 
 use crate::discovery::{NEW_COMMAND, is_bootstrap_token, is_ca_hash};
+use crate::supervisor::Token;
 use crate::{Error, JoinCommand};
 
 /// The quotation marks of shells, Markdown and word processors.
@@ -80,7 +81,9 @@ fn words<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<Word> {
     for line in lines {
         // An email quotes a line with `>`.
         let parts = line.trim_start_matches([' ', '>']).split(' ').take_while(|part| !part.starts_with('#'));
-        let parts = parts.flat_map(|part| part.splitn(2, '='));
+        // The password in a token of k3s may contain `=`.
+        let parts = parts
+            .flat_map(|part| part.splitn(if part.trim_start_matches(QUOTES).starts_with("K10") { 1 } else { 2 }, '='));
         let parts = parts.map(|part| part.trim_end_matches(CONTINUATIONS).trim_matches(QUOTES));
 
         for (index, part) in parts.filter(|part| !part.is_empty()).enumerate() {
@@ -116,6 +119,9 @@ fn parse(mut words: &[Word]) -> Result<JoinCommand, Error> {
     while let Some(first) = words.first() {
         let word = take(&mut words, is_known_flag);
         match word.as_str() {
+            TOKEN if words.first().is_some_and(|word| word.text.starts_with("K10")) => {
+                token = take(&mut words, |text| Token::parse(text).is_some_and(|token| !token.may_be_cut()));
+            }
             TOKEN => token = take(&mut words, is_bootstrap_token),
             HASH => hashes.push(take(&mut words, |list| list.split(',').all(is_ca_hash))),
             SKIP_VERIFICATION => {

@@ -13,10 +13,15 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 
 use crate::certificates::{pem, read_file};
+use crate::client::plugin::Plugin;
+use crate::replica::json::items;
 use crate::{Error, Identity};
 
 /// Name of the cluster, the user and the context in the files that Husk writes.
 pub(crate) const OWN_CONTEXT: &str = "husk-managed";
+
+/// Name of the extension of a cluster that holds the URL of its supervisor.
+const SUPERVISOR: &str = "husk.dev/supervisor";
 
 /// The address of an API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +68,35 @@ impl fmt::Display for Server {
     }
 }
 
+/// The `proxy-url` of a kubeconfig.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Proxy {
+    pub(crate) server: Server,
+    /// `USER:PASSWORD`, percent-encoded.
+    login: Option<String>,
+}
+
+impl Proxy {
+    fn parse(url: &str) -> Option<Self> {
+        let address = url.strip_prefix("http://").unwrap_or(url);
+        let (login, address) = address.rsplit_once('@').map_or((None, address), |(login, rest)| (Some(login), rest));
+        let login = login.map(str::to_owned);
+        let is_http = !login.as_ref().is_some_and(|login| login.contains("://"));
+        Server::with_scheme(address, "http", 80).filter(|_| is_http).map(|server| Self { server, login })
+    }
+
+    /// Returns the value of the header `Proxy-Authorization`.
+    pub(crate) fn authorization(&self) -> Option<String> {
+        let login: Vec<u8> = percent_encoding::percent_decode_str(self.login.as_ref()?).collect();
+        Some(format!("Basic {}", BASE64_STANDARD.encode(login)))
+    }
+
+    fn url(&self) -> String {
+        let login = self.login.as_ref().map(|login| format!("{login}@")).unwrap_or_default();
+        format!("http://{login}{}", self.server.authority())
+    }
+}
+
 /// The current context of a kubeconfig: an API server, its CAs, and the means to authenticate to it.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -78,7 +112,11 @@ pub struct Credentials {
     /// The name that the server's certificate must have, if that is not the host.
     pub(crate) server_name: Option<String>,
     /// The HTTP proxy through which the server is reached.
-    pub(crate) proxy: Option<Server>,
+    pub(crate) proxy: Option<Proxy>,
+    /// The program that provides the token or the certificate, if there is neither.
+    pub(crate) plugin: Option<Plugin>,
+    /// The server of k3s or RKE2 that issues the node's certificates.
+    pub(crate) supervisor: Option<Server>,
     /// Whether any server certificate is accepted. Only the first request of discovery sets this.
     pub(crate) unverified: bool,
 }
@@ -86,7 +124,8 @@ pub struct Credentials {
 impl Credentials {
     /// Returns credentials for anonymous requests.
     pub fn new(server: Server, authorities: Vec<CertificateDer<'static>>) -> Self {
-        Self { server, authorities, identity: None, token: None, server_name: None, proxy: None, unverified: false }
+        let (identity, token, server_name, proxy, plugin, supervisor) = Default::default();
+        Self { server, authorities, identity, token, server_name, proxy, plugin, supervisor, unverified: false }
     }
 
     /// Reads a kubeconfig and the files that it names.
@@ -97,12 +136,17 @@ impl Credentials {
 
     /// Parses the content of the kubeconfig at `path`.
     pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<Self, Error> {
-        let parsed = document(bytes).and_then(|file| Self::from_json(&file, path.parent().unwrap_or(path)));
+        Self::parse_context(bytes, path, None)
+    }
+
+    /// Like [`parse`](Self::parse), for the named context if there is a name.
+    pub(crate) fn parse_context(bytes: &[u8], path: &Path, context: Option<&str>) -> Result<Self, Error> {
+        let parsed = document(bytes).and_then(|file| Self::from_json(&file, path.parent().unwrap_or(path), context));
         parsed.map_err(|cause| Error::Invalid(format!("{}: {cause}", path.display())))
     }
 
-    fn from_json(file: &Value, dir: &Path) -> Result<Self, String> {
-        let context = entry(file, "context", text(file, "current-context"))?;
+    fn from_json(file: &Value, dir: &Path, context: Option<&str>) -> Result<Self, String> {
+        let context = entry(file, "context", context.or(text(file, "current-context")))?;
         let cluster = entry(file, "cluster", text(context, "cluster"))?;
         let user = entry(file, "user", text(context, "user"))?;
         let server = Server::parse(text(cluster, "server").unwrap_or_default()).map_err(|error| error.to_string())?;
@@ -112,8 +156,10 @@ impl Credentials {
         credentials.server_name = text(cluster, "tls-server-name").map(str::to_owned);
         if let Some(url) = text(cluster, "proxy-url") {
             let unsupported = "proxy-url is not supported in this form; write it like http://proxy.example:3128";
-            credentials.proxy = Some(Server::with_scheme(url, "http", 80).ok_or(unsupported)?);
+            credentials.proxy = Some(Proxy::parse(url).ok_or(unsupported)?);
         }
+        let supervisor = items(&cluster["extensions"]).iter().find(|extension| extension["name"] == SUPERVISOR);
+        credentials.supervisor = supervisor.and_then(|it| Server::parse(text(&it["extension"], "url")?).ok());
         credentials.identity =
             match (embedded_or_file(user, "client-certificate", dir)?, embedded_or_file(user, "client-key", dir)?) {
                 (Some(chain), Some(key)) => Some(Identity::from_pem(&chain, &key).map_err(|error| error.to_string())?),
@@ -131,10 +177,12 @@ impl Credentials {
             Some(token) if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) => {
                 Err("the token is empty or contains spaces or special characters; copy it again".into())
             }
+            None if credentials.identity.is_none() && user["exec"].is_object() => {
+                let cluster = json!({"server": cluster["server"], "certificate-authority-data": BASE64_STANDARD.encode(authorities)});
+                Ok(Self { plugin: Some(Plugin::new(&user["exec"], cluster, dir)?), ..credentials })
+            }
             None if credentials.identity.is_none() => {
-                Err("the user has neither a client certificate nor a token, and Husk runs no credential plugins; \
-                     set one of them"
-                    .into())
+                Err("the user has neither a client certificate nor a token nor an exec plugin; set one of them".into())
             }
             _ => Ok(credentials),
         }
@@ -163,7 +211,10 @@ impl Credentials {
             cluster["tls-server-name"] = name.as_str().into();
         }
         if let Some(proxy) = &self.proxy {
-            cluster["proxy-url"] = format!("http://{}", proxy.authority()).into();
+            cluster["proxy-url"] = proxy.url().into();
+        }
+        if let Some(supervisor) = &self.supervisor {
+            cluster["extensions"] = json!([{"name": SUPERVISOR, "extension": {"url": supervisor.to_string()}}]);
         }
         let mut user = json!({});
         if let Some(identity) = &self.identity {
@@ -187,6 +238,12 @@ impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "credentials for {}", self.server)
     }
+}
+
+/// Reads a context of a kubeconfig, or else the current one.
+pub fn read_context(kubeconfig: &Path, context: Option<&str>) -> Result<Credentials, Error> {
+    let bytes = read_file(kubeconfig).map_err(|error| Error::Invalid(format!("{}: {error}", kubeconfig.display())))?;
+    Credentials::parse_context(&bytes, kubeconfig, context)
 }
 
 /// Parses YAML or JSON.

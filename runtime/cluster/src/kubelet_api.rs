@@ -154,7 +154,9 @@ async fn serve(
             }
         },
         async {
-            if config.server_tls_bootstrap && config.tls_cert_file.is_none() {
+            // k3s always verifies the certificate, and issues it without an approval.
+            let is_verified = client.credentials().borrow().as_ref().is_some_and(|own| own.supervisor.is_some());
+            if (config.server_tls_bootstrap || is_verified) && config.tls_cert_file.is_none() {
                 Box::pin(bootstrap::run(config, client, api, endpoint.subscribe(), &certificate)).await;
             }
         },

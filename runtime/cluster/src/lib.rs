@@ -12,6 +12,7 @@ mod client;
 mod discovery;
 mod error;
 mod join_text;
+mod k0s;
 mod kubeconfig;
 mod kubelet_api;
 mod lease;
@@ -21,6 +22,7 @@ mod relay;
 mod replica;
 mod report;
 mod simulation;
+mod supervisor;
 mod token;
 mod tunnel;
 mod watch;
@@ -41,9 +43,15 @@ pub use replica::{ReplicaConfig, Replicator};
 pub use token::{stored_token, token_name};
 pub use watch::{WatchEvent, Watcher};
 
-/// Items for Husk's tests. They may change in any release.
+/// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::certificates::authorities::{describe_authorities, follow_authorities};
+    pub use crate::client::get_bytes;
+    pub use crate::client::plugin::resolve as run_plugin;
     pub use crate::client::transport::Transport;
+    pub use crate::k0s::is_k0s_token;
+    pub use crate::kubeconfig::read_context;
+    pub use crate::replica::{Preparer, node_annotations, set_preparer};
     pub use crate::simulation::{Simulation, simulate};
 }

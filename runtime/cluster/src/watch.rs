@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::backoff::pause;
 use crate::client::{Body, MAX_BODY_BYTES, too_large};
 use crate::replica::json::without_managed_fields;
-use crate::{Backoff, Client, Error, encode, jitter};
+use crate::{Backoff, Client, Credentials, Error, encode, jitter};
 
 /// Maximum number of objects in one response to a list request.
 const PAGE_SIZE: u32 = 250;
@@ -23,6 +23,9 @@ const METERED_WATCH_DURATION: Duration = Duration::from_secs(3600);
 const WATCH_MARGIN: Duration = Duration::from_secs(30);
 /// A watch that has lasted this long resets the back-off.
 const HEALTHY_AFTER: Duration = Duration::from_secs(30);
+
+/// Maximum age of a list that a watch continues on a new connection.
+const MAX_RESUMED_AGE: Duration = Duration::from_secs(86_400);
 
 /// A change in a collection. Objects have their `apiVersion` and `kind`, and no `managedFields`.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,6 +56,7 @@ struct Target {
     /// The path and the start of the query, ending in `?` or `&`.
     prefix: String,
     is_metered: bool,
+    resumes: bool,
     filter: Option<Arc<ListFilter>>,
 }
 
@@ -66,7 +70,7 @@ impl Watcher {
             "" => format!("{path}?"),
             _ => format!("{path}?fieldSelector={}&", encode(field_selector)),
         };
-        Self::start(Target { client, prefix, is_metered: false, filter: None })
+        Self::start(Target { client, prefix, is_metered: false, resumes: false, filter: None })
     }
 
     /// Selects longer watches without bookmarks, which cause less traffic while nothing changes.
@@ -77,6 +81,14 @@ impl Watcher {
     /// Omits objects from lists while their pages arrive, which limits the memory that a large collection needs.
     pub(crate) fn filtered(self, filter: Arc<ListFilter>) -> Self {
         Self::start(Target { filter: Some(filter), ..self.target })
+    }
+
+    /// Continues on a new connection without a list, unless the server's resource version has gone back.
+    ///
+    /// A cluster that was restored from a backup may have passed that version again. The changes that are missed then
+    /// arrive with the next list, at the first connection after a day.
+    pub(crate) fn resuming(self) -> Self {
+        Self::start(Target { resumes: true, ..self.target })
     }
 
     /// Starts again with a list.
@@ -93,7 +105,8 @@ impl Watcher {
 
     fn start(target: Target) -> Self {
         let (backoff, delay) = (Backoff::default(), Duration::ZERO);
-        let reflector = Reflector { target: target.clone(), backoff, delay, position: None, stream: None };
+        let reflector =
+            Reflector { target: target.clone(), backoff, delay, position: None, resumable: None, stream: None };
         Self { target, step: Box::pin(Box::new(reflector).step()) }
     }
 }
@@ -105,7 +118,16 @@ struct Reflector {
     delay: Duration,
     /// The last resource version, and the number of the connection that delivered it.
     position: Option<(String, u64)>,
+    /// The state from which the watch can continue on another connection.
+    resumable: Option<Resumable>,
     stream: Option<Stream>,
+}
+
+struct Resumable {
+    version: String,
+    listed: Instant,
+    /// The cluster in which the version is valid.
+    credentials: Arc<Credentials>,
 }
 
 impl Reflector {
@@ -121,6 +143,9 @@ impl Reflector {
             // A list would only add to the load of a server that has asked for less.
             if error.code() != Some(429) && (was_streaming || !matches!(error, Error::Unreachable { .. })) {
                 self.position = None;
+            }
+            if !error.is_transient() || error.code() == Some(504) {
+                self.resumable = None;
             }
             if error.code() != Some(410) && error != Error::NotJoined {
                 return (self, WatchEvent::Failed(error));
@@ -139,7 +164,7 @@ impl Reflector {
             };
             return self.interpret(event);
         }
-        let client = &self.target.client;
+        let client = &self.target.client.clone();
         let mut credentials = client.credentials();
         tokio::select! {
             () = pause(std::mem::take(&mut self.delay)) => {}
@@ -151,6 +176,9 @@ impl Reflector {
             // A server that closes every connection must not cause an unbroken series of lists.
             if self.position.take().is_some() {
                 self.delay = self.backoff.next_delay();
+                return Ok(None);
+            }
+            if self.resume().await? {
                 return Ok(None);
             }
             return self.list().await.map(|objects| Some(WatchEvent::Listed(objects)));
@@ -168,6 +196,26 @@ impl Reflector {
                 Some(Stream { body, buffer, scanned: 0, started, deadline: started + duration + WATCH_MARGIN });
         }
         Ok(None)
+    }
+
+    /// Takes the last position over to the current connection, if that is possible.
+    async fn resume(&mut self) -> Result<bool, Error> {
+        let Target { client, prefix, .. } = &self.target;
+        let current = client.credentials().borrow().clone();
+        let is_valid = |state: &&Resumable| {
+            state.listed.elapsed() < MAX_RESUMED_AGE && current.is_some_and(|it| it.is_same_cluster(&state.credentials))
+        };
+        let Some(Resumable { version, .. }) = self.resumable.as_ref().filter(is_valid) else { return Ok(false) };
+
+        let body = client.send(Method::GET, &format!("{prefix}limit=1"), None).await?;
+        let connection = body.connection();
+        let page = client.json(body).await?;
+
+        let number = |version: &str| version.parse::<u64>().ok();
+        let has_advanced =
+            resource_version(&page).and_then(number).zip(number(version)).is_some_and(|(new, old)| new >= old);
+        self.position = has_advanced.then(|| (version.clone(), connection));
+        Ok(has_advanced)
     }
 
     /// Closes the watch, if there is one, and returns whether it lasted long enough to count as healthy.
@@ -208,6 +256,10 @@ impl Reflector {
                 Some(token) => continuation = format!("&continue={}", encode(token)),
                 None => {
                     self.position = Some((version.to_owned(), connection));
+                    let credentials = client.credentials().borrow().clone().filter(|_| self.target.resumes);
+                    let state =
+                        |credentials| Resumable { version: version.to_owned(), listed: Instant::now(), credentials };
+                    self.resumable = credentials.map(state);
                     return Ok(objects);
                 }
             }
@@ -223,6 +275,9 @@ impl Reflector {
         let version = resource_version(&object).ok_or_else(|| malformed("watch event"))?;
         if let Some((position, _)) = &mut self.position {
             version.clone_into(position);
+        }
+        if let Some(resumable) = &mut self.resumable {
+            version.clone_into(&mut resumable.version);
         }
         match event["type"].as_str() {
             Some("ADDED" | "MODIFIED") => Ok(Some(WatchEvent::Applied(without_managed_fields(object)))),

@@ -14,8 +14,14 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Extension of a file that is being written.
 const TEMPORARY: &str = "husk-tmp";
 /// The files in the data directory that the agent repairs from spares.
-const WITH_SPARE: [&str; 4] =
-    ["cluster/join", "cluster/kubeconfig", "cluster/kubelet-server-current.pem", "cluster/recovery"];
+const WITH_SPARE: [&str; 6] = [
+    "cluster/authorities",
+    "cluster/join",
+    "cluster/kubeconfig",
+    "cluster/kubelet-server-current.pem",
+    "cluster/node-password",
+    "cluster/recovery",
+];
 
 /// Reads a small regular file.
 pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::changes::Changes;
 use super::request::Request;
 use super::state::{CLIENT_KEY, JOIN_KEY, State};
-use super::timing::{LogOnce, Retry, until_due};
+use super::timing::{LogOnce, Retry, until};
 use super::{JoinConfig, files};
 use crate::{Backoff, Bootstrap, Client, Credentials, Error};
 
@@ -220,11 +220,15 @@ impl CertificateManager {
     async fn rotate(&self, state: &State, current: &Credentials, log: &LogOnce) -> Result<Issued, Error> {
         let identity = current.identity.as_ref().filter(|it| self.config.rotate && it.info().node_name().is_some());
         let Some(identity) = identity else { return idle(pending()).await };
-        until_due(&self.client, identity).await;
+        let due = || {
+            let early = state.followed.as_ref().and_then(|followed| followed.renewal_time(current, self.client.now()));
+            until(&self.client, early.map_or(identity.renew_at(), |early| early.min(identity.renew_at())))
+        };
+        due().await;
         // The local clock may be ahead, and any response reports the cluster's.
         if self.client.server_time().is_none() {
             self.client.get("/version").await.map(drop).or_else(|error| error.code().map(drop).ok_or(error))?;
-            until_due(&self.client, identity).await;
+            due().await;
         }
         let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(CLIENT_KEY));
         let request = Request { node_name, names: &[], key_file, replaces: Some(identity) };

@@ -1,5 +1,6 @@
 //! The node's certificates: requesting, storing and rotating them.
 
+pub(crate) mod authorities;
 mod changes;
 mod doorbell;
 mod files;

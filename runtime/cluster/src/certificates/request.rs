@@ -10,9 +10,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
-use super::state::CLIENT_KEY;
+use super::state::{CLIENT_KEY, NODE_PASSWORD};
 use super::{Identity, digest, files, pem, read_file};
-use crate::{Client, Error, WatchEvent, Watcher};
+use crate::supervisor::{self, Applicant};
+use crate::{Client, Credentials, Error, Server, WatchEvent, Watcher};
 
 const PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 /// Time after which a pending request is reported. Automatic approval and signing take less.
@@ -39,7 +40,14 @@ impl Request<'_> {
     /// request if it awaits approval.
     pub(super) async fn obtain(&self, client: &Client, pending: &(dyn Fn(&str) + Sync)) -> Result<Identity, Error> {
         let key = self.key()?;
-        let token = client.credentials().borrow().as_ref().and_then(|credentials| credentials.token.clone());
+        let credentials = client.credentials().borrow().clone();
+        if let Some(credentials) = &credentials
+            && let Some(supervisor) = &credentials.supervisor
+        {
+            return Box::pin(self.obtain_from(supervisor, credentials, &key)).await;
+        }
+
+        let token = credentials.and_then(|credentials| credentials.token.clone());
         // Approval depends on the requester, so each token gets its own request. The ID is the public part of a token.
         let requester = token.as_deref().and_then(|token| token.split_once('.')).map_or("", |(id, _)| id);
         let inputs =
@@ -95,6 +103,35 @@ impl Request<'_> {
         }
     }
 
+    /// Has the supervisor of k3s or RKE2 issue the certificate.
+    async fn obtain_from(
+        &self,
+        supervisor: &Server,
+        credentials: &Credentials,
+        key: &KeyPair,
+    ) -> Result<Identity, Error> {
+        let applicant = Applicant { name: self.node_name, password: &self.password()?, names: self.names };
+        let chain = supervisor::sign(credentials, supervisor, &applicant, self.encode(key)?).await?;
+
+        let own = pem("PRIVATE KEY", key.serialized_der());
+        let issued = Identity::from_pem(&chain, own.as_bytes()).or_else(|_| Identity::from_pem(&chain, &chain));
+        issued.map_err(|error| Error::Invalid(format!("the certificate from {supervisor} is unusable: {error}")))
+    }
+
+    /// Returns the stored node password, or stores a new one.
+    fn password(&self) -> Result<String, Error> {
+        let path = self.key_file.with_file_name(NODE_PASSWORD);
+        // After a failed read, another password would lock the node out.
+        if !matches!(path.try_exists(), Ok(false)) {
+            let stored = read_file(&path).map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?;
+            return Ok(String::from_utf8_lossy(&stored).trim().to_owned());
+        }
+
+        let random = ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new());
+        let password = digest(&random.map_err(|_| Error::Invalid("cannot generate a password".into()))?.expose());
+        files::write(&path, password.as_bytes()).map(|()| password)
+    }
+
     /// Returns the stored key, or stores a new one.
     fn key(&self) -> Result<KeyPair, Error> {
         let stored = read_file(self.key_file).ok().and_then(|text| PrivatePkcs8KeyDer::from_pem_slice(&text).ok());
@@ -111,13 +148,18 @@ impl Request<'_> {
         }
     }
 
-    fn object(&self, name: &str, key: &KeyPair) -> Result<Value, Error> {
+    /// Returns the request in DER.
+    fn encode(&self, key: &KeyPair) -> Result<Vec<u8>, Error> {
         let invalid = |error: rcgen::Error| Error::Invalid(format!("cannot create a certificate request: {error}"));
         let mut params = CertificateParams::new(self.names.to_vec()).map_err(invalid)?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
         params.distinguished_name.push(DnType::CommonName, format!("system:node:{}", self.node_name));
-        let request = pem("CERTIFICATE REQUEST", params.serialize_request(key).map_err(invalid)?.der());
+        Ok(params.serialize_request(key).map_err(invalid)?.der().to_vec())
+    }
+
+    fn object(&self, name: &str, key: &KeyPair) -> Result<Value, Error> {
+        let request = pem("CERTIFICATE REQUEST", &self.encode(key)?);
         let (signer, usage) = match self.names {
             [] => ("kubernetes.io/kube-apiserver-client-kubelet", "client auth"),
             _ => ("kubernetes.io/kubelet-serving", "server auth"),

@@ -54,7 +54,8 @@ async fn rotate(
     let header = cluster.map(|cluster| format!("# cluster {cluster}\n"));
     let stored = read_file(&file).ok().filter(|text| header.as_ref().is_some_and(|h| text.starts_with(h.as_bytes())));
     let stored = stored.and_then(|text| Identity::from_pem(&text, &text).ok());
-    let mut identity = stored.filter(|identity| identity.info().node_name() == Some(node_name));
+    // The certificates of k3s have the bare name.
+    let mut identity = stored.filter(|it| it.info().node_name().unwrap_or(&it.info().common_name) == node_name);
     let mut backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
     loop {
         current.send_if_modified(|current| std::mem::replace(current, identity.clone()) != identity);

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use husk_util::internal::parent_dir;
 
+use super::authorities::Followed;
 use super::{Identity, digest, doorbell, files, read_file};
 use crate::discovery::is_bootstrap_token;
 use crate::kubeconfig::OWN_CONTEXT;
+use crate::supervisor::Token;
 use crate::{Bootstrap, Credentials, Error, jitter};
 
 /// The node's credentials, unless they are in the configured kubeconfig.
@@ -25,6 +27,10 @@ const RECOVERY: &str = "recovery";
 const SOURCES: &str = "sources";
 /// The marker of `husk leave`. It holds the digests of the configured files that must not be used again.
 const LEFT: &str = "left";
+/// The CAs that the cluster has published since the node joined.
+pub(super) const AUTHORITIES: &str = "authorities";
+/// The secret with which k3s and RKE2 tie the node's name to this device.
+pub(super) const NODE_PASSWORD: &str = "node-password";
 /// The keys of pending certificate requests.
 pub(super) const JOIN_KEY: &str = "join-pending.key";
 pub(super) const CLIENT_KEY: &str = "client-pending.key";
@@ -67,6 +73,7 @@ pub(super) struct State {
     pub(super) recovery: Option<Result<Bootstrap, Error>>,
     pub(super) bootstrap: Option<Result<Bootstrap, Error>>,
     pub(super) has_left: bool,
+    pub(super) followed: Option<Followed>,
     /// The content for the file [`SOURCES`].
     sources: String,
     /// The content of the file [`JOIN`].
@@ -154,20 +161,39 @@ impl JoinConfig {
             .and_then(|path| Some(configured(path)?.and_then(|bytes| Bootstrap::parse(&bytes, path))));
         // Like the kubelet, the node requests a certificate if `--kubeconfig` has only a bootstrap token.
         let token = external.take_if(|external| external.as_ref().is_ok_and(is_for_bootstrap));
-        let bootstrap = bootstrap.or(token.map(|token| token.map(Bootstrap::Kubeconfig)));
+        let mut bootstrap = bootstrap.or(token.map(|token| token.map(Bootstrap::Kubeconfig)));
         let stored = |name: &str| {
             let path = self.dir.join(name);
             Some(read(&path)?.and_then(|bytes| Bootstrap::parse(&bytes, &path)))
         };
         let path = self.dir.join(KUBECONFIG);
-        let own = read(&path).filter(|_| left.is_none()).map(|bytes| Credentials::parse(&bytes?, &path));
+        let mut own = read(&path).filter(|_| left.is_none()).map(|bytes| Credentials::parse(&bytes?, &path));
+        let mut recovery = stored(RECOVERY).filter(|_| left.is_none());
+
+        let followed = read_file(&self.dir.join(AUTHORITIES)).ok().and_then(|bytes| Followed::parse(&bytes));
+        let with_tokens = [&mut recovery, &mut bootstrap].into_iter().filter_map(|source| match source {
+            Some(Ok(Bootstrap::Kubeconfig(credentials))) => Some(credentials),
+            _ => None,
+        });
+        for credentials in [&mut external, &mut own].into_iter().flatten().flatten().chain(with_tokens) {
+            followed.iter().for_each(|followed| followed.apply(credentials));
+        }
+
         let credentials = match (external, own) {
             (Some(Ok(external)), Some(Ok(own))) => Some(Ok(with_rotated_identity(external, own))),
             (external, own) => external.or(own),
         };
-        let recovery = stored(RECOVERY).filter(|_| left.is_none());
         let request = read_file(&self.dir.join(JOIN)).unwrap_or_default();
-        State { credentials, join: stored(JOIN), recovery, bootstrap, has_left: left.is_some(), sources, request }
+        State {
+            credentials,
+            join: stored(JOIN),
+            recovery,
+            bootstrap,
+            has_left: left.is_some(),
+            followed,
+            sources,
+            request,
+        }
     }
 
     /// Completes an interrupted `husk leave`, and records which files a later one must disable.
@@ -207,8 +233,12 @@ impl JoinConfig {
     ///
     /// The outcome of discovery is kept instead of the command, so that a token alone never selects a CA a second time.
     pub(super) fn finish_join(&self, bootstrap: &Credentials) -> Result<(), Error> {
-        files::write(&self.dir.join(RECOVERY), bootstrap.to_kubeconfig().as_bytes())?;
-        [JOIN, JOIN_KEY, PROGRESS].iter().try_for_each(|name| files::remove(&self.dir.join(name)))
+        match bootstrap.token.as_deref().and_then(Token::parse) {
+            // It would give a thief of the device the whole cluster.
+            Some(token) if token.is_of_servers() => files::remove(&self.dir.join(RECOVERY))?,
+            _ => files::write(&self.dir.join(RECOVERY), bootstrap.to_kubeconfig().as_bytes())?,
+        }
+        [AUTHORITIES, JOIN, JOIN_KEY, PROGRESS].iter().try_for_each(|name| files::remove(&self.dir.join(name)))
     }
 
     /// Publishes the state of the request to join.
@@ -227,7 +257,7 @@ impl JoinConfig {
     fn remove_credentials(&self) -> Result<(), Error> {
         self.managed_kubeconfig().map_or(Ok(()), files::remove)?;
         let names = [KUBECONFIG, RECOVERY, PROGRESS, SOURCES, JOIN_KEY, CLIENT_KEY, SERVING_KEY, SERVING];
-        names.iter().try_for_each(|name| files::remove(&self.dir.join(name)))
+        names.iter().chain(&[AUTHORITIES, NODE_PASSWORD]).try_for_each(|name| files::remove(&self.dir.join(name)))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Paces certificate requests and the log messages about them.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::Identity;
 use crate::backoff::pause;
@@ -12,8 +12,13 @@ pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Waits until a certificate is due for rotation by the cluster's clock, which the node's own may be far from.
 pub(super) async fn until_due(client: &Client, identity: &Identity) {
+    until(client, identity.renew_at()).await;
+}
+
+/// Waits until the cluster's clock has reached `time`.
+pub(super) async fn until(client: &Client, time: SystemTime) {
     let mut connections = client.connections();
-    while let Ok(remaining) = identity.renew_at().duration_since(client.now()) {
+    while let Ok(remaining) = time.duration_since(client.now()) {
         tokio::select! {
             () = pause(remaining.clamp(Duration::from_secs(1), RECHECK_INTERVAL)) => {}
             // The first response on a connection reports the time.

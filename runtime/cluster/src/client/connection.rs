@@ -16,8 +16,8 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::time::{Instant, timeout};
 
-use crate::Credentials;
 use crate::replica::dependencies::MAX_WATCHES;
+use crate::{Credentials, Error};
 
 /// Time without received data after which a ping is sent. It exceeds the usual lease intervals, so pings cost nothing
 /// while leases are renewed.
@@ -36,6 +36,8 @@ pub(super) struct Connection {
     pub(super) local_address: IpAddr,
     /// The position of this connection among those of its client.
     pub(super) number: u64,
+    /// The bearer token, which a plugin may replace.
+    token: Mutex<Option<String>>,
     sender: SendRequest<Full<Bytes>>,
     /// Closes the transport, which ends all streams at once.
     close: Arc<dyn Fn() + Send + Sync>,
@@ -47,7 +49,8 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) async fn open(credentials: Arc<Credentials>, number: u64) -> io::Result<Self> {
-        let stream = super::dial::dial(&credentials).await?;
+        let effective = super::plugin::resolve(&credentials).await.map_err(io::Error::other)?;
+        let stream = super::dial::dial(&effective).await?;
         let (transport, _) = stream.get_ref();
         let local_address = transport.local_address;
         let reads = Arc::clone(&transport.reads);
@@ -62,6 +65,7 @@ impl Connection {
             credentials,
             local_address,
             number,
+            token: Mutex::new(effective.token),
             sender,
             close,
             reads,
@@ -95,10 +99,19 @@ impl Connection {
         }
     }
 
+    /// Replaces the token of a plugin if it has expired.
+    pub(super) async fn refresh_token(&self) -> Result<(), Error> {
+        if self.credentials.plugin.is_some() {
+            let token = super::plugin::resolve(&self.credentials).await?.token;
+            *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
+        }
+        Ok(())
+    }
+
     /// Starts a request with the credentials. The server closes a connection that carries an anonymous request.
     pub(super) fn request(&self, path: &str) -> hyper::http::request::Builder {
         let request = Request::get(format!("{}{path}", self.credentials.server));
-        match &self.credentials.token {
+        match &*self.token.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(token) => request.header(AUTHORIZATION, format!("Bearer {token}")),
             None => request,
         }

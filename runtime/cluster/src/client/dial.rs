@@ -1,6 +1,7 @@
 //! Opens a TLS connection to the API server, directly or through an HTTP proxy.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +55,8 @@ async fn dial_tls(credentials: &Credentials, protocol: &[u8]) -> io::Result<TlsS
     };
     match attempt(Route::Configured).await {
         Err(cause) if has_direct_route(credentials) => attempt(Route::Direct).await.map_err(|error| {
-            io::Error::new(error.kind(), format!("through husk.network.httpsProxy: {cause}; without it: {error}"))
+            let proxy = if own_proxy().is_some() { "husk.network.httpsProxy" } else { "HTTPS_PROXY" };
+            io::Error::new(error.kind(), format!("through {proxy}: {cause}; without it: {error}"))
         }),
         result => result,
     }
@@ -79,7 +81,9 @@ pub(crate) fn has_direct_route(credentials: &Credentials) -> bool {
 pub(crate) async fn dial_tcp(credentials: &Credentials, route: Route) -> io::Result<TcpStream> {
     let server = &credentials.server;
     let stream = match (&credentials.proxy, node_proxy(server).filter(|_| route == Route::Configured)) {
-        (Some(proxy), _) => through_proxy(proxy, None, server).await?,
+        (Some(proxy), _) => {
+            through_proxy(&proxy.server, proxy.authorization().as_deref().map(str::as_bytes), server).await?
+        }
         (None, Some(proxy)) => through_node_proxy(&proxy, server).await?,
         (None, None) => connect(server).await?,
     };
@@ -88,8 +92,14 @@ pub(crate) async fn dial_tcp(credentials: &Credentials, route: Route) -> io::Res
 }
 
 fn node_proxy(server: &Server) -> Option<Intercept> {
-    let proxy = own_proxy()?;
-    Matcher::builder().https(&*proxy.https).no(&*proxy.no_proxy).build().intercept(&server.to_string().parse().ok()?)
+    let is_loopback = server.host == "localhost" || server.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let matcher = match own_proxy() {
+        Some(proxy) => Matcher::builder().https(&*proxy.https).no(&*proxy.no_proxy).build(),
+        // As in a kubelet, the proxy of the environment is not used for loopback.
+        None if is_loopback || simulation::current().is_some() => return None,
+        None => Matcher::from_env(),
+    };
+    matcher.intercept(&server.to_string().parse().ok()?)
 }
 
 async fn through_node_proxy(proxy: &Intercept, server: &Server) -> io::Result<TcpStream> {

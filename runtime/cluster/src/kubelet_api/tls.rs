@@ -91,8 +91,15 @@ pub(crate) fn rejected_client(error: &io::Error) -> Option<String> {
 pub(crate) fn authorities(file: Option<&Path>, client: &Client) -> Result<Vec<CertificateDer<'static>>, String> {
     match file {
         Some(file) => read_authorities(file),
-        None => Ok(client.credentials().borrow().as_ref().map(|own| own.authorities.clone()).unwrap_or_default()),
+        None => Ok(client.credentials().borrow().as_deref().map(own_authorities).unwrap_or_default()),
     }
+}
+
+/// Returns the CAs of a kubeconfig. k3s has another one for clients, which follows the node's certificate in its chain.
+fn own_authorities(own: &crate::Credentials) -> Vec<CertificateDer<'static>> {
+    let issuers =
+        own.identity.iter().filter(|_| own.supervisor.is_some()).flat_map(|identity| identity.chain().iter().skip(1));
+    own.authorities.iter().chain(issuers).cloned().collect()
 }
 
 /// Reads the authorities in a PEM file.

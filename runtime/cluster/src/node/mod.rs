@@ -13,6 +13,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::replica::{DEVICE, SETTINGS};
 use husk_apiserver::{NODES, StorageError};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -117,6 +118,10 @@ impl NodeLoop {
             Arc::new(json!({"metadata": metadata, "spec": spec}))
         });
         publish(&self.context.node, identity);
+        publish(
+            &self.context.annotations,
+            node.map(|node| pick(&node["metadata"]["annotations"], &[SETTINGS, DEVICE])),
+        );
         self.remote = node.map(|node| {
             let mut metadata = pick(&node["metadata"], &["uid", "resourceVersion", "labels"]);
             metadata["annotations"] = system_update::annotations(node);

@@ -1,11 +1,11 @@
 //! Connects a board's system updates to the cluster's Node. Requests are copied from it to the node's own Node, where
 //! the agent acts on them, and the version and the status are copied back.
 
-use husk_api::system_update::{REQUEST, STATUS, VERSION_LABEL};
+use husk_api::system_update::{BOARD_LABEL, COMMITTED_LABEL, REQUEST, STATUS, VERSION_LABEL};
 use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
 use serde_json::{Value, json};
 
-use crate::replica::json::{condition, pick, text};
+use crate::replica::json::{condition, fields, pick, text};
 
 /// Returns the annotations of the cluster's Node that the node acts on.
 pub(super) fn annotations(remote: &Value) -> Value {
@@ -40,9 +40,18 @@ pub(super) fn copy_acknowledgement(remote: &Value, local: &mut Value) -> bool {
 pub(super) fn status_patch(local: &Value, remote: &Value) -> Option<Value> {
     let report = |node: &Value| {
         let (version, status) = (&node["metadata"]["labels"][VERSION_LABEL], &node["metadata"]["annotations"][STATUS]);
-        json!({"metadata": {"labels": {VERSION_LABEL: version}, "annotations": {STATUS: status}}})
+        let mut labels = pick(&node["metadata"]["labels"], &[BOARD_LABEL, COMMITTED_LABEL]);
+        labels[VERSION_LABEL] = version.clone();
+        json!({"metadata": {"labels": labels, "annotations": {STATUS: status}}})
     };
-    Some(report(local)).filter(|patch| *patch != report(remote))
+
+    let current = report(remote);
+    let mut patch = Some(report(local)).filter(|patch| *patch != current)?;
+    // A host that has replaced a board must not keep its labels.
+    for (key, _) in fields(&current["metadata"]["labels"]) {
+        patch["metadata"]["labels"][key] = local["metadata"]["labels"][key].clone();
+    }
+    Some(patch)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod admission;
 mod config;
 pub(crate) mod copies;
 pub(crate) mod dependencies;
+mod handover;
 pub(crate) mod json;
 mod namespaces;
 mod plan;
@@ -26,10 +27,11 @@ use husk_core::event::EventKind;
 use husk_core::spec::ResourceList;
 use husk_util::internal::{idle, inherit, supervise};
 use serde_json::Value;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
 
 pub use self::config::ReplicaConfig;
+pub use self::handover::preparation::Preparer;
 use self::json::Name;
 use self::pods::PodLoop;
 use crate::report::events::{self, EventQueue};
@@ -44,6 +46,18 @@ pub struct Replicator {
     remote_services: watch::Sender<BTreeSet<Name>>,
     listed: watch::Sender<Option<BTreeSet<String>>>,
     connection: watch::Sender<Option<Result<(), String>>>,
+    preparer: Option<Preparer>,
+    annotations: watch::Sender<Option<Value>>,
+}
+
+/// Enables the hand-over of pods.
+pub fn set_preparer(replicator: &mut Replicator, preparer: Preparer) {
+    replicator.preparer = Some(preparer);
+}
+
+/// Returns a receiver for the annotations through which the Node is administered. It holds `None` without a Node.
+pub fn node_annotations(replicator: &Replicator) -> watch::Receiver<Option<Value>> {
+    replicator.annotations.subscribe()
 }
 
 /// The state that the tasks share while the node is a member of a cluster.
@@ -65,6 +79,10 @@ pub(crate) struct Context {
     /// The permits to watch a ConfigMap or a Secret.
     watches: Semaphore,
     pub(crate) events: EventQueue,
+    preparer: Option<Preparer>,
+    /// Notified when an exchange of two pods has been recorded.
+    exchanges: Notify,
+    pub(crate) annotations: watch::Sender<Option<Value>>,
     /// The result of the last attempt to reach the cluster.
     connection: watch::Sender<Option<Result<(), String>>>,
 }
@@ -81,8 +99,8 @@ impl Replicator {
         endpoint: watch::Receiver<Option<KubeletEndpoint>>,
         remote_services: watch::Sender<BTreeSet<(String, String)>>,
     ) -> Self {
-        let (listed, connection) = Default::default();
-        Self { config, client, registry, endpoint, remote_services, listed, connection }
+        let (listed, connection, annotations) = Default::default();
+        Self { config, client, registry, endpoint, remote_services, listed, connection, preparer: None, annotations }
     }
 
     /// Returns a receiver for the result of the last attempt to reach the cluster. It holds `None` before the first.
@@ -108,6 +126,7 @@ impl Replicator {
 
     fn start(&self, membership: Membership) -> Vec<Task> {
         self.connection.send_replace(None);
+        publish(&self.annotations, None);
         if membership == Membership::Standalone {
             return Vec::new();
         }
@@ -123,6 +142,9 @@ impl Replicator {
             namespaces_with_services: watch::Sender::default(),
             watches: Semaphore::new(dependencies::MAX_WATCHES),
             events: EventQueue::default(),
+            preparer: self.preparer.clone(),
+            exchanges: Notify::new(),
+            annotations: self.annotations.clone(),
             connection: self.connection.clone(),
         });
 
@@ -135,6 +157,7 @@ impl Replicator {
             Task::spawn("cluster-node", &context, node::maintain),
             Task::spawn("cluster-lease", &context, lease::maintain),
             Task::spawn("cluster-pods", &context, move |context| pods(context).run()),
+            Task::spawn("cluster-exchanges", &context, handover::exchange::run),
             Task::spawn("cluster-services", &context, services::replicate),
             Task::spawn("cluster-endpoints", &context, services::fetch_endpoints),
             Task::spawn("cluster-event-queue", &context, events::collect),

@@ -1,6 +1,6 @@
 //! Decides what to do about one pod name, from the cluster's object and the node's. It does no I/O and reads no clock.
 
-use husk_api::replica::{ANNOTATION, FINALIZER, RESTART_IF_EVICTED, is_replica};
+use husk_api::replica::{ANNOTATION, FINALIZER, HELD, LOCAL_IP, RESTART_IF_EVICTED, is_replica};
 use husk_apiserver::PODS;
 use husk_core::reasons::POD_SCHEDULED;
 use serde_json::{Value, json};
@@ -111,7 +111,7 @@ fn must_not_run_again(pod: &Value) -> bool {
 }
 
 /// Returns whether the node has terminated a deleted replica. Only the node sets its grace period to zero.
-fn has_ended(local: &Value) -> bool {
+pub(super) fn has_ended(local: &Value) -> bool {
     grace_period(local) == Some(0) && has_finished(local)
 }
 
@@ -122,13 +122,17 @@ fn grace_period(pod: &Value) -> Option<i64> {
 /// Begins or shortens the termination of a replica. As on a kubelet, a pod that was deleted by force gets its own
 /// grace period.
 fn stop(local: &Value, remote: &Value) -> Option<Step> {
-    let own = local["spec"]["terminationGracePeriodSeconds"].as_i64().unwrap_or(DEFAULT_GRACE_SECONDS);
-    let seconds = grace_period(remote).filter(|seconds| *seconds > 0).unwrap_or(own).max(1);
+    let seconds = grace_period(remote).filter(|seconds| *seconds > 0).unwrap_or_else(|| own_grace_period(local));
     grace_period(local).is_none_or(|current| seconds < current).then_some(Step::Stop(seconds))
 }
 
+/// Returns the grace period in the spec of a replica. It is never zero, which would mean that the replica has ended.
+pub(super) fn own_grace_period(local: &Value) -> i64 {
+    local["spec"]["terminationGracePeriodSeconds"].as_i64().unwrap_or(DEFAULT_GRACE_SECONDS).max(1)
+}
+
 /// Deletes the cluster's pod, unless only its finalizers keep it.
-fn delete(remote: &Value) -> Option<Step> {
+pub(super) fn delete(remote: &Value) -> Option<Step> {
     (grace_period(remote) != Some(0) || items(&remote["metadata"]["finalizers"]).is_empty()).then_some(Step::Delete)
 }
 
@@ -151,8 +155,8 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
     let before = replica.clone();
     // These annotations would make the node treat the pod as static.
     let is_reserved = |key: &str| key.starts_with("kubernetes.io/config.") || key.starts_with("husk.dev/config.");
-    let annotations =
-        fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key) && *key != RESTART_IF_EVICTED);
+    let is_own = |key: &str| [RESTART_IF_EVICTED, HELD, LOCAL_IP].contains(&key);
+    let annotations = fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key) && !is_own(key));
     replica["metadata"]["annotations"] = annotations.map(|(key, value)| (key.clone(), value.clone())).collect();
     replica["metadata"]["annotations"][ANNOTATION] = "true".into();
     if remote["spec"]["restartPolicy"] == "Always" && !has_finished(remote) {

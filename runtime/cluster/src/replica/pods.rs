@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::copies::{self, CopyKind};
 use super::dependencies::Dependencies;
+use super::handover::{HandOvers, exchange};
 use super::json::{Name, has_finished, is_outdated, is_terminating, name_of, uid_of};
 use super::plan::surplus;
 use super::queue::WorkQueue;
@@ -34,7 +35,8 @@ pub(super) struct PodLoop {
     pub(super) remote: BTreeMap<Name, Value>,
     is_listed: bool,
     first_list: watch::Sender<Option<BTreeSet<String>>>,
-    is_leaving: bool,
+    pub(super) is_leaving: bool,
+    pub(super) hand_overs: HandOvers,
     pub(super) queue: WorkQueue,
     /// The pods that wait for their references, the Services or the Node.
     pub(super) waiting: BTreeSet<Name>,
@@ -58,6 +60,7 @@ impl PodLoop {
             is_listed: false,
             first_list,
             is_leaving: false,
+            hand_overs: HandOvers::default(),
             queue: WorkQueue::default(),
             waiting: BTreeSet::new(),
             pacers: BTreeMap::new(),
@@ -103,6 +106,10 @@ impl PodLoop {
         let (mut node, mut connections) = (context.node.subscribe(), context.client.connections());
         let mut services = context.namespaces_with_services.subscribe();
         let mut references = self.dependencies.states.subscribe();
+        let mut preparations = self.hand_overs.preparations.changes.subscribe();
+        if self.is_leaving {
+            exchange::cancel_all(&context).await?;
+        }
         let mut changes = context.watch_local(&PODS)?;
         self.queue_all().await?;
         loop {
@@ -119,6 +126,7 @@ impl PodLoop {
                 Ok(()) = connections.changed() => self.queue_all().await?,
                 Ok(()) = services.changed() => self.queue_waiting(),
                 Ok(()) = references.changed() => self.queue_waiting(),
+                Ok(()) = preparations.changed() => self.queue_waiting(),
                 () = std::future::ready(()), if has_work => self.work().await?,
                 () = sleep_until(self.queue.next_wake()), if self.is_listed => {}
             }
@@ -132,6 +140,9 @@ impl PodLoop {
     async fn work(&mut self) -> Result<(), StorageError> {
         if std::mem::take(&mut self.has_new_references) {
             self.update_dependencies();
+            self.hand_overs.preparations.retain(self.remote.values());
+            // Any change may be the arrival or the end of a successor.
+            self.hand_overs.held().for_each(|name| self.queue.add(name.clone()));
         }
         if let Some(name) = self.queue.pop(Instant::now()) {
             let result = self.reconcile(&name).await;
@@ -211,7 +222,7 @@ impl PodLoop {
         Ok(())
     }
 
-    fn queue_waiting(&mut self) {
+    pub(super) fn queue_waiting(&mut self) {
         std::mem::take(&mut self.waiting).into_iter().for_each(|name| self.queue.add(name));
     }
 
@@ -231,6 +242,11 @@ impl PodLoop {
     async fn prune(&mut self) -> Result<(), StorageError> {
         let objects = self.context.objects();
         let mut needed: BTreeSet<_> = self.dependencies.wanted().map(|reference| reference.copy()).collect();
+        // An exchange creates the replica before it removes its record, so this order misses none.
+        for successor in super::handover::exchange::successors(&self.context).await? {
+            needed.extend(references(&successor).iter().map(|reference| reference.copy()));
+        }
+
         let mut replicas = objects.list(&PODS.scope(None)).await?.items;
         replicas.retain(|pod| is_replica(pod));
         let is_reported = |pod: &&Value| {

@@ -87,6 +87,9 @@ pub(super) async fn replicate(context: Arc<Context>) {
         kept <= MAX_SERVICES || is_api(&name) || used.borrow().contains(&name.0)
     };
     let mut watcher = context.watcher("/api/v1/services", "").filtered(Arc::new(is_kept));
+    if context.config.is_metered() {
+        watcher = watcher.resuming();
+    }
     let (mut changes, mut namespaces) = (context.namespaces.subscribe(), BTreeSet::new());
     let mut selection: Option<Selection> = None;
     changes.mark_changed();

@@ -1,11 +1,12 @@
 //! Performs the steps that [`plan`] returns for a pod.
 
-use husk_api::replica::is_replica;
+use husk_api::replica::{LOCAL_IP, is_replica};
 use husk_apiserver::{PODS, StorageError};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::dependencies::Readiness;
+use super::handover::{Handling, Succession, exchange};
 use super::json::{self, Name, collection_path, items, object_path, uid_of, without_managed_fields};
 use super::plan::{Step, new_replica, plan, update_replica};
 use super::pods::PodLoop;
@@ -26,6 +27,10 @@ impl PodLoop {
         }
         let steps = plan(remote.as_ref(), local.as_deref(), node.as_deref().map(uid_of));
         let (remote, local) = (remote.unwrap_or_default(), local.unwrap_or_default());
+        if self.hand_over(name, &remote, &local).await? == Handling::Done {
+            return Ok(());
+        }
+
         if is_replica(&local) && !json::is_terminating(&local) {
             // A local client may have deleted the namespace.
             namespaces::ensure(&self.context.registry, &name.0).await;
@@ -53,7 +58,13 @@ impl PodLoop {
         result
     }
 
-    async fn perform(&mut self, step: Step, name: &Name, remote: &Value, local: &Value) -> Result<(), Error> {
+    pub(super) async fn perform(
+        &mut self,
+        step: Step,
+        name: &Name,
+        remote: &Value,
+        local: &Value,
+    ) -> Result<(), Error> {
         let (context, key) = (self.context.clone(), PODS.key(&name.0, &name.1));
         let is_same = |pod: &Value| is_replica(pod) && uid_of(pod) == uid_of(local);
         match step {
@@ -98,7 +109,8 @@ impl PodLoop {
             let Readiness::Failed(message) = readiness else { return Ok(()) };
             return self.refuse(name, remote, &Refusal::pending("FailedMount", message)).await;
         };
-        if !self.is_latest(name, remote).await? {
+        let succession = self.succeed(name, remote).await?;
+        if matches!(succession, Succession::Waiting) || !self.is_latest(name, remote).await? {
             return Ok(());
         }
         // A pod that was admitted before the node lost its state is not judged again.
@@ -111,6 +123,9 @@ impl PodLoop {
             }
         }
         namespaces::ensure(&context.registry, &name.0).await;
+        if let Succession::Ready(held) = succession {
+            return exchange::begin(&context, &held, new_replica(remote)).await;
+        }
         match context.objects().create(&PODS.key(&name.0, &name.1), new_replica(remote)).await {
             // After a conflict, the change that caused it queues the name again.
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
@@ -142,7 +157,7 @@ impl PodLoop {
     }
 
     /// Patches the status of the cluster's pod if it differs. Returns whether it did.
-    async fn report(&mut self, name: &Name, remote: &Value, status: &Value) -> Result<bool, Error> {
+    pub(super) async fn report(&mut self, name: &Name, remote: &Value, status: &Value) -> Result<bool, Error> {
         let desired = status::for_cluster(status, remote, self.context.config.is_relayed);
         let Some(patch) = status::patch(&desired, &remote["status"]) else { return Ok(false) };
         let request = json!({"metadata": {"uid": uid_of(remote)}, "status": patch});
@@ -155,7 +170,8 @@ impl PodLoop {
             }
         }
         let path = format!("{}/status", object_path("pods", name));
-        let patched = match self.context.client.patch(&path, Patch::Strategic, &request).await {
+        let body = with_local_address(request.clone(), status, remote);
+        let patched = match self.context.client.patch(&path, Patch::Strategic, &body).await {
             Err(error) if error.is_not_found() => return Ok(false),
             patched => without_managed_fields(patched?),
         };
@@ -166,7 +182,7 @@ impl PodLoop {
         Ok(true)
     }
 
-    async fn refuse(&mut self, name: &Name, remote: &Value, refusal: &Refusal) -> Result<(), Error> {
+    pub(super) async fn refuse(&mut self, name: &Name, remote: &Value, refusal: &Refusal) -> Result<(), Error> {
         if self.report(name, remote, &refusal.status(&remote["status"])).await? {
             let Refusal { reason, message, .. } = refusal;
             tracing::warn!(namespace = name.0, pod = name.1, reason, "a pod of the cluster does not run: {message}");
@@ -188,6 +204,16 @@ impl PodLoop {
         }
         Ok(())
     }
+}
+
+/// Adds the pod's address on the device to a status patch. As `podIP`, it would make kube-proxy send traffic to the
+/// loopback interface of other nodes.
+fn with_local_address(mut patch: Value, status: &Value, remote: &Value) -> Value {
+    let is_local = json::text(&status["podIP"]).parse().is_ok_and(|ip| !status::is_global(ip));
+    if is_local && remote["metadata"]["annotations"][LOCAL_IP] != status["podIP"] {
+        patch["metadata"]["annotations"] = json!({LOCAL_IP: status["podIP"]});
+    }
+    patch
 }
 
 /// Marks a replica as deleted, unless it already has a shorter grace period. Returns whether it has changed.

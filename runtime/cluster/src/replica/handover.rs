@@ -1,0 +1,215 @@
+//! Keeps a deleted pod running until its successor can start without the network.
+//!
+//! A controller creates the successor only when the old pod is gone. The node therefore confirms the deletion at once,
+//! and *holds* the replica. It then prepares the successor, and [exchanges](exchange) the two. If no successor appears,
+//! the deletion was a real one.
+
+pub(super) mod exchange;
+pub(super) mod preparation;
+mod rules;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use husk_api::replica::{HELD, is_replica};
+use husk_apiserver::{PODS, Shared};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use self::preparation::{Preparations, Stage};
+use self::rules::{is_held, is_sibling, is_successor, may_hold, patience};
+use super::json::{Name, collection_path, has_finished, is_terminating, items, name_of, uid_of};
+use super::plan::{Step, delete, new_replica};
+use super::pods::PodLoop;
+use super::store_error;
+use crate::report::events;
+use crate::report::status::Refusal;
+use crate::{Error, encode};
+
+/// The taints that keep a controller from creating a pod for this node, until shortly after it has reconnected.
+const OUTAGE_TAINTS: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
+/// Maximum time for which those taints prolong the wait for a successor.
+const MAX_TAINTED_TIME: Duration = Duration::from_secs(600);
+
+/// The hand-overs in progress.
+#[derive(Default)]
+pub(super) struct HandOvers {
+    /// The held replicas, each with its wait if it has no successor.
+    held: BTreeMap<Name, Option<Wait>>,
+    pub(super) preparations: Preparations,
+}
+
+/// The wait for a successor to appear.
+#[derive(Clone, Copy)]
+struct Wait {
+    /// The number of the connection during which it has begun. Time without a connection does not count.
+    connection: u64,
+    since: Instant,
+    until: Instant,
+    /// Whether the Node had an outage taint at the last look. The controller's time begins when it is gone.
+    was_tainted: bool,
+}
+
+impl HandOvers {
+    /// Returns the names of the held replicas.
+    pub(super) fn held(&self) -> impl Iterator<Item = &Name> {
+        self.held.keys()
+    }
+}
+
+/// Whether the usual plan applies to a name.
+#[derive(PartialEq, Eq)]
+pub(super) enum Handling {
+    Usual,
+    Done,
+}
+
+impl PodLoop {
+    /// Holds the replica of a deleted pod, for as long as that is right. Null stands for a pod that does not exist.
+    pub(super) async fn hand_over(&mut self, name: &Name, remote: &Value, local: &Value) -> Result<Handling, Error> {
+        if local.is_null() && exchange::is_due(&self.context, name).await? {
+            return Ok(Handling::Done);
+        }
+
+        let is_same = uid_of(remote) == uid_of(local);
+        let is_prepared = self.hand_overs.preparations.stage(uid_of(local)) == Some(Stage::Ready);
+        let is_wanted = match is_held(local) {
+            // A cluster that was restored from a backup may have the pod again.
+            true => !is_same || is_terminating(remote),
+            false => is_same && may_hold(remote, local, is_prepared),
+        };
+        if !is_wanted || !self.can_hand_over() || self.replicas().await?.iter().any(|other| is_sibling(local, other)) {
+            // A successor that was waiting for this replica may start without it.
+            if self.hand_overs.held.remove(name).is_some() {
+                self.queue_waiting();
+            }
+            return Ok(Handling::Usual);
+        }
+
+        if !is_held(local) {
+            self.hold(name, remote).await?;
+        }
+        self.hand_overs.held.entry(name.clone()).or_default();
+        if is_same && let Some(step) = delete(remote) {
+            self.perform(step, name, remote, local).await?;
+        }
+
+        if self.remote.values().any(|pod| is_successor(local, pod)) {
+            self.hand_overs.held.insert(name.clone(), None);
+            // The successor in a StatefulSet has the same name.
+            if is_successor(local, remote) {
+                self.perform(Step::Start, name, remote, local).await?;
+            }
+        } else if self.has_waited(name, local).await? {
+            tracing::info!(namespace = name.0, pod = name.1, "stopping a deleted pod that has no successor");
+            self.hand_overs.held.remove(name);
+            return Ok(Handling::Usual);
+        } else if !is_same
+            && is_terminating(remote)
+            && let Some(step) = delete(remote)
+        {
+            self.perform(step, name, remote, local).await?;
+        }
+        Ok(Handling::Done)
+    }
+
+    /// Prepares a pod that succeeds a held one. Returns the held replica once the two can be exchanged.
+    pub(super) async fn succeed(&mut self, name: &Name, remote: &Value) -> Result<Succession, Error> {
+        if exchange::is_due(&self.context, name).await? {
+            return Ok(Succession::Waiting);
+        }
+        let replicas = if self.can_hand_over() { self.replicas().await? } else { Vec::new() };
+        let Some(held) = replicas.into_iter().find(|pod| is_held(pod) && is_successor(pod, remote)) else {
+            return Ok(Succession::None);
+        };
+
+        let running = format!("{} keeps running on the node in its place", name_of(&held).1);
+        match self.hand_overs.preparations.start(&self.context, new_replica(remote)) {
+            Stage::Ready => return Ok(Succession::Ready(held)),
+            Stage::Running => {
+                let state = Refusal::pending("Preparing", format!("The node is fetching the pod's images; {running}"));
+                self.report(name, remote, &state.status(&remote["status"])).await?;
+            }
+            Stage::Failed(cause) => {
+                let refusal = Refusal::pending("PreparationFailed", format!("{cause}; {running}"));
+                self.refuse(name, remote, &refusal).await?;
+            }
+        }
+        self.waiting.insert(name.clone());
+        Ok(Succession::Waiting)
+    }
+
+    fn can_hand_over(&self) -> bool {
+        self.context.preparer.is_some() && !self.is_leaving
+    }
+
+    async fn replicas(&self) -> Result<Vec<Shared>, Error> {
+        let mut pods = self.context.objects().list(&PODS.scope(None)).await.map_err(store_error)?.items;
+        pods.retain(|pod| is_replica(pod) && !has_finished(pod));
+        Ok(pods)
+    }
+
+    /// Marks the replica, so that it also survives a restart of the agent once the cluster has forgotten it.
+    async fn hold(&mut self, name: &Name, remote: &Value) -> Result<(), Error> {
+        let seconds = patience(remote).unwrap_or_default().as_secs();
+        let mark = |pod: &mut Value| {
+            pod["metadata"]["annotations"][HELD] = seconds.to_string().into();
+            uid_of(pod) == uid_of(remote)
+        };
+        self.context.objects().update(&PODS.key(&name.0, &name.1), mark).await.map_err(store_error)?;
+
+        let message =
+            format!("The pod keeps running until its successor can start, or for {seconds} s if it gets none");
+        let mut event = events::warning(remote, &self.context.config.node_name, "HandOver", &message);
+        event["type"] = "Normal".into();
+        self.context.events.push(event.into());
+        self.queue.add(name.clone());
+        Ok(())
+    }
+
+    /// Returns whether the cluster has had enough time to send a successor, and confirms that it has none.
+    async fn has_waited(&mut self, name: &Name, local: &Value) -> Result<bool, Error> {
+        let now = Instant::now();
+        let connection = *self.context.client.connections().borrow();
+        let Some(patience) = rules::held_for(local) else { return Ok(false) };
+
+        let known = self.hand_overs.held.get(name).copied().flatten().filter(|wait| wait.connection == connection);
+        let mut wait = known.unwrap_or(Wait { connection, since: now, until: now + patience, was_tainted: false });
+        let is_tainted = self.has_outage_taint();
+        if (std::mem::replace(&mut wait.was_tainted, is_tainted) || is_tainted) && now < wait.since + MAX_TAINTED_TIME {
+            wait.until = now + patience;
+        }
+        self.hand_overs.held.insert(name.clone(), Some(wait));
+        if now < wait.until {
+            self.queue.add_at(name.clone(), wait.until);
+            return Ok(false);
+        }
+
+        // A silent watch proves nothing. If this request needs a new connection, the wait starts again.
+        let selector = encode(&format!("spec.nodeName={}", self.context.config.node_name));
+        let list =
+            self.context.client.get(&format!("{}?fieldSelector={selector}", collection_path("pods", &name.0))).await?;
+        let has_successor = items(&list["items"]).iter().any(|pod| is_successor(local, pod));
+        let is_over = !has_successor && *self.context.client.connections().borrow() == connection;
+        if !is_over {
+            self.hand_overs.held.insert(name.clone(), None);
+            self.queue.add_at(name.clone(), now + patience);
+        }
+        Ok(is_over)
+    }
+
+    fn has_outage_taint(&self) -> bool {
+        let node = self.context.node.borrow();
+        let is_of_outage = |taint: &Value| OUTAGE_TAINTS.iter().any(|key| taint["key"] == *key);
+        node.as_deref().is_none_or(|node| items(&node["spec"]["taints"]).iter().any(is_of_outage))
+    }
+}
+
+/// The relation of a new pod to the held replicas.
+pub(super) enum Succession {
+    /// It succeeds none of them.
+    None,
+    Waiting,
+    /// It is prepared to replace this one.
+    Ready(Shared),
+}

@@ -1,0 +1,99 @@
+//! Prepares successors in the background, with one task per pod.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_apiserver::BoxFuture;
+use husk_util::internal::idle;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::Backoff;
+use crate::backoff::pause;
+use crate::replica::json::uid_of;
+use crate::replica::{Context, Task, publish};
+
+/// Maximum delay between two attempts, as for a kubelet's pulls.
+const MAX_DELAY: Duration = Duration::from_secs(300);
+
+/// A function that gets a replica ready to start without the network. It stays ready until the result is dropped.
+pub type Preparer = Arc<dyn Fn(Value) -> BoxFuture<Result<Box<dyn Send>, String>> + Send + Sync>;
+
+/// The progress of a preparation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::replica) enum Stage {
+    /// The first attempt has not ended.
+    Running,
+    /// The last attempt has failed for this reason.
+    Failed(String),
+    Ready,
+}
+
+struct Preparation {
+    spec: Value,
+    stage: watch::Receiver<Stage>,
+    _task: Task,
+}
+
+/// The preparations by the uid of their pod.
+#[derive(Default)]
+pub(in crate::replica) struct Preparations {
+    all: BTreeMap<String, Preparation>,
+    /// Notified when a stage changes.
+    pub(in crate::replica) changes: watch::Sender<()>,
+}
+
+impl Preparations {
+    pub(super) fn stage(&self, uid: &str) -> Option<Stage> {
+        Some(self.all.get(uid)?.stage.borrow().clone())
+    }
+
+    /// Starts to prepare a replica, unless that has begun for the same spec. Returns the stage.
+    pub(super) fn start(&mut self, context: &Arc<Context>, replica: Value) -> Stage {
+        let uid = uid_of(&replica).to_owned();
+        if self.all.get(&uid).is_none_or(|known| known.spec != replica["spec"]) {
+            let (sender, stage) = watch::channel(Stage::Running);
+            let spec = replica["spec"].clone();
+            let changes = self.changes.clone();
+
+            let run = move |context| prepare(context, replica.clone(), sender.clone(), changes.clone());
+            self.all.insert(
+                uid.clone(),
+                Preparation { spec, stage, _task: Task::spawn("cluster-preparation", context, run) },
+            );
+        }
+        self.stage(&uid).unwrap_or(Stage::Running)
+    }
+
+    /// Ends the preparations of all pods except the pending ones among `remote`.
+    pub(in crate::replica) fn retain<'a>(&mut self, remote: impl Iterator<Item = &'a Value> + Clone) {
+        self.all.retain(|uid, _| remote.clone().any(|pod| uid_of(pod) == uid && pod["status"]["phase"] == "Pending"));
+    }
+}
+
+async fn prepare(context: Arc<Context>, replica: Value, stage: watch::Sender<Stage>, changes: watch::Sender<()>) {
+    let Some(preparer) = &context.preparer else { return };
+    let mut backoff = Backoff::new(Duration::from_secs(4), MAX_DELAY);
+    let mut connections = context.client.connections();
+    let set = |new| {
+        publish(&stage, new);
+        changes.send_replace(());
+    };
+
+    loop {
+        // A download may take days. The pull has its own timeouts.
+        match idle(preparer(replica.clone())).await {
+            Ok(_ready) => {
+                set(Stage::Ready);
+                return idle(std::future::pending()).await;
+            }
+            Err(cause) => set(Stage::Failed(cause)),
+        }
+
+        tokio::select! {
+            () = pause(backoff.next_delay()) => {}
+            Ok(()) = connections.changed() => {}
+        }
+    }
+}

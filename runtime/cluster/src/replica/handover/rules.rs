@@ -1,0 +1,164 @@
+//! Decides which pods are held, and which one succeeds another. It does no I/O and reads no clock.
+
+use std::time::Duration;
+
+use husk_api::duration::ConfigDuration;
+use husk_api::replica::{HAND_OVER, HELD, is_replica};
+use serde_json::Value;
+
+use crate::replica::json::{condition, has_finished, is_terminating, items, text, uid_of};
+
+/// Default and maximum time for which a held pod waits for a successor to appear.
+const DEFAULT_PATIENCE: Duration = Duration::from_secs(30);
+const MAX_PATIENCE: Duration = Duration::from_secs(86_400);
+
+/// Returns the time for which a pod waits for a successor, or `None` if it does not ask for a hand-over.
+///
+/// A mistyped value counts as `true`, which is the safer reading.
+pub(super) fn patience(pod: &Value) -> Option<Duration> {
+    let value = &pod["metadata"]["annotations"][HAND_OVER];
+    value.as_str().filter(|value| *value != "false")?;
+
+    let given = serde_json::from_value::<ConfigDuration>(value.clone());
+    Some(given.map_or(DEFAULT_PATIENCE, |span| span.0.min(MAX_PATIENCE))).filter(|span| span.as_secs() > 0)
+}
+
+/// Returns the patience of a replica that is marked as held.
+pub(super) fn held_for(local: &Value) -> Option<Duration> {
+    let seconds = local["metadata"]["annotations"][HELD].as_str()?.parse().ok()?;
+    Some(Duration::from_secs(seconds).min(MAX_PATIENCE))
+}
+
+pub(super) fn is_held(local: &Value) -> bool {
+    is_live_replica(local) && held_for(local).is_some()
+}
+
+/// Returns whether the deletion of `remote` may be part of a rollout, and its replica is worth keeping.
+///
+/// An eviction, and a deletion with a shorter grace period than the pod's own, are not.
+pub(super) fn may_hold(remote: &Value, local: &Value, is_prepared: bool) -> bool {
+    let grace = remote["metadata"]["deletionGracePeriodSeconds"].as_i64();
+    let is_ordinary = grace >= remote["spec"]["terminationGracePeriodSeconds"].as_i64()
+        && condition(&remote["status"], "DisruptionTarget")["status"] != "True";
+
+    // After a reboot, a pod is pending again while its init containers run.
+    let has_run =
+        |status: &Value| items(&status["containerStatuses"]).iter().any(|it| it["lastState"]["terminated"].is_object());
+    let works = is_prepared || local["status"]["phase"] == "Running" || has_run(&local["status"]);
+
+    is_terminating(remote)
+        && !has_finished(remote)
+        && is_ordinary
+        && patience(remote).is_some()
+        && workload(remote).is_some()
+        && is_live_replica(local)
+        && works
+}
+
+/// Returns whether a pod of the cluster can take the place of a replica.
+pub(super) fn is_successor(local: &Value, remote: &Value) -> bool {
+    is_other_of_same_workload(local, remote) && !is_terminating(remote) && !has_finished(remote)
+}
+
+/// Returns whether another replica already does the work of this one, so that the device needs no hand-over.
+pub(super) fn is_sibling(local: &Value, other: &Value) -> bool {
+    is_other_of_same_workload(local, other)
+        && is_live_replica(other)
+        && !is_held(other)
+        && other["status"]["phase"] == "Running"
+}
+
+fn is_live_replica(local: &Value) -> bool {
+    is_replica(local) && !is_terminating(local) && !has_finished(local)
+}
+
+fn is_other_of_same_workload(pod: &Value, other: &Value) -> bool {
+    uid_of(pod) != uid_of(other) && workload(pod).is_some_and(|own| workload(other) == Some(own))
+}
+
+/// Returns the namespace, the kind and the name that the pods of one workload share across its versions.
+fn workload(pod: &Value) -> Option<[&str; 3]> {
+    let metadata = &pod["metadata"];
+    let owner = items(&metadata["ownerReferences"]).iter().find(|owner| owner["controller"] == true)?;
+    let kind = text(&owner["kind"]);
+
+    let name = match kind {
+        _ if pod["spec"]["restartPolicy"] != "Always" => return None,
+        // Each pod has an identity of its own.
+        "StatefulSet" => text(&metadata["name"]),
+        "ReplicaSet" => text(&owner["name"]).trim_end_matches(text(&metadata["labels"]["pod-template-hash"])),
+        "Node" => return None,
+        _ => text(&owner["name"]),
+    };
+    Some([text(&metadata["namespace"]), kind, name])
+}
+
+#[cfg(test)]
+mod tests {
+    use husk_api::replica::ANNOTATION;
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod(uid: &str, kind: &str, owner: &str) -> Value {
+        json!({
+            "metadata": {
+                "namespace": "plant", "name": uid, "uid": uid, "labels": {"pod-template-hash": uid},
+                "annotations": {HAND_OVER: "true", ANNOTATION: "true"},
+                "ownerReferences": [{"kind": kind, "name": owner, "controller": true}],
+            },
+            "spec": {"restartPolicy": "Always", "terminationGracePeriodSeconds": 30},
+            "status": {"phase": "Running"},
+        })
+    }
+
+    fn deleted(mut pod: Value, seconds: i64) -> Value {
+        pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+        pod["metadata"]["deletionGracePeriodSeconds"] = seconds.into();
+        pod
+    }
+
+    #[test]
+    fn only_an_ordinary_deletion_of_a_working_pod_is_held() {
+        let local = pod("a", "DaemonSet", "meter");
+        let changed = |mut pod: Value, pointer: &str, value: Value| {
+            *pod.pointer_mut(pointer).expect("a field") = value;
+            pod
+        };
+        let remote = deleted(local.clone(), 30);
+        assert!(may_hold(&remote, &local, false));
+
+        let evicted = json!({"conditions": [{"type": "DisruptionTarget", "status": "True"}]});
+        for remote in [
+            local.clone(),
+            deleted(local.clone(), 1),
+            changed(remote.clone(), "/status", evicted),
+            changed(remote.clone(), "/metadata/annotations", json!({})),
+            changed(remote.clone(), "/metadata/ownerReferences", json!([])),
+            changed(remote.clone(), "/spec/restartPolicy", "Never".into()),
+        ] {
+            assert!(!may_hold(&remote, &local, true), "{remote}");
+        }
+
+        let pending = changed(local, "/status/phase", "Pending".into());
+        assert_eq!([false, true].map(|is_prepared| may_hold(&remote, &pending, is_prepared)), [false, true]);
+    }
+
+    #[test]
+    fn successor_belongs_to_the_same_workload() {
+        assert!(is_successor(&pod("a", "DaemonSet", "meter"), &pod("b", "DaemonSet", "meter")));
+        assert!(is_successor(&pod("a1", "ReplicaSet", "web-a1"), &pod("b2", "ReplicaSet", "web-b2")));
+
+        assert!(!is_successor(&pod("a", "DaemonSet", "meter"), &pod("b", "DaemonSet", "other")));
+        assert!(!is_successor(&pod("a", "DaemonSet", "meter"), &deleted(pod("b", "DaemonSet", "meter"), 30)));
+        assert!(!is_successor(&pod("db-0", "StatefulSet", "db"), &pod("db-1", "StatefulSet", "db")));
+    }
+
+    #[test]
+    fn annotation_gives_the_patience() {
+        let seconds =
+            |value: &str| patience(&json!({"metadata": {"annotations": {HAND_OVER: value}}})).map(|it| it.as_secs());
+        let values = ["true", "yes", "2m", "9000h", "false", "0s"];
+        assert_eq!(values.map(seconds), [Some(30), Some(30), Some(120), Some(86_400), None, None]);
+    }
+}
