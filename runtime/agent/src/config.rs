@@ -11,6 +11,7 @@ mod kubelet_only;
 mod limits;
 mod logs;
 mod network;
+pub(crate) mod otlp;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -43,6 +44,7 @@ pub use self::file::{ConfigurationError, InvalidConfiguration};
 pub(crate) use self::kubelet_only::CLUSTER_FIELDS;
 use self::logs::LogsSection;
 pub use self::network::{EgressDefault, NetworkSettings};
+use self::otlp::OtlpSection;
 use crate::DaemonOptions;
 
 /// Default compile timeout. A large module takes a minute on a development machine, and several on a small CPU.
@@ -342,6 +344,8 @@ pub struct HuskSettings {
     pub(crate) logs: LogsSection,
     #[serde(skip_serializing)]
     pub(crate) cluster: ClusterSection,
+    #[serde(skip_serializing)]
+    pub(crate) otlp: OtlpSection,
 }
 
 impl Configuration {
@@ -382,6 +386,8 @@ impl Configuration {
             logs: self.husk.logs.policy().unwrap_or_default(),
             writes_per_day: self.writes_per_day().unwrap_or_default(),
             fuel_counter: self.fuel_counter(),
+            otlp: self.husk.otlp.settings().unwrap_or_default(),
+            managed: None,
             #[cfg(feature = "cluster")]
             cluster: None,
         }
@@ -456,6 +462,7 @@ impl Configuration {
         let others = [
             ("cluster settings", self.cluster() != other.cluster()),
             ("husk.logs", self.husk.logs.policy() != other.husk.logs.policy()),
+            ("husk.otlp", self.husk.otlp.settings() != other.husk.otlp.settings()),
             ("husk.fuelCounter", self.fuel_counter() != other.fuel_counter()),
             ("husk.writesPerDay", self.writes_per_day() != other.writes_per_day()),
             ("serial line settings, pin settings or CAN buses", !self.husk.devices.has_options_of(&other.husk.devices)),

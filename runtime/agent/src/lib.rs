@@ -31,9 +31,13 @@ cfg_if::cfg_if! {
         mod daemon;
         mod health;
         mod inspector;
+        mod managed;
         mod node;
         mod node_events;
+        #[cfg(feature = "pull")]
+        mod otlp;
         mod pod_sync;
+        mod restart;
         mod sources;
         mod state;
         mod status;
@@ -65,6 +69,12 @@ pub mod internal {
     #[cfg(target_os = "linux")]
     pub use crate::backup::apply::is_restore_staged;
     pub use crate::backup_format::{BackupSummary, verify_backup};
+    #[cfg(target_os = "linux")]
+    pub use crate::daemon::{restart_requested, set_managed};
+    #[cfg(target_os = "linux")]
+    pub use crate::managed::{Managed, check_overrides};
+    #[cfg(target_os = "linux")]
+    pub use crate::restart::REBOOT_MESSAGE;
     #[cfg(target_os = "linux")]
     pub use crate::state::upkeep::protect_cluster_credentials;
 }

@@ -11,3 +11,8 @@ pub(crate) const PARTITION: &str = "/run/partition";
 pub(crate) fn partition_root() -> &'static std::path::Path {
     Some(std::path::Path::new(PARTITION)).filter(|path| path.exists()).unwrap_or(DATA.as_ref())
 }
+
+/// Returns the agent's data directory.
+pub(crate) fn agent_data_dir() -> std::path::PathBuf {
+    std::path::Path::new(DATA).join("husk")
+}

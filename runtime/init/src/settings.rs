@@ -7,6 +7,7 @@ mod sections;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use husk_agent::internal::Managed;
 use husk_agent::{Configuration, ConfigurationError};
 use husk_util::internal::{Durability, FileMode, Replacement};
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,13 @@ pub(crate) fn agent_config(on_error: &dyn Fn(ConfigurationError)) -> PathBuf {
     let custom = Path::new(DATA).join("config.yaml");
     let is_valid = custom.exists() && !is_verified() && Configuration::read(&custom).map_err(on_error).is_ok();
     if is_valid { custom } else { CONFIG.into() }
+}
+
+/// Returns the settings from signed documents, and the agent's own configuration.
+pub(crate) fn managed() -> (Managed, Configuration) {
+    let file = agent_config(&drop);
+    let own = Configuration::read(&file).unwrap_or_default();
+    (Managed::new(&crate::paths::agent_data_dir(), Some(&file), &own), own)
 }
 
 /// The evidence that a network works, from the weakest to the strongest.
@@ -152,7 +160,11 @@ impl Board {
             log("using the board.yaml with which the network has last worked");
             self.clone_from(&previous);
         }
-        let current = fs::read(if is_valid { current } else { working }).unwrap_or_default();
+        // The agent tries and reverts a managed network. A fallback here would make a broken one look as if it worked.
+        let is_managed = self.override_by_document(&fs::read(&current).unwrap_or_default());
+        let has_worked = has_worked && !is_managed;
+
+        let current = fs::read(if is_valid && !is_managed { current } else { working }).unwrap_or_default();
         let proof =
             fs::read(Path::new(DATA).join(WORKING_PROOF)).ok().and_then(|text| serde_json::from_slice(&text).ok());
         Working {
@@ -160,6 +172,23 @@ impl Board {
             proof: proof.filter(|_| has_worked).unwrap_or(Proof::Local),
             current,
         }
+    }
+
+    /// Overrides the `own` settings with those of a signed document. Returns whether it describes the network.
+    fn override_by_document(&mut self, own: &[u8]) -> bool {
+        let (mut boot, text) = managed().0.boot(own);
+        let decoded = text.map(|text| Self::decode(text.as_bytes(), Path::new("the settings document"))).transpose();
+        boot.error = decoded.clone().err();
+        boot.error.iter().for_each(|error| log(format_args!("ignoring the settings document: {error}")));
+        boot.publish().unwrap_or_else(|error| log(format_args!("cannot record the settings of this boot: {error}")));
+
+        let Ok(Some(managed)) = decoded else { return false };
+        let has_network = managed.network.is_some() || managed.wifi.is_some();
+
+        self.network = managed.network.or(self.network.take());
+        self.wifi = managed.wifi.or(self.wifi.take());
+        self.time = managed.time.or(self.time.take());
+        has_network
     }
 
     /// Overrides settings with those in another file, if it exists. Returns false if it is invalid.

@@ -275,6 +275,9 @@ fn watch_notify_socket(sender: &Sender<Event>) {
                 let event = match line.split_once('=') {
                     Some(("READY", "1")) => Event::Ready,
                     Some(("WATCHDOG", "1")) => Event::Heartbeat,
+                    _ if line == husk_agent::internal::REBOOT_MESSAGE => {
+                        Event::Shutdown(Power::Reboot, "a request of the cluster")
+                    }
                     Some(("EXTEND_TIMEOUT_USEC", time)) if let Ok(time) = time.parse() => {
                         Event::ExtendTimeout(Duration::from_micros(time))
                     }

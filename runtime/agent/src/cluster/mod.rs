@@ -2,6 +2,8 @@
 
 mod leftovers;
 pub(crate) mod references;
+mod report;
+pub(crate) mod settings;
 mod state;
 
 use std::path::PathBuf;
@@ -10,15 +12,22 @@ use std::sync::Arc;
 use husk_api::Gates;
 use husk_api::replica::is_replica;
 use husk_apiserver::Api;
+use husk_apiserver::internal::set_restarter;
+use husk_cluster::internal::{Preparer, follow_authorities, node_annotations, set_preparer};
 use husk_cluster::{
     CertificateManager, JoinConfig, KubeletApiConfig, Membership, ReplicaConfig, Replicator, serve_kubelet_api,
 };
+use husk_util::internal::supervise;
 use tokio::sync::watch;
 
+use self::report::Reporter;
+use self::settings::{Keys, SettingsSync};
 use crate::ClusterSettings;
 use crate::daemon::tasks::{Tasks, named};
 use crate::inspector::ClusterState;
+use crate::managed::Managed;
 use crate::node::LocalNode;
+use crate::restart::Restarts;
 use crate::status::pod_object::is_mirror_pod;
 
 /// How the agent takes part in a cluster. It may join one, or leave it, while it runs.
@@ -29,6 +38,14 @@ pub struct ClusterConfig {
     pub join: JoinConfig,
     /// How the node presents itself to the cluster.
     pub settings: ClusterSettings,
+}
+
+/// The parts of the agent that the cluster's administrators can act on.
+pub(crate) struct Administered {
+    pub(crate) keys: Keys,
+    /// Set if the agent's process applies managed settings when it starts.
+    pub(crate) managed: Option<Managed>,
+    pub(crate) restarts: Restarts,
 }
 
 impl ClusterConfig {
@@ -72,6 +89,7 @@ impl ClusterConfig {
         api: &Api,
         node: &Arc<LocalNode>,
         gates: Gates,
+        administered: Administered,
         leftovers: &mut Vec<PathBuf>,
         tasks: &mut Tasks,
     ) -> ClusterState {
@@ -79,7 +97,46 @@ impl ClusterConfig {
         let (client, membership, name) = (manager.client(), manager.membership(), node.node_name());
         let (endpoint_sender, endpoint) = watch::channel(None);
         let (config, services) = (self.replica_config(name, gates), node.network().remote_services());
-        let replicator = Replicator::new(config, client.clone(), api.registry().clone(), endpoint, services);
+        let mut replicator =
+            Replicator::new(config, client.clone(), api.registry().clone(), endpoint.clone(), services);
+        set_preparer(&mut replicator, preparer(node.clone(), administered.keys.data_dir.clone()));
+
+        let Administered { keys, managed, restarts } = administered;
+        let (status, settings) = watch::channel(serde_json::Value::Null);
+        let reporter = Reporter {
+            node_name: name.to_owned(),
+            run: uuid::Uuid::new_v4().simple().to_string(),
+            keys: keys.clone(),
+            client: client.clone(),
+            objects: api.objects().clone(),
+            annotations: node_annotations(&replicator),
+            settings,
+        };
+        if let Some(managed) = managed {
+            let requests = restarts.clone();
+            set_restarter(api, Box::new(move |part| requests.request(part)));
+            let sync = SettingsSync {
+                managed,
+                keys,
+                node: node.clone(),
+                objects: api.objects().clone(),
+                client: client.clone(),
+                restarts,
+                annotations: node_annotations(&replicator),
+                connection: replicator.connection(),
+                endpoint,
+                status,
+            };
+            tasks.spawn(named(
+                "the managed settings",
+                async move { supervise("cluster-settings", || sync.run()).await },
+            ));
+            tasks
+                .spawn(named("the node's report", async move { supervise("cluster-report", || reporter.run()).await }));
+        }
+
+        let authorities = follow_authorities(self.join.clone(), client.clone(), self.settings.metered);
+        tasks.spawn(named("the cluster's CAs", authorities));
         let state = state::reporter(self.join.clone(), &client, membership.clone(), replicator.connection());
         if *membership.borrow() == Membership::Member {
             let kept = leftovers.extract_if(.., |dir| leftovers::may_be_of_cluster(dir)).collect();
@@ -92,4 +149,13 @@ impl ClusterConfig {
         tasks.spawn(named("the kubelet API", kubelet_api));
         state
     }
+}
+
+fn preparer(node: Arc<LocalNode>, data_dir: PathBuf) -> Preparer {
+    Arc::new(move |replica| {
+        let preparation =
+            husk_api::from_json(&replica).map(|pod| husk_node::internal::prepare(&node, pod, data_dir.clone()));
+        let preparation = preparation.map_err(|error| error.to_string());
+        Box::pin(async move { Ok(Box::new(preparation?.await?) as Box<dyn Send>) })
+    })
 }

@@ -75,7 +75,7 @@ impl Configuration {
     pub(super) fn registry_access(&self) -> RegistryAccess {
         let (mirrors, client_certificates) =
             (self.husk.registry_mirrors.clone(), self.husk.registry_client_certificates.clone());
-        RegistryAccess { mirrors, client_certificates, helpers: Helpers::Ignored }
+        RegistryAccess { mirrors, client_certificates, helpers: Helpers::Ignored, fuel_counter: self.fuel_counter() }
     }
 
     pub(super) fn checked_network(&self) -> Result<NetworkConfig, String> {

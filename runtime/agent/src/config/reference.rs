@@ -254,6 +254,7 @@ fn string_type_name(path: &str) -> &'static str {
         | "husk.containerLogRate"
         | "husk.compiledCodeLimit"
         | "husk.compileMemory"
+        | "husk.otlp.queueSize"
         | "husk.writesPerDay" => "quantity",
         _ if path.starts_with("husk.logs.") => "quantity",
         _ => "string",

@@ -53,6 +53,11 @@ pub struct DaemonOptions {
     pub writes_per_day: Option<u64>,
     /// The code that counts the fuel of guests.
     pub fuel_counter: husk_engine::FuelCounter,
+    /// The export of logs and metrics.
+    pub(crate) otlp: Option<crate::config::otlp::OtlpSettings>,
+    /// The settings from signed documents, if the process applies them when it starts.
+    #[cfg_attr(not(feature = "cluster"), allow(dead_code))]
+    pub(crate) managed: Option<crate::managed::Managed>,
     /// The cluster that the agent has joined or may join later. The start does not wait for it.
     #[cfg(feature = "cluster")]
     pub cluster: Option<crate::cluster::ClusterConfig>,
@@ -90,4 +95,10 @@ impl DaemonConfig {
             shutdown_grace_critical: self.shutdown_grace_critical,
         }
     }
+}
+
+/// Lets the cluster change the agent's settings and restart it. The caller must then act on
+/// [`restart_requested`](super::restart_requested).
+pub fn set_managed(options: &mut DaemonOptions, managed: crate::managed::Managed) {
+    options.managed = Some(managed);
 }

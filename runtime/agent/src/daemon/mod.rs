@@ -27,11 +27,12 @@ use crate::health::Health;
 use crate::inspector::NodeInspector;
 use crate::node::LocalNode;
 use crate::node_events::{self, NodeEvent};
+use crate::restart::Restarts;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::StaticPods;
 use crate::state::records::RecordWriter;
 
-pub use self::config::{DaemonConfig, DaemonOptions, Reconfiguration};
+pub use self::config::{DaemonConfig, DaemonOptions, Reconfiguration, set_managed};
 pub use self::error::DaemonError;
 
 /// Time that a shutdown waits beyond the pods' grace period.
@@ -54,6 +55,12 @@ pub struct Daemon {
     max_pods: watch::Sender<u32>,
     health: Arc<Health>,
     inspector: Arc<NodeInspector>,
+    restarts: Restarts,
+}
+
+/// Returns a future that resolves when the agent's process is to shut down and start again.
+pub fn restart_requested(daemon: &Daemon) -> impl Future<Output = ()> + use<> {
+    daemon.restarts.clone().due()
 }
 
 impl Daemon {

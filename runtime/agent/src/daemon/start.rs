@@ -10,9 +10,9 @@ use husk_apiserver::{
 use husk_core::record::Interruption;
 use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
-use husk_node::internal::WriteBudget;
+use husk_node::internal::{WriteBudget, start_trusting};
 use husk_node::pod::directory::remove;
-use husk_node::{Kubelet, KubeletConfig, KubeletOptions, RestoredState, volumes};
+use husk_node::{KubeletConfig, KubeletOptions, RestoredState, volumes};
 use husk_store::{Opened, Store};
 use husk_util::internal::{Supervisor, monitor};
 use tokio::sync::watch;
@@ -28,6 +28,7 @@ use crate::node::LocalNode;
 use crate::node_events::{self, NodeEvent};
 use crate::pod_sync::PodSync;
 use crate::pod_sync::scheduling::SchedulingSync;
+use crate::restart::Restarts;
 use crate::sources::bundles;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
@@ -104,7 +105,8 @@ impl Daemon {
         let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
         let mut kubelet_options = KubeletOptions::default();
         (kubelet_options.logs, kubelet_options.fuel_counter) = (options.logs, options.fuel_counter);
-        let kubelet = Kubelet::start_with_options(node_config, network, Some(restored), kubelet_options)?;
+        let keys = config.bundles.as_ref().map(|bundles| bundles.keys.clone());
+        let kubelet = start_trusting(node_config, network, Some(restored), kubelet_options, keys.clone())?;
         let node = Arc::new(LocalNode::from(kubelet));
         state.objects = with_resource_metrics(state.objects, &node);
         let inspector = Arc::new(NodeInspector::new(&node, state.clock, &config.node.data_dir));
@@ -172,10 +174,28 @@ impl Daemon {
             service_events::report(problems, objects, name)
         });
         tasks.spawn(named("the Services", service_events));
+        #[cfg(feature = "pull")]
+        if let Some(settings) = options.otlp {
+            let export = crate::otlp::run(settings, api.clone(), node.clone(), config.node.data_dir.join("otlp"));
+            tasks.spawn(named("the OTLP export", export));
+        }
+        #[cfg(not(feature = "pull"))]
+        if options.otlp.is_some() {
+            tracing::warn!("husk.otlp is ignored: this build of husk has no HTTP client");
+        }
+
+        let restarts = Restarts::default();
         let mut cluster_tasks = Tasks::new();
         #[cfg(feature = "cluster")]
         if let Some(cluster) = options.cluster {
-            let report = cluster.start(&api, &node, config.gates, &mut recovery.leftovers, &mut cluster_tasks);
+            let keys = crate::cluster::settings::Keys {
+                own: keys.unwrap_or_default(),
+                data_dir: config.node.data_dir.clone(),
+            };
+            let administered =
+                crate::cluster::Administered { keys, managed: options.managed, restarts: restarts.clone() };
+            let report =
+                cluster.start(&api, &node, config.gates, administered, &mut recovery.leftovers, &mut cluster_tasks);
             let _ = inspector.cluster.set(report);
         }
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
@@ -197,6 +217,7 @@ impl Daemon {
             max_pods,
             health,
             inspector,
+            restarts,
         })
     }
 }
@@ -343,7 +364,6 @@ async fn start_bundles(
     tasks: &mut Tasks,
 ) -> Option<RescanHandle> {
     let source = config.bundles.clone()?;
-    node.images().set_trusted_keys(source.keys.clone());
     let (name, metering) = (node.node_name().to_owned(), config.node.limits.metering);
     let target = ForNode { name, gates: config.gates, metering, ..ForNode::default() };
     let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects).await;

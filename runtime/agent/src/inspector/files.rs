@@ -44,7 +44,7 @@ const MAX_READ_BYTES: u64 = 4 << 20;
 /// The text is not redacted. The configuration, for example, can hold the password of a proxy.
 pub fn diagnostic_files(config_file: Option<&Path>) -> BTreeMap<String, String> {
     let mut paths: Vec<PathBuf> = SYSTEM_FILES.iter().map(PathBuf::from).collect();
-    if Path::new(BOARD_MARKER).exists() {
+    if is_board() {
         paths.extend(BOARD_FILES.iter().map(PathBuf::from));
         let crashes = fs::read_dir(CRASH_DIR).into_iter().flatten().flatten();
         paths.extend(crashes.take(MAX_CRASH_LOGS).map(|entry| entry.path()));
@@ -57,6 +57,11 @@ pub fn diagnostic_files(config_file: Option<&Path>) -> BTreeMap<String, String> 
         Err(error) => Some((name, format!("cannot read {}: {error}\n", path.display()))),
     };
     named.filter_map(read).collect()
+}
+
+/// Returns whether this machine is a board, on which Husk is process 1.
+pub(crate) fn is_board() -> bool {
+    Path::new(BOARD_MARKER).exists()
 }
 
 /// Returns the last whole lines of a file, so that no credential is cut in a way that hides it from redaction.

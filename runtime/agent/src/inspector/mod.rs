@@ -98,7 +98,9 @@ impl Inspector for NodeInspector {
 
     async fn files(&self) -> Map<String, Value> {
         let config_file = self.config_file.get().cloned();
-        let files = spawn_blocking(move || files::diagnostic_files(config_file.as_deref())).await.unwrap_or_default();
+        let mut files =
+            spawn_blocking(move || files::diagnostic_files(config_file.as_deref())).await.unwrap_or_default();
+        files.insert("agent.log".into(), husk_util::internal::recent_log::text());
         files.into_iter().map(|(name, text)| (name, Value::String(text))).collect()
     }
 }

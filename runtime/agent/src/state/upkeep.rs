@@ -66,6 +66,8 @@ pub fn protect_cluster_credentials(data_dir: &Path) {
     spare::protect(&dir.join("kubeconfig"), Removal::IsDamage, is_kubeconfig);
     spare::protect(&dir.join("recovery"), Removal::IsIntended, is_kubeconfig);
     spare::protect(&dir.join("join"), Removal::IsIntended, |text| text.contains(' '));
+    spare::protect(&dir.join("authorities"), Removal::IsIntended, |text| text.ends_with('}'));
+    spare::protect(&dir.join("node-password"), Removal::IsIntended, is_256_bits);
     spare::protect(&dir.join("kubelet-server-current.pem"), Removal::IsIntended, is_pem);
 }
 

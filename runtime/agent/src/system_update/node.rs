@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use husk_api::system_update::{ALLOW_DOWNGRADE, STAGE_ONLY, STATUS, URL, VERSION_LABEL};
+use husk_api::system_update::{ALLOW_DOWNGRADE, BOARD_LABEL, COMMITTED_LABEL, STAGE_ONLY, STATUS, URL, VERSION_LABEL};
 use husk_apiserver::{NODES, Objects, StorageError};
 use husk_core::event::EventKind;
 use husk_update::{Install, Phase, RunDir, Status};
@@ -108,17 +108,22 @@ pub(super) fn request(node: &Value) -> Request {
     }))
 }
 
-/// Sets the Node's label and annotation. Returns whether either has changed.
+/// Sets the Node's labels and annotation. Returns whether any has changed.
 pub(super) fn set_status(node: &mut Value, status: &Status) -> bool {
     // A label cannot contain the `+` of a version's build metadata.
-    let label: String = status.version.to_string().replace('+', "_").chars().take(MAX_LABEL).collect();
-    let label = Value::from(label.trim_end_matches(['-', '.', '_']));
-    let annotation = Value::from(serde_json::to_string(status).unwrap_or_default());
+    let label = |text: &dyn ToString| {
+        let label: String = text.to_string().replace('+', "_").chars().take(MAX_LABEL).collect();
+        Value::from(label.trim_end_matches(['-', '.', '_']))
+    };
+    let committed = if status.phase == Phase::Trial { status.other_version.as_ref() } else { Some(&status.version) };
+
+    let before = node["metadata"].clone();
     let metadata = &mut node["metadata"];
-    let has_changed = metadata["labels"][VERSION_LABEL] != label || metadata["annotations"][STATUS] != annotation;
-    metadata["labels"][VERSION_LABEL] = label;
-    metadata["annotations"][STATUS] = annotation;
-    has_changed
+    metadata["labels"][VERSION_LABEL] = label(&status.version);
+    metadata["labels"][COMMITTED_LABEL] = committed.map_or_else(|| "".into(), |version| label(version));
+    metadata["labels"][BOARD_LABEL] = label(&status.board);
+    metadata["annotations"][STATUS] = serde_json::to_string(status).unwrap_or_default().into();
+    *metadata != before
 }
 
 /// Returns the event for a new status, if it marks the end of a step.

@@ -15,6 +15,7 @@ use husk_update::{
 
 use crate::journal::log;
 use crate::paths::DATA;
+pub(super) use crate::paths::agent_data_dir;
 use crate::settings;
 
 /// The file through which process 1 tells the workers that `update.downloadWhenMetered` is set.
@@ -43,13 +44,10 @@ fn update_dir() -> PathBuf {
     Path::new(DATA).join("update")
 }
 
-pub(super) fn agent_data_dir() -> PathBuf {
-    Path::new(DATA).join("husk")
-}
-
 /// Returns the configuration that process 1 chooses for the agent.
 pub(super) fn configuration() -> Configuration {
-    Configuration::read(&settings::agent_config(&drop)).unwrap_or_default()
+    let (managed, own) = settings::managed();
+    managed.configuration(own)
 }
 
 pub(super) fn agent_socket() -> PathBuf {
@@ -82,9 +80,13 @@ impl Host for BoardHost {
     }
 
     fn trusts(&self, key: &[u8; 32]) -> bool {
-        let (trust, problems) =
-            Trust::read(&trusted_keys(configuration().husk.trusted_keys.as_deref(), &agent_data_dir()));
+        let (managed, own) = settings::managed();
+        let (own_trust, problems) = Trust::read(&trusted_keys(own.husk.trusted_keys.as_deref(), &agent_data_dir()));
         problems.iter().for_each(log);
+
+        // A document that cannot be read may have removed the board's own keys.
+        let Ok(trust) = managed.trust().inspect_err(|error| log(error)) else { return false };
+        let trust = trust.unwrap_or(own_trust);
         trust.keys().any(|trusted| trusted.as_bytes() == key)
     }
 

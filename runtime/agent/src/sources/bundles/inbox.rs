@@ -203,7 +203,8 @@ impl Inbox {
     }
 
     fn import_all(&mut self, paths: Vec<PathBuf>) -> Vec<InboxEvent> {
-        let (trust, problems) = Trust::read(&self.config.keys);
+        let (trust, problems) =
+            Trust::read(&husk_images::internal::managed_keys_or(self.config.keys.clone(), &self.data_dir));
         let trust = trust.signed_only(self.config.signed_only);
         let reported =
             std::mem::replace(&mut self.reported_key_errors, problems.iter().map(BundleError::to_string).collect());

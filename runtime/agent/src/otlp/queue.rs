@@ -1,0 +1,199 @@
+//! The batches that wait for the receiver, as numbered files. Each is the compressed body of one request.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use husk_engine::task::spawn_blocking;
+use husk_util::internal::{Durability, FileMode, Replacement, parent_dir};
+
+/// The unit in which files take disk space.
+const BLOCK: u64 = 4 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Signal {
+    Logs,
+    Metrics,
+}
+
+impl Signal {
+    /// Returns the path of its requests.
+    pub(super) fn path(self) -> &'static str {
+        match self {
+            Self::Logs => "v1/logs",
+            Self::Metrics => "v1/metrics",
+        }
+    }
+
+    fn name(self) -> &'static str {
+        self.path().trim_start_matches("v1/")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Batch {
+    pub(super) signal: Signal,
+    pub(super) body: Vec<u8>,
+}
+
+impl Batch {
+    pub(super) fn new(signal: Signal, request: &str) -> Self {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+        // Writing to memory cannot fail.
+        let body = encoder.write_all(request.as_bytes()).and_then(|()| encoder.finish());
+        Self { signal, body: body.unwrap_or_default() }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    number: u64,
+    signal: Signal,
+    size: u64,
+}
+
+pub(super) struct Queue {
+    dir: PathBuf,
+    limit: u64,
+    entries: VecDeque<Entry>,
+    /// Number of batches that were lost in this run.
+    pub(super) dropped: u64,
+}
+
+impl Queue {
+    /// Lists the batches of earlier runs, and removes incomplete files. Blocks.
+    pub(super) fn open(dir: PathBuf, limit: u64) -> Self {
+        let parse = |file: &fs::DirEntry| {
+            let name = file.file_name();
+            let (number, extension) = name.to_str()?.split_once('.')?;
+            let signal = [Signal::Logs, Signal::Metrics].into_iter().find(|signal| signal.name() == extension)?;
+            Some(Entry {
+                number: number.parse().ok()?,
+                signal,
+                size: file.metadata().ok()?.len().next_multiple_of(BLOCK),
+            })
+        };
+
+        let mut entries = Vec::new();
+        for file in fs::read_dir(&dir).into_iter().flatten().flatten() {
+            match parse(&file) {
+                Some(entry) => entries.push(entry),
+                None => drop(fs::remove_file(file.path())),
+            }
+        }
+        entries.sort();
+        Self { dir, limit, entries: entries.into(), dropped: 0 }
+    }
+
+    pub(super) fn has(&self, signal: Signal) -> bool {
+        self.entries.iter().any(|entry| entry.signal == signal)
+    }
+
+    /// Appends a batch, and drops the oldest ones that no longer fit.
+    pub(super) async fn push(&mut self, batch: Batch) {
+        let (path, evicted) = self.reserve(&batch);
+        let written = spawn_blocking(move || write(&path, &batch.body, &evicted)).await;
+        if let Ok(Err(error)) = written {
+            tracing::debug!(%error, "cannot queue an OTLP batch");
+            self.entries.pop_back();
+            self.dropped += 1;
+        }
+    }
+
+    /// Like [`push`](Self::push), but blocks.
+    pub(super) fn push_now(&mut self, batch: &Batch) {
+        let (path, evicted) = self.reserve(batch);
+        // The agent is exiting, so nothing else can be done with the batch.
+        let _ = write(&path, &batch.body, &evicted);
+    }
+
+    /// Returns the oldest batch of a signal that is intact.
+    pub(super) async fn front(&mut self, signal: Signal) -> Option<Batch> {
+        loop {
+            let entry = *self.entries.iter().find(|entry| entry.signal == signal)?;
+            let path = self.path(entry);
+            let read = move || {
+                fs::read(path)
+                    .map(|body| io::copy(&mut GzDecoder::new(&body[..]), &mut io::sink()).is_ok().then_some(body))
+            };
+
+            match spawn_blocking(read).await.ok()? {
+                Ok(Some(body)) => return Some(Batch { signal: entry.signal, body }),
+                // The node may be out of descriptors.
+                Err(error) if husk_util::internal::Shortage::from_error(&error).is_some() => return None,
+                Ok(None) | Err(_) => self.dropped += 1,
+            }
+            self.pop(signal).await;
+        }
+    }
+
+    pub(super) async fn pop(&mut self, signal: Signal) {
+        let index = self.entries.iter().position(|entry| entry.signal == signal);
+        if let Some(path) = index.and_then(|index| self.entries.remove(index)).map(|entry| self.path(entry)) {
+            // A file that stays is sent again after the next start.
+            let _ = spawn_blocking(move || fs::remove_file(path)).await;
+        }
+    }
+
+    /// Adds the entry of a batch. Returns its path, and those of the batches that it displaces.
+    fn reserve(&mut self, batch: &Batch) -> (PathBuf, Vec<PathBuf>) {
+        let number = self.entries.back().map_or(0, |last| last.number.saturating_add(1));
+        let entry = Entry { number, signal: batch.signal, size: (batch.body.len() as u64).next_multiple_of(BLOCK) };
+        let mut total = self.entries.iter().map(|entry| entry.size).sum::<u64>() + entry.size;
+
+        let mut evicted = Vec::new();
+        while total > self.limit
+            && let Some(oldest) = self.entries.pop_front()
+        {
+            total -= oldest.size;
+            self.dropped += 1;
+            evicted.push(self.path(oldest));
+        }
+        self.entries.push_back(entry);
+        (self.path(entry), evicted)
+    }
+
+    fn path(&self, entry: Entry) -> PathBuf {
+        self.dir.join(format!("{:012}.{}", entry.number, entry.signal.name()))
+    }
+}
+
+fn write(path: &Path, body: &[u8], evicted: &[PathBuf]) -> io::Result<()> {
+    evicted.iter().for_each(|old| drop(fs::remove_file(old)));
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(parent_dir(path))?;
+    Replacement::new(path, FileMode::PRIVATE, Durability::New).write(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn newest_intact_batches_survive_in_order() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let open = || Queue::open(dir.path().join("otlp"), 3 * BLOCK);
+        let batch = |number: u8| {
+            Batch::new(if number.is_multiple_of(2) { Signal::Logs } else { Signal::Metrics }, &number.to_string())
+        };
+
+        let mut queue = open();
+        for number in 0..12 {
+            queue.push(batch(number)).await;
+        }
+        assert_eq!(queue.dropped, 9);
+        fs::write(dir.path().join("otlp/000000000010.logs"), "damaged").expect("written");
+
+        let mut queue = open();
+        for number in [9, 11] {
+            assert_eq!(queue.front(Signal::Metrics).await, Some(batch(number)));
+            queue.pop(Signal::Metrics).await;
+        }
+        assert_eq!((queue.front(Signal::Logs).await, queue.dropped), (None, 1));
+        assert_eq!(fs::read_dir(dir.path().join("otlp")).expect("listed").count(), 0);
+    }
+}
