@@ -17,6 +17,8 @@ spec:
   template:
     metadata:
       labels: {app: collector}
+      # In a rollout, each device runs the old pod until it has fetched and compiled the new one.
+      annotations: {husk.dev/hand-over: "true"}
     spec:
       runtimeClassName: husk
       nodeSelector: {husk.dev/runtime: wasm}
@@ -39,6 +41,7 @@ spec:
   template:
     metadata:
       labels: {app: panel}
+      annotations: {husk.dev/hand-over: "true"}
     spec:
       runtimeClassName: husk-offline
       containers:

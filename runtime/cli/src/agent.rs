@@ -1,6 +1,7 @@
 //! `husk agent`: the long-running node agent, which runs static pods and pods created through the API.
 
 mod confinement;
+mod log;
 
 use std::io::IsTerminal;
 use std::net::SocketAddr;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
+use husk_agent::internal::{Managed, restart_requested, set_managed};
 use husk_agent::{
     BundlesConfig, Configuration, Daemon, DaemonConfig, LocalNode, StaticPodsConfig, default_data_dir, default_socket,
 };
@@ -91,7 +93,11 @@ impl Agent {
         // Use a fixed umask, so that the modes of files created by the agent and by guests do not depend on the parent
         // process.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-        let file = self.read_config_file()?;
+        let own = self.read_config_file()?;
+        let mut managed = Managed::new(&self.data_dir(&own)?, self.config.as_deref(), &own);
+        managed.begin();
+
+        let file = managed.configuration(own);
         file.gates().1.iter().for_each(|warning| tracing::warn!("{warning}"));
         let config = self.daemon_config(&file)?;
         check_open_files(config.max_pods);
@@ -100,7 +106,7 @@ impl Agent {
         self.confinement.apply(&file, &config, &self.kubeconfigs(&file));
 
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
-        let result = runtime.block_on(self.serve(file, config));
+        let result = runtime.block_on(self.serve(file, config, managed));
 
         // Dropping the runtime would wait forever for a thread that is blocked on a lock or a dead disk.
         runtime.shutdown_timeout(THREAD_EXIT_TIMEOUT);
@@ -123,10 +129,15 @@ impl Agent {
         Ok(file)
     }
 
+    fn data_dir(&self, file: &Configuration) -> Result<PathBuf> {
+        let data_dir = self.data_dir.clone().or_else(|| file.husk.data_dir.clone()).unwrap_or_else(default_data_dir);
+        std::path::absolute(&data_dir).with_context(|| format!("{}: invalid path", data_dir.display()))
+    }
+
     fn init_logging(&self) {
         let requested = std::env::var("HUSK_LOG").ok().and_then(|text| log_filter(&text));
         let filtered = tracing_subscriber::registry().with(requested.or_else(|| DEFAULT_LOG.parse().ok()));
-        let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false);
+        let log = tracing_subscriber::fmt::layer().with_writer(|| log::LogWriter).with_target(false);
         // Stderr may be a file on a full disk. Reporting the failed write would fail too, and that panics.
         let log = log.log_internal_errors(false);
         // Cannot fail: this is the only place that sets the global subscriber.
@@ -139,9 +150,7 @@ impl Agent {
     /// Merges the flags, the configuration file and the defaults, in that order of precedence.
     fn daemon_config(&self, file: &Configuration) -> Result<DaemonConfig> {
         let husk_config = &file.husk;
-        let data_dir = self.data_dir.clone().or_else(|| husk_config.data_dir.clone()).unwrap_or_else(default_data_dir);
-        let data_dir =
-            std::path::absolute(&data_dir).with_context(|| format!("{}: invalid path", data_dir.display()))?;
+        let data_dir = self.data_dir(file)?;
         let node_name = self.node_name.clone().or_else(|| husk_config.node_name.clone());
         // A host name from DHCP may change, but the cluster knows the node by the name in its certificate.
         #[cfg(feature = "cluster")]
@@ -186,25 +195,34 @@ impl Agent {
         })
     }
 
-    async fn serve(&self, mut file: Configuration, config: DaemonConfig) -> Result<ExitCode> {
+    async fn serve(&self, mut file: Configuration, config: DaemonConfig, managed: Managed) -> Result<ExitCode> {
         let mut terminate = signal(SignalKind::terminate()).context("cannot install signal handler")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
         let data_dir = config.node.data_dir.clone();
         let supervisor = Supervisor::default();
-        let mut daemon = supervisor.scope(self.start(&file, config)).await?;
+        let mut daemon = match supervisor.scope(self.start(&file, config, managed.clone())).await {
+            Err(error) if managed.fail_start(&format!("{error:#}")) => return restart("with the previous settings"),
+            started => started?,
+        };
         if let Some(path) = &self.config {
             daemon.set_config_file(path.clone());
         }
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node()), supervisor));
+        let mut requested = std::pin::pin!(restart_requested(&daemon));
+        let mut is_restart = false;
         let failure = loop {
             tokio::select! {
+                () = &mut requested => {
+                    is_restart = true;
+                    break None;
+                }
                 _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
-                _ = hang_up.recv() => self.reload(&mut file, &mut daemon),
+                _ = hang_up.recv() => self.reload(&mut file, &mut daemon, &managed),
                 cause = daemon.task_exited() => break Some(cause),
             }
         };
@@ -219,8 +237,9 @@ impl Agent {
             }
         };
         match failure {
+            _ if is_restart => restart("at the request of the cluster"),
             None => Ok(ExitCode::SUCCESS),
-            Some(_) if husk_agent::internal::is_restore_staged(&data_dir) => restart(),
+            Some(_) if husk_agent::internal::is_restore_staged(&data_dir) => restart("to restore a backup"),
             Some(cause) => {
                 err(format_args!("husk agent failed: {cause}"));
                 Ok(ExitCode::from(INTERNAL))
@@ -229,29 +248,36 @@ impl Agent {
     }
 
     #[cfg(feature = "cluster")]
-    async fn start(&self, file: &Configuration, config: DaemonConfig) -> Result<Daemon> {
+    async fn start(&self, file: &Configuration, config: DaemonConfig, managed: Managed) -> Result<Daemon> {
         let settings = self.cluster.settings(file)?;
         let mut join = crate::join::join_config(&settings, &config.node.data_dir);
         join.node_name = config.node.node_name.clone();
         let mut options = file.daemon_options();
+        set_managed(&mut options, managed);
         options.network.node_ip = settings.node_ip.first().copied();
         options.cluster = Some(husk_agent::ClusterConfig::new(join, settings));
         Ok(Daemon::start_with_options(config, options).await?)
     }
 
     #[cfg(not(feature = "cluster"))]
-    async fn start(&self, file: &Configuration, config: DaemonConfig) -> Result<Daemon> {
+    async fn start(&self, file: &Configuration, config: DaemonConfig, managed: Managed) -> Result<Daemon> {
         let cluster = file.cluster();
         if cluster.kubeconfig.is_some() || cluster.bootstrap_kubeconfig.is_some() {
             tracing::warn!("husk.cluster is ignored: this build of husk cannot join a cluster");
         }
-        Ok(Daemon::start_with_options(config, file.daemon_options()).await?)
+        let mut options = file.daemon_options();
+        set_managed(&mut options, managed);
+        Ok(Daemon::start_with_options(config, options).await?)
     }
 
     /// Reloads the configuration and rescans the static pod directory.
-    fn reload(&self, file: &mut Configuration, daemon: &mut Daemon) {
+    fn reload(&self, file: &mut Configuration, daemon: &mut Daemon, managed: &Managed) {
         daemon.rescan();
-        let (new, config) = match self.read_config_file().and_then(|new| Ok((self.daemon_config(&new)?, new))) {
+        let (new, config) = match self
+            .read_config_file()
+            .map(|own| managed.configuration(own))
+            .and_then(|new| Ok((self.daemon_config(&new)?, new)))
+        {
             Ok((config, new)) => (new, config),
             Err(error) => return tracing::error!("reload failed, keeping the current configuration: {error:#}"),
         };
@@ -284,18 +310,18 @@ fn images_config(file: &Configuration) -> ImagesConfig {
     config
 }
 
-/// Starts the agent again, which completes a restore.
-fn restart() -> Result<ExitCode> {
+/// Starts the agent again.
+fn restart(purpose: &str) -> Result<ExitCode> {
     /// `EX_TEMPFAIL`, after which a service manager restarts the agent even under `Restart=on-failure`.
     const TRY_AGAIN: u8 = 75;
 
-    tracing::info!("restarting to restore a backup");
+    tracing::info!("restarting {purpose}");
     if std::env::var_os("NOTIFY_SOCKET").is_some() {
         return Ok(ExitCode::from(TRY_AGAIN));
     }
     let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
     let error = std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
-    Err(error).context("cannot restart the agent; start it again to complete the restore")
+    Err(error).context("cannot restart the agent; start it again")
 }
 
 fn notify_systemd(state: NotifyState<'_>) {

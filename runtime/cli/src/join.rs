@@ -28,7 +28,9 @@ then joins at once, and any other when it starts. The node keeps its current clu
 Examples:
   husk join 10.0.0.1:6443 --token abcdef.0123456789abcdef --discovery-token-ca-cert-hash sha256:…
   husk join $(ssh control-plane kubeadm token create --print-join-command)
-  husk join --file join.txt --no-wait";
+  husk join --file join.txt --no-wait
+  husk join k3s.example.com:6443 --token K10…
+  ssh controller k0s token create --role worker | husk join --file -";
 
 /// Flags that locate the agent's files.
 #[derive(Args)]
@@ -47,7 +49,7 @@ pub(crate) struct Join {
     /// Address of the API server, such as 10.0.0.1:6443; it may follow the words `kubeadm join`
     #[arg(required_unless_present = "file")]
     server: Vec<String>,
-    /// Bootstrap token
+    /// Bootstrap token, or a token of k3s or RKE2
     #[arg(long)]
     token: Option<String>,
     /// Hash of the public key of the cluster's CA; may be repeated
@@ -56,7 +58,7 @@ pub(crate) struct Join {
     /// Accept any CA that a holder of the token presents
     #[arg(long)]
     discovery_token_unsafe_skip_ca_verification: bool,
-    /// Read a join command or a bootstrap kubeconfig from a file, or from standard input with -
+    /// Read a join command, a k0s token or a bootstrap kubeconfig from a file, or from standard input with -
     #[arg(long, value_name = "FILE", conflicts_with_all = ["server", "token", "discovery_token_ca_cert_hash"])]
     file: Option<PathBuf>,
     /// Only store the request, without using the network; the agent joins when it can
@@ -82,8 +84,9 @@ pub(crate) struct Leave {
 impl Location {
     fn join_config(&self) -> Result<JoinConfig> {
         let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
-        file.install_routes(husk_images::internal::Helpers::Ignored);
         let data_dir = self.data_dir.clone().or_else(|| file.husk.data_dir.clone()).unwrap_or_else(default_data_dir);
+        let file = husk_agent::internal::Managed::new(&data_dir, self.config.as_deref(), &file).configuration(file);
+        file.install_routes(husk_images::internal::Helpers::Ignored);
         Ok(join_config(&file.cluster(), &data_dir))
     }
 }
@@ -125,6 +128,9 @@ impl Join {
                 Bootstrap::parse(&bytes, Path::new("standard input"))?
             }
             (Some(path), _) => Bootstrap::read(path)?,
+            (None, [token]) if husk_cluster::internal::is_k0s_token(token) => {
+                Bootstrap::parse(token.as_bytes(), Path::new("the token"))?
+            }
             // The whole command is in quotes.
             (None, [command]) if self.token.is_none() && command.contains("--token") => {
                 Bootstrap::parse(command.as_bytes(), Path::new("the join command"))?
@@ -189,6 +195,12 @@ impl Leave {
         }
         let when = if config.wake_agent() { "now" } else { "when it starts" };
         out(format_args!("left the cluster; the agent stops the cluster's pods {when}"));
+        let data_dir = config.dir.parent().unwrap_or(&config.dir);
+        if husk_agent::internal::Managed::remove(data_dir).context("cannot remove the cluster's settings")? {
+            out(
+                "removed the cluster's settings; the node's own keys apply now, and its own configuration after a restart",
+            );
+        }
         out(format_args!("a node cannot delete its own object: run `kubectl delete node {name}`"));
         Ok(ExitCode::SUCCESS)
     }

@@ -17,6 +17,8 @@ mod cells;
 mod check;
 mod client;
 mod compile;
+#[cfg(all(feature = "cluster", feature = "tools"))]
+mod fleet;
 #[cfg(feature = "tools")]
 mod image;
 mod manifest;
@@ -102,6 +104,10 @@ enum Subcommands {
     #[command(after_help = relay::HELP)]
     #[cfg(all(feature = "cluster", feature = "tools"))]
     Relay(relay::Relay),
+    /// Show, update and administer the nodes of a cluster
+    #[command(after_help = fleet::HELP)]
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    Fleet(fleet::Fleet),
     /// Make this machine's agent a node of a Kubernetes cluster
     #[command(after_help = join::HELP)]
     #[cfg(all(target_os = "linux", feature = "cluster"))]
@@ -315,6 +321,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::Leave(leave) => leave.run(),
         #[cfg(all(feature = "cluster", feature = "tools"))]
         Subcommands::Relay(relay) => relay.run(),
+        #[cfg(all(feature = "cluster", feature = "tools"))]
+        Subcommands::Fleet(fleet) => fleet.run(),
         #[cfg(all(target_os = "linux", feature = "tools"))]
         Subcommands::Install(install) => install.run(),
         #[cfg(all(target_os = "linux", feature = "tools"))]

@@ -44,7 +44,8 @@ impl Settings {
     /// Returns the node's trusted keys. Prints a warning for each file that is not a valid key.
     pub(crate) fn trust(&self) -> Trust {
         let husk_config = &self.configuration.husk;
-        let (trust, problems) = Trust::read(&trusted_keys(husk_config.trusted_keys.as_deref(), &self.data_dir));
+        let own = trusted_keys(husk_config.trusted_keys.as_deref(), &self.data_dir);
+        let (trust, problems) = Trust::read(&husk_images::internal::managed_keys_or(own, &self.data_dir));
         problems.iter().for_each(warn);
         trust.signed_only(husk_config.require_signed_bundles.unwrap_or(false))
     }

@@ -7,13 +7,16 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use husk_images::Reference;
 use husk_images::bundle::Bundle;
+use husk_images::internal::push_with_deltas;
 
 use crate::image::pull::RegistryArgs;
-use crate::out::out;
+use crate::out::{err, out};
+use crate::style;
 
 pub(super) const HELP: &str = "\
 Each image is pushed to the registry in its name, with its precompiled code and the bundle's signatures. A node that trusts the key
-pulls the code for its own architecture. Images whose names have no registry, and the bundle's manifests, are not pushed.
+pulls the code for its own architecture, compressed or as a delta against an earlier version that it has.
+Images whose names have no registry, and the bundle's manifests, are not pushed.
 
 Examples:
   husk bundle build --add registry.example.com/app:1.0 --image registry.example.com/app:1.0=app.wasm --target aarch64 -o app.tar
@@ -26,6 +29,9 @@ pub(crate) struct Push {
     /// A signed bundle: a tar archive or a directory
     #[arg(value_name = "BUNDLE")]
     bundle: PathBuf,
+    /// Offer deltas against the image with this tag; may be repeated (default: the three preceding tags)
+    #[arg(long, value_name = "TAG")]
+    delta_from: Vec<String>,
     #[command(flatten)]
     registry: RegistryArgs,
 }
@@ -42,7 +48,9 @@ impl Push {
         ensure!(!names.is_empty(), "{path}: no image names a registry; use names such as registry.example.com/app:1.0");
         let (registries, keys) = (self.registry.registries(&names)?, self.registry.keyring()?);
         for name in &names {
-            out(format_args!("pushed {name} {}", husk_images::push(&bundle, name, &registries, &keys)?));
+            let pushed = push_with_deltas(&bundle, name, &registries, &keys, &self.delta_from)?;
+            pushed.warning.iter().for_each(|warning| err(format_args!("{}: {warning}", style::yellow("warning"))));
+            out(format_args!("pushed {name} {}", pushed.digest));
         }
         skipped.iter().for_each(|name| out(format_args!("skipped {name}, which names no registry")));
         Ok(ExitCode::SUCCESS)

@@ -41,6 +41,10 @@ pub(crate) struct Connection {
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
     #[cfg(all(feature = "cluster", feature = "tools"))]
     kubeconfig: Option<PathBuf>,
+    /// Read from this node through its cluster, whose kubeconfig is --kubeconfig, $KUBECONFIG or ~/.kube/config
+    #[arg(long, value_name = "NAME", help_heading = "Connection")]
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    node: Option<String>,
 }
 
 impl Connection {
@@ -50,6 +54,8 @@ impl Connection {
             socket: self.socket.clone().unwrap_or_else(husk_agent::default_socket),
             #[cfg(all(feature = "cluster", feature = "tools"))]
             kubeconfig: self.kubeconfig.clone(),
+            #[cfg(all(feature = "cluster", feature = "tools"))]
+            node: self.node.clone(),
             known_warnings: Arc::default(),
         }
     }
@@ -57,7 +63,7 @@ impl Connection {
     /// Returns whether the agent runs on this machine.
     pub(crate) fn is_local(&self) -> bool {
         #[cfg(all(feature = "cluster", feature = "tools"))]
-        if self.kubeconfig.is_some() {
+        if self.kubeconfig.is_some() || self.node.is_some() {
             return false;
         }
         true
@@ -80,6 +86,9 @@ pub(crate) struct Agent {
     /// The kubeconfig of a remote agent, which takes precedence over the socket.
     #[cfg(all(feature = "cluster", feature = "tools"))]
     kubeconfig: Option<PathBuf>,
+    /// The node that is reached through the cluster of the kubeconfig.
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    node: Option<String>,
     /// Warnings that were already printed and are not repeated.
     known_warnings: Arc<[String]>,
 }
@@ -159,8 +168,14 @@ impl Agent {
                 .map_err(board_failure)?;
         }
         #[cfg(all(feature = "cluster", feature = "tools"))]
-        if let Some(kubeconfig) = &self.kubeconfig {
-            return self.send_remote(kubeconfig, request).await;
+        if let Some(node) = &self.node {
+            let credentials =
+                crate::fleet::cluster::credentials(self.kubeconfig.as_deref(), None).map_err(Failure::other)?;
+            let request = crate::fleet::cluster::through_node(&credentials, node, request).map_err(Failure::other)?;
+            return self.send_remote(&credentials, "the API server", "the kubeconfig", request).await;
+        } else if let Some(kubeconfig) = &self.kubeconfig {
+            let credentials = husk_cluster::Credentials::read(kubeconfig).map_err(Failure::other)?;
+            return self.send_remote(&credentials, "the agent", &kubeconfig.to_string_lossy(), request).await;
         }
         let stream = UnixStream::connect(&self.socket).await;
         let stream = stream.map_err(|error| Failure::NoAgent { socket: self.socket.clone(), error })?;
@@ -170,17 +185,19 @@ impl Agent {
     #[cfg(all(feature = "cluster", feature = "tools"))]
     async fn send_remote(
         &self,
-        kubeconfig: &std::path::Path,
+        credentials: &husk_cluster::Credentials,
+        peer: &str,
+        file: &str,
         mut request: Request<Payload>,
     ) -> Result<Response<Incoming>, Failure> {
-        let credentials = husk_cluster::Credentials::read(kubeconfig).map_err(Failure::other)?;
+        let credentials = husk_cluster::internal::run_plugin(credentials).await.map_err(Failure::other)?;
         if let Some(token) = &credentials.token {
             let value = hyper::header::HeaderValue::from_str(&format!("Bearer {token}")).map_err(Failure::other)?;
             request.headers_mut().insert(hyper::header::AUTHORIZATION, value);
         }
         let stream = credentials.connect_http1().await.map_err(|error| {
-            let (server, file) = (&credentials.server, kubeconfig.display());
-            Failure::Other(format!("cannot connect to the agent at {server}: {error}; check the network and {file}"))
+            let server = &credentials.server;
+            Failure::Other(format!("cannot connect to {peer} at {server}: {error}; check the network and {file}"))
         })?;
         self.send_over(stream, request).await
     }

@@ -54,7 +54,8 @@ impl Pull {
         let names: Vec<Reference> = self.names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
         let (registries, keys) = (self.registry.registries(&names)?, self.registry.keyring()?);
         let data_dir = store.folder().parent().unwrap_or(store.folder());
-        let trusted = trusted_keys(self.registry.configuration()?.trusted_keys.as_deref(), data_dir);
+        let own = trusted_keys(self.registry.configuration()?.trusted_keys.as_deref(), data_dir);
+        let trusted = husk_images::internal::managed_keys_or(own, data_dir);
         let mut code = ExitCode::SUCCESS;
         for name in &names {
             match Self::pull_one(store, name, &registries, &keys, &trusted) {

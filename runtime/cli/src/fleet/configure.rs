@@ -1,0 +1,91 @@
+//! `husk fleet configure`: a rollout of a signed settings document.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use clap::Args;
+use husk_api::internal::json::text;
+use husk_api::replica::{SETTINGS, SETTINGS_KEY, SETTINGS_NAMESPACE};
+use husk_cluster::Client;
+use husk_images::internal::{Document, MAX_DOCUMENT_BYTES, digest};
+use serde_json::{Value, json};
+
+use super::node::Node;
+use super::rollout::{Change, Rollout, State};
+
+/// Arguments of `husk fleet configure`.
+#[derive(Args)]
+pub(super) struct Configure {
+    /// A document from `husk fleet sign`
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    #[command(flatten)]
+    rollout: Rollout,
+}
+
+/// A document in the cluster.
+struct Published {
+    /// Name of its Secret.
+    source: String,
+    document: Document,
+}
+
+impl Configure {
+    pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
+        let path = self.file.display();
+        let bytes = husk_util::internal::read_file_limited(&self.file, MAX_DOCUMENT_BYTES as u64)
+            .with_context(|| path.to_string())?;
+        let file = husk_api::decode_text(&bytes).map_err(|error| anyhow::anyhow!("{path}: the file {error}"))?;
+        let document = Document::peek(file.as_bytes()).with_context(|| path.to_string())?;
+
+        // A document may hold passwords, so it is not in an annotation, which every reader of Nodes would see.
+        let content = serde_json::from_str::<Value>(&file)?.to_string();
+        let source = format!("settings-{}-{}", document.version, &digest(content.as_bytes()).hex()[..12]);
+        let secret = json!({"metadata": {"name": source}, "immutable": true, "data": {SETTINGS_KEY: BASE64_STANDARD.encode(content)}});
+        match client.create(&format!("/api/v1/namespaces/{SETTINGS_NAMESPACE}/secrets"), &secret).await {
+            Err(error) if error.is_not_found() => return Err(error).context("apply the manifests in deploy/ first"),
+            Err(error) if !error.is_conflict() => {
+                return Err(error).context("cannot store the document in the cluster");
+            }
+            _ => {}
+        }
+
+        self.rollout.run(client, &Published { source, document }).await
+    }
+}
+
+impl Change for Published {
+    fn state(&self, node: &Node) -> Result<State, String> {
+        let Document { nodes, version, .. } = &self.document;
+        if !nodes.is_empty() && !nodes.iter().any(|name| name == node.name()) {
+            return Err("the document does not list it".into());
+        }
+        let settings = &node.report()["settings"];
+        let own = settings["version"].as_u64().ok_or("its agent is too old for settings documents")?;
+
+        let cause = text(&settings["message"]);
+        Ok(match text(&settings["phase"]) {
+            "Trial" if node.is_online() || settings["source"] == self.source => State::Changing("on trial".into()),
+            "Committed" if settings["source"] == self.source => State::Done,
+            _ if own > *version => return Err(format!("it has the later version {own}")),
+            _ if node.annotation(SETTINGS) != Some(&self.source) => State::Pending,
+            _ if settings["source"] != self.source => State::Requested("requested".into()),
+            "Reverted" => State::Failed(format!("reverted: {cause}")),
+            _ => State::Failed(cause.to_owned()),
+        })
+    }
+
+    fn request(&self, _: &Node) -> Value {
+        json!({SETTINGS: self.source})
+    }
+
+    fn withdrawal(&self) -> Value {
+        json!({SETTINGS: null})
+    }
+
+    fn is_retrying(&self, node: &Node) -> bool {
+        node.report()["settings"]["phase"] == "Waiting"
+    }
+}

@@ -1,0 +1,263 @@
+//! Brings a change to many nodes: it polls them, follows the [`plan`], and prints the progress.
+
+mod plan;
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use husk_cluster::{Client, Error, Patch, encode};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+pub(super) use self::plan::State;
+use self::plan::{Cause, Member, Policy, Step, next_step};
+use super::node::{Node, Selection};
+use crate::out::{err, out, printable};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A change that is requested through the annotations of a Node.
+pub(super) trait Change {
+    /// Returns the progress of a node, or the reason why the change does not apply to it.
+    fn state(&self, node: &Node) -> Result<State, String>;
+
+    /// Returns the annotations that request the change. Null removes one.
+    fn request(&self, node: &Node) -> Value;
+
+    /// Returns the annotations that withdraw the request.
+    fn withdrawal(&self) -> Value;
+
+    /// Returns the annotations that a node needs next, while it works on the request.
+    fn follow_up(&self, _node: &Node) -> Option<Value> {
+        None
+    }
+
+    /// Returns whether a node that reports a failure keeps trying by itself.
+    fn is_retrying(&self, node: &Node) -> bool;
+}
+
+/// The flags of a rollout.
+#[derive(Args)]
+pub(super) struct Rollout {
+    #[command(flatten)]
+    selection: Selection,
+    /// Number of nodes of each kind of board that must succeed first; a failure among them always stops the rollout
+    #[arg(long, value_name = "N", default_value = "1")]
+    canaries: usize,
+    /// Number or percentage of nodes that change at a time
+    #[arg(long, value_name = "SIZE", default_value = "25%", value_parser = Size::parse)]
+    wave: Size,
+    /// Number or percentage of nodes that may fail before the rollout stops
+    #[arg(long, value_name = "SIZE", default_value = "0", value_parser = Size::parse)]
+    max_failures: Size,
+    /// Time after which a node that has not finished counts as failed
+    #[arg(long, value_name = "DURATION", default_value = "2h", value_parser = parse_duration)]
+    timeout: Duration,
+    /// Time for which a node may repeat a failed download before it counts as failed
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
+    retry_time: Duration,
+    /// Leave offline nodes alone; by default they are asked at the end, and change when they return
+    #[arg(long)]
+    skip_offline: bool,
+    /// Ask the nodes that have failed in an earlier run again
+    #[arg(long)]
+    retry_failed: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Size {
+    Nodes(usize),
+    Percent(usize),
+}
+
+impl Size {
+    fn parse(text: &str) -> Result<Self, String> {
+        let parsed = match text.strip_suffix('%') {
+            Some(percent) => percent.parse().ok().filter(|percent| *percent <= 100).map(Self::Percent),
+            None => text.parse().ok().map(Self::Nodes),
+        };
+        parsed.ok_or_else(|| "expected a number such as 5, or a percentage such as 25%".into())
+    }
+
+    fn of(self, total: usize) -> usize {
+        match self {
+            Self::Nodes(count) => count,
+            Self::Percent(percent) => total * percent / 100,
+        }
+    }
+}
+
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let parsed = serde_json::from_value::<husk_api::duration::ConfigDuration>(text.into());
+    parsed.map(|span| span.0).map_err(|error| error.to_string())
+}
+
+/// What this run has seen of a node.
+#[derive(Default)]
+struct Seen {
+    /// The last line that was printed.
+    line: String,
+    busy_since: Option<Instant>,
+    failing_since: Option<Instant>,
+}
+
+struct Run<'a> {
+    flags: &'a Rollout,
+    client: &'a Client,
+    change: &'a dyn Change,
+    seen: BTreeMap<String, Seen>,
+}
+
+impl Rollout {
+    /// Runs until every online node has finished, or until failures stop the rollout.
+    pub(super) async fn run(&self, client: &Client, change: &dyn Change) -> Result<ExitCode> {
+        // Only an outage after the start is waited out, so that a wrong kubeconfig is reported at once.
+        let nodes = self.selection.list(client).await.context("cannot list the nodes")?;
+        let skipped: Vec<_> = nodes.iter().filter_map(|node| Some((node.name(), change.state(node).err()?))).collect();
+        skipped.iter().for_each(|(name, reason)| err(format_args!("{name}: skipped, because {reason}")));
+        ensure!(skipped.len() < nodes.len(), "the change applies to none of the {} selected nodes", nodes.len());
+
+        let mut run = Run { flags: self, client, change, seen: BTreeMap::new() };
+        let has_failed = |node: &&Node| self.retry_failed && matches!(change.state(node), Ok(State::Failed(_)));
+        for node in nodes.iter().filter(has_failed) {
+            run.annotate(node.name(), change.withdrawal()).await.context("cannot withdraw a failed request")?;
+        }
+
+        let mut outage = None;
+        loop {
+            match run.step().await {
+                Ok(Some(code)) => return Ok(code),
+                Ok(None) => outage = None,
+                Err(error) if error.code() != Some(401) && (error.is_transient() || error.is_not_found()) => {
+                    outage.get_or_insert_with(|| err(format_args!("{error}; retrying")));
+                    // The nodes are not to blame for this time.
+                    run.seen.values_mut().for_each(|seen| (seen.busy_since, seen.failing_since) = (None, None));
+                }
+                Err(error) => {
+                    return Err(error).context("the rollout is interrupted; run the same command to resume it");
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Reads the nodes and acts on them. Returns the exit code if the rollout has ended.
+    async fn step(&mut self) -> Result<Option<ExitCode>, Error> {
+        let nodes = self.flags.selection.list(self.client).await?;
+        let members: Vec<Member> = nodes.iter().filter_map(|node| self.observe(node)).collect();
+        for node in nodes.iter().filter(|node| self.change.state(node).is_ok()) {
+            if let Some(annotations) = self.change.follow_up(node) {
+                self.annotate(node.name(), annotations).await?;
+            }
+        }
+
+        let total = members.len();
+        let count = |is_counted: fn(&State) -> bool| members.iter().filter(|member| is_counted(&member.state)).count();
+        let done = count(|state| matches!(state, State::Done | State::Current));
+        let failed = count(|state| matches!(state, State::Failed(_)));
+        let Rollout { canaries, wave, max_failures, .. } = self.flags;
+
+        let (label, names) = match next_step(
+            &members,
+            Policy { canaries: *canaries, wave: wave.of(total), max_failures: max_failures.of(total) },
+        ) {
+            Step::Wait => return Ok(None),
+            Step::Canaries(names) => ("canaries", names),
+            Step::Wave(names) => ("wave", names),
+            Step::Stop(cause) => {
+                for member in members.iter().filter(|member| matches!(member.state, State::Requested(_))) {
+                    self.annotate(&member.name, self.change.withdrawal()).await?;
+                }
+                let cause = if cause == Cause::Canary {
+                    "a canary has failed"
+                } else {
+                    "more nodes have failed than --max-failures allows"
+                };
+                out(format_args!("stopped, because {cause}: {done} of {total} done, {failed} failed"));
+                return Ok(Some(ExitCode::FAILURE));
+            }
+            Step::Finish { offline, untried } => {
+                let asked = if self.flags.skip_offline { &[][..] } else { &offline };
+                self.request(&nodes, asked).await?;
+
+                let later = asked.len() + count(|state| matches!(state, State::Requested(_)));
+                out(format_args!(
+                    "finished: {done} of {total} done, {failed} failed, {later} offline and asked to follow"
+                ));
+                let is_complete = untried.is_empty() || self.flags.skip_offline;
+                if !is_complete {
+                    out(format_args!(
+                        "too few nodes of the same kind have succeeded to ask {}; run this again later",
+                        untried.join(", ")
+                    ));
+                }
+                return Ok(Some(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }));
+            }
+        };
+
+        out(format_args!("{done} of {total} done; {label}: {}", names.join(", ")));
+        self.request(&nodes, &names).await.map(|()| None)
+    }
+
+    /// Returns the state of a node after the time limits, and prints it if it has changed.
+    fn observe(&mut self, node: &Node) -> Option<Member> {
+        let now = Instant::now();
+        let seen = self.seen.entry(node.name().to_owned()).or_default();
+        let group = node.system().map_or_else(|| "host".into(), |system| system.board);
+        let mut member = Member {
+            name: node.name().into(),
+            group,
+            is_online: node.is_online(),
+            state: self.change.state(node).ok()?,
+        };
+
+        match &member.state {
+            State::Failed(cause) if self.change.is_retrying(node) => {
+                // The outage of a link also fails a download.
+                let has_persisted = now - *seen.failing_since.get_or_insert(now) >= self.flags.retry_time;
+                if !has_persisted || !member.is_online {
+                    member.state = State::Requested(format!("retrying: {cause}"));
+                }
+            }
+            _ => seen.failing_since = None,
+        }
+        seen.busy_since = member.is_busy().then(|| seen.busy_since.unwrap_or(now));
+        if seen.busy_since.is_some_and(|since| now - since >= self.flags.timeout) {
+            member.state = State::Failed(format!("it did not finish within {:?}", self.flags.timeout));
+        }
+
+        let line = match &member.state {
+            State::Pending | State::Current => String::new(),
+            State::Requested(step) | State::Changing(step) if member.is_online => step.clone(),
+            State::Requested(step) | State::Changing(step) => format!("{step} (offline)"),
+            State::Done => "committed".into(),
+            State::Failed(cause) => format!("failed: {cause}"),
+        };
+        if !line.is_empty() && line != seen.line {
+            out(format_args!("{}: {}", member.name, printable(&line)));
+        }
+        seen.line = line;
+        Some(member)
+    }
+
+    async fn request(&self, nodes: &[Node], names: &[String]) -> Result<(), Error> {
+        for node in nodes.iter().filter(|node| names.iter().any(|name| name == node.name())) {
+            self.annotate(node.name(), self.change.request(node)).await?;
+        }
+        Ok(())
+    }
+
+    async fn annotate(&self, name: &str, annotations: Value) -> Result<(), Error> {
+        let patch = json!({"metadata": {"annotations": annotations}});
+        self.client
+            .metadata_only()
+            .patch(&format!("/api/v1/nodes/{}", encode(name)), Patch::Merge, &patch)
+            .await
+            .map(drop)
+    }
+}

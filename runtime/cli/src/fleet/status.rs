@@ -1,0 +1,113 @@
+//! `husk fleet status`.
+
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+use clap::{Args, ValueEnum};
+use husk_api::internal::json::{text, texts};
+use husk_cluster::Client;
+use husk_update::Phase;
+use serde_json::{Value, json};
+
+use super::node::{Node, Selection};
+use crate::cells::columns;
+use crate::out::{err, out, printable};
+
+/// Arguments of `husk fleet status`.
+#[derive(Args)]
+pub(super) struct Status {
+    #[command(flatten)]
+    selection: Selection,
+    /// Output format
+    #[arg(short, long, value_enum, value_name = "FORMAT", default_value = "table")]
+    output: Output,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Output {
+    /// One line per node
+    Table,
+    /// Also the trusted keys and the CAs
+    Wide,
+    /// A list of objects
+    Json,
+}
+
+impl Status {
+    pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
+        let nodes = self.selection.list(client).await.context("cannot list the nodes")?;
+        let rows: Vec<Value> = nodes.iter().map(describe).collect();
+
+        match self.output {
+            Output::Json => out(serde_json::to_string_pretty(&rows)?),
+            _ if rows.is_empty() => err("No Husk nodes found"),
+            Output::Table => print(&rows, ["name", "status", "board", "version", "update", "settings", "problems"]),
+            Output::Wide => {
+                print(
+                    &rows,
+                    [
+                        "name",
+                        "status",
+                        "board",
+                        "version",
+                        "update",
+                        "settings",
+                        "keys",
+                        "authorities",
+                        "issuer",
+                        "problems",
+                    ],
+                );
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn print<const N: usize>(rows: &[Value], fields: [&str; N]) {
+    let cell = |value: &Value| {
+        let cell = match value {
+            Value::Array(_) => texts(value).join(", "),
+            Value::Number(number) => number.to_string(),
+            _ => text(value).to_owned(),
+        };
+        if cell.is_empty() { "-".to_owned() } else { printable(&cell).replace('\n', " ") }
+    };
+
+    let lines = rows.iter().map(|row| fields.map(|field| cell(&row[field])));
+    out(columns(&Vec::from_iter([fields.map(str::to_uppercase)].into_iter().chain(lines))).trim_end());
+}
+
+fn describe(node: &Node) -> Value {
+    let system = node.system();
+    let report = node.report();
+    let status = match node.readiness() {
+        "True" => "Ready",
+        "False" => "NotReady",
+        _ => "Offline",
+    };
+
+    let is_problem = |condition: &&Value| condition["type"] != "Ready" && condition["status"] == "True";
+    let mut problems: Vec<String> =
+        node.conditions().iter().filter(is_problem).map(|it| text(&it["type"]).to_owned()).collect();
+    let failed = system.as_ref().filter(|system| matches!(system.phase, Phase::Failed | Phase::RolledBack));
+    problems.extend(failed.and_then(|system| system.message.as_ref()).map(|message| format!("update: {message}")));
+    let settings = &report["settings"];
+    problems.extend(
+        settings["message"].as_str().map(|message| format!("settings {}: {message}", text(&settings["phase"]))),
+    );
+
+    let agent = text(&node.0["status"]["nodeInfo"]["containerRuntimeVersion"]).trim_start_matches("husk://");
+    json!({
+        "name": node.name(),
+        "status": status,
+        "board": system.as_ref().map(|system| &system.board),
+        "version": system.as_ref().map_or_else(|| agent.to_owned(), |system| system.version.to_string()),
+        "update": system.as_ref().map(|system| system.phase),
+        "settings": settings["version"],
+        "keys": report["keys"],
+        "authorities": report["authorities"],
+        "issuer": report["issuer"],
+        "problems": problems,
+    })
+}
