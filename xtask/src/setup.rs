@@ -149,6 +149,18 @@ pub(crate) fn clients() -> Result<()> {
     conda::PROGRAMS.iter().try_for_each(|(program, package)| optional(program, conda::install(program, package)))
 }
 
+/// Installs the programs that receive metrics and logs in the step `slow-tests`.
+pub(crate) fn monitors() -> Result<()> {
+    use husk_prerequisites::rotel;
+
+    optional("prometheus", conda::install("prometheus", "prometheus=2.34.0"))?;
+    if rotel::installed().is_some() {
+        return Ok(());
+    }
+    let environment = rotel::environment().context("there is no cache directory; set HOME")?;
+    optional("Rotel", python_environment(&environment, &rotel::REQUIREMENTS).map(drop))
+}
+
 /// Turns the failure to install a prerequisite of some tests into a warning, except under CI.
 pub(crate) fn optional(name: &str, installed: Result<()>) -> Result<()> {
     missing::warn(installed.map_err(|cause| Missing::tool(name, &cause)))

@@ -104,20 +104,43 @@ impl ControlPlane {
         let (tls, etcd_url) = (api::tls_config(&authority, &admin), format!("http://127.0.0.1:{}", free_port()));
         let (processes, port) = (Mutex::default(), free_port());
         let plane = Self { processes, options, authority, tls, port, etcd_url, dir, _temporary: temporary };
-        let hosts: Vec<_> = ["127.0.0.1", "localhost"].into_iter().chain(plane.options.address.as_deref()).collect();
-        for (name, Issued { certificate, key }) in [
-            ("ca", plane.authority.own()),
-            ("apiserver", plane.authority.issue_for(&hosts, APISERVER, &[], None)),
-            ("kubelet-client", plane.issue(KUBELET_CLIENT, &[])),
-            ("service-accounts", plane.issue("service-accounts", &[])),
-        ] {
-            plane.write(&format!("{name}.crt"), &certificate);
-            plane.write(&format!("{name}.key"), &key);
-        }
-        plane.write("admin.kubeconfig", &plane.authority.kubeconfig(&plane.server(), &admin));
+        let Issued { certificate, key } = plane.issue("service-accounts", &[]);
+        plane.write("service-accounts.crt", &certificate);
+        plane.write("service-accounts.key", &key);
+        plane.write_certificates("");
         plane.start_etcd();
         plane.start_apiserver();
         plane
+    }
+
+    /// Restarts the programs for one step of a rotation of the CA. They get their certificates from `signer`, if there is a
+    /// new one, and also trust and publish the CAs in the PEM text `others`.
+    pub fn restart_with_authorities(&mut self, signer: Option<Authority>, others: &str) {
+        self.processes.lock().expect("no panic").retain(|(name, _)| *name == "etcd");
+        if let Some(signer) = signer {
+            self.tls = api::tls_config(&signer, &signer.issue("admin", &["system:masters"], None));
+            self.authority = signer;
+        }
+
+        self.write_certificates(others);
+        self.start_apiserver();
+        self.start_controllers();
+    }
+
+    fn write_certificates(&self, others: &str) {
+        let hosts: Vec<_> = ["127.0.0.1", "localhost"].into_iter().chain(self.options.address.as_deref()).collect();
+        for (name, Issued { certificate, key }) in [
+            ("ca", self.authority.own()),
+            ("apiserver", self.authority.issue_for(&hosts, APISERVER, &[], None)),
+            ("kubelet-client", self.issue(KUBELET_CLIENT, &[])),
+        ] {
+            self.write(&format!("{name}.crt"), &certificate);
+            self.write(&format!("{name}.key"), &key);
+        }
+
+        self.write("trusted.crt", &(self.authority.own().certificate + others));
+        let admin = self.issue("admin", &["system:masters"]);
+        self.write("admin.kubeconfig", &self.authority.kubeconfig(&self.server(), &admin));
     }
 
     /// Returns the URL of the API server.
@@ -194,7 +217,7 @@ impl ControlPlane {
         let (port, etcd, server) = (self.port, &self.etcd_url, self.server());
         let mut args = format!(
             "--etcd-servers={etcd} --bind-address=127.0.0.1 --secure-port={port} --advertise-address=127.0.0.1 \
-             --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/16 --client-ca-file=ca.crt \
+             --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/16 --client-ca-file=trusted.crt \
              --tls-cert-file=apiserver.crt --tls-private-key-file=apiserver.key --service-account-issuer={server} \
              --service-account-key-file=service-accounts.crt --service-account-signing-key-file=service-accounts.key \
              --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --enable-bootstrap-token-auth \
@@ -230,7 +253,7 @@ impl ControlPlane {
             format!("--kubeconfig={name}.kubeconfig --secure-port=0 --leader-elect=false")
         };
         let mut args = common("kube-controller-manager");
-        args += " --use-service-account-credentials --root-ca-file=ca.crt --cluster-signing-cert-file=ca.crt \
+        args += " --use-service-account-credentials --root-ca-file=trusted.crt --cluster-signing-cert-file=ca.crt \
             --cluster-signing-key-file=ca.key --controllers=*,bootstrapsigner,tokencleaner --flex-volume-plugin-dir=flex";
         if self.options.fast_eviction {
             args += " --node-monitor-grace-period=6s --node-monitor-period=1s";

@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
+use std::time::Duration;
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Mode {
@@ -21,6 +22,8 @@ struct Shared {
     target: AtomicU16,
     bytes: AtomicU64,
     connections: AtomicU64,
+    /// The rate of each direction of each connection, or 0 for no limit.
+    bits_per_second: AtomicU64,
 }
 
 /// The two sockets of a forwarded connection.
@@ -57,7 +60,7 @@ impl Link {
                 state.1.push(Arc::downgrade(&pair));
                 for from in 0..2 {
                     let (pair, shared) = (Arc::clone(&pair), Arc::clone(&shared));
-                    thread::spawn(move || pair.forward(from, &shared.bytes));
+                    thread::spawn(move || pair.forward(from, &shared));
                 }
             }
         });
@@ -77,6 +80,11 @@ impl Link {
     /// Forwards new connections to another port.
     pub fn redirect(&self, target: u16) {
         self.shared.target.store(target, SeqCst);
+    }
+
+    /// Limits each direction of each connection to a rate. With 0, there is no limit.
+    pub fn limit(&self, bits_per_second: u64) {
+        self.shared.bits_per_second.store(bits_per_second, SeqCst);
     }
 
     /// Closes all connections, and new ones at once.
@@ -126,12 +134,18 @@ impl Drop for Link {
 }
 
 impl Pair {
-    fn forward(&self, from: usize, bytes: &AtomicU64) {
+    fn forward(&self, from: usize, shared: &Shared) {
         let (mut source, mut sink, mut buffer) = (&self.sockets[from], &self.sockets[1 - from], [0; 16 << 10]);
         let _ = sink.set_nodelay(true);
-        while let Ok(length @ 1..) = source.read(&mut buffer) {
+        let rate = || shared.bits_per_second.load(SeqCst);
+        // On a slow link, data arrives packet by packet.
+        let capacity = || if rate() == 0 { 16 << 10 } else { 1400 };
+        while let Ok(length @ 1..) = source.read(&mut buffer[..capacity()]) {
+            if let Some(micros) = (length as u64 * 8_000_000).checked_div(rate()) {
+                thread::sleep(Duration::from_micros(micros));
+            }
             if !self.is_silent.load(SeqCst) {
-                bytes.fetch_add(length as u64, SeqCst);
+                shared.bytes.fetch_add(length as u64, SeqCst);
                 if sink.write_all(&buffer[..length]).is_err() {
                     break;
                 }

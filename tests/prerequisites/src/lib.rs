@@ -11,6 +11,7 @@ pub mod kubectl;
 mod programs;
 pub mod pymodbus;
 pub mod python_client;
+pub mod rotel;
 
 use std::io::Write as _;
 use std::{env, io, thread};
@@ -45,6 +46,10 @@ pub const HELM: Prerequisite = Prerequisite { name: "helm", remedy: "run `cargo 
 pub const K9S: Prerequisite = Prerequisite { name: "k9s", remedy: "run `cargo xtask test clients`" };
 /// The client that pushes files to a registry as OCI artifacts.
 pub const ORAS: Prerequisite = Prerequisite { name: "oras", remedy: "run `cargo xtask test clients`" };
+/// The monitoring server.
+pub const PROMETHEUS: Prerequisite = Prerequisite { name: "prometheus", remedy: "run `cargo xtask test --shard slow`" };
+/// The OpenTelemetry collector.
+pub const ROTEL: Prerequisite = Prerequisite { name: "Rotel", remedy: "run `cargo xtask test --shard slow`" };
 /// The image builder.
 pub const BUILDAH: Prerequisite = Prerequisite { name: "buildah", remedy: "run `cargo xtask test clients`" };
 /// The program that copies and converts images.

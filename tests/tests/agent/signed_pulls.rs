@@ -69,8 +69,8 @@ fn node_that_requires_signatures_pulls_only_signed_images() {
     assert_eq!(compiled_count(&world), 0, "the pulled code is used");
     assert_eq!(
         registry.requests("GET /v2/app/blobs/"),
-        4,
-        "the config, the module and both kinds of code for this machine"
+        3,
+        "the config, the module and one kind of code for this machine"
     );
     world.create("pinned", &pod_with_image(&registry.name(&format!("app@{index}")), "Always"));
     world.wait_until_running("pinned");
@@ -100,7 +100,7 @@ fn code_is_pulled_only_once_its_key_is_trusted() {
     fs::copy(world.path("release.pub.pem"), world.data.join("trust.d/release.pem")).expect("copied");
     for _ in 0..2 {
         assert!(pull().contains("pulled"));
-        assert_eq!(registry.requests("GET /v2/app/blobs/"), 4);
+        assert_eq!(registry.requests("GET /v2/app/blobs/"), 3);
     }
 }
 
@@ -124,7 +124,7 @@ fn push_needs_signature_and_credentials() {
     fs::write(world.path("logins.json"), logins.to_string()).expect("written");
     for _ in 0..2 {
         husk(&world, "bundle push --insecure --creds-file logins.json app.tar");
-        assert_eq!(registry.requests("PUT /v2/app/blobs/"), 6, "each blob is uploaded once");
+        assert_eq!(registry.requests("PUT /v2/app/blobs/"), 6 + 3, "each blob and each packed blob is uploaded once");
     }
 }
 
@@ -144,4 +144,62 @@ fn signed_image_is_pulled_through_a_mirror_with_a_prefix() {
     world.create("app", &pod_with_image(&origin.name("plant/app:1"), ""));
     world.wait_until_running("app");
     assert_eq!(compiled_count(&world), 0, "the signed code is used");
+}
+
+#[test]
+fn code_of_a_removed_key_no_longer_starts() {
+    let Some(registry) = Registry::start() else { return };
+    let mut world = world(&registry, true);
+    let name = registry.name("app:1");
+    publish(&world, &name, "app", "release");
+    world.start();
+    world.create("running", &pod_with_image(&name, ""));
+    world.wait_until_running("running");
+
+    fs::copy(world.path("stranger.pub.pem"), world.path("release.pub.pem")).expect("copied");
+    for (pod, policy) in [("always", "Always"), ("present", "IfNotPresent")] {
+        world.create(pod, &pod_with_image(&name, policy));
+        assert!(
+            waiting_message(&mut world, pod, "ImagePullBackOff").contains("not signed by a key in husk.trustedKeys")
+        );
+    }
+    world.create("never", &pod_with_image(&name, "Never"));
+    world.pod_until("never", |pod| pod["status"].to_string().contains("which is no longer trusted"));
+
+    // The new signature is enough, and nothing is downloaded again.
+    husk(&world, "bundle sign --key stranger.pem app.tar");
+    husk(&world, "bundle push --insecure app.tar");
+    let downloads = registry.requests("GET /v2/app/blobs/");
+    world.create("signed-again", &pod_with_image(&name, ""));
+    world.wait_until_running("signed-again");
+    assert_eq!((registry.requests("GET /v2/app/blobs/"), compiled_count(&world)), (downloads, 0));
+}
+
+#[test]
+fn pull_takes_the_smallest_form_of_each_blob() {
+    let Some(registry) = Registry::start() else { return };
+    let world = world(&registry, false);
+    let link =
+        husk_control_plane::Link::to(registry.host.rsplit(':').next().expect("a port").parse().expect("a number"));
+    let name = |tag: &str| format!("127.0.0.1:{}/app:{tag}", link.port());
+    let pull = |tag: &str| {
+        let before = link.bytes();
+        assert!(combined_output(&image(&world, &["pull", "--insecure", &name(tag)])).contains("pulled"));
+        link.bytes() - before
+    };
+
+    // Text of 16 letters compresses to half of its size.
+    let mut random = fastrand::Rng::with_seed(1);
+    let data: String = (0..60_000).map(|_| random.char('a'..='p')).collect();
+    for version in ["1.9", "1.10", "1.11"] {
+        publish(&world, &name(version), &format!("{data} {version}"), "release");
+    }
+    assert!((30_000..48_000).contains(&pull("1.9")), "the module is compressed");
+    assert!(pull("1.11") < 12_000, "a delta skips a version");
+
+    registry.corrupt_packed_blobs();
+    assert!(pull("1.10") > 60_000, "the blob itself replaces a damaged delta");
+
+    let (success, output) = try_husk(&world, "bundle push --insecure --delta-from 0.1 app.tar");
+    assert!(!success && output.contains("has no tag \"0.1\""), "{output}");
 }

@@ -26,7 +26,7 @@ impl Site {
             return None;
         }
         let plane = ControlPlane::start(Options { address: Some(ROUTER.into()), ..Options::default() });
-        let classes = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/runtimeclass.yaml");
+        let classes = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
         stdout_of(plane.kubectl().args(["create", "--validate=false", "-f", classes]));
         let dir = tempfile::tempdir().expect("a directory");
         Some(Self { plane, _dnsmasq: Peer::dnsmasq(dir.path(), ADDRESS, ROUTER, "plant.test"), _dir: dir })

@@ -11,6 +11,7 @@ use crate::api::app;
 use crate::board::{Board, until};
 use crate::card::{NEWER, first_version};
 use crate::cluster::CONFIG;
+use crate::kind::BOARD_SPEC;
 use crate::lan::{self, Peer, ROUTER, TAP};
 use crate::site::{Site, is_ready};
 use crate::update_server::{State, UpdateServer};
@@ -136,4 +137,72 @@ fn cluster_requests_update_through_node() {
         site.plane.get("/api/v1/events?fieldSelector=reason=UpdateCommitted")["items"].get(0).cloned()
     });
     assert!(!board.console().contains("token=secret"));
+}
+
+#[test]
+fn broken_update_stops_at_its_canary() {
+    let Some(site) = Site::enter("update_remote::broken_update_stops_at_its_canary") else { return };
+    let workstation = |name: &str| {
+        let workstation = Workstation::new();
+        workstation.write("data/join.txt", site.join_command());
+        workstation.write("data/hostname", name);
+        workstation
+    };
+    let (mut canary, server) = board_and_server(workstation("pump-1"));
+    // The emulator's own network reaches only this namespace.
+    let mut other = Board::with_slots(workstation("pump-2"), 150, 3);
+    other.address = None;
+    other.add_args(&format!("-netdev user,id=own,net=10.0.3.0/24 -device {},netdev=own", BOARD_SPEC.network_device));
+    canary.power_on();
+    other.power_on();
+
+    let (good, broken) = (NEWER[0], NEWER[1]);
+    canary.workstation.delta_update(good, &[]);
+    canary.workstation.delta_update(broken, &[("/init", "")]);
+    let fleet = |line: &str| {
+        let mut husk = std::process::Command::new(husk_prerequisites::built::binary("husk"));
+        husk.current_dir(canary.workstation.path("")).env("KUBECONFIG", site.plane.admin_kubeconfig()).arg("fleet");
+        let output = husk.args(line.split(' ')).output().expect("husk starts");
+        (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let node = |name: &str| site.plane.get(&format!("/api/v1/nodes/{name}"));
+    until("two idle boards", || (fleet("status").1.matches("Idle").count() == 2).then_some(()));
+
+    // The second run must not take the rollback for the state before a new request.
+    for _ in 0..2 {
+        let (code, progress) =
+            fleet(&format!("update --version {broken} --url {} --max-failures 100%", server.url(broken)));
+        assert!(
+            code == Some(1)
+                && progress.contains("pump-1: failed: rolled back")
+                && progress.contains("a canary has failed"),
+            "{progress}"
+        );
+    }
+    assert_eq!(node("pump-2")["metadata"]["annotations"]["husk.dev/update-url"], Value::Null);
+    assert_eq!(node("pump-1")["metadata"]["labels"]["husk.dev/committed-version"], first_version());
+
+    let only_canary = "-l kubernetes.io/hostname=pump-1";
+    let (code, progress) = fleet(&format!(
+        "update --version {good} --url {} --delta-url {} {only_canary}",
+        server.url(good),
+        server.url("none")
+    ));
+    assert!(code == Some(0) && progress.contains("pump-1: trial") && progress.contains("1 of 1 done"), "{progress}");
+    assert_eq!(node("pump-1")["metadata"]["labels"]["husk.dev/committed-version"], good);
+
+    // A network that cannot work is reverted, which takes two boots.
+    canary.workstation.write("network.yaml", "network: {interfaces: [{name: eth0, address: 10.9.9.9/24}]}");
+    canary
+        .workstation
+        .write("settings.yaml", "{version: 1, trustedKeys: [key.pub.pem], board: network.yaml, trialSeconds: 20}");
+    assert_eq!(fleet("sign settings.yaml --key key.pem -o settings.json").0, Some(0));
+    let (code, progress) = fleet(&format!("configure settings.json {only_canary}"));
+    assert!(code == Some(1) && progress.contains("reverted: the node did not reach its cluster"), "{progress}");
+
+    let boot = || node("pump-1")["status"]["nodeInfo"]["bootID"].clone();
+    let before = boot();
+    until("the reboot's acceptance", || (fleet("reboot pump-1").0 == Some(0)).then_some(()));
+    until("the reboot", || (boot() != before).then_some(()));
+    until("the system log", || fleet("log pump-1 --system").1.contains("a request of the cluster").then_some(()));
 }

@@ -10,13 +10,22 @@ mod client;
 mod husk;
 #[path = "../network/namespace.rs"]
 mod namespace;
+#[path = "../agent/registry/mod.rs"]
+#[expect(dead_code, unused_imports, reason = "this test binary uses only part of the module")]
+mod registry;
 #[path = "../agent/world.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod world;
 
+mod administration;
+mod distributions;
+mod fifty;
 mod fleet;
+mod hand_over;
 mod kubectl;
+mod monitoring;
 mod network;
 mod outage;
+mod plant;
 mod streams;
 mod tutorial;

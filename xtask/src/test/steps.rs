@@ -53,7 +53,9 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("docs", Tier::All, |_| docs()),
     Step::new("husk", Tier::Default, |_| build_tested_binaries()),
     Step::new("tests", Tier::Default, |run| run.workspace_tests()),
-    Step::new("slow-tests", Tier::All, |run| run.suite(&Suite::workspace().named("slow").filtered(&slow::filter()))),
+    Step::new("slow-tests", Tier::All, |run| {
+        setup::monitors().and_then(|()| run.suite(&Suite::workspace().named("slow").filtered(&slow::filter())))
+    }),
     Step::new("vectors", Tier::Default, |_| vectors(&[])),
     Step::new("fuzz", Tier::All, |_| fuzz::short()),
     Step::new("sim", Tier::Default, |run| simulate(run.plan.tier)),

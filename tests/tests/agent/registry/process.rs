@@ -200,6 +200,21 @@ impl Registry {
         fs::write(&file, bytes).expect("written");
     }
 
+    /// Corrupts the compressed blobs and the deltas that `husk bundle push` has added.
+    pub(crate) fn corrupt_packed_blobs(&self) {
+        let list = |dir: PathBuf| fs::read_dir(dir).expect("listed").map(|entry| entry.expect("an entry").path());
+        let files = list(self.dir.path().join("storage/docker/registry/v2/blobs/sha256")).flat_map(list);
+        let manifests =
+            files.filter_map(|dir| serde_json::from_slice::<serde_json::Value>(&fs::read(dir.join("data")).ok()?).ok());
+
+        let packed = manifests.filter(|manifest| manifest["artifactType"] == "application/vnd.husk.packed.v1");
+        let layers = packed.flat_map(|manifest| manifest["layers"].as_array().cloned().unwrap_or_default());
+        let digests = std::collections::BTreeSet::from_iter(
+            layers.filter_map(|layer| layer["digest"].as_str().map(String::from)),
+        );
+        digests.iter().for_each(|digest| self.corrupt(digest));
+    }
+
     fn send(&self, method: &str, path: &str, media_type: &str, body: &[u8]) -> web::Response {
         let fields = [("Authorization", BASIC), ("Content-Type", media_type)];
         let fields = if self.setting.has_password { &fields[..] } else { &fields[1..] };
