@@ -1,11 +1,11 @@
-//! Follows the tutorial `docs/tutorials/fleet.md` on the cluster of `cargo xtask cluster`.
+//! Follows the tutorials that run on the cluster of `cargo xtask cluster`.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use husk_prerequisites::{CONTROL_PLANE, SYSTEMD_ANALYZE, built, find_program};
+use husk_prerequisites::{CONTROL_PLANE, SYSTEMD_ANALYZE, built, find_program, registry};
 use husk_tests::tutorial::Tutorial;
 
 use crate::husk::{command, root};
@@ -34,26 +34,34 @@ fn verify_unit(unit: &str, file: &Path) {
     assert!(verified.status.success() && !String::from_utf8_lossy(&verified.stderr).contains("husk"), "{verified:?}");
 }
 
-#[test]
-fn tutorial_works() {
+/// Opens a page, and starts its cluster. `added` are the data directories of the agents that the page starts itself.
+fn start(page: &str, added: &[&str]) -> Option<Tutorial> {
     // Nothing can be built inside the namespace.
     let mut cluster = Command::new(built::binary("local-cluster"));
     if !CONTROL_PLANE.check(husk_control_plane::is_installed()) || !is_isolated() {
-        return;
+        return None;
     }
-    let mut tutorial = Tutorial::open("docs/tutorials/fleet.md", &command());
+    let mut tutorial = Tutorial::open(page, &command());
     let dir = tutorial.path("target/cluster");
-    for log in ["edge-1", "pump-1", "relay"] {
-        tutorial.show_on_failure(&format!("target/cluster/{log}.log"));
+    let nodes = [&["edge-1", "edge-2", "edge-3"][..], added].concat();
+    for node in &nodes {
+        tutorial.show_on_failure(&format!("target/cluster/{node}.log"));
     }
 
     // The command builds the cluster's programs, and then starts this one.
     assert_eq!(tutorial.skip("cargo xtask"), "cargo xtask cluster\n");
     cluster.arg(&dir).arg(built::binary("husk")).arg(root().join("deploy")).arg("3");
     tutorial.start_console(cluster, &["The cluster is ready"]);
-    for node in ["edge-1", "edge-2", "edge-3", "pump-1"] {
+    for node in nodes {
         seed_code_cache(&dir.join(node));
     }
+    Some(tutorial)
+}
+
+#[test]
+fn tutorial_works() {
+    let Some(mut tutorial) = start("docs/tutorials/fleet.md", &["pump-1"]) else { return };
+    tutorial.show_on_failure("target/cluster/relay.log");
 
     let unit = tutorial.skip("[Service]");
     verify_unit(&unit, &tutorial.path("husk-relay.service"));
@@ -61,5 +69,19 @@ fn tutorial_works() {
     // These need real machines.
     tutorial.skip("sudo systemctl enable");
     tutorial.skip("sudo husk join");
+    tutorial.finish();
+}
+
+#[test]
+fn rollout() {
+    let Some(registry) = registry() else { return };
+    let Some(mut tutorial) = start("docs/tutorials/fleet-rollout.md", &[]) else { return };
+    tutorial.provide("docker-registry", &registry);
+    tutorial.finish();
+}
+
+#[test]
+fn replace_node() {
+    let Some(mut tutorial) = start("docs/tutorials/replace-node.md", &["spare"]) else { return };
     tutorial.finish();
 }
