@@ -1,6 +1,7 @@
-//! Tests of the STM32F405 firmware's I2C controller, against a simulated device on simulated lines.
+//! Tests of the firmware's I2C controller, against a simulated device on simulated lines.
 
-#[path = "../../boards/mcu/stm32f405/src/i2c.rs"]
+#[path = "../../boards/mcu/runtime/src/i2c.rs"]
+#[expect(unreachable_pub, reason = "the module is public in its own crate")]
 mod i2c;
 
 use std::cell::RefCell;

@@ -1,23 +1,26 @@
-//! Support for Cortex-M4 and Cortex-M7.
+//! Support for Cortex-M4, Cortex-M7, and Cortex-M33 in the Secure state.
 //!
 //! The agent and its fibers run on the process stack and exception handlers on a separate one, so that a handler can
-//! run after a stack overflow. The MPU guards the end of the agent's stack and of the running fiber's stack.
+//! run after a stack overflow. The CPU guards the end of the agent's stack and of the running fiber's stack.
+
+#[cfg_attr(not(armv8m), path = "cortex_m/v7m.rs")]
+#[cfg_attr(armv8m, path = "cortex_m/v8m.rs")]
+mod guards;
 
 use core::arch::{asm, naked_asm};
 use core::cell::{Cell, RefCell};
 
 use cortex_m::peripheral::syst::SystClkSource;
-use cortex_m::peripheral::{MPU, NVIC, SCB};
+use cortex_m::peripheral::{NVIC, SCB};
 use cortex_m_rt::exception;
 use critical_section::{Mutex, with};
 use heapless::Deque;
 use husk_mcu::{Clock, Processor as _, Watchdog};
-use husk_mcu_wire::admission::GUARD;
 use husk_mcu_wire::frame::MAX_FRAME;
 use husk_mcu_wire::message::Cause;
 
-use crate::Core;
-use crate::faults::{self, STACK_GUARD};
+pub(crate) use self::guards::guard;
+use crate::{Core, faults};
 
 /// Timeout of the [`Ticks`] watchdog in milliseconds.
 const WATCHDOG_TIMEOUT_MS: u64 = 8000;
@@ -32,14 +35,21 @@ static RECEIVED: Mutex<RefCell<Deque<u8, MAX_FRAME>>> = Mutex::new(RefCell::new(
 /// # Panics
 /// Panics if called twice.
 pub fn start(hertz: u32, console_interrupt: usize) {
+    unsafe extern "C" {
+        static __vector_table: u32;
+    }
+
     let mut core = cortex_m::Peripherals::take().expect("started once");
     faults::paint_stack();
-    deny_access(0, Some(faults::stack().start), STACK_GUARD);
     // SAFETY: the stack pointer keeps its value, and all memory except the guards stays accessible.
     unsafe {
         let top = (&raw mut HANDLER_STACK).add(1);
         asm!("mov {0}, sp", "msr PSP, {0}", "msr CONTROL, {1}", "isb", "msr MSP, {2}", out(reg) _, in(reg) 2, in(reg) top);
+        core.MPU.ctrl.write(0);
+        guards::guard_stacks();
         core.MPU.ctrl.write(0b101);
+        // A boot loader handles the exceptions up to here, because the fault handler needs both stacks.
+        core.SCB.vtor.write(&raw const __vector_table as u32);
         (*NVIC::PTR).iser[console_interrupt / 32].write(1 << (console_interrupt % 32));
     }
     core.SYST.set_clock_source(SystClkSource::Core);
@@ -60,6 +70,13 @@ pub fn received() -> Option<u8> {
     with(|cs| RECEIVED.borrow_ref_mut(cs).pop_front())
 }
 
+/// Sleeps until a byte is buffered or `is_early` returns false. It is called after each interrupt, with interrupts masked.
+#[doc(hidden)]
+pub fn sleep_while(mut is_early: impl FnMut() -> bool) {
+    // A masked interrupt still wakes the CPU, so none is missed between the check and the sleep.
+    while with(|cs| (is_early() && RECEIVED.borrow_ref(cs).is_empty()).then(cortex_m::asm::wfi)).is_some() {}
+}
+
 /// Clock and software watchdog based on SysTick.
 pub struct Ticks;
 
@@ -69,16 +86,24 @@ impl Clock for Ticks {
     }
 
     fn sleep_until(&mut self, millis: u64) {
-        // A masked interrupt still wakes the CPU, so none is missed between the check and the sleep.
-        let is_idle =
-            |cs: critical_section::CriticalSection<'_>| self.now() < millis && RECEIVED.borrow_ref(cs).is_empty();
-        while with(|cs| is_idle(cs).then(cortex_m::asm::wfi)).is_some() {}
+        sleep_while(|| self.now() < millis);
     }
 }
 
 impl Watchdog for Ticks {
     fn feed(&mut self) {
         with(|cs| FED.borrow(cs).set(self.now()));
+    }
+}
+
+/// The [`Ticks`] watchdog, and a hardware watchdog that backs it up in case SysTick stops too.
+#[doc(hidden)]
+pub struct TicksAnd<W>(pub W);
+
+impl<W: Watchdog> Watchdog for TicksAnd<W> {
+    fn feed(&mut self) {
+        Ticks.feed();
+        self.0.feed();
     }
 }
 
@@ -95,11 +120,12 @@ fn SysTick() {
 /// Handles every fault, since no other fault handler is enabled.
 #[exception(trampoline = false)]
 unsafe fn HardFault() -> ! {
-    /// CFSR bits for an MPU data access violation or a failure to stack registers.
-    const OVERFLOW: u32 = 1 << 1 | 1 << 4 | 1 << 12;
+    /// CFSR bits for an MPU data access violation, a failure to stack registers, or a stack limit violation.
+    const OVERFLOW: u32 = 1 << 1 | 1 << 4 | 1 << 12 | 1 << 20;
     /// ICSR bit that is set if no other handler was preempted.
     const FROM_THREAD: u32 = 1 << 11;
     const THUMB: usize = 1 << 24;
+    /// Return to the process stack without floating-point state. On ARMv8-M, it also selects the Secure state.
     const TO_THREAD: u32 = 0xffff_fffd;
     // SAFETY: the CPU wrote the frame that is read, and the frame that is written lies below all live stack data.
     unsafe {
@@ -119,27 +145,6 @@ unsafe fn HardFault() -> ! {
         let top = (&raw mut HANDLER_STACK).add(1);
         asm!("msr PSP, {}", "msr MSP, {}", "bx {}", in(reg) frame, in(reg) top, in(reg) TO_THREAD, options(noreturn));
     }
-}
-
-/// Configures an MPU region to deny access. `size` must be a power of two, and `address` a multiple of it.
-fn deny_access(region: u32, address: Option<usize>, size: usize) {
-    // SAFETY: no data is stored in the guarded range.
-    unsafe {
-        let mpu = &*MPU::PTR;
-        mpu.rnr.write(region);
-        mpu.rasr.write(0);
-        if let Some(address) = address {
-            mpu.rbar.write(address as u32);
-            mpu.rasr.write((size.ilog2() - 1) << 1 | 1);
-        }
-    }
-    cortex_m::asm::dsb();
-    cortex_m::asm::isb();
-}
-
-/// Moves the MPU guard of the fiber stack to `address`, or removes it.
-pub(crate) fn guard(address: Option<usize>) {
-    deny_access(1, address, GUARD);
 }
 
 pub(crate) fn reset() -> ! {

@@ -2,20 +2,24 @@
 //! same traits as real hardware.
 
 use core::convert::Infallible;
+use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use embedded_hal::digital::{self, InputPin, OutputPin, StatefulOutputPin};
 use embedded_hal::i2c::{self, ErrorKind, I2c, NoAcknowledgeSource, Operation};
 use husk_mcu::{Flash, FlashError};
-use husk_mcu_wire::{Board, SECTOR};
+use husk_mcu_wire::{Board, SECTOR, node};
 use semihosting::fs::File;
 use semihosting::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 
 /// Calls [`husk_mcu::run!`] with the emulated hardware. Takes the board, the flash address, the console, and a timer
-/// that serves as both clock and watchdog.
+/// that serves as both clock and watchdog. A node adds its `NodeHardware`.
 #[macro_export]
 macro_rules! run_emulated {
-    ($board:expr, $flash:expr, $console:expr, $timer:expr) => {{
+    ($board:expr, $flash:expr, $console:expr, $timer:expr) => {
+        $crate::run_emulated!($board, $flash, $console, $timer, husk_mcu::NodeHardware::default())
+    };
+    ($board:expr, $flash:expr, $console:expr, $timer:expr, $node:expr) => {{
         use husk_mcu::{Hardware, Peripheral, wire::message::Cause};
         use $crate::emulated::{FileFlash, Lm75, Wire};
         let (mut led, mut button, mut sensor) = (Wire, Wire, Lm75::default());
@@ -28,7 +32,7 @@ macro_rules! run_emulated {
             watchdog: &mut $timer,
             devices: &mut [Peripheral::Output(&mut led), Peripheral::Input(&mut button), Peripheral::I2c(&mut sensor)],
         };
-        husk_mcu::run!($board, hardware)
+        husk_mcu::run!($board, hardware, $node)
     }};
 }
 
@@ -50,7 +54,17 @@ impl FileFlash {
     pub fn open(board: &Board, address: usize) -> Self {
         let flash = Self { address };
         flash.change(board.key().end, board.state().end - board.key().end, &|_| Ok(())).expect("flash.bin");
+        if node::has_room(board) {
+            // Only the image of a node is this long.
+            let _ = flash.change(board.state().end, node::flash_size(board) - board.state().end, &|_| Ok(()));
+        }
         flash
+    }
+
+    /// Loads the current contents of a range that [`open`](Self::open) omits: the firmware, which a boot loader changes.
+    #[doc(hidden)]
+    pub fn reload(&mut self, range: Range<usize>) -> Result<(), FlashError> {
+        self.change(range.start, range.len(), &|_| Ok(()))
     }
 
     /// Writes to the file and reloads the range. The file is always closed again, because QEMU would keep it open

@@ -9,7 +9,12 @@
 #[cfg_attr(target_arch = "riscv32", path = "riscv.rs")]
 pub mod arch;
 pub mod emulated;
+#[cfg(feature = "ethernet")]
+#[doc(hidden)]
+pub mod ethernet;
 mod faults;
+#[doc(hidden)]
+pub mod i2c;
 
 pub use faults::{Core, cause};
 

@@ -1,4 +1,4 @@
-//! Firmware for a real Netduino Plus 2, based on `stm32f4xx-hal`. **It compiles and links, but has never run on
+//! Firmware for a real Netduino Plus 2, based on `stm32f4xx-hal`. **It runs under Renode, but has never run on
 //! hardware.**
 //!
 //! It has the limits of `netduinoplus2` and accepts that board's bundles. The console is USART6 (PC6, PC7) at 115,200
@@ -7,14 +7,13 @@
 #![no_std]
 #![no_main]
 
-mod i2c;
 mod timer;
 
 use cortex_m_rt::entry;
 use husk_mcu::wire::NETDUINOPLUS2;
 use husk_mcu::wire::message::Cause;
 use husk_mcu::{Console, Flash, FlashError, Hardware, Peripheral, Watchdog};
-use husk_mcu_rt::{Core, arch};
+use husk_mcu_rt::{Core, arch, i2c};
 use stm32f4xx_hal::flash::FlashExt;
 use stm32f4xx_hal::gpio::{OpenDrain, Output, PB6, PB7, PinState};
 use stm32f4xx_hal::pac::{self, interrupt};
@@ -112,12 +111,10 @@ impl i2c::Lines for I2cPins<'_> {
     }
 }
 
-/// Hardware watchdog. It backs up the SysTick watchdog in case SysTick stops too.
 struct Iwdg(IndependentWatchdog);
 
 impl Watchdog for Iwdg {
     fn feed(&mut self) {
-        arch::Ticks.feed();
         self.0.feed();
     }
 }
@@ -160,7 +157,7 @@ fn main() -> ! {
         clock: &mut timer::Uptime::new(&chip.TIM2),
         flash: &mut InternalFlash(chip.FLASH),
         console: &mut Usart(sender),
-        watchdog: &mut Iwdg(watchdog),
+        watchdog: &mut arch::TicksAnd(Iwdg(watchdog)),
         devices: &mut [Peripheral::Output(&mut led), Peripheral::Input(&mut button), Peripheral::I2c(&mut bus)],
     };
     husk_mcu::run!(NETDUINOPLUS2, hardware)

@@ -1,36 +1,41 @@
 //! An I2C controller in software, on two open-drain pins.
 //!
-//! The HAL's driver for the chip's own controller waits without a timeout, so a device that holds a line low would stop
-//! all pods. Here every wait is limited, and a stuck bus is cleared before each transaction.
+//! The HALs' blocking drivers for the chips' own controllers wait without a timeout, so a device that holds a line low
+//! would stop all pods. Here every wait is limited, and a stuck bus is cleared before each transaction.
 
 use embedded_hal::i2c::{ErrorKind, ErrorType, I2c, NoAcknowledgeSource, Operation};
 
 /// Half of a clock period at 100 kHz, in microseconds.
-pub(crate) const HALF_PERIOD_MICROS: u32 = 5;
+pub const HALF_PERIOD_MICROS: u32 = 5;
 /// Number of half periods, 100 ms, for which devices may stretch the clock in one transaction.
 const MAX_STRETCH: u32 = 100_000 / HALF_PERIOD_MICROS;
 /// Number of half periods, 1 ms, after which a clock line that is low before a transaction counts as stuck.
 const MAX_IDLE_STRETCH: u32 = 1_000 / HALF_PERIOD_MICROS;
 
 /// The two lines of a bus. Setting a line high releases it, and a device may still hold it low.
-pub(crate) trait Lines {
+pub trait Lines {
+    /// Sets the clock line.
     fn set_clock(&mut self, is_high: bool);
+    /// Sets the data line.
     fn set_data(&mut self, is_high: bool);
+    /// Returns whether the clock line is high.
     fn clock(&self) -> bool;
+    /// Returns whether the data line is high.
     fn data(&self) -> bool;
     /// Waits for at least [`HALF_PERIOD_MICROS`].
     fn wait(&mut self);
 }
 
 /// The only controller on its bus. The clock line is released between any two bits.
-pub(crate) struct Controller<L> {
+pub struct Controller<L> {
     lines: L,
     /// Number of half periods for which the clock may still be stretched.
     stretch: u32,
 }
 
 impl<L: Lines> Controller<L> {
-    pub(crate) fn new(lines: L) -> Self {
+    /// Returns the controller of these lines.
+    pub fn new(lines: L) -> Self {
         Self { lines, stretch: 0 }
     }
 
