@@ -161,6 +161,11 @@ pub(crate) fn monitors() -> Result<()> {
     optional("Rotel", python_environment(&environment, &rotel::REQUIREMENTS).map(drop))
 }
 
+/// Installs Renode into the cache, unless it is available.
+pub(crate) fn renode() -> Result<()> {
+    conda::install("renode", "renode-cli=1.16.1")
+}
+
 /// Turns the failure to install a prerequisite of some tests into a warning, except under CI.
 pub(crate) fn optional(name: &str, installed: Result<()>) -> Result<()> {
     missing::warn(installed.map_err(|cause| Missing::tool(name, &cause)))

@@ -1,11 +1,12 @@
-//! A microcontroller board under QEMU, and the host-side tools for it.
+//! A microcontroller board under QEMU or Renode, and the host-side tools for it.
 
 use std::fmt::Debug;
 use std::fs;
+use std::io::Write as _;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ use tempfile::TempDir;
 use crate::husk::{self, root};
 
 /// Timeout for any wait. A test that waits longer is stuck.
-const TIMEOUT: Duration = Duration::from_secs(150);
+const TIMEOUT: Duration = Duration::from_secs(25); //TMP
 
 static DESCRIPTION: LazyLock<PathBuf> =
     LazyLock::new(|| std::env::var_os("HUSK_BOARD").expect("run by `cargo xtask boards test mcu`").into());
@@ -30,6 +31,10 @@ pub(crate) fn board_type() -> &'static husk_mcu_wire::Board {
     MACHINE["board"].as_str().and_then(husk_mcu_wire::Board::named).expect("a board")
 }
 
+fn is_renode() -> bool {
+    MACHINE["renode"].is_object()
+}
+
 /// Behavior of the board's clock while it sleeps: it either follows real time or skips ahead to the next wake-up.
 #[derive(Clone, Copy)]
 pub(crate) enum Sleep {
@@ -39,16 +44,16 @@ pub(crate) enum Sleep {
 
 pub(crate) struct Board {
     dir: TempDir,
-    /// The board's serial line, which persists across power cuts.
+    /// The board's serial line under QEMU, which persists across power cuts.
     line: TcpListener,
-    qemu: Option<Child>,
+    emulator: Option<Child>,
 }
 
 impl Board {
     /// Creates a board that is not flashed yet, and a signing key.
     pub(crate) fn new() -> Self {
         let line = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let board = Self { dir: tempfile::tempdir().expect("a directory"), line, qemu: None };
+        let board = Self { dir: tempfile::tempdir().expect("a directory"), line, emulator: None };
         board.husk("bundle keygen key").expect("keys");
         fs::copy(root().join("tests/tests/mcu/traps.wat"), board.path("traps.wat")).expect("copied");
         fs::copy(DESCRIPTION.with_file_name("firmware.bin"), board.path("firmware.bin")).expect("firmware");
@@ -84,17 +89,41 @@ impl Board {
     }
 
     pub(crate) fn switch_on(&mut self, sleep: Sleep) {
+        self.emulator = Some(if is_renode() { self.start_renode() } else { self.start_qemu(sleep) });
+    }
+
+    /// Renode only reads `flash.bin`, so the board's writes survive a reset but not a power cut.
+    fn start_renode(&self) -> Child {
+        let description = &MACHINE["renode"];
+        let mut renode = Command::new(description["program"].as_str().expect("a program"));
+        renode.args(description["arguments"].as_array().into_iter().flatten().filter_map(Value::as_str));
+        for (name, value) in description["environment"].as_object().into_iter().flatten() {
+            renode.env(name, value.as_str().expect("a string"));
+        }
+
+        // Instances that share these directories delete and lock each other's files.
+        renode.env("XDG_CONFIG_HOME", self.path("")).env("TMPDIR", self.path(""));
+        renode.current_dir(self.path("")).stdin(Stdio::piped()).spawn().expect("Renode")
+    }
+
+    /// Sends a command to Renode's monitor, and does not wait for its effect.
+    pub(crate) fn send_to_monitor(&mut self, command: &str) {
+        let input = self.emulator.as_mut().and_then(|renode| renode.stdin.as_mut());
+        writeln!(input.expect("Renode is running"), "{command}").expect("written");
+    }
+
+    fn start_qemu(&self, sleep: Sleep) -> Child {
         let mut args = MACHINE["emulator"]["command"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let mut qemu = Command::new(args.next().expect("a command"));
         qemu.args(args).args(["-icount", if let Sleep::Real = sleep { "shift=4" } else { "shift=4,sleep=off" }]);
         qemu.args(["-chardev", "socket,id=line,fd=0,server=on,wait=off,nodelay=on", "-serial", "chardev:line"]);
         qemu.args(["-gdb", "unix:debugger,server=on,wait=off"]).current_dir(self.path(""));
-        self.qemu = Some(qemu.stdin(OwnedFd::from(self.line.try_clone().expect("a socket"))).spawn().expect("QEMU"));
+        qemu.stdin(OwnedFd::from(self.line.try_clone().expect("a socket"))).spawn().expect("QEMU")
     }
 
     pub(crate) fn cut_power(&mut self) {
-        if let Some(mut qemu) = self.qemu.take() {
-            let _ = qemu.kill().and_then(|()| qemu.wait());
+        if let Some(mut emulator) = self.emulator.take() {
+            let _ = emulator.kill().and_then(|()| emulator.wait());
         }
     }
 
@@ -111,9 +140,17 @@ impl Board {
         self.line.local_addr().expect("bound").to_string()
     }
 
+    /// Returns the serial line. Under Renode it is a terminal, which this waits for.
+    fn device(&self) -> Address {
+        match is_renode() {
+            true => Address::Serial(until(|| self.path("line"), |terminal| terminal.exists())),
+            false => Address::Tcp(self.address()),
+        }
+    }
+
     /// Opens the serial link. No other client can connect while it is open.
     pub(crate) fn link(&self) -> Link {
-        Link::open(&Address::Tcp(self.address())).expect("a line")
+        Link::open(&self.device()).expect("a line")
     }
 
     /// Runs `husk` and returns its standard output, or its standard error if it fails.
@@ -124,7 +161,7 @@ impl Board {
     }
 
     pub(crate) fn try_query(&self, args: &str) -> Result<String, String> {
-        self.husk(&format!("--device tcp:{} {args}", self.address()))
+        self.husk(&format!("--device {} {args}", self.device()))
     }
 
     /// Runs a `husk` command against the board, asserts that it succeeds and returns its output.
@@ -171,7 +208,7 @@ impl Board {
 
 impl Drop for Board {
     fn drop(&mut self) {
-        if std::thread::panicking() && self.qemu.is_some() {
+        if std::thread::panicking() && self.emulator.is_some() && (!is_renode() || self.path("line").exists()) {
             eprintln!("{}", self.try_query("get pods,events").unwrap_or_else(|error| error));
         }
         self.cut_power();
@@ -180,14 +217,24 @@ impl Drop for Board {
 
 /// Polls until the value satisfies the predicate. Panics on timeout.
 #[track_caller]
-pub(crate) fn until<T: Debug>(mut poll: impl FnMut() -> T, predicate: impl Fn(&T) -> bool) -> T {
+pub(crate) fn until<T: Debug>(poll: impl FnMut() -> T, predicate: impl Fn(&T) -> bool) -> T {
+    until_within(TIMEOUT, poll, predicate)
+}
+
+/// Like [`until`], with another timeout.
+#[track_caller]
+pub(crate) fn until_within<T: Debug>(
+    timeout: Duration,
+    mut poll: impl FnMut() -> T,
+    predicate: impl Fn(&T) -> bool,
+) -> T {
     let start = Instant::now();
     loop {
         let value = poll();
         if predicate(&value) {
             return value;
         }
-        assert!(start.elapsed() < TIMEOUT, "stuck at {value:#?}");
+        assert!(start.elapsed() < timeout, "stuck at {value:#?}");
         std::thread::sleep(Duration::from_millis(200));
     }
 }

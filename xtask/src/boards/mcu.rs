@@ -1,7 +1,10 @@
-//! Microcontroller boards. Each is a crate in `boards/mcu` with a `machine.toml`.
+//! Microcontroller boards. Each is a crate in `boards/mcu` with a `machine.toml`. A crate with a directory `loader`
+//! also contains a boot loader, and one with a directory `renode` runs under [Renode](renode).
 
 mod bench;
+mod renode;
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,12 +15,13 @@ use object::{LittleEndian as LE, Object as _, ObjectSection as _, ObjectSymbol a
 use pico_args::Arguments;
 use serde::{Deserialize, Serialize};
 
+use self::renode::Renode;
 use super::board::read;
 use super::data::keys;
 use super::tier;
 use crate::run::{build, root, run, run_quietly, target_dir};
 use crate::test::Tier;
-use crate::{debian, guests, reject_extra_args, small};
+use crate::{debian, guests, packages, reject_extra_args, small};
 
 /// Address at which the serial port of an emulated board is exposed.
 const SERIAL_ADDRESS: &str = "127.0.0.1:14444";
@@ -29,6 +33,17 @@ const FLAGS: &[&str] = &["--cfg=pulley_disable_interp_simd", "-Zunstable-options
 /// Makes the interpreter dispatch by guaranteed tail calls. Its default `match` loop is inlined into a function that is
 /// optimized for size, where LLVM computes the next address for every instruction length before each dispatch.
 const INTERPRETER_FLAGS: &str = "profile.release.package.pulley-interpreter.rustflags = ['--cfg=pulley_tail_calls']";
+
+/// Prefix of the tests that run under Renode. All others need QEMU.
+const RENODE_TESTS: &str = "renode::";
+
+/// The boards of the first release, and the tests that need its bundles or its flash for the board.
+const RELEASED_BOARDS: [&str; 3] = ["netduinoplus2", "mps2-an500", "virt-riscv32"];
+const RELEASED_TESTS: [&str; 3] = ["compat::released_bundle_", "compat::released_flash_", "compat::released_frames_"];
+
+/// The board that is too small to be a node, and the one with Ethernet.
+const SMALLEST_BOARD: &str = "netduinoplus2";
+const ETHERNET_BOARD: &str = "mps2-an500";
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -42,7 +57,7 @@ pub(super) struct Mcu {
     board: String,
     /// Start address of the flash.
     flash: u32,
-    /// `None` for a real board.
+    /// QEMU, or `None` for a real chip.
     emulator: Option<Emulator>,
 }
 
@@ -83,7 +98,7 @@ pub(super) fn run_subcommand(subcommand: &str, boards: &[Mcu], mut arguments: Ar
             }
             board.prepare()?;
             guests::build_for_mcu()?;
-            super::run_tests(&board.name, "mcu", &names)
+            super::run_tests(&board.name, "mcu", &board.test_arguments(&names))
         });
     }
     let pods: Vec<PathBuf> = arguments.values_from_str("--pods")?;
@@ -96,11 +111,18 @@ pub(super) fn run_subcommand(subcommand: &str, boards: &[Mcu], mut arguments: Ar
     }
 }
 
-/// Runs clippy on the regular and the benchmark firmware of each emulated board of the tier.
+/// Builds the boards that the tests of an emulated gateway connect to it.
+pub(super) fn prepare_for_gateway() -> Result<()> {
+    let boards =
+        Mcu::all()?.into_iter().filter(|board| [ETHERNET_BOARD, "virt-riscv32"].contains(&board.name.as_str()));
+    boards.into_iter().try_for_each(|board| board.build().and_then(|()| board.prepare()))
+}
+
+/// Runs clippy on the regular and the benchmark firmware of each QEMU board of the tier.
 pub(crate) fn clippy(tier: Tier) -> Result<()> {
     // Firmware for a real chip is linted by its build, because checking its register definitions again takes a minute.
     let all = Mcu::all()?;
-    for board in all.iter().filter(|board| board.is_emulated() && tier::includes(tier, &board.name)) {
+    for board in all.iter().filter(|board| board.emulator.is_some() && tier::includes(tier, &board.name)) {
         for features in ["", bench::FEATURE] {
             run_quietly(board.cargo("clippy")?.args(["--features", features, "--", "-D", "warnings"]))?;
         }
@@ -143,18 +165,36 @@ impl Mcu {
         Ok(cargo)
     }
 
+    /// Returns a path in the board's crate, if it exists.
+    fn file(&self, name: &str) -> Option<PathBuf> {
+        Some(boards_dir().join(&self.name).join(name)).filter(|path| path.exists())
+    }
+
+    fn renode_script(&self) -> Option<PathBuf> {
+        self.file("renode/board.resc")
+    }
+
     /// Compiles and links the firmware with the given Cargo features, and returns the ELF file's contents.
     fn link(&self, features: &[&str]) -> Result<Vec<u8>> {
+        self.link_program(&self.name, &boards_dir().join(&self.board), features)
+    }
+
+    /// Does the same for one program of the crate, whose `memory.x` is in the directory `layout`.
+    fn link_program(&self, program: &str, layout: &Path, features: &[&str]) -> Result<Vec<u8>> {
         let is_riscv = self.target.starts_with("riscv");
         let mut build = self.cargo("rustc")?;
-        build.args(features.iter().flat_map(|feature| ["--features", feature]));
-        build.args(["--", "-Dwarnings", "-L"]).arg(boards_dir().join(&self.board)).args(small::FINAL_FLAGS);
+        build.args(["--bin", program]).args(features.iter().flat_map(|feature| ["--features", feature]));
+        build.args(["--", "-Dwarnings", "-L"]).arg(layout).args(small::FINAL_FLAGS);
+        if self.file("loader").is_some() {
+            // Both programs share any other linker script. `--nmagic` keeps the ELF header out of the loader's flash.
+            build.arg("-L").arg(boards_dir().join(&self.board)).arg("-Clink-arg=--nmagic");
+        }
         // Outlining adds calls to the interpreter's handlers, but RISC-V firmware exceeds its flash budget without it.
         build.args(is_riscv.then_some(small::OUTLINE_ALL));
         // The linker script of cortex-m-rt includes the board's `memory.x` itself.
         build.args(is_riscv.then_some("-Clink-arg=-Tmemory.x")).arg("-Clink-arg=-Tlink.x");
-        run_quietly(&mut build).with_context(|| format!("the firmware of {}", self.name))?;
-        Ok(fs::read(target_dir().join("boards/firmware").join(&self.target).join("release").join(&self.name))?)
+        run_quietly(&mut build).with_context(|| format!("the firmware of {program}"))?;
+        Ok(fs::read(target_dir().join("boards/firmware").join(&self.target).join("release").join(program))?)
     }
 
     /// Builds the firmware and checks it against the size budget.
@@ -182,8 +222,19 @@ impl Mcu {
         Ok(())
     }
 
-    /// Converts the firmware's ELF file to a flat flash image.
-    fn flash_image(&self, bytes: &[u8]) -> Result<Vec<u8>> {
+    /// Converts the firmware's ELF file to a flat flash image, and builds and adds any boot loader.
+    fn flash_image(&self, firmware: &[u8]) -> Result<Vec<u8>> {
+        let mut image = self.flatten(firmware)?;
+        let Some(layout) = self.file("loader") else { return Ok(image) };
+
+        let loader = self.flatten(&self.link_program(&format!("{}-loader", self.name), &layout, &[])?)?;
+        let place = image.get_mut(..loader.len()).filter(|place| place.iter().all(|byte| *byte == 0xff));
+        place.context("the boot loader overlaps the firmware; correct their memory.x")?.copy_from_slice(&loader);
+        Ok(image)
+    }
+
+    /// Returns the flash contents of an ELF file, from the start of the flash.
+    fn flatten(&self, bytes: &[u8]) -> Result<Vec<u8>> {
         let (elf, mut flat) = (parse_elf(bytes)?, Vec::new());
         for segment in
             elf.elf_program_headers().iter().filter(|it| it.p_type(LE) == elf::PT_LOAD && it.p_filesz(LE) > 0)
@@ -195,10 +246,9 @@ impl Mcu {
         Ok(flat)
     }
 
-    /// Runs the board under QEMU with a fresh flash image that contains `pods`, or the example pods.
+    /// Runs the board under its emulator with a fresh flash image that contains `pods`, or the example pods.
     fn run(&self, mut pods: Vec<PathBuf>) -> Result<()> {
-        let emulator =
-            self.emulator.as_ref().with_context(|| format!("{} is a real board: run {}", self.name, self.board))?;
+        ensure!(self.is_emulated(), "no emulator runs {}; flash it with `husk board image`", self.name);
         self.build()?;
         guests::build_for_mcu()?;
         let husk = build("husk")?;
@@ -217,11 +267,24 @@ impl Mcu {
         let mut image =
             husk_command(&["board", "image", "--firmware", "firmware.bin", "-o", "flash.bin", "--key"], &public);
         run(image.arg(&bundle).current_dir(self.output()))?;
-        eprintln!("boards: running until Ctrl-C; try {} --device tcp:{SERIAL_ADDRESS} get pods", husk.display());
+
+        let (mut emulator, device) = self.emulator_command()?;
+        eprintln!("boards: running until Ctrl-C; try {} --device {device} get pods", husk.display());
+        run(emulator.current_dir(self.output()))
+    }
+
+    /// Returns the command that starts the emulator, and the value of `husk --device` for the board.
+    fn emulator_command(&self) -> Result<(Command, String)> {
+        if let Some(script) = self.renode_script() {
+            let port = self.output().join(renode::SERIAL_PORT);
+            return Ok((Renode::new(&script)?.command(), format!("serial:{}", port.display())));
+        }
+
+        let emulator = self.emulator.as_ref().context("the board has no emulator")?;
         let mut qemu = debian::program(&emulator.command[0], &emulator.package)?;
         qemu.args(&emulator.command[1..])
             .args(["-serial", &format!("tcp:{SERIAL_ADDRESS},server=on,wait=off,nodelay=on")]);
-        run(qemu.current_dir(self.output()))
+        Ok((qemu, format!("tcp:{SERIAL_ADDRESS}")))
     }
 
     /// Returns the Debian package that provides the emulator.
@@ -229,17 +292,62 @@ impl Mcu {
         self.emulator.as_ref().map(|emulator| emulator.package.as_str())
     }
 
-    pub(super) fn is_emulated(&self) -> bool {
-        self.emulator.is_some()
+    /// Installs the emulator, or returns [`Missing`](crate::missing::Missing).
+    pub(super) fn install_emulator(&self) -> Result<()> {
+        match self.renode_script() {
+            Some(_) => renode::install().map(drop),
+            None => packages::install(self.emulator_package().as_slice()),
+        }
     }
 
-    /// Installs the emulator and writes the description from which tests start the board. Does nothing for a real
-    /// board.
+    pub(super) fn is_emulated(&self) -> bool {
+        self.emulator.is_some() || self.runs_under_renode()
+    }
+
+    pub(super) fn runs_under_renode(&self) -> bool {
+        self.renode_script().is_some()
+    }
+
+    /// Returns the prefixes of the tests that do not apply to a QEMU board.
+    fn skipped_tests(&self) -> Vec<&'static str> {
+        let mut skipped = vec![RENODE_TESTS];
+        skipped.extend(RELEASED_TESTS.iter().filter(|_| !RELEASED_BOARDS.contains(&self.name.as_str())));
+        skipped.extend((self.name == SMALLEST_BOARD).then_some("node::"));
+        skipped.extend((self.name != ETHERNET_BOARD).then_some("node::ethernet::"));
+        skipped.extend(self.file("loader").is_none().then_some("node::firmware::"));
+        skipped
+    }
+
+    /// Returns the nextest filter expression for the tests that apply to the board.
+    pub(super) fn test_filter(&self) -> String {
+        match self.runs_under_renode() {
+            true => format!("test(/^{RENODE_TESTS}/)"),
+            false => format!("not test(/^({})/)", self.skipped_tests().join("|")),
+        }
+    }
+
+    /// Adds the same selection to the arguments of a test binary.
+    fn test_arguments(&self, arguments: &[OsString]) -> Vec<OsString> {
+        let has_filter = arguments.iter().any(|name| !name.as_encoded_bytes().starts_with(b"-"));
+        let selection = match self.runs_under_renode() {
+            true if has_filter => Vec::new(),
+            true => vec![RENODE_TESTS],
+            false => self.skipped_tests().into_iter().flat_map(|prefix| ["--skip", prefix]).collect(),
+        };
+        arguments.iter().cloned().chain(selection.into_iter().map(OsString::from)).collect()
+    }
+
+    /// Installs the emulator and writes the description from which tests start the board. Does nothing for a board
+    /// without an emulator.
     pub(super) fn prepare(&self) -> Result<()> {
-        let Some(emulator) = &self.emulator else { return Ok(()) };
-        debian::program(&emulator.command[0], &emulator.package)?;
+        let mut description = serde_json::to_value(self)?;
+        match (&self.emulator, self.renode_script()) {
+            (_, Some(script)) => description["renode"] = serde_json::to_value(Renode::new(&script)?)?,
+            (Some(emulator), None) => drop(debian::program(&emulator.command[0], &emulator.package)?),
+            (None, None) => return Ok(()),
+        }
+
         let path = tier::description(&self.name);
-        fs::write(&path, serde_json::to_vec_pretty(self)?)
-            .with_context(|| format!("could not write {}", path.display()))
+        fs::write(&path, format!("{description:#}")).with_context(|| format!("could not write {}", path.display()))
     }
 }

@@ -52,8 +52,7 @@ fn check_linux(board: &Board) -> Result<()> {
 
 /// Installs the prerequisites of a microcontroller, or returns [`Missing`].
 fn check_mcu(mcu: &Mcu) -> Result<()> {
-    let installed = packages::install(mcu.emulator_package().as_slice());
-    installed.and_then(|()| small::with_sources().map(drop)).with_context(|| mcu.name.clone())
+    mcu.install_emulator().and_then(|()| small::with_sources().map(drop)).with_context(|| mcu.name.clone())
 }
 
 /// Installs the prerequisites of the boards, and returns one [`Missing`] for all boards that cannot be built here.
@@ -140,6 +139,9 @@ fn prepare_fixtures(board: &Board, tests: TestSet) -> Result<()> {
     if tests.includes(TestSet::Network) {
         super::wifi::prepare_tests(board)?;
     }
+    if tests.includes(TestSet::Gateway) {
+        super::mcu::prepare_for_gateway()?;
+    }
     if tests.includes(TestSet::Upgrade) {
         super::released::prepare(board)?;
     }
@@ -209,7 +211,9 @@ impl BoardSuite {
         let suite = Suite::board(&self.name, self.board.test_target(), file);
         let tests = match self.board {
             Emulated::Linux(_, tests) => tests,
-            Emulated::Mcu(_, filter) => return Ok(suite.filtered(filter)),
+            Emulated::Mcu(ref mcu, filter) => {
+                return Ok(suite.filtered(&format!("({filter}) & ({})", mcu.test_filter())));
+            }
         };
 
         let path = if tests.includes(TestSet::Update) { crate::browser::install()? } else { None };

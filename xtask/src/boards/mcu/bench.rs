@@ -12,10 +12,10 @@ use crate::{debian, guests};
 /// Feature of the firmware that accepts unmetered code and never preempts a guest.
 pub(super) const FEATURE: &str = "husk-mcu/unmetered-benchmark";
 
-/// Builds the firmware, the guests and the example that runs them, and prints the results. Skips a real board.
+/// Builds the firmware, the guests and the example that runs them, and prints the results. Skips a real chip.
 pub(super) fn measure(board: &Mcu) -> Result<()> {
     let Some(emulator) = &board.emulator else {
-        eprintln!("boards: skipping {}, which has no emulator", board.name);
+        eprintln!("boards: skipping {}, which QEMU does not emulate", board.name);
         return Ok(());
     };
     let qemu = debian::program(&emulator.command[0], &emulator.package)?;

@@ -16,12 +16,13 @@ pub(super) const MAIN_BOARD: &str = "virt-aarch64";
 pub(super) const DEFAULT_BOARDS: [&str; 2] = [MAIN_BOARD, "netduinoplus2"];
 
 /// The shards with the long tests of the [`MAIN_BOARD`].
-const LONG_SHARDS: [(&str, TestSet); 5] = [
+const LONG_SHARDS: [(&str, TestSet); 6] = [
     ("network", TestSet::Network),
     ("update", TestSet::Update),
     ("power-cuts", TestSet::PowerCuts),
     ("upgrade", TestSet::Upgrade),
     ("site", TestSet::Site),
+    ("gateway", TestSet::Gateway),
 ];
 
 /// Packages that the image of every Linux board is assembled with.
@@ -36,8 +37,10 @@ pub(crate) enum Selection {
     Default,
     /// Every board with all of its tests.
     All,
-    /// Every microcontroller.
+    /// The microcontrollers that do not run under Renode.
     Mcus,
+    /// The microcontrollers that run under Renode.
+    Renode,
     /// The Linux boards that QEMU does not emulate, which are built but not tested.
     Cards,
     /// One emulated Linux board, with a part of its tests.
@@ -49,7 +52,7 @@ impl Selection {
     pub(crate) fn shards() -> Result<Vec<Self>> {
         let linux = |shard: &str, board: &str, tests| Self::Linux { shard: shard.into(), board: board.into(), tests };
 
-        let mut shards = vec![Self::Mcus];
+        let mut shards = vec![Self::Mcus, Self::Renode];
         let emulated = Board::all()?.into_iter().filter(|board| board.card.is_none());
         shards.extend(emulated.map(|board| linux(&board.name, &board.name, TestSet::Standard)));
         shards.extend(LONG_SHARDS.map(|(shard, tests)| linux(shard, MAIN_BOARD, tests)));
@@ -68,6 +71,7 @@ impl Selection {
             Self::Default => "default",
             Self::All => "all",
             Self::Mcus => "mcu",
+            Self::Renode => "renode",
             Self::Cards => "cards",
             Self::Linux { shard, .. } => shard,
         }
@@ -106,7 +110,7 @@ impl Selection {
     pub(super) fn linux(&self) -> Result<Vec<Board>> {
         let mut boards = Board::all()?;
         boards.retain(|board| match self {
-            Self::Empty | Self::Mcus => false,
+            Self::Empty | Self::Mcus | Self::Renode => false,
             Self::Default => DEFAULT_BOARDS.contains(&board.name.as_str()),
             Self::All => true,
             Self::Cards => !board.is_testable(),
@@ -126,7 +130,9 @@ impl Selection {
         mcus.retain(|mcu| match self {
             Self::Empty | Self::Cards | Self::Linux { .. } => false,
             Self::Default => DEFAULT_BOARDS.contains(&mcu.name.as_str()),
-            Self::All | Self::Mcus => true,
+            Self::All => true,
+            Self::Mcus => !mcu.runs_under_renode(),
+            Self::Renode => mcu.runs_under_renode(),
         });
         Ok(mcus)
     }

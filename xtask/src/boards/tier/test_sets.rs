@@ -1,6 +1,7 @@
 //! Divides the tests of a Linux board among the default tier and the shards.
 
 const NETWORK: &str = "test(/^(cluster::|outage::|budget::joined_|uplink::|wifi::|time::(cron|future|saved)_)/)";
+const GATEWAY: &str = "test(/^microcontrollers::/)";
 const POWER_CUTS: &str = "test(/^update_cuts::/)";
 const UEFI: &str = "test(/^uefi::/)";
 const UEFI_POWER_CUTS: &str = "test(/^uefi::power_cuts::/)";
@@ -31,6 +32,8 @@ pub(crate) enum TestSet {
     Upgrade,
     /// The soak of the demo site.
     Site,
+    /// The board as the gateway of microcontrollers.
+    Gateway,
     /// All tests of a `virt` machine.
     Every,
     /// The tests of a UEFI board, without the next set.
@@ -50,12 +53,15 @@ impl TestSet {
     pub(super) fn filter(self) -> String {
         match self {
             Self::Quick => QUICK.into(),
-            Self::Standard => format!("not ({NETWORK} | {UPDATES} | {UPGRADE} | {SITE} | {UEFI}) | {ONE_UPDATE}"),
+            Self::Standard => {
+                format!("not ({NETWORK} | {UPDATES} | {UPGRADE} | {SITE} | {GATEWAY} | {UEFI}) | {ONE_UPDATE}")
+            }
             Self::Network => NETWORK.into(),
             Self::Update => format!("{UPDATES} - ({POWER_CUTS} | {ONE_UPDATE})"),
             Self::PowerCuts => POWER_CUTS.into(),
             Self::Upgrade => UPGRADE.into(),
             Self::Site => SITE.into(),
+            Self::Gateway => GATEWAY.into(),
             Self::Every => format!("not {UEFI}"),
             Self::Uefi => format!("{UEFI} - {UEFI_POWER_CUTS}"),
             Self::UefiPowerCuts => UEFI_POWER_CUTS.into(),
@@ -84,6 +90,7 @@ mod tests {
         ("demo_site", "tutorial", &[Quick, Standard]),
         ("demo_site_soak", "power_cuts", &[Site]),
         ("engine_update", "rollback", &[Upgrade]),
+        ("microcontrollers", "readings", &[Gateway]),
         ("storage", "recurring_damage", &[Update]),
         ("time", "cron_job", &[Network]),
         ("uefi", "card_boots", &[Uefi]),
@@ -101,7 +108,7 @@ mod tests {
         fs::write(dir.path().join("lib.rs"), modules.collect::<String>()).expect("written");
         fs::write(dir.path().join("Cargo.toml"), manifest).expect("written");
 
-        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Site, Every, Uefi, UefiPowerCuts] {
+        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Site, Gateway, Every, Uefi, UefiPowerCuts] {
             let mut list = tool(&nextest);
             list.args(["nextest", "list", "--profile", "default", "--color", "never", "--target-dir", "target"]);
             let listed = output(list.args(["--filterset", &set.filter()]).current_dir(&dir)).expect("a list");
