@@ -1,4 +1,4 @@
-// Capacities of QEMU's MPS2 AN500, a Cortex-M7. It uses 2 MB of its memory as flash and 1 MB as SRAM, like an STM32H7.
+// Capacities of QEMU's MPS2 AN500, a Cortex-M7. It uses 3.1 MB of its memory as flash and 1 MB as SRAM.
 //
 // This file is a single expression, not a module. `runtime/mcu-wire/src/board.rs` defines `Board` and includes this
 // file as a constant, so that the firmware and the host tools use the same limits.

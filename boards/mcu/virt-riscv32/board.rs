@@ -1,4 +1,4 @@
-// Capacities of QEMU's `virt` machine, an RV32IMAC. It uses 1.5 MB of its memory as flash and 384 KB as SRAM, roughly
+// Capacities of QEMU's `virt` machine, an RV32IMAC. It uses 2.1 MB of its memory as flash and 384 KB as SRAM, roughly
 // like an ESP32-C3.
 //
 // This file is a single expression, not a module. `runtime/mcu-wire/src/board.rs` defines `Board` and includes this

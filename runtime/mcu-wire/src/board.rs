@@ -54,8 +54,14 @@ pub const NETDUINOPLUS2: Board = include!("../../../boards/mcu/netduinoplus2/boa
 pub const MPS2_AN500: Board = include!("../../../boards/mcu/mps2-an500/board.rs");
 /// QEMU's `virt` machine, with an RV32IMAC CPU.
 pub const VIRT_RISCV32: Board = include!("../../../boards/mcu/virt-riscv32/board.rs");
+/// The MPS2 AN505, with a Cortex-M33.
+pub const MPS2_AN505: Board = include!("../../../boards/mcu/mps2-an505/board.rs");
+/// The nRF52840 DK.
+pub const NRF52840: Board = include!("../../../boards/mcu/nrf52840/board.rs");
+/// An RP2350 with 4 MB of flash.
+pub const RP2350: Board = include!("../../../boards/mcu/rp2350/board.rs");
 /// All supported boards.
-pub const BOARDS: &[Board] = &[NETDUINOPLUS2, MPS2_AN500, VIRT_RISCV32];
+pub const BOARDS: &[Board] = &[NETDUINOPLUS2, MPS2_AN500, VIRT_RISCV32, MPS2_AN505, NRF52840, RP2350];
 
 /// A flash slot for a bundle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

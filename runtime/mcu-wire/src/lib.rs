@@ -18,6 +18,9 @@ pub mod frame;
 mod list;
 pub mod manifest;
 pub mod message;
+/// The protocol between a board and its gateway. It is not covered by the promise for Rust APIs.
+#[doc(hidden)]
+pub mod node;
 
-pub use board::{BOARDS, Board, MPS2_AN500, NETDUINOPLUS2, SECTOR, Slot, VIRT_RISCV32};
+pub use board::{BOARDS, Board, MPS2_AN500, MPS2_AN505, NETDUINOPLUS2, NRF52840, RP2350, SECTOR, Slot, VIRT_RISCV32};
 pub use list::{List, Ring};

@@ -41,6 +41,10 @@ impl Agent<'_> {
             }
             // Non-urgent state can be rediscovered after a reset, so it is not worth the flash wear.
             Action::Persist { urgency, .. } => pod.is_unsaved |= urgency == Urgency::Soon,
+            Action::Forget { .. } if !pod.is_of_bundle() => {
+                let number = pod.number;
+                self.gateway.forget(number);
+            }
             Action::Forget { .. } => {
                 let number = pod.number;
                 self.forget(number);
@@ -62,7 +66,7 @@ impl Agent<'_> {
                 let (at, role) = (self.running_container(&instance)?, Role::Probe { kind, run, timeout });
                 let container = &self.containers[at];
                 match container.spec.probes.iter().find(|probe| probe.0 == kind as u8)?.1 {
-                    Some(command) => self.spawn(at, role, command, self.probe_region),
+                    Some(command) => self.spawn(at, role, command, self.pods[container.pod].probe_region),
                     None if container.live.as_ref()?.is_ready => self.report(at, role, Ok(())),
                     None => self.report(at, role, Err("guest has not reported ready")),
                 }
@@ -88,7 +92,7 @@ impl Agent<'_> {
     }
 
     fn start(&mut self, instance: InstanceRef) -> Option<()> {
-        if let Err(why) = self.programs {
+        if let Err(why) = self.pods.iter().find(|pod| pod.uid == instance.pod)?.programs {
             self.send_input(Input::StartFailed {
                 instance,
                 reason: "CreateContainerError".into(),
@@ -112,7 +116,16 @@ impl Agent<'_> {
 
     fn spawn(&mut self, container: usize, role: Role, command: Command<'static>, region: usize) {
         let (region, paused) = (Region::new(self.board, &command, region), self.now());
-        let process = Process { container, role, command, region, instance: None, paused_at: paused, deadline: None };
+        let process = Process {
+            container,
+            role,
+            command,
+            region,
+            instance: None,
+            paused_at: paused,
+            deadline: None,
+            caller: Default::default(),
+        };
         if self.processes.push(process).is_err() {
             self.on_process_exit(container, role, (Outcome::Signal(KILL), "too many processes".into()));
         }
@@ -132,7 +145,7 @@ impl Agent<'_> {
     pub(crate) fn remove(&mut self, process: usize) -> (usize, Role) {
         let Process { container, role, instance, .. } = self.processes.remove(process);
         if let Some(instance) = instance {
-            instance.end(self.hardware.processor);
+            self.pods[self.containers[container].pod].has_leaked |= !instance.end(self.hardware.processor);
         }
         (container, role)
     }

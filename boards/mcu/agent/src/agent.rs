@@ -16,12 +16,13 @@ use husk_mcu_wire::manifest::{self, MAX_PODS, Manifest};
 use husk_mcu_wire::message::{NodeEvent, Subject};
 use husk_mcu_wire::{Board, Ring};
 
-use crate::Hardware;
 use crate::engine::{self, Programs};
 use crate::heap::Heap;
+use crate::node::Gateway;
 use crate::pods::{Container, Pod, Process, share};
 use crate::slots::{Slots, UpdateState};
 use crate::state::WriteBudget;
+use crate::{Hardware, NodeHardware};
 
 /// Maximum sleep time in milliseconds. Only the watchdog needs this wake-up: all other deadlines have a timer.
 const MAX_SLEEP_MS: u64 = 1000;
@@ -44,10 +45,11 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
     };
 
     /// Runs the agent. See [`run!`](crate::run).
-    pub fn run(
+    pub fn run<'a>(
         &'static mut self,
         board: &'static Board,
-        hardware: Hardware<'_>,
+        hardware: Hardware<'a>,
+        node_hardware: NodeHardware<'a>,
         heap: &'static mut [u8],
         pool: &'static mut [u8],
     ) -> ! {
@@ -74,9 +76,8 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
                 }),
                 queue: RunQueue::default(),
                 manifest: None,
-                programs: Ok(&[]),
                 engine_heap: 0,
-                probe_region: 0,
+                gateway: Gateway::new(node_hardware),
                 fuel_per_second: 0,
                 slots: Slots::default(),
                 update_state: UpdateState::Settled,
@@ -97,7 +98,7 @@ pub(crate) struct Agent<'a> {
     pub(crate) hardware: Hardware<'a>,
     pub(crate) heap: &'static Heap,
     /// Start address of the memory pool.
-    pool: usize,
+    pub(crate) pool: usize,
     pub(crate) pods: &'static mut VecView<Pod>,
     pub(crate) containers: &'static mut VecView<Container>,
     /// Processes in the order in which they were spawned.
@@ -109,14 +110,13 @@ pub(crate) struct Agent<'a> {
     pub(crate) cached_response: Option<(Subject, usize)>,
     /// The pod state machine of `husk-core`, called "the core" in this crate.
     pub(crate) node: Node,
-    /// CPU run queue. An entry is a container index and the ticket of one of its processes (see `Role::ticket`).
-    pub(crate) queue: RunQueue<(u8, u8)>,
+    /// CPU run queue. An entry is the ticket of a process (see `Role::ticket`).
+    pub(crate) queue: RunQueue<u8>,
     pub(crate) manifest: Option<Manifest<'static>>,
-    pub(crate) programs: Programs,
     /// Number of bytes at the start of the pool that the loaded programs occupy.
     pub(crate) engine_heap: u32,
-    /// Start address of the memory region shared by all probes.
-    pub(crate) probe_region: usize,
+    /// The pods and the calls that a gateway manages.
+    pub(crate) gateway: Gateway<'a>,
     /// Wasmtime fuel that the CPU consumes per second, measured at boot.
     pub(crate) fuel_per_second: u32,
     pub(crate) slots: Slots,
@@ -137,57 +137,92 @@ impl Agent<'_> {
     fn boot(&mut self) {
         self.record_event(NodeEvent::Started(self.hardware.cause));
         self.release_devices(u32::MAX);
-        let Some(bundle) = self.choose_bundle() else { return };
-        self.manifest = Some(bundle.manifest);
-        self.load(&bundle);
-        self.admit(&bundle.manifest);
-        self.restore(&bundle.manifest);
+        let mut used = 0;
+        if let Some(bundle) = self.choose_bundle() {
+            self.manifest = Some(bundle.manifest);
+            let programs = self.load(&bundle);
+            used = self.admit(&bundle.manifest, programs);
+        }
+
+        self.start_node(used);
+        self.restore();
     }
 
     #[inline(never)]
-    fn load(&mut self, bundle: &Bundle<'static>) {
+    fn load(&mut self, bundle: &Bundle<'static>) -> Programs {
         let end = self.pool + self.board.pool;
         // SAFETY: the signature was verified. Nothing is allocated from this heap afterwards, and admission assigns
         // only its unused part.
-        unsafe {
+        let programs = unsafe {
             let heap = Heap::at(self.pool..end);
-            self.programs = engine::load(self.board, bundle, self.hardware.processor, heap);
+            let programs = engine::load(self.board, bundle, self.hardware.processor, heap);
             self.engine_heap = heap.peak.get() as u32;
-        }
-        self.calibrate(
-            &bundle.manifest.calibration,
-            self.pool + Admission::new(self.board, self.engine_heap).end()..end,
-        );
+            programs
+        };
+
+        let free = self.pool + Admission::new(self.board, self.engine_heap).end()..end;
+        self.calibrate(programs, &bundle.manifest.calibration, free);
+        programs
     }
 
+    /// Admits the pods of the bundle. Returns the number of bytes of the pool that the bundle takes.
     #[inline(never)]
-    fn admit(&mut self, manifest: &Manifest<'static>) {
-        let (mut admission, pool) = (Admission::new(self.board, self.engine_heap), self.pool);
-        // SAFETY: admission assigns each part of the pool only once.
-        let ring =
-            |at: Range<usize>| Ring::new(unsafe { core::slice::from_raw_parts_mut((pool + at.start) as _, at.len()) });
-        // Admission has checked the table capacities, so these pushes cannot fail.
-        for (number, pod_entry) in manifest.pods.iter().take(MAX_PODS).enumerate() {
-            let (pod, first) = (self.pods.len(), self.containers.len());
-            let admitted = admission.admit(&pod_entry, &mut |spec, places| {
-                let (number, regions) =
-                    ((self.containers.len() - first) as u8, (pool + places.own, pool + places.hooks));
-                let (log, mailbox) = (ring(places.log), ring(places.mailbox));
-                let _ = self.containers.push(Container { pod, number, spec, regions, log, mailbox, live: None });
-            });
-            if admitted.is_ok() {
-                let uid = manifest::uid(self.slots.generation, number).as_str().into();
-                let share = self.queue.add_pod(self.now(), share(pod_entry.cpu));
-                let number = number as u8;
-                let _ = self.pods.push(Pod { number, uid, share, revision: 0, is_unsaved: false, is_urgent: false });
-            }
+    fn admit(&mut self, manifest: &Manifest<'static>, programs: Programs) -> usize {
+        let mut admission = Admission::new(self.board, self.engine_heap);
+        for (number, entry) in manifest.pods.iter().take(MAX_PODS).enumerate() {
+            let uid = manifest::uid(self.slots.generation, number);
+            // SAFETY: nothing else uses the pool yet.
+            unsafe { self.add_pod(&mut admission, self.pool, (number as u8, &uid), &entry, programs) };
         }
-        self.probe_region = pool + admission.end();
+
+        self.pods.iter_mut().for_each(|pod| pod.probe_region = self.pool + admission.end());
+        admission.memory()
+    }
+
+    /// Enters a pod into the tables, if it is admitted. The core does not know it yet.
+    ///
+    /// # Safety
+    /// The memory that `admission` assigns, from the address `base` on, must be reserved for the pod.
+    #[inline(never)]
+    pub(crate) unsafe fn add_pod(
+        &mut self,
+        admission: &mut Admission,
+        base: usize,
+        (number, uid): (u8, &str),
+        entry: &manifest::Pod<'static>,
+        programs: Programs,
+    ) {
+        // SAFETY: admission assigns each part of the memory only once.
+        let ring =
+            |at: Range<usize>| Ring::new(unsafe { core::slice::from_raw_parts_mut((base + at.start) as _, at.len()) });
+        let (pod, first) = (self.pods.len(), self.containers.len());
+
+        // The capacities of the tables have been checked, so these pushes cannot fail.
+        let admitted = admission.admit(entry, &mut |spec, places| {
+            let (number, regions) = ((self.containers.len() - first) as u8, (base + places.own, base + places.hooks));
+            let (log, mailbox) = (ring(places.log), ring(places.mailbox));
+            let _ = self.containers.push(Container { pod, number, spec, regions, log, mailbox, live: None });
+        });
+        if admitted.is_ok() {
+            let share = self.queue.add_pod(self.now(), share(entry.cpu));
+            let _ = self.pods.push(Pod {
+                number,
+                uid: uid.into(),
+                spec: entry.spec,
+                programs,
+                probe_region: base + admission.end(),
+                share,
+                revision: 0,
+                is_unsaved: false,
+                is_urgent: false,
+                has_leaked: false,
+            });
+        }
     }
 
     /// Passes the pods to the core: first those with a saved record, then those without one (TERM-11).
     #[inline(never)]
-    fn restore(&mut self, manifest: &Manifest<'_>) {
+    fn restore(&mut self) {
         let mut pods: Vec<usize> = (0..self.pods.len()).collect();
         pods.retain(|pod| !self.slots.is_deleted(self.pods[*pod].number));
         let records: Vec<_> = pods.iter().filter_map(|pod| self.read_record(*pod)).collect();
@@ -198,17 +233,22 @@ impl Agent<'_> {
         }
         for pod in pods {
             self.execute_actions();
-            self.create(pod, manifest);
+            self.create(pod);
         }
     }
 
+    /// Passes a pod to the core, unless that has it already.
     #[inline(never)]
-    fn create(&mut self, pod: usize, manifest: &Manifest<'_>) {
-        let Pod { number, uid, .. } = &self.pods[pod];
-        let is_new = self.node.status(uid).is_none() && !self.slots.is_deleted(*number);
-        let pod_entry = manifest.pods.iter().nth((*number).into()).filter(|_| is_new);
-        if let Some(Ok((meta, spec))) = pod_entry.map(|pod| postcard::from_bytes::<(PodMeta, Box<PodSpec>)>(pod.spec)) {
-            self.send_input(Input::Applied { meta: PodMeta { uid: (*uid.0).into(), ..meta }, spec });
+    pub(crate) fn create(&mut self, pod: usize) {
+        let pod = &self.pods[pod];
+        let is_new = self.node.status(&pod.uid).is_none() && !self.slots.is_deleted(pod.number);
+        if is_new && let Some((mut meta, spec)) = decode_spec(pod.spec) {
+            meta.uid = (*pod.uid.0).into();
+            // Only the gateway knows the name of a pod in a place.
+            if !pod.is_of_bundle() {
+                meta.name.clone_from(&meta.uid);
+            }
+            self.send_input(Input::Applied { meta, spec });
         }
     }
 
@@ -221,6 +261,7 @@ impl Agent<'_> {
                 // Ignore requests for as long as the last response took to send, unless the guests are idle.
                 ignore_requests_until = self.listen(&mut reader) + self.hardware.clock.now();
             }
+            self.tend_node();
             let now = self.now();
             if self.node.next_wake().is_some_and(|due| due <= now) {
                 self.node.advance(now);
@@ -241,7 +282,8 @@ impl Agent<'_> {
     fn sleep(&mut self, until: Option<Instant>) {
         let clock = &mut self.hardware.clock;
         let before = clock.now();
-        clock.sleep_until(until.map_or(u64::MAX, millis).saturating_sub(self.booted).min(before + MAX_SLEEP_MS));
+        let latest = before + self.gateway.poll_interval().unwrap_or(MAX_SLEEP_MS);
+        clock.sleep_until(until.map_or(u64::MAX, millis).saturating_sub(self.booted).min(latest));
         self.slept += clock.now() - before;
     }
 
@@ -275,6 +317,11 @@ impl Agent<'_> {
             self.events.push(bytes);
         }
     }
+}
+
+#[inline(never)]
+pub(crate) fn decode_spec(bytes: &[u8]) -> Option<(PodMeta, Box<PodSpec>)> {
+    postcard::from_bytes(bytes).ok()
 }
 
 /// Converts to milliseconds, rounding up so that a sleep never ends early.

@@ -11,7 +11,7 @@ use husk_mcu_wire::message::Line;
 
 use crate::agent::{Agent, millis};
 use crate::devices;
-use crate::instance::{HostCall, Termination};
+use crate::instance::{HostCall, Import, Termination};
 use crate::memory::{BadAddress, Memory};
 use crate::pods::Role;
 
@@ -47,15 +47,22 @@ impl Agent<'_> {
         })
     }
 
-    fn try_to_serve(&mut self, process: usize) -> Result<CallResult, BadAddress> {
+    fn try_to_serve(&mut self, index: usize) -> Result<CallResult, BadAddress> {
         let now = self.now();
-        let process = &mut self.processes[process];
+        let process = &mut self.processes[index];
         let container = &mut self.containers[process.container];
         let pending = process.instance.as_ref().and_then(|instance| instance.shared.pending_call);
         let (Some(instance), Some(live), Some(pending)) = (&mut process.instance, &mut container.live, pending) else {
             return Ok(CallResult::Waits(None));
         };
         let HostCall { call, arguments: [a, b, c, d], wide } = pending;
+        #[cfg_attr(not(feature = "node"), expect(clippy::infallible_destructuring_match))]
+        let call = match call {
+            Import::Own(call) => call,
+            #[cfg(feature = "node")]
+            Import::Net(_) => return self.wait_for_gateway(index),
+        };
+
         let (mut memory, is_main) = (instance.memory(), process.role == Role::Main);
         let on_timeout = |answer| match u64::try_from(wide)
             .ok()

@@ -1,5 +1,4 @@
-//! The wasmtime engine and the modules of a bundle. Modules are loaded once, in place in flash, and kept until the
-//! board is reset.
+//! The wasmtime engine and its modules, which are loaded in place in flash.
 
 use alloc::boxed::Box;
 use alloc::string::ToString as _;
@@ -8,11 +7,10 @@ use alloc::vec::Vec;
 
 use husk_mcu_wire::Board;
 use husk_mcu_wire::bundle::Bundle;
-use husk_mcu_wire::call::Call;
 use wasmtime::{Config, Engine, ExternType, InstancePre, Linker, Module, WasmFeatures};
 
 use crate::heap::Heap;
-use crate::instance::{self, RegionProvider};
+use crate::instance::{self, Import, RegionProvider};
 use crate::{Processor, fuel};
 
 /// A module with its imports resolved.
@@ -34,23 +32,36 @@ pub(crate) unsafe fn load(
     let mut loaded = Err("not enough engine memory to load the bundle's modules");
     // SAFETY: guaranteed by the caller. Nothing points into the heap unless the work completed.
     let _ = unsafe {
-        let mut work = || loaded = programs(board, bundle).map_err(|error| &*error.root_cause().to_string().leak());
+        let mut work = || {
+            let modules = bundle.manifest.modules.iter().map(|module| bundle.code(module).unwrap_or_default());
+            let linked = link(board, fuel::is_required(&bundle.manifest), modules.clone().count(), &mut { modules });
+            loaded = linked.map(|all| &*all.leak()).map_err(|error| &*error.root_cause().to_string().leak());
+        };
         heap.within(|| processor.attempt(None, &mut work))
     };
     loaded
 }
 
-unsafe fn programs(board: &Board, bundle: &Bundle<'static>) -> wasmtime::Result<&'static [Program]> {
-    let engine = engine(board, fuel::is_required(&bundle.manifest))?;
-    let mut programs = Vec::with_capacity(bundle.manifest.modules.iter().count());
-    for module in bundle.manifest.modules.iter() {
+/// Loads the code of `count` modules into a new engine.
+///
+/// # Safety
+/// The code must be trusted, and must not change until the result is dropped.
+pub(crate) unsafe fn link(
+    board: &Board,
+    consume_fuel: bool,
+    count: usize,
+    modules: &mut dyn Iterator<Item = &'static [u8]>,
+) -> wasmtime::Result<Vec<Program>> {
+    let engine = engine(board, consume_fuel)?;
+    let mut programs = Vec::with_capacity(count);
+    for code in modules {
         // SAFETY: guaranteed by the caller.
-        let module = unsafe { Module::deserialize_raw(&engine, bundle.code(module).unwrap_or_default().into())? };
+        let module = unsafe { Module::deserialize_raw(&engine, code.into())? };
         // Use one linker per module, so that the next module can reuse its memory.
         let mut linker = Linker::new(&engine);
         linker.allow_shadowing(true);
         for import in module.imports() {
-            let Some((call, _)) = Call::named(import.module(), import.name()) else { continue };
+            let Some(call) = Import::named(import.module(), import.name()) else { continue };
             if let ExternType::Func(ty) = import.ty() {
                 linker.func_new_async(import.module(), import.name(), ty, move |caller, arguments, results| {
                     Box::new(instance::host_call(call, caller, arguments, results))
@@ -59,7 +70,7 @@ unsafe fn programs(board: &Board, bundle: &Bundle<'static>) -> wasmtime::Result<
         }
         programs.push(linker.instantiate_pre(&module)?);
     }
-    Ok(programs.leak())
+    Ok(programs)
 }
 
 /// Creates an engine with the settings that `husk-mcu-host` compiles for. Code compiled with other settings is

@@ -2,7 +2,9 @@
 
 use core::ops::Range;
 
+use husk_mcu_wire::frame::MAX_FRAME;
 use husk_mcu_wire::message::Cause;
+use husk_mcu_wire::node::Identity;
 
 use crate::Peripheral;
 
@@ -22,6 +24,39 @@ pub struct Hardware<'a> {
     pub watchdog: &'a mut dyn Watchdog,
     /// Peripherals, in the order of [`Board::devices`](husk_mcu_wire::Board::devices).
     pub devices: &'a mut [Peripheral<'a>],
+}
+
+/// The further hardware of a board whose agent has the feature `node`.
+#[derive(Default)]
+pub struct NodeHardware<'a> {
+    /// A second way to the gateway, besides the console.
+    pub uplink: Option<&'a mut dyn Uplink>,
+    /// The boot loader.
+    pub loader: Option<&'a mut dyn Loader>,
+}
+
+/// An authenticated connection to the gateway. It has no interrupt, so the agent polls it. Times are in milliseconds.
+pub trait Uplink {
+    /// Begins to connect. `boot` is a number that this device has never used before.
+    fn start(&mut self, identity: &Identity, boot: u32);
+
+    /// Does the pending work, and returns the length of the frame that it has stored, if one has arrived.
+    fn receive(&mut self, now: u64, frame: &mut [u8; MAX_FRAME]) -> Option<usize>;
+
+    /// Sends a frame, or drops it.
+    fn send(&mut self, now: u64, frame: &[u8]);
+}
+
+/// The state of a boot loader that swaps the [firmware areas](husk_mcu_wire::node::FirmwareAreas).
+pub trait Loader {
+    /// Returns whether the next boot would return to the previous firmware.
+    fn is_on_trial(&mut self, flash: &mut dyn Flash) -> bool;
+
+    /// Makes the next boot try the staged firmware.
+    fn try_staged(&mut self, flash: &mut dyn Flash) -> Result<(), FlashError>;
+
+    /// Keeps the running firmware.
+    fn commit(&mut self, flash: &mut dyn Flash) -> Result<(), FlashError>;
 }
 
 /// Fault handling and reset.

@@ -36,6 +36,12 @@ impl Heap {
         }
     }
 
+    /// Returns the number of bytes that are not allocated.
+    #[cfg(feature = "node")]
+    pub(crate) fn free(&self) -> usize {
+        self.blocks.free()
+    }
+
     /// Runs `work` with this heap as the global allocator.
     pub(crate) fn within<T>(&'static self, work: impl FnOnce() -> T) -> T {
         let before = CURRENT.0.swap(core::ptr::from_ref(self).cast_mut(), Relaxed);

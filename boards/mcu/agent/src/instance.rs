@@ -29,10 +29,30 @@ const CANARY: u32 = 0x6875_736b;
 /// Outcome of an instance, with a message if it did not exit by itself.
 pub(crate) type Termination = (Outcome, String);
 
+/// A function that a guest imports.
+#[derive(Clone, Copy)]
+pub(crate) enum Import {
+    /// The board performs it.
+    Own(Call),
+    /// The gateway performs it.
+    #[cfg(feature = "node")]
+    Net(husk_mcu_wire::node::net::Function),
+}
+
+impl Import {
+    pub(crate) fn named(module: &str, name: &str) -> Option<Self> {
+        #[cfg(feature = "node")]
+        if let Some((function, _)) = husk_mcu_wire::node::net::Function::named(module, name) {
+            return Some(Self::Net(function));
+        }
+        Call::named(module, name).map(|(call, _)| Self::Own(call))
+    }
+}
+
 /// A host call made by a guest.
 #[derive(Clone, Copy)]
 pub(crate) struct HostCall {
-    pub(crate) call: Call,
+    pub(crate) call: Import,
     pub(crate) arguments: [u32; 4],
     /// The 64-bit argument, if the call has one.
     pub(crate) wide: i64,
@@ -129,9 +149,11 @@ impl Instance {
         core::mem::replace(&mut self.fuel, left) - left
     }
 
-    /// Terminates the instance, wherever it is suspended.
-    pub(crate) fn end(mut self, processor: &dyn Processor) {
-        let _ = self.enter(processor, &mut |future| drop(future.take().map(ManuallyDrop::into_inner)));
+    /// Terminates the instance, wherever it is suspended. Returns whether it has released its program, which it cannot
+    /// after a fault.
+    pub(crate) fn end(mut self, processor: &dyn Processor) -> bool {
+        self.future.is_some()
+            && self.enter(processor, &mut |future| drop(future.take().map(ManuallyDrop::into_inner))).is_ok()
     }
 
     pub(crate) fn memory(&mut self) -> Memory<'_> {
@@ -193,7 +215,7 @@ async fn run_guest(program: &Program, function: &str, fuel: u64, slice: u32) -> 
 
 /// Implements every import: passes the call to the main loop and yields until it is served.
 pub(crate) async fn host_call(
-    call: Call,
+    call: Import,
     caller: Caller<'_, RegionProvider>,
     params: &[Val],
     results: &mut [Val],

@@ -25,6 +25,8 @@ mod hardware;
 mod heap;
 mod instance;
 mod memory;
+#[cfg_attr(not(feature = "node"), path = "node/absent.rs")]
+mod node;
 mod pods;
 mod requests;
 mod scheduler;
@@ -36,13 +38,18 @@ pub use agent::Tables;
 pub use compat::Device;
 pub use devices::{Bus, Peripheral};
 pub use hardware::{Clock, Console, Flash, FlashError, Hardware, Processor, Watchdog};
+#[doc(hidden)]
+pub use hardware::{Loader, NodeHardware, Uplink};
 pub use husk_mcu_wire as wire;
 
 /// Runs the agent for a [`Board`](wire::Board) on the given [`Hardware`] and never returns. All its memory is static,
 /// so the link fails if the board has too little.
 #[macro_export]
 macro_rules! run {
-    ($board:expr, $hardware:expr) => {{
+    ($board:expr, $hardware:expr) => {
+        $crate::run!($board, $hardware, $crate::NodeHardware::default())
+    };
+    ($board:expr, $hardware:expr, $node:expr) => {{
         const B: &$crate::wire::Board = &$board;
         #[repr(align(128))]
         struct Pool([u8; B.pool]);
@@ -55,7 +62,8 @@ macro_rules! run {
             { B.record + B.event_ring },
         > = $crate::Tables::EMPTY;
         let (tables, heap, pool, hardware) = (&raw mut TABLES, &raw mut HEAP, &raw mut POOL, $hardware);
+        let node = $node;
         // SAFETY: no other code can name these statics, and this call never returns.
-        unsafe { (*tables).run(B, hardware, &mut *heap, &mut (*pool).0) }
+        unsafe { (*tables).run(B, hardware, node, &mut *heap, &mut (*pool).0) }
     }};
 }

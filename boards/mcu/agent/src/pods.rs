@@ -10,12 +10,19 @@ use husk_mcu_wire::Ring;
 use husk_mcu_wire::admission::Region;
 use husk_mcu_wire::manifest::{self, Command, Cpu};
 
+use crate::engine::Programs;
 use crate::instance::Instance;
+use crate::node::Caller;
 
 /// An admitted pod.
 pub(crate) struct Pod {
-    /// Index of the pod in the manifest.
+    /// Index of the pod in the manifest, or from `MAX_PODS` on, that of its place.
     pub(crate) number: u8,
+    /// The encoded metadata and spec for the core.
+    pub(crate) spec: &'static [u8],
+    pub(crate) programs: Programs,
+    /// Start address of the memory region for its probes, which the pods of the bundle share.
+    pub(crate) probe_region: usize,
     pub(crate) uid: PodUid,
     /// Handle of the pod in the CPU run queue.
     pub(crate) share: cpu::Pod,
@@ -25,6 +32,15 @@ pub(crate) struct Pod {
     pub(crate) is_unsaved: bool,
     /// Whether the record must be written before the next guest instruction, regardless of the write budget.
     pub(crate) is_urgent: bool,
+    /// Whether an instance has ended in a fault, and still holds its program.
+    pub(crate) has_leaked: bool,
+}
+
+impl Pod {
+    /// Returns whether the pod belongs to the bundle. Such a pod keeps its index until the next reset.
+    pub(crate) fn is_of_bundle(&self) -> bool {
+        usize::from(self.number) < manifest::MAX_PODS
+    }
 }
 
 /// A container of an admitted pod.
@@ -67,6 +83,8 @@ pub(crate) struct Process {
     pub(crate) paused_at: Instant,
     /// Deadline of a probe. The timeout starts when the probe gets its memory region.
     pub(crate) deadline: Option<Instant>,
+    #[cfg_attr(not(feature = "node"), expect(dead_code))]
+    pub(crate) caller: Caller,
 }
 
 /// The purpose of a process.

@@ -4,7 +4,7 @@
 use husk_core::Input;
 use husk_mcu_wire::Ring;
 use husk_mcu_wire::admission::Admission;
-use husk_mcu_wire::frame::{self, MAX_FRAME, MAX_PART, Reader};
+use husk_mcu_wire::frame::{self, Frame, MAX_FRAME, MAX_PART, Reader};
 use husk_mcu_wire::manifest::{MAX_PODS, Manifest};
 use husk_mcu_wire::message::{Cause, PodAdmissionState, Refusal, Request, Response, Running, Subject, Summary, Usage};
 
@@ -20,25 +20,40 @@ impl Agent<'_> {
         for _ in 0..MAX_FRAME {
             let Some(byte) = self.hardware.console.read() else { break };
             if let Some(frame) = reader.feed(byte) {
-                return self.answer(frame.sequence, frame.read());
+                return self.answer(frame);
             }
         }
         0
     }
 
     #[inline(never)]
-    fn answer(&mut self, sequence: u16, request: Option<Request<'_>>) -> u64 {
-        let response = request.ok_or(Refusal::NotUnderstood).and_then(|request| self.respond(request));
+    fn answer(&mut self, frame: Frame<'_>) -> u64 {
         let mut line = [0; MAX_FRAME];
-        let bytes = frame::write(sequence, &response.unwrap_or_else(Response::Refused), &mut line);
+        let bytes = self.response_to(frame, &mut line);
         let start = self.hardware.clock.now();
         for byte in bytes.unwrap_or_default() {
             self.hardware.console.write(*byte);
         }
-        if let Some(Request::Reset) = request {
+        self.finish_request(frame);
+        self.hardware.clock.now() - start
+    }
+
+    /// Handles a request, and returns the frame of its response.
+    pub(crate) fn response_to<'a>(&mut self, frame: Frame<'_>, line: &'a mut [u8; MAX_FRAME]) -> Option<&'a [u8]> {
+        #[cfg(feature = "node")]
+        if frame.version == husk_mcu_wire::node::VERSION {
+            return self.response_to_gateway(frame, line);
+        }
+
+        let response = frame.read().ok_or(Refusal::NotUnderstood).and_then(|request| self.respond(request));
+        frame::write(frame.sequence, &response.unwrap_or_else(Response::Refused), line)
+    }
+
+    /// Does the part of a request that must follow its response.
+    pub(crate) fn finish_request(&mut self, frame: Frame<'_>) {
+        if let Some(Request::Reset) = frame.read() {
             self.reset(Cause::Requested);
         }
-        self.hardware.clock.now() - start
     }
 
     fn respond(&mut self, request: Request<'_>) -> Result<Response<'_>, Refusal> {
@@ -77,7 +92,8 @@ impl Agent<'_> {
         self.pods.iter().find(|pod| pod.number == number).ok_or(Refusal::NotFound)
     }
 
-    /// Returns the serialized Pod object that the bundle contains for pod `number`.
+    /// Returns the serialized Pod object that the bundle contains for pod `number`. The pods in places are not among
+    /// them, so only their gateway can delete those.
     fn object(&self, number: u8) -> Result<&'static [u8], Refusal> {
         let pod = self.manifest.and_then(|manifest| manifest.pods.iter().take(MAX_PODS).nth(number.into()));
         pod.map(|pod| pod.object).ok_or(Refusal::NotFound)
@@ -89,7 +105,7 @@ impl Agent<'_> {
     fn read(&mut self, subject: Subject, is_first_part: bool) -> Result<&[u8], Refusal> {
         let tail = |ring: &Ring<'_>, buffer| write(&(ring.gone(), ring.bytes()), buffer);
         let written = match (subject, self.cached_response.take()) {
-            (Subject::Object(pod), _) => return self.object(pod),
+            (Subject::Object(pod), _) => return self.gateway.object(pod).map_or_else(|| self.object(pod), Ok),
             (_, cached) if !is_first_part => {
                 Some(cached.filter(|cached| cached.0 == subject).ok_or(Refusal::Interrupted)?.1)
             }

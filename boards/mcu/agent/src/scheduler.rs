@@ -8,13 +8,15 @@ use core::time::Duration;
 
 use husk_core::Instant;
 use husk_core::cpu::Turn;
+use husk_core::io::{Outcome, Trap};
 use husk_mcu_wire::admission::Region;
 use husk_mcu_wire::manifest::Command;
 
 use crate::agent::Agent;
 use crate::calls::CallResult;
+use crate::engine::Programs;
 use crate::instance::Instance;
-use crate::pods::{Process, Role};
+use crate::pods::{Container, Process, Role};
 
 /// Fuel per slice, after which the agent regains control: 50,000 to 130,000 instructions on a Cortex-M4.
 const SLICE_FUEL: u32 = 5000;
@@ -25,10 +27,11 @@ const CALIBRATION_MS: u64 = 50;
 
 impl Agent<'_> {
     /// Measures the fuel consumed per second, using memory that is not yet assigned.
-    pub(crate) fn calibrate(&mut self, command: &Command<'static>, free: Range<usize>) {
+    pub(crate) fn calibrate(&mut self, programs: Programs, command: &Command<'static>, free: Range<usize>) {
         let region = Some(Region::new(self.board, command, free.start)).filter(|region| region.stack.end <= free.end);
         // SAFETY: the region is unassigned.
-        let Some(mut instance) = region.and_then(|region| unsafe { self.instantiate(command, region, None) }) else {
+        let Some(mut instance) = region.and_then(|region| unsafe { self.instantiate(programs, command, region, None) })
+        else {
             return;
         };
         let (processor, clock) = (self.hardware.processor, &self.hardware.clock);
@@ -47,8 +50,14 @@ impl Agent<'_> {
 
     /// # Safety
     /// The region must not be used by anything else.
-    unsafe fn instantiate(&self, command: &Command<'static>, region: Region, fuel: Option<u64>) -> Option<Instance> {
-        let entry = (self.programs.ok()?.get(usize::from(command.module))?, command.function);
+    unsafe fn instantiate(
+        &self,
+        programs: Programs,
+        command: &Command<'static>,
+        region: Region,
+        fuel: Option<u64>,
+    ) -> Option<Instance> {
+        let entry = (programs.ok()?.get(usize::from(command.module))?, command.function);
         // SAFETY: guaranteed by the caller.
         Some(unsafe { Instance::new(self.hardware.processor, entry, region, (fuel.unwrap_or(u64::MAX), SLICE_FUEL)) })
     }
@@ -88,15 +97,22 @@ impl Agent<'_> {
         if self.processes[..process_index].iter().any(|earlier| earlier.region.overlaps(region)) {
             return CallResult::Waits(None);
         }
+        let container = &self.containers[*container];
+        let programs = self.pods[container.pod].programs;
+
         // SAFETY: no earlier process holds the region, and later ones wait.
-        let instance = unsafe { self.instantiate(command, region.clone(), self.containers[*container].spec.fuel) };
+        let instance = unsafe { self.instantiate(programs, command, region.clone(), container.spec.fuel) };
+        if instance.is_none() {
+            return CallResult::Ended((Outcome::Trap(Trap::Fault), "no such module".into()));
+        }
+
         let deadline = if let Role::Probe { timeout, .. } = role { Some(self.now() + *timeout) } else { None };
         let process = &mut self.processes[process_index];
         (process.instance, process.deadline) = (instance, deadline);
         CallResult::Answered(0)
     }
 
-    fn enqueue(&mut self, process_index: usize, answer: i32) {
+    pub(crate) fn enqueue(&mut self, process_index: usize, answer: i32) {
         let now = self.now();
         let process = &mut self.processes[process_index];
         if let (Some(instance), Some(live)) = (&mut process.instance, &mut self.containers[process.container].live) {
@@ -104,7 +120,7 @@ impl Agent<'_> {
             let ticket = process.role.ticket();
             if live.queued & ticket == 0 {
                 live.queued |= ticket;
-                self.queue.wait(now, live.share, (process.container as u8, ticket));
+                self.queue.wait(now, live.share, ticket);
             }
         }
     }
@@ -113,9 +129,12 @@ impl Agent<'_> {
     #[inline(never)]
     pub(crate) fn run_slice(&mut self) -> bool {
         let start = self.now();
-        let Some(Turn { member, task: (container, ticket) }) = self.queue.next(start) else { return false };
-        self.containers[usize::from(container)].live.iter_mut().for_each(|live| live.queued &= !ticket);
-        let has_ticket = |process: &Process| (process.container, process.role.ticket()) == (container.into(), ticket);
+        let Some(Turn { member, task: ticket }) = self.queue.next(start) else { return false };
+        let is_member = |container: &Container| container.live.as_ref().is_some_and(|live| live.share == member);
+        let Some(container) = self.containers.iter().position(is_member) else { return true };
+
+        self.containers[container].live.iter_mut().for_each(|live| live.queued &= !ticket);
+        let has_ticket = |process: &Process| (process.container, process.role.ticket()) == (container, ticket);
         let Some(process_index) = self.processes.iter().position(has_ticket) else { return true };
         let Some(instance) = &mut self.processes[process_index].instance else { return true };
         let (consumed, has_pending_call) =

@@ -48,7 +48,7 @@ pub(crate) enum UpdateState {
 
 impl Slots {
     pub(crate) fn is_deleted(&self, pod: u8) -> bool {
-        self.deleted[self.active as usize] >> pod & 1 == 1
+        self.deleted[self.active as usize].unbounded_shr(pod.into()) & 1 == 1
     }
 
     fn switched(self, trial: Trial) -> Self {
@@ -149,7 +149,7 @@ impl Agent<'_> {
         let needs_trial = ready_within > 0 && self.manifest.is_some();
         let mut next = self.slots.switched(if needs_trial { Trial::Due(ready_within) } else { Trial::None });
         next.deleted[next.active as usize] = 0;
-        for pod in self.pods.iter().filter(|pod| self.node.deletion(&pod.uid).is_some()) {
+        for pod in self.pods.iter().filter(|pod| pod.is_of_bundle() && self.node.deletion(&pod.uid).is_some()) {
             next.deleted[self.slots.active as usize] |= 1 << pod.number;
         }
         self.save_slots(next)?;
@@ -196,7 +196,8 @@ impl Agent<'_> {
     }
 
     fn is_ready(&self) -> bool {
-        let ready = self.pods.iter().filter_map(|pod| self.node.status(&pod.uid)).filter(|status| {
+        let of_bundle = self.pods.iter().filter(|pod| pod.is_of_bundle());
+        let ready = of_bundle.filter_map(|pod| self.node.status(&pod.uid)).filter(|status| {
             status.phase == Phase::Succeeded
                 || status.conditions.iter().any(|it| it.kind == reasons::READY && it.status == ConditionStatus::True)
         });
@@ -204,7 +205,7 @@ impl Agent<'_> {
         self.manifest.is_some_and(|manifest| ready.count() + deleted == manifest.pods.iter().count())
     }
 
-    fn shut_down_for_update(&mut self) {
+    pub(crate) fn shut_down_for_update(&mut self) {
         (self.update_state, self.upload) = (UpdateState::ShuttingDown, None);
         for at in 0..self.pods.len() {
             self.send_input(Input::DeleteRequested { pod: self.pods[at].uid.clone(), grace_seconds: None });

@@ -18,7 +18,7 @@ use crate::pods::Pod;
 use crate::slots::{Slots, UpdateState};
 use crate::{Flash, FlashError, Watchdog};
 
-/// Log key of [`Slots`]. The key of a pod record is the pod's index among the admitted pods.
+/// Log key of [`Slots`].
 const SLOTS: u8 = u8::MAX;
 
 /// Sustained write rate in bytes per second. At this rate, two sectors rated for 10,000 erase cycles each last ten
@@ -35,7 +35,7 @@ pub(crate) struct WriteBudget {
     /// Time in milliseconds at which all writes so far would have completed at [`RATE`].
     drained_at: u64,
     /// Index of the pod to check first. It rotates so that a crash-looping pod cannot consume the whole budget.
-    next: usize,
+    pub(crate) next: usize,
 }
 
 impl WriteBudget {
@@ -77,17 +77,22 @@ impl Agent<'_> {
     fn save_record(&mut self, pod: usize) {
         (self.pods[pod].is_unsaved, self.pods[pod].is_urgent, self.write_budget.next) = (false, false, pod + 1);
         let Pod { uid, number, .. } = &self.pods[pod];
-        if !self.slots.is_deleted(*number) {
+        if !self.slots.is_deleted(*number) && !self.gateway.is_removed(*number) {
             let uid = uid.clone();
-            let _ = self.store(pod as u8, &|node, buffer| node.write_record(&uid, buffer));
+            let _ = self.store(self.record_key(pod), &|node, buffer| node.write_record(&uid, buffer));
         }
     }
 
     #[inline(never)]
     pub(crate) fn read_record(&mut self, pod: usize) -> Option<Box<PodRecord>> {
-        let record = PodRecord::from_bytes(self.fetch(pod as u8)?).ok().map(Box::new)?;
+        let record = PodRecord::from_bytes(self.fetch(self.record_key(pod))?).ok().map(Box::new)?;
         // Ignore a record left by a previous bundle.
         (*record.uid() == self.pods[pod].uid).then_some(record)
+    }
+
+    /// Returns the log key of a pod's record: its index among the admitted pods of the bundle, or else its number.
+    fn record_key(&self, pod: usize) -> u8 {
+        if self.pods[pod].is_of_bundle() { pod as u8 } else { self.pods[pod].number }
     }
 
     pub(crate) fn save_slots(&mut self, slots: Slots) -> Result<(), FlashError> {
@@ -99,13 +104,13 @@ impl Agent<'_> {
     }
 
     #[inline(never)]
-    fn fetch(&mut self, key: u8) -> Option<&[u8]> {
+    pub(crate) fn fetch(&mut self, key: u8) -> Option<&[u8]> {
         let (mut log, scratch, _) = self.log();
         block_on(log.fetch_item(scratch, &key)).ok()?
     }
 
     /// Stores a value. If the log is corrupt or full, erases it and rewrites all state.
-    fn store(&mut self, key: u8, value: Write<'_>) -> Result<(), FlashError> {
+    pub(crate) fn store(&mut self, key: u8, value: Write<'_>) -> Result<(), FlashError> {
         let Err(error) = self.append(key, value) else { return Ok(()) };
         self.record_event(NodeEvent::StateFailed);
         if !matches!(error, Error::Corrupted { .. } | Error::FullStorage) {
@@ -114,13 +119,14 @@ impl Agent<'_> {
         let slots = self.slots;
         block_on(self.log().0.erase_all())
             .and_then(|()| self.append(SLOTS, &|_, buffer| write(&slots, buffer)))
+            .and_then(|()| self.rewrite_table())
             .and_then(|()| self.append(key, value))
             .map(|()| self.pods.iter_mut().for_each(|pod| pod.is_unsaved = true))
             .map_err(|_| FlashError)
     }
 
     #[inline(never)]
-    fn append(&mut self, key: u8, value: Write<'_>) -> Result<(), Error<NorFlashErrorKind>> {
+    pub(crate) fn append(&mut self, key: u8, value: Write<'_>) -> Result<(), Error<NorFlashErrorKind>> {
         let (mut log, scratch, node) = self.log();
         let stored = block_on(log.store_item(scratch, &key, &DirectValue(value, node)));
         let bytes = log.flash().written;
@@ -140,7 +146,7 @@ impl Agent<'_> {
 }
 
 type Log<'a> = MapStorage<u8, Sectors<'a>, Cache<Uncached, Uncached, ArrayKeyPointers<u8, { MAX_PODS + 1 }>, u8>>;
-type Write<'a> = &'a dyn Fn(&Node, &mut [u8]) -> Option<usize>;
+pub(crate) type Write<'a> = &'a dyn Fn(&Node, &mut [u8]) -> Option<usize>;
 
 /// A value that is serialized directly into the log's buffer.
 struct DirectValue<'a>(Write<'a>, &'a Node);

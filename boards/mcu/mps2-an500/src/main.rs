@@ -4,8 +4,9 @@
 #![no_main]
 
 use cortex_m_rt::{entry, exception};
-use husk_mcu::Console;
 use husk_mcu::wire::MPS2_AN500;
+use husk_mcu::{Console, NodeHardware};
+use husk_mcu_rt::ethernet::{Buffers, Ethernet, Lan9118};
 use husk_mcu_rt::{Register, arch, run_emulated};
 
 const HERTZ: u32 = 25_000_000;
@@ -43,9 +44,14 @@ unsafe fn DefaultHandler(_: i16) {
 
 #[entry]
 fn main() -> ! {
+    static mut BUFFERS: Buffers<'static> = Buffers::EMPTY;
+
     arch::start(HERTZ, UART0_RECEIVED);
     DIVIDER.write(HERTZ / 115_200);
     // Enable the transmitter, the receiver and the receive interrupt.
     CONTROL.write(0b1011);
-    run_emulated!(MPS2_AN500, 0, Uart, arch::Ticks)
+
+    // SAFETY: the board has the controller at this address.
+    let mut ethernet = Ethernet::new(unsafe { Lan9118::at(0xa000_0000) }, BUFFERS);
+    run_emulated!(MPS2_AN500, 0, Uart, arch::Ticks, NodeHardware { uplink: Some(&mut ethernet), loader: None })
 }
