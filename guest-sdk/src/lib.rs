@@ -8,6 +8,7 @@
 //! | Exit with a specific code | [`exit`] |
 //! | Use pins and buses | [`devices`], with any embedded-hal 1.0 driver |
 //! | Receive a datagram with a timeout | `net::wait_readable` |
+//! | Connect from a microcontroller | [`socket`] |
 //! | Write log lines | [`info!`], [`warn!`], [`error!`] |
 //!
 //! A module declares that it handles stop signals by importing the lifecycle interface. The import is present only if
@@ -20,7 +21,7 @@
 //! - `wasm32-wasip1`: core modules, which import functions from `husk:lifecycle` and `husk:devices`. C headers for
 //!   these are in `include/`.
 //! - `wasm32v1-none`: microcontrollers, without `std`. The crate provides a global allocator and a panic handler. See
-//!   [`entry!`], [`mod@env`], [`time`] and [`mailbox`].
+//!   [`entry!`], [`mod@env`], [`time`], [`mailbox`] and [`socket`]. Such a module also runs on Linux.
 //! - The host, so that a guest's unit tests run natively. See [`signals::native`] and [`devices::native`].
 //!
 //! ```no_run
@@ -49,6 +50,7 @@ pub mod mailbox;
 #[cfg(any(unix, all(target_os = "wasi", target_env = "p2")))]
 pub mod net;
 pub mod signals;
+pub mod socket;
 mod sys;
 pub mod time;
 

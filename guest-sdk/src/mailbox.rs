@@ -1,5 +1,4 @@
-//! Message passing between the containers of a pod. Available only on microcontroller nodes, where pods have no network
-//! and no file system.
+//! Message passing between the containers of a pod. It is for core modules, on microcontrollers and on Linux.
 //!
 //! A container has a mailbox if its module calls [`receive`]. The mailbox lasts until the pod is removed or the node is
 //! reset, so a message from an init container is still there when the app container starts.

@@ -1,8 +1,8 @@
 //! The WebAssembly proposals that a module needs, and the names of those that are not supported.
 //!
 //! Code records the features of the engine that compiled it, and loads only into an engine that has all of them. A
-//! module is therefore compiled without the garbage collector unless it needs one. Its code then also loads into the
-//! instance pool, and on nodes that run an older version of Husk.
+//! module is therefore compiled without the garbage collector and small pages unless it needs them. Its code then also
+//! loads into the instance pool, and on nodes that run an older version of Husk.
 
 use wasmparser::{Parser, Payload, Validator, WasmFeatures};
 
@@ -58,8 +58,12 @@ pub fn engine_for(mut config: wasmtime::Config, binary: &[u8]) -> wasmtime::Resu
     if !supported.cm_async() && imports_p3(binary) {
         return Err(UnsupportedFeature { name: ASYNC.into(), remedy: ASYNC_REMEDY }.into());
     }
-    if first_error(binary, supported.difference(COLLECTOR)).is_none() {
-        return wasmtime::Engine::new(config.wasm_features(COLLECTOR, false));
+
+    let small_pages = WasmFeatures::CUSTOM_PAGE_SIZES;
+    for unused in [COLLECTOR | small_pages, small_pages, COLLECTOR] {
+        if first_error(binary, supported.difference(unused)).is_none() {
+            return wasmtime::Engine::new(config.wasm_features(unused, false));
+        }
     }
     unsupported_feature(binary, supported).map_or(Ok(engine), |feature| Err(feature.into()))
 }

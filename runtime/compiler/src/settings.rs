@@ -93,6 +93,7 @@ impl CodeConfig {
             .wasm_backtrace_details(WasmBacktraceDetails::Disable)
             .wasm_backtrace_max_frames(Some(MAX_FRAMES))
             .wasm_component_model(true)
+            .wasm_custom_page_sizes(true)
             // Code loads only into an engine with the same setting, and only builds with WASI 0.3 can turn it on.
             .concurrency_support(false);
         if let Some(bytes) = self.memory_reservation {

@@ -7,6 +7,7 @@ mod abi;
 pub(crate) mod buffers;
 mod clocks;
 mod config_store;
+pub(crate) mod dialer;
 pub(crate) mod fs;
 pub(crate) mod guest;
 #[cfg_attr(not(feature = "network"), path = "host/http/absent.rs")]
@@ -14,6 +15,7 @@ pub(crate) mod http;
 pub(crate) mod lifecycle;
 pub(crate) mod linker;
 mod logging;
+pub(crate) mod mailbox;
 pub mod net;
 #[cfg(feature = "wasi-p3")]
 pub(crate) mod p3;

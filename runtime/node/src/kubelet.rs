@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use husk_core::eviction::EvictionConfig;
@@ -387,6 +388,21 @@ pub fn prepare(
     let deps = kubelet.deps.clone();
     let engine = kubelet.engine.clone();
     async move { preparation::prepare(&pod, &base, &deps, &engine).await }
+}
+
+/// Returns the node's services for the pods of a microcontroller, whose objects are in `references`.
+pub fn remote(
+    kubelet: &Kubelet,
+    references: Arc<dyn crate::References>,
+    data_dir: PathBuf,
+) -> std::io::Result<crate::remote::Remote> {
+    Ok(crate::remote::Remote {
+        deps: NodeDeps { references, ..kubelet.deps.clone() },
+        engine: kubelet.engine.clone(),
+        network: kubelet.network.clone(),
+        addresses: Arc::new(Addresses::for_current_user()?),
+        data_dir,
+    })
 }
 
 /// Like [`Kubelet::start_with_options`], with the keys that are trusted to sign images.

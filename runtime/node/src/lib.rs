@@ -31,6 +31,7 @@ cfg_if::cfg_if! {
         pub mod pod;
         mod probes;
         mod references;
+        mod remote;
         pub mod security;
         mod service_accounts;
         pub mod stats;
@@ -59,9 +60,10 @@ cfg_if::cfg_if! {
 pub mod internal {
     pub use crate::container::log_store::format::saved_raw_lines;
     pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
-    pub use crate::kubelet::{engine, prepare, start_trusting};
+    pub use crate::kubelet::{engine, prepare, remote, start_trusting};
     pub use crate::pod::job::JOB_NAME_LABEL;
     pub use crate::pod::preparation::Prepared;
+    pub use crate::remote::{Remote, RemoteSockets};
     pub use crate::volumes::allowed::limit_host_paths;
     pub use crate::volumes::memory::memory_volumes_dir;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};

@@ -1,6 +1,7 @@
 //! End-to-end tests with the `husk` binary, the guests and real manifests.
 
 mod bad_input;
+mod board_guests;
 mod containers;
 mod examples;
 mod exec_probes;

@@ -35,3 +35,9 @@ pub(crate) fn enter<'a, G: WasiState>(caller: &'a mut Caller<'_, G>) -> wasmtime
     guest.wasi().set_hostcall_fuel(fuel);
     Ok((GuestMemory::Unshared(memory), guest))
 }
+
+/// Returns a part of a guest's memory. An address beyond it traps.
+pub(crate) fn guest_bytes(memory: &mut [u8], at: u32, length: u32) -> wasmtime::Result<&mut [u8]> {
+    let bytes = memory.get_mut(at as usize..).and_then(|rest| rest.get_mut(..length as usize));
+    bytes.ok_or_else(|| wasmtime::Trap::MemoryOutOfBounds.into())
+}

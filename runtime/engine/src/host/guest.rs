@@ -10,9 +10,11 @@ use wasmtime_wasi::{WasiCtxView, WasiView};
 use super::abi::WasiState;
 use super::buffers::{Buffers, EntryKinds};
 use super::clocks::ClocksView;
+use super::dialer::{Dialer, DialerView};
 use super::fs::{Files, FsState, FsView};
 use super::http;
 use super::lifecycle::{Lifecycle, LifecycleView};
+use super::mailbox::{Mailbox, MailboxView};
 use super::net::Interface;
 use super::peripherals::{Claims, Peripherals, PeripheralsView};
 use super::signal::Pending;
@@ -54,9 +56,32 @@ pub(crate) struct Guest {
     pub(crate) files: Files,
     /// The size limits of the directories that the instance can write to.
     pub(crate) quotas: Quotas,
+    /// The state that only a guest for microcontrollers has.
+    pub(crate) portable: Option<Box<Portable>>,
     /// The instance's WASI 0.3 state.
     #[cfg(feature = "wasi-p3")]
     pub(crate) p3: crate::host::p3::State,
+}
+
+/// The state of a guest that also runs on microcontrollers.
+pub(crate) struct Portable {
+    /// The exported function that the instance runs.
+    pub(crate) function: String,
+    pub(crate) mailbox: Option<Mailbox>,
+    pub(crate) dialer: Dialer,
+}
+
+impl MailboxView for Guest {
+    fn mailbox(&self) -> (Option<&Mailbox>, &Arc<Pending>) {
+        (self.portable.as_ref().and_then(|portable| portable.mailbox.as_ref()), &self.signals)
+    }
+}
+
+impl DialerView for Guest {
+    fn dialer(&mut self) -> wasmtime::Result<&mut Dialer> {
+        let portable = self.portable.as_mut().ok_or_else(|| wasmtime::Error::msg("the instance has no sockets"))?;
+        Ok(&mut portable.dialer)
+    }
 }
 
 impl WasiView for Guest {

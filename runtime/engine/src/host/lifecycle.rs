@@ -85,6 +85,11 @@ pub(crate) fn module_handles_signals(module: &Module) -> bool {
     module.imports().any(|import| import.module() == MODULE && import.name().starts_with("signal_"))
 }
 
+/// Returns whether a core module imports the function that reports readiness.
+pub(crate) fn module_reports_readiness(module: &Module) -> bool {
+    module.imports().any(|import| (import.module(), import.name()) == (MODULE, "ready"))
+}
+
 impl signals::Host for Lifecycle<'_> {
     fn next(&mut self) -> wasmtime::Result<Option<signals::Signal>> {
         Ok(self.signals.take().map(to_wit_signal))

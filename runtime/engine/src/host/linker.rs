@@ -4,7 +4,9 @@ use wasmtime::component;
 use wasmtime_wasi::{I32Exit, p1, p2};
 
 use super::guest::Guest;
-use super::{buffers, clocks, config_store, fs, http, lifecycle, logging, peripherals, random, sockets};
+use super::{
+    buffers, clocks, config_store, dialer, fs, http, lifecycle, logging, mailbox, peripherals, random, sockets,
+};
 
 /// Creates the linker for components.
 pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<component::Linker<Guest>> {
@@ -43,6 +45,8 @@ pub(crate) fn core_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtim
     random::add_to_modules(&mut linker)?;
     lifecycle::add_to_modules(&mut linker)?;
     peripherals::add_to_modules(&mut linker)?;
+    mailbox::add_to_modules(&mut linker)?;
+    dialer::add_to_modules(&mut linker)?;
     Ok(linker)
 }
 

@@ -17,15 +17,13 @@ use crate::code::working_dir::Support;
 use crate::error::{RootError, StartError};
 use crate::host::fs::{Credentials, Namespace, NamespaceConfig};
 use crate::host::http::Outbound;
-use crate::host::net::grants::Grants;
-use crate::host::net::tls::TlsClient;
-use crate::host::net::{Attachment, BufferBudget, Interface, Protocol};
+use crate::host::net::{Attachment, Interface, Protocol};
 use crate::host::peripherals::{ClaimError, Claims};
 use crate::host::signal::{self, Control, Delivery, UnknownSignal};
 use crate::host::stdio::log::{Line, Log, Stream};
 use crate::host::stdio::output::ContainerOutput;
 use crate::host::stdio::{Sink as _, Stdio};
-use crate::host::wasi;
+use crate::host::{mailbox, wasi};
 use crate::instance::attach::Attached;
 use crate::instance::config::ContainerConfig;
 use crate::instance::context::{ExecContext, GuestParts, ServerParts};
@@ -37,7 +35,7 @@ use crate::instance::owner::OwnerError;
 use crate::instance::scratch::ContainerDirs;
 use crate::instance::termination_message::TerminationMessageFile;
 use crate::instance::toolbox::{Searches, ToolboxSource};
-use crate::instance::{root, server};
+use crate::instance::{network, root, server};
 use crate::limits::account::{InUse, MemoryUse};
 use crate::limits::pod::Pod;
 use crate::spec::conventions::Warnings;
@@ -116,7 +114,7 @@ impl Container {
         options: ContainerOptions,
         log: Log,
     ) -> Result<Self, StartError> {
-        let ContainerOptions { conventions, privileges, command_source } = options;
+        let ContainerOptions { conventions, privileges, command_source, mailbox } = options;
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
@@ -150,25 +148,9 @@ impl Container {
         };
         let (sched_entity, memory) = (Arc::new(sched_entity), Arc::new(memory));
         memory.set_throttle(config.memory_throttle);
-        let Attachment { network, client, server: server_config, tls, udp } = attachment;
-        let interface = Arc::new(Interface {
-            lingering: Interface::linger_permits(),
-            tls: TlsClient::new(
-                tls,
-                network.clone(),
-                client.clone(),
-                memory.clone(),
-                sched_entity.clone(),
-                engine.threads().clone(),
-            ),
-            udp: udp.map(|access| Grants::new(access, engine.threads().clone())),
-            buffer_budget: BufferBudget::new(memory.clone(), engine.threads().clone()),
-            ip: config.ip,
-            is_enabled: config.network,
-            network,
-            ports: engine.ports().clone(),
-            socket_buffer: engine.bounds.socket_buffer,
-        });
+        let interface = network::interface(&engine, &attachment, config.ip, &memory, &sched_entity);
+        let interface = Arc::new(Interface { is_enabled: config.network, ..interface });
+        let Attachment { client, server: server_config, .. } = attachment;
         let devices = std::mem::take(&mut config.devices);
         let devices = Arc::new(Claims::take(devices, engine.threads().clone()).await?);
         let tty = config.tty;
@@ -205,6 +187,8 @@ impl Container {
             termination_message: OnceLock::new(),
             backtrace_start: OnceLock::new(),
             profile: OnceLock::new(),
+            mailbox,
+            main: OnceLock::new(),
         });
         let toolbox = context.toolbox_for_command(command_source).await;
         let in_toolbox = toolbox.as_ref().and_then(|toolbox| toolbox.declared_program(&context.config.command[0]));
@@ -214,6 +198,9 @@ impl Container {
         };
         let command_warning = context.command_warning().filter(|_| in_toolbox.is_none());
         let program = context.engine.program(module).await?;
+        context.main.get_or_init(|| Arc::downgrade(&program));
+        context.mailbox.iter().for_each(|own| own.settle(program.module().is_some_and(mailbox::is_read_by)));
+
         let support = program.working_dir;
         context.find_paths_into_volumes(module, &program, &argv).await;
         let layout = context.layout(&program);
@@ -239,7 +226,8 @@ impl Container {
                 }
                 None => {
                     let stdio = Stdio { stdin: guest_stdin, stdout, stderr, is_terminal: tty };
-                    let guest = Box::new(context.guest(GuestParts { argv: &argv, stdio, signals, ready, layout })?);
+                    let parts = GuestParts { argv: &argv, stdio, signals, ready, layout };
+                    let guest = Box::new(context.command_guest(&program, parts)?);
                     Box::pin(async move { context.run(program, guest, start, stop).await })
                 }
             }

@@ -1,7 +1,7 @@
 //! State shared by the instances of a container, and the code that creates and runs an instance.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use husk_compiler::Preemption;
 use tokio::sync::{Semaphore, watch};
@@ -9,10 +9,12 @@ use tokio::sync::{Semaphore, watch};
 use crate::code::image::{ModuleFile, Search, literals};
 use crate::error::StartError;
 use crate::host::buffers::Buffers;
+use crate::host::dialer::Dialer;
 use crate::host::fs::preopens::Layout;
 use crate::host::fs::{Files, Namespace, Streams};
-use crate::host::guest::{ENTRY_KINDS, Guest};
+use crate::host::guest::{ENTRY_KINDS, Guest, Portable};
 use crate::host::http::{self, Outbound};
+use crate::host::mailbox::Mailbox;
 use crate::host::net::{Interface, ServerConfig};
 use crate::host::peripherals::Claims;
 use crate::host::signal::{self, Pending};
@@ -71,6 +73,9 @@ pub(crate) struct ExecContext {
     pub(crate) backtrace_start: OnceLock<u64>,
     /// Set if the container is being profiled.
     pub(crate) profile: OnceLock<Arc<ContainerProfile>>,
+    pub(crate) mailbox: Option<Mailbox>,
+    /// The program of the main process, while that runs.
+    pub(crate) main: OnceLock<Weak<Program>>,
 }
 
 /// Per-instance settings.
@@ -142,6 +147,19 @@ impl ExecContext {
         }
     }
 
+    /// Creates the store data for an instance that runs a program as a command.
+    pub(crate) fn command_guest(&self, program: &Program, parts: GuestParts<'_>) -> Result<Guest, StartError> {
+        let portable = program.portable_function(parts.argv).map(|function| {
+            let dialer = Dialer::new(self.interface.clone(), self.memory.clone(), self.engine.threads().clone(), 0);
+            Box::new(Portable { function: function.to_owned(), mailbox: self.mailbox.clone(), dialer })
+        });
+        Ok(Guest { portable, ..self.guest(parts)? })
+    }
+
+    pub(crate) fn main_program(&self) -> Option<Arc<Program>> {
+        self.main.get()?.upgrade()
+    }
+
     /// Creates the store data for an instance.
     pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
         let bounds = &self.engine.bounds;
@@ -181,6 +199,7 @@ impl ExecContext {
             timers: self.sched_entity.timers().clone(),
             files,
             quotas: Quotas::new(&self.quotas),
+            portable: None,
             #[cfg(feature = "wasi-p3")]
             p3: crate::host::p3::State::new(&self.memory),
         })

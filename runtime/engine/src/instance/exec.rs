@@ -101,13 +101,16 @@ impl Process {
             return Err(StartError { reason: "ExecError", message });
         }
         let control = Control::new(program.handles_signals);
-        let guest = context.guest(GuestParts {
-            argv: &argv,
-            stdio,
-            signals: control.pending.clone(),
-            ready: watch::Sender::new(None),
-            layout: context.layout(&program),
-        })?;
+        let guest = context.command_guest(
+            &program,
+            GuestParts {
+                argv: &argv,
+                stdio,
+                signals: control.pending.clone(),
+                ready: watch::Sender::new(None),
+                layout: context.layout(&program),
+            },
+        )?;
         let (ended, receiver) = watch::channel(None);
         let (stopped, started) = (control.stop.subscribe(), watch::Sender::new(true).subscribe());
         let engine = context.engine.clone();

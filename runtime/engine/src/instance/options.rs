@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::toolbox::ToolboxSource;
+use crate::host::mailbox::Mailbox;
 use crate::spec::conventions::Conventions;
 use crate::spec::privileges::FilePrivileges;
 
@@ -15,6 +16,8 @@ pub struct ContainerOptions {
     pub privileges: FilePrivileges,
     /// The toolbox, if it is to run a `command` that names a shell or another basic command that the image lacks.
     pub command_source: Option<Arc<dyn ToolboxSource>>,
+    /// The container's access to the mailboxes of its pod.
+    pub mailbox: Option<Mailbox>,
 }
 
 impl From<Conventions> for ContainerOptions {

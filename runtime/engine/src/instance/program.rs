@@ -15,6 +15,7 @@ use crate::host::guest::Guest;
 use crate::host::lifecycle;
 use crate::host::linker::{component_linker, core_linker, is_provided};
 use crate::instance::backtrace::DebugInfo;
+use crate::instance::portable;
 use crate::instance::server::Handler;
 
 /// A compiled and linked module.
@@ -38,6 +39,8 @@ pub(crate) struct Program {
 enum Entry {
     /// A core module with `_start`.
     Core(wasmtime::InstancePre<Guest>),
+    /// A core module that also runs on microcontrollers.
+    Portable(wasmtime::InstancePre<Guest>),
     /// A component with `wasi:cli/run`.
     Component(CommandPre<Guest>),
     /// A component with `wasi:cli/run` of WASI 0.3.
@@ -99,6 +102,20 @@ impl Program {
         self.entry.is_some()
     }
 
+    /// Returns the exported function that runs a command, if the program is a guest for microcontrollers.
+    pub(crate) fn portable_function<'a>(&self, argv: &'a [String]) -> Option<&'a str> {
+        let Some(Entry::Portable(pre)) = &self.entry else { return None };
+        Some(argv.first().filter(|name| portable::has_command(pre.module(), name)).map_or(portable::START, |name| name))
+    }
+
+    /// Returns the core module, unless the program is a component.
+    pub(crate) fn module(&self) -> Option<&wasmtime::Module> {
+        match &self.entry {
+            Some(Entry::Core(pre) | Entry::Portable(pre)) => Some(pre.module()),
+            _ => None,
+        }
+    }
+
     /// Instantiates the module in a store and runs it to completion. Returns its exit code.
     pub(crate) async fn run(&self, store: &mut Store<Guest>) -> wasmtime::Result<i32> {
         match self.entry.as_ref().ok_or_else(|| wasmtime::Error::msg("the component is not a command"))? {
@@ -108,6 +125,7 @@ impl Program {
                 start.call_async(store, ()).await?;
                 Ok(0)
             }
+            Entry::Portable(pre) => portable::run(pre.instantiate_async(&mut *store).await?, store).await,
             Entry::Component(pre) => {
                 let command = pre.instantiate_async(&mut *store).await?;
                 let result = command.wasi_cli_run().call_run(store).await?;
@@ -132,14 +150,13 @@ impl Program {
                 let handles_signals = lifecycle::module_handles_signals(&module);
                 let linker = runtime.core_linker(core_linker).map_err(|error| compiler_error(&error, file))?;
                 let pre = linker.instantiate_pre(&module).map_err(|error| core_import_error(&error, file))?;
-                let start = module.get_export("_start").and_then(|export| export.func().cloned());
-                if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
+                if !portable::has_command(&module, portable::START) {
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted: NO_START });
                 }
                 let working_dir = Support::from_module(&module);
                 Ok(Self {
                     engine: module.engine().clone(),
-                    entry: Some(Entry::Core(pre)),
+                    entry: Some(if portable::is_portable(&module) { Entry::Portable(pre) } else { Entry::Core(pre) }),
                     handler: None,
                     handles_signals,
                     working_dir,

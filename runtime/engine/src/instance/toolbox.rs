@@ -44,6 +44,10 @@ impl ExecContext {
             return self.image_program(command).await;
         }
 
+        if let Some(main) = self.main_program().filter(|main| main.portable_function(command) == Some(&command[0])) {
+            return Ok((main, command.to_vec()));
+        }
+
         let (image, search) = (&self.config.image, self.search());
         let argv = [&self.expand_script(&command[0]).await, &command[1..]].concat();
         let name = &argv[0];

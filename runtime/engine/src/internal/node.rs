@@ -7,6 +7,8 @@ use tokio::sync::watch;
 use crate::engine::Engine;
 pub use crate::engine::ahead::{AheadCompiler, PendingModule};
 use crate::error::StartError;
+pub use crate::host::dialer::{Dialer, NetError};
+pub use crate::host::mailbox::{Mailbox, Mailboxes};
 use crate::host::net::Attachment;
 pub use crate::host::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
 pub use crate::host::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
@@ -56,6 +58,19 @@ pub async fn wait_for_first_slice(container: &Container, timeout: std::time::Dur
         _ = container.wait() => {}
         () = tokio::time::sleep(timeout) => {}
     }
+}
+
+/// Returns the result of the command `husk ready`, or `None` if the container's own program is to interpret it.
+pub fn ready_flag(container: &Container) -> Option<bool> {
+    let main = container.0.context.main_program()?;
+    let reports = main.module().is_some_and(crate::host::lifecycle::module_reports_readiness);
+    container.ready().or((reports || main.portable_function(&[]).is_some()).then_some(false))
+}
+
+/// Returns the sockets for an instance on a microcontroller, whose pod has the address `ip` on this node. The handles
+/// differ from those of another `seed`.
+pub fn remote_dialer(engine: &Engine, attachment: &Attachment, ip: std::net::Ipv4Addr, seed: u16) -> Dialer {
+    crate::instance::network::remote_dialer(&engine.0, attachment, ip, seed)
 }
 
 /// Subscribes to the warnings of a container. The list only grows.

@@ -11,6 +11,8 @@ use k8s_openapi::api::core::v1::Container as Definition;
 
 /// Maximum number of bytes of an exec's output that are included in a message.
 const MAX_OUTPUT: usize = 10 * 1024;
+/// The command that succeeds while the container reports that it is ready.
+const READY_FLAG_COMMAND: [&str; 2] = ["husk", "ready"];
 /// Maximum delay of a stop signal. It is half of the shortest time before a container is killed.
 const MAX_SIGNAL_DELAY: Duration = Duration::from_secs(1);
 
@@ -111,6 +113,12 @@ pub(crate) enum ExecFailure {
 
 /// Runs a command in the container's context. Dropping the future kills the command.
 pub(crate) async fn exec(container: &Container, command: &[String]) -> Result<(), ExecFailure> {
+    if command == READY_FLAG_COMMAND
+        && let Some(is_ready) = internal::ready_flag(container)
+    {
+        return is_ready.then_some(()).ok_or_else(|| ExecFailure::Failed("guest has not reported ready".into()));
+    }
+
     let mut exec = container.exec(command).await.map_err(|error| ExecFailure::NotRun(error.to_string()))?;
     let done = exec.wait().await;
     if done.outcome == Outcome::Code(0) {

@@ -39,6 +39,8 @@ pub(crate) struct PodNetwork {
     /// Number of outgoing connections, datagrams and lookups that a policy denied.
     pub(crate) denied_egress: AtomicU64,
     warnings: Mutex<Warnings>,
+    /// The destination of the warnings, if it is not the kubelet.
+    pub(crate) events: OnceLock<tokio::sync::mpsc::UnboundedSender<husk_core::event::Event>>,
     /// The pod's UDP host ports, once they are open.
     pub(super) udp_host_ports: OnceLock<Vec<UdpHostPort>>,
 }
@@ -58,6 +60,7 @@ impl PodNetwork {
             denied_ingress: AtomicU64::new(0),
             denied_egress: AtomicU64::new(0),
             warnings: Mutex::default(),
+            events: OnceLock::new(),
             udp_host_ports: OnceLock::new(),
         }
     }
@@ -152,7 +155,7 @@ impl Network for PodNetwork {
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(event) = warnings.record(&self.uid, self.node.0.clock.now(), reason, message) {
             // The kubelet may have stopped.
-            let _ = self.node.0.events.send(event);
+            let _ = self.events.get().unwrap_or(&self.node.0.events).send(event);
         }
     }
 }

@@ -20,6 +20,8 @@ const VARIABLE: &str = "HUSK_TLS";
 /// Maximum number of destinations of a pod.
 const MAX_DESTINATIONS: usize = 32;
 
+type OpenVolume<'a> = &'a dyn Fn(String) -> Arc<dyn TlsVolume>;
+
 /// The reason why the annotation is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DeclarationError {
@@ -62,6 +64,11 @@ enum Ca {
 
 /// Returns a pod's destinations, which read their credentials from the volumes of `sandbox`.
 pub(crate) fn destinations(pod: &Pod, sandbox: &Weak<Sandbox>) -> Result<Vec<TlsDestination>, DeclarationError> {
+    destinations_with(pod, &|name| Arc::new(PodVolume { name, sandbox: sandbox.clone() }))
+}
+
+/// Returns a pod's destinations. `volume` opens a volume by its name.
+pub(crate) fn destinations_with(pod: &Pod, volume: OpenVolume<'_>) -> Result<Vec<TlsDestination>, DeclarationError> {
     let Some(text) = pod.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION)) else {
         return Ok(Vec::new());
     };
@@ -71,7 +78,7 @@ pub(crate) fn destinations(pod: &Pod, sandbox: &Weak<Sandbox>) -> Result<Vec<Tls
         return Err(DeclarationError::Count(declarations.len()));
     }
 
-    let all = declarations.into_iter().map(|each| each.resolve(pod, sandbox)).collect::<Result<Vec<_>, _>>()?;
+    let all = declarations.into_iter().map(|each| each.resolve(pod, volume)).collect::<Result<Vec<_>, _>>()?;
     for (index, destination) in all.iter().enumerate() {
         if all[..index].iter().any(|other| other.host == destination.host && other.port == destination.port) {
             return Err(DeclarationError::Repeated(authority(destination)));
@@ -99,7 +106,7 @@ fn authority(destination: &TlsDestination) -> String {
 }
 
 impl Declaration {
-    fn resolve(self, pod: &Pod, sandbox: &Weak<Sandbox>) -> Result<TlsDestination, DeclarationError> {
+    fn resolve(self, pod: &Pod, open: OpenVolume<'_>) -> Result<TlsDestination, DeclarationError> {
         let host = match self.host.parse::<IpAddr>() {
             Ok(ip) => ip.to_canonical().into(),
             Err(_) => ServerName::try_from(self.host.trim_end_matches('.').to_ascii_lowercase())
@@ -113,7 +120,7 @@ impl Declaration {
             return Err(DeclarationError::UnknownVolume(name.clone()));
         }
 
-        let volume = self.volume.map(|name| Arc::new(PodVolume { name, sandbox: sandbox.clone() }) as _);
+        let volume = self.volume.map(open);
         let credentials = match self.ca {
             Ca::Volume => TlsCredentials::Volume(volume.ok_or(DeclarationError::NoCa(self.host))?),
             Ca::Node => TlsCredentials::NodeRoots(volume),

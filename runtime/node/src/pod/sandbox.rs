@@ -41,6 +41,8 @@ pub(crate) struct Sandbox {
     pub(crate) account: Option<AccountDir>,
     /// Whether the pod has a directory on the disk.
     pub(crate) is_on_disk: bool,
+    /// The mailboxes of the containers.
+    pub(crate) mailboxes: std::sync::OnceLock<husk_engine::internal::Mailboxes>,
 }
 
 /// The node-wide dependencies that are needed to create pods and start their containers.
@@ -149,7 +151,17 @@ impl Sandbox {
             is_automounted && account.is_none(),
         )
         .map_err(|error| failed(format!("can't write the node-provided files into {}: {error}", dir.display())))?;
-        Ok(Self { address, volumes, _images: images, users, files, files_quota, account, is_on_disk: dir.exists() })
+        Ok(Self {
+            address,
+            volumes,
+            _images: images,
+            users,
+            files,
+            files_quota,
+            account,
+            mailboxes: Default::default(),
+            is_on_disk: dir.exists(),
+        })
     }
 
     /// Returns the size limits that apply to the pod's containers.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use husk_core::memory::Throttle;
 use husk_core::spec::Resources;
-use husk_engine::internal::{ContainerOptions, Conventions, FilePrivileges, originate_tls};
+use husk_engine::internal::{ContainerOptions, Conventions, FilePrivileges, Mailboxes, originate_tls};
 use husk_engine::net::Attachment;
 use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
@@ -123,7 +123,11 @@ impl Start {
             has_chown: security::keeps_capability(&container, "CHOWN"),
             has_fowner: security::keeps_capability(&container, "FOWNER"),
         };
-        let options = ContainerOptions { conventions, privileges, command_source: None };
+        let containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
+        let mailboxes = sandbox.mailboxes.get_or_init(|| Mailboxes::new(containers.map(|it| it.name.as_str())));
+        let mailbox = Some(mailboxes.of(&container.name));
+
+        let options = ContainerOptions { conventions, privileges, command_source: None, mailbox };
         Ok(Prepared { config, attachment, options, view, user: run_as.shown })
     }
 }
