@@ -25,3 +25,18 @@ scheduling:
   - {key: husk.dev/runtime, operator: Exists, effect: NoSchedule}
   - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute}
   - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute}
+---
+# Microcontrollers behind a gateway, which keep their pods while they are silent. See docs/guide/microcontroller-nodes.md.
+apiVersion: node.k8s.io/v1
+kind: RuntimeClass
+metadata:
+  name: husk-mcu
+handler: husk
+scheduling:
+  nodeSelector:
+    husk.dev/microcontroller: "true"
+  tolerations:
+  - {key: husk.dev/runtime, operator: Exists, effect: NoSchedule}
+  - {key: husk.dev/microcontroller, operator: Exists, effect: NoSchedule}
+  - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute}
+  - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute}

@@ -94,6 +94,8 @@ lock    writes the newest versions of the images' Debian packages to boards/linu
 
 For a microcontroller (`mcu` selects all), build writes firmware.bin. run flashes it with the
 pods from --pods or the example, and exposes its serial port on 127.0.0.1:14444, for `husk --device`.
+stm32f405 and nrf52840 run under Renode, which micromamba, mamba or conda installs into ~/.cache/husk.
+Their serial port is the terminal target/boards/BOARD/line.
 
 The Rust standard library sources come from rustup or Debian; cross compilers and C libraries from Debian.",
     run: boards,
@@ -209,6 +211,10 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             let is_selected = |name: &OsString| name.to_str().is_some_and(|name| RELEASED_TEST.contains(name));
             if board.uefi().is_none() && (!has_filter || names.iter().any(is_selected)) {
                 released::prepare(&board)?;
+            }
+            let is_gateway = |name: &OsString| name.to_str().is_some_and(|name| name.starts_with("microcontrollers"));
+            if board.uefi().is_none() && (!has_filter || names.iter().any(is_gateway)) {
+                mcu::prepare_for_gateway()?;
             }
             run_tests(&board.name, "boards", &names)
         }

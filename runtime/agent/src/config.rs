@@ -10,6 +10,7 @@ mod file;
 mod kubelet_only;
 mod limits;
 mod logs;
+pub(crate) mod microcontrollers;
 mod network;
 pub(crate) mod otlp;
 
@@ -43,6 +44,7 @@ pub(crate) use self::file::parse_file;
 pub use self::file::{ConfigurationError, InvalidConfiguration};
 pub(crate) use self::kubelet_only::CLUSTER_FIELDS;
 use self::logs::LogsSection;
+use self::microcontrollers::MicrocontrollersSection;
 pub use self::network::{EgressDefault, NetworkSettings};
 use self::otlp::OtlpSection;
 use crate::DaemonOptions;
@@ -346,6 +348,8 @@ pub struct HuskSettings {
     pub(crate) cluster: ClusterSection,
     #[serde(skip_serializing)]
     pub(crate) otlp: OtlpSection,
+    #[serde(skip_serializing)]
+    pub(crate) microcontrollers: MicrocontrollersSection,
 }
 
 impl Configuration {
@@ -388,6 +392,7 @@ impl Configuration {
             fuel_counter: self.fuel_counter(),
             otlp: self.husk.otlp.settings().unwrap_or_default(),
             managed: None,
+            microcontrollers: self.husk.microcontrollers.clone(),
             #[cfg(feature = "cluster")]
             cluster: None,
         }
@@ -462,6 +467,7 @@ impl Configuration {
         let others = [
             ("cluster settings", self.cluster() != other.cluster()),
             ("husk.logs", self.husk.logs.policy() != other.husk.logs.policy()),
+            ("husk.microcontrollers", self.husk.microcontrollers != other.husk.microcontrollers),
             ("husk.otlp", self.husk.otlp.settings() != other.husk.otlp.settings()),
             ("husk.fuelCounter", self.fuel_counter() != other.fuel_counter()),
             ("husk.writesPerDay", self.writes_per_day() != other.writes_per_day()),

@@ -32,6 +32,8 @@ cfg_if::cfg_if! {
         mod health;
         mod inspector;
         mod managed;
+        #[cfg(feature = "microcontrollers")]
+        mod microcontrollers;
         mod node;
         mod node_events;
         #[cfg(feature = "pull")]

@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(merged.husk.guest_threads.map(u32::from), Some(3));
 
         for (text, expected) in
-            [("husk: {dataDir: /x}", "cannot be changed"), ("maxPod: 1", "maxPod"), ("a: [", "line 1")]
+            [("husk: {dataDir: /x}", "cannot be changed"), ("maxPod: 1", "maxPod"), ("a: [", "configuration: ")]
         {
             assert!(managed.merge_text(text).is_err_and(|error| error.contains(expected)), "{text}");
         }

@@ -1,7 +1,7 @@
 //! System updates of a board. The agent only passes requests to worker processes and reports their status, so updates
 //! cost it no memory, and a bad update file cannot crash it.
 
-mod node;
+pub(crate) mod node;
 mod requests;
 #[cfg(test)]
 mod tests;

@@ -76,6 +76,7 @@ pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageErro
 #[doc(hidden)]
 pub mod internal {
     pub use crate::http::backup::{Backups, Claims, Existing, set_backups};
+    pub use crate::http::boards::add_board;
     pub use crate::http::exposition::{Exposition, Family, Sample};
     pub use crate::http::kubelet::device::{Restart, Restarter, set_restarter};
     pub use crate::http::proxy::scrape::scrape_pods;

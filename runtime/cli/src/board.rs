@@ -1,6 +1,9 @@
 //! `husk board`: subcommands specific to microcontrollers. General subcommands such as `get` and `logs` reach a
 //! microcontroller through `--device`.
 
+mod node;
+mod uf2;
+
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,7 +26,12 @@ Examples:
   husk bundle sign --key release.pem pods.husk
   husk board image --firmware firmware.bin --key release.pub.pem pods.husk -o flash.bin    for a new board
   husk --device serial:/dev/ttyUSB0 board apply pods.husk                                  for a running board
-  husk --device serial:/dev/ttyUSB0 get pods";
+  husk --device serial:/dev/ttyUSB0 get pods
+
+For a board that takes its pods from a gateway:
+  husk board image --board mps2-an505 --firmware firmware.bin --key release.pub.pem --gateway-key gateway.pub.pem -o flash.bin
+  husk board sign meter.wasm --key release.pem
+  husk board firmware firmware.bin --board mps2-an505 --version 1.4.0 --key release.pem -o update.husk";
 
 /// Arguments of `husk board`.
 #[derive(Args)]
@@ -37,17 +45,24 @@ enum BoardCommand {
     /// Write a complete flash image for a new board
     Image {
         /// The initial bundle, which must be signed
-        bundle: PathBuf,
+        #[arg(required_unless_present = "board")]
+        bundle: Option<PathBuf>,
         /// Firmware binary, as built by `cargo xtask boards build`
         #[arg(long, value_name = "FILE")]
         firmware: PathBuf,
         /// Public key that the board will verify bundles with
         #[arg(short, long, value_name = "FILE")]
         key: PathBuf,
-        /// Output file
+        /// Output file; for rp2350, a name that ends in .uf2 selects the format of its USB drive
         #[arg(short, long, value_name = "FILE")]
         output: PathBuf,
+        #[command(flatten)]
+        node: node::Provisioning,
     },
+    /// Add signed code for boards to a module, which then runs on them and on Linux
+    Sign(node::Sign),
+    /// Write a signed update of a board's firmware
+    Firmware(node::Firmware),
     /// Deploy a bundle to a board; exits with 1 if the board rolls back
     Apply {
         /// The bundle, signed with the key that the board trusts
@@ -68,12 +83,29 @@ impl Board {
         let link =
             || Link::open(device.context("no board specified: use --device serial:/dev/ttyUSB0 or tcp:HOST:PORT")?);
         match self.verb {
-            BoardCommand::Image { bundle, firmware, key, output } => {
-                let flash =
-                    husk_mcu_host::flash_image(&read(&firmware)?, PublicKey::read(&key)?.as_bytes(), &read(&bundle)?);
-                write(&output, &flash.with_context(|| bundle.display().to_string())?)?;
-                out(format_args!("{}: write it to the start of the board's flash", output.display()));
+            BoardCommand::Image { bundle, firmware, key, output, node } => {
+                let (firmware, key) = (read(&firmware)?, PublicKey::read(&key)?);
+                let content = bundle.as_deref().map(read).transpose()?;
+                let image = node.image(&firmware, key.as_bytes(), content.as_deref());
+                let (flash, id) = match &bundle {
+                    Some(path) => image.with_context(|| path.display().to_string())?,
+                    None => image?,
+                };
+
+                let (file, step) = match output.extension().is_some_and(|it| it.eq_ignore_ascii_case("uf2")) {
+                    true => (uf2::encode(node.board(content.as_deref())?, &flash)?, "copy it to the board's USB drive"),
+                    false => (flash, "write it to the start of the board's flash"),
+                };
+
+                match id {
+                    Some(_) => node::write_secret(&output, &file)?,
+                    None => write(&output, &file)?,
+                }
+                out(format_args!("{}: {step}", output.display()));
+                id.iter().for_each(|id| out(format_args!("it holds the secret of one device, whose id is {id}")));
             }
+            BoardCommand::Sign(sign) => sign.run()?,
+            BoardCommand::Firmware(firmware) => firmware.run()?,
             BoardCommand::Apply { bundle, ready_within } => {
                 let seconds =
                     ready_within.seconds().try_into().ok().context("--ready-within: duration out of range")?;

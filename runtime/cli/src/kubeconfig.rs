@@ -63,6 +63,9 @@ pub(crate) struct Kubeconfig {
     /// (default: the usual one, for credentials in it or in /etc/husk)
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Add a context for the microcontroller of this name, which the node is the gateway of; may be repeated
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["existing", "role"])]
+    board: Vec<String>,
     /// List the tokens instead of creating one
     #[arg(long, group = "existing", conflicts_with_all = ["server", "user", "role", "duration"])]
     list: bool,
@@ -178,11 +181,26 @@ impl Kubeconfig {
         let chain = blocks.iter().filter(|block| block.label() == "CERTIFICATE").map(pem::Block::to_string);
         let authority = BASE64_STANDARD.encode(chain.collect::<String>());
         let user = format!("{}@{host}", entry.user);
+        let boards = self
+            .board
+            .iter()
+            .map(|name| (name.as_str(), format!("{}/husk/boards/{name}", server.trim_end_matches('/'))));
+        let (clusters, contexts): (Vec<_>, Vec<_>) = [(host, server.to_owned())]
+            .into_iter()
+            .chain(boards)
+            .map(|(name, server)| {
+                let cluster =
+                    json!({"server": server, "tls-server-name": SERVER_NAME, "certificate-authority-data": authority});
+                (
+                    json!({"name": name, "cluster": cluster}),
+                    json!({"name": name, "context": {"cluster": name, "user": user}}),
+                )
+            })
+            .unzip();
+
         out(serde_json::to_string_pretty(&json!({
             "apiVersion": "v1", "kind": "Config", "current-context": host,
-            "clusters": [{"name": host, "cluster": {"server": server, "tls-server-name": SERVER_NAME, "certificate-authority-data": authority}}],
-            "users": [{"name": user, "user": {"token": token}}],
-            "contexts": [{"name": host, "context": {"cluster": host, "user": user}}],
+            "clusters": clusters, "users": [{"name": user, "user": {"token": token}}], "contexts": contexts,
         }))?);
         Ok(())
     }

@@ -47,6 +47,7 @@ pub use watch::{WatchEvent, Watcher};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::certificates::authorities::{describe_authorities, follow_authorities};
+    pub use crate::certificates::dependent::follow_gateway;
     pub use crate::client::get_bytes;
     pub use crate::client::plugin::resolve as run_plugin;
     pub use crate::client::transport::Transport;

@@ -58,6 +58,7 @@ pub use toolbox::{TOOLBOX, exec_programs};
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::bundle::keys::key_seed;
     pub use crate::bundle::managed::{MANAGED_KEYS, or as managed_keys_or};
     pub use crate::bundle::migrate::{Compilers, migrate};
     pub use crate::bundle::settings::{Document, DocumentError, MAX_DOCUMENT_BYTES};

@@ -1,34 +1,27 @@
 //! Builds a microcontroller bundle from manifests and modules, and a full flash image from a bundle.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use husk_api::{DEFAULT_NAMESPACE, Gates, Object, Problem, k8s};
-use husk_core::admission::FUEL;
-use husk_core::cpu::CpuShare;
-use husk_core::io::Hook;
-use husk_core::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec, ProbeKind, Resources};
+use husk_core::spec::PodMeta;
 use husk_engine::Image;
 use husk_images::ImageTable;
 use husk_images::bundle::PodFile;
+use husk_mcu_node::encode::{self, Encoded, Program, Source};
+use husk_mcu_node::fields::{self, Origin};
+use husk_mcu_node::messages;
 use husk_mcu_wire::admission::Admission;
 use husk_mcu_wire::bundle::{Bundle, BundleError};
-use husk_mcu_wire::call::Call;
-use husk_mcu_wire::manifest::{Command, Container, Cpu, Kind, MAX_PODS, Manifest, Pod};
+use husk_mcu_wire::manifest::{MAX_PODS, Manifest, Pod};
+use husk_mcu_wire::node::has_room;
 use husk_mcu_wire::{Board, List, Slot};
-use husk_node::{Process, shares};
+use husk_node::Process;
 use serde_json::json;
 
-use crate::modules::{Module, Modules, saturated};
-use crate::{fields, messages, sources};
-
-/// Probe command that reads the readiness flag that the container has set.
-const READY_FLAG_COMMAND: [&str; 2] = ["husk", "ready"];
-/// Maximum timeout of an exec probe in seconds, since it blocks the probes of other pods.
-const MAX_PROBE_TIMEOUT_SECONDS: u32 = 10;
-/// Bytes by which the memory of a probe, a hook, or a container without a limit may grow.
-const GROWTH: u64 = 512;
+use crate::modules::Modules;
+use crate::sources;
 
 /// Result of building a bundle.
 #[derive(Debug, Default)]
@@ -48,7 +41,7 @@ pub struct Built {
 /// # Errors
 /// Returns errors that concern the bundle as a whole.
 pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &ImageTable) -> Result<Built> {
-    let mut builder = Builder { board, images, modules: Modules::default() };
+    let mut builder = Builder { board, images, modules: Modules::default(), dir: PathBuf::new() };
     let (mut built, mut pods, mut pod_locations, mut names) =
         (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
     for PodFile { name: file, text } in files {
@@ -84,8 +77,7 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
         "{} pods, but a bundle needs 1 to {MAX_PODS}",
         pod_locations.len()
     );
-    let calibration = builder.modules.add(wat::parse_str(include_str!("calibration.wat"))?)?;
-    let calibration = Program::new(calibration, &[])?;
+    let calibration = builder.modules.add_calibration()?;
     let modules = builder.modules.places();
     let manifest = Manifest {
         name,
@@ -126,9 +118,20 @@ pub(crate) fn write_file(board: &Board, manifest: &Manifest<'_>, modules: &Modul
 pub fn flash_image(firmware: &[u8], key: &[u8; 32], bundle: &[u8]) -> Result<Vec<u8>> {
     let bundle = sources::flashed_part(bundle);
     let board = Board::named(Bundle::verify(bundle, key)?.manifest.board).ok_or(BundleError::OtherBoard)?;
+    assemble(board, firmware, key, bundle)
+}
+
+/// Fails unless `firmware` is a flat binary for the board.
+pub(crate) fn check_firmware(board: &Board, firmware: &[u8], subject: &str) -> Result<()> {
     ensure!(!firmware.starts_with(b"\x7fELF"), "the firmware is an ELF file: use firmware.bin");
     let is_for_board = firmware.windows(board.name.len()).any(|bytes| bytes == board.name.as_bytes());
-    ensure!(is_for_board, "the bundle is for {}, but the firmware is not", board.name);
+    ensure!(is_for_board, "the {subject} is for {}, but the firmware is not", board.name);
+    Ok(())
+}
+
+/// Lays out the flash up to the end of the record log. `bundle` may be empty.
+pub(crate) fn assemble(board: &Board, firmware: &[u8], key: &[u8; 32], bundle: &[u8]) -> Result<Vec<u8>> {
+    check_firmware(board, firmware, if bundle.is_empty() { "image" } else { "bundle" })?;
     let mut flash = vec![0xff; board.state().end];
     for (bytes, place) in [(firmware, 0..board.key().start), (key, board.key()), (bundle, board.slot(Slot::A))] {
         flash[place]
@@ -143,176 +146,59 @@ struct Builder<'a> {
     board: &'static Board,
     images: &'a ImageTable,
     modules: Modules,
-}
-
-/// Owned data of a [`Command`].
-struct Program {
-    module: Module,
-    function: String,
-    arguments: Vec<u8>,
-    memory: u64,
-}
-
-impl Program {
-    /// Selects the exported function that the first argument names, or `_start` if there is none.
-    fn new(module: Module, argv: &[String]) -> Result<Self> {
-        let named = argv.first().and_then(|word| module.functions.get(word));
-        let function = named.or(module.functions.get("_start")).context("module exports no function `_start`")?.clone();
-        Ok(Self { function, arguments: nul_terminated(argv), memory: module.memory + GROWTH, module })
-    }
-
-    fn command(&self) -> Command<'_> {
-        let Self { module, function, arguments, memory } = self;
-        Command { module: module.number, function, arguments, memory: saturated(*memory), heap: module.heap }
-    }
+    /// The directory of the manifest that is being encoded.
+    dir: PathBuf,
 }
 
 impl Builder<'_> {
     /// Encodes a pod for the manifest's pod list. The result is meaningless if an invalid field was reported.
     fn pod(&mut self, mut pod: k8s::Pod, dir: &Path, report: &mut dyn FnMut(&str, &str)) -> Result<Vec<u8>> {
-        fields::unsupported(&serde_json::to_value(&pod)?).iter().for_each(|(path, why)| report(path, why));
-        let spec = husk_api::core_spec(&pod);
+        let unsupported = fields::unsupported(&serde_json::to_value(&pod)?, Origin::Bundle);
+        unsupported.iter().for_each(|(path, why)| report(path, why));
+        let class = husk_core::qos::qos_class(&husk_api::core_spec(&pod));
+
         pod.spec.get_or_insert_default().node_name = Some(self.board.name.into());
-        let written = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
-        let mut containers = Vec::new();
-        for (index, (written, (kind, container))) in written.zip(spec.all_containers()).enumerate() {
-            let (path, kind) = match kind {
-                ContainerKind::Init if container.is_sidecar() => {
-                    (format!("spec.initContainers[{index}]"), Kind::Sidecar)
-                }
-                ContainerKind::Init => (format!("spec.initContainers[{index}]"), Kind::Init),
-                _ => (format!("spec.containers[{}]", index - spec.init_containers.len()), Kind::App),
-            };
-            match self.container(&pod, written, (kind, container), dir) {
-                Ok(bytes) => containers.extend(bytes),
-                Err((field, error)) => report(&format!("{path}.{field}"), &format!("{error:#}")),
-            }
-        }
+        dir.clone_into(&mut self.dir);
+        let Encoded { spec, cpu, containers } = encode::pod(self.board, &pod, self, report);
+
         let mut object = serde_json::to_value(&pod)?;
-        object["status"] = json!({"qosClass": husk_core::qos::qos_class(&spec).as_str()});
+        object["status"] = json!({"qosClass": class.as_str()});
         let PodMeta { namespace, name, .. } = husk_api::core_meta(&pod);
         Ok(List::bytes_of(&Pod {
             object: object.to_string().as_bytes(),
-            cpu: cpu(shares::of_pod(&spec)),
-            spec: &postcard::to_allocvec(&(PodMeta { namespace, name, ..PodMeta::default() }, lifecycle_spec(spec)))?,
+            cpu,
+            spec: &postcard::to_allocvec(&(PodMeta { namespace, name, ..PodMeta::default() }, spec))?,
             containers: List::new(&containers),
         }))
     }
+}
 
-    /// Encodes a container for the pod's container list, or returns the invalid field and its error.
-    fn container(
-        &mut self,
-        pod: &k8s::Pod,
-        api_container: &k8s::Container,
-        (kind, spec): (Kind, &ContainerSpec),
-        dir: &Path,
-    ) -> Result<Vec<u8>, (&'static str, anyhow::Error)> {
-        let devices = self.claimed_peripherals(&spec.resources).map_err(|error| ("resources.limits", error))?;
-        let process = Process::new(pod, api_container, &()).map_err(|error| ("env", anyhow!(error)))?;
-        let path = self.images.resolve(&spec.image, dir).map_err(|error| ("image", anyhow!(error)))?;
-        let image = Image::open(&path).map_err(|error| ("image", error.into()))?;
-        let mut program = |command: &[String], args: &[String]| {
-            let found = image.program(command, args).map_err(anyhow::Error::from);
-            let program = found.and_then(|(binary, argv)| Program::new(self.modules.add(binary)?, &argv));
-            program.map_err(|error| ("image", error.context(path.display().to_string())))
+impl Source for Builder<'_> {
+    fn process(&self, pod: &k8s::Pod, container: &k8s::Container) -> Result<Process> {
+        Ok(Process::new(pod, container, &())?)
+    }
+
+    fn program(&mut self, image: &str, command: &[String], args: &[String]) -> Result<Program> {
+        let path = self.images.resolve(image, &self.dir).map_err(|error| anyhow!(error))?;
+        let image = Image::open(&path)?;
+
+        let mut add = || {
+            let (binary, argv) = image.program(command, args)?;
+            let module = self.modules.add(binary)?;
+            let name = self.board.name;
+            ensure!(
+                !module.has_network || has_room(self.board),
+                "it imports husk:net, which {name} lacks: use a larger board"
+            );
+            Program::new(module, &argv)
         };
-        let mut main = program(&process.command, &process.args)?;
-        let request = spec.resources.requests.get("memory").map_or(0, |request| request.value().unsigned_abs());
-        main.memory = shares::memory_limit(&spec.resources).unwrap_or(main.memory.max(request));
-        if main.memory < main.module.memory {
-            let advice = "raise the limit, or link it with --page-size=1 and a smaller stack";
-            return Err((
-                "resources.limits.memory",
-                anyhow!("the module's initial memory is {} bytes: {advice}", main.module.memory),
-            ));
-        }
-
-        let (mut probes, mut hooks) = (Vec::new(), Vec::new());
-        for (kind, probe) in ProbeKind::ALL.into_iter().zip([
-            &api_container.liveness_probe,
-            &api_container.readiness_probe,
-            &api_container.startup_probe,
-        ]) {
-            let Some(argv) = probe.as_ref().and_then(|probe| probe.exec.as_ref()?.command.as_ref()) else { continue };
-            let field = ["livenessProbe", "readinessProbe", "startupProbe"][kind as usize];
-            let argv = husk_api::probe_command(api_container, argv).map_err(|error| (field, error.into()))?;
-            let program = (argv != READY_FLAG_COMMAND).then(|| program(&argv, &[])).transpose()?;
-            if program.is_some()
-                && spec.probe(kind).is_some_and(|probe| probe.timeout_seconds > MAX_PROBE_TIMEOUT_SECONDS)
-            {
-                return Err((
-                    field,
-                    anyhow!(
-                        "a board runs one exec probe at a time: set timeoutSeconds to {MAX_PROBE_TIMEOUT_SECONDS} or less"
-                    ),
-                ));
-            }
-            probes.extend(List::bytes_of(&(kind as u8, program.as_ref().map(Program::command))));
-        }
-        for (hook, handler) in api_container
-            .lifecycle
-            .iter()
-            .flat_map(|it| [(Hook::PostStart, &it.post_start), (Hook::PreStop, &it.pre_stop)])
-        {
-            let Some(argv) = handler.as_ref().and_then(|handler| handler.exec.as_ref()?.command.as_ref()) else {
-                continue;
-            };
-            hooks.extend(List::bytes_of(&(hook as u8, program(argv, &[])?.command())));
-        }
-        let env: Vec<_> = process.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        Ok(List::bytes_of(&Container {
-            name: &spec.name,
-            kind,
-            command: main.command(),
-            env: &nul_terminated(&env),
-            cpu: cpu(shares::of_container(&spec.resources)),
-            fuel: shares::fuel_budget(&spec.resources),
-            devices,
-            handles_signals: main.module.calls.iter().any(|call| matches!(call, Call::SignalNext | Call::SignalWait)),
-            has_mailbox: main.module.calls.contains(&Call::Receive),
-            probes: List::new(&probes),
-            hooks: List::new(&hooks),
-        }))
+        add().with_context(|| path.display().to_string())
     }
-
-    /// Returns the bit set of the claimed peripherals.
-    fn claimed_peripherals(&self, resources: &Resources) -> Result<u32> {
-        let Board { name, devices, .. } = self.board;
-        let claims = resources
-            .limits
-            .iter()
-            .filter(|(it, amount)| !["cpu", "memory", FUEL].contains(&it.as_str()) && !amount.is_zero());
-        claims
-            .map(|(claim, amount)| match devices.iter().position(|device| device == claim) {
-                Some(index) if amount.value() == 1 => Ok(1 << index),
-                _ => bail!("{claim}: {amount}, but {name} has one each of {}", devices.join(", ")),
-            })
-            .sum()
-    }
-}
-
-/// Strips a spec to the fields that the lifecycle engine needs. Admission fixes resources and placement for good, and
-/// each resource list would take half a kilobyte of the board's heap, in several copies.
-fn lifecycle_spec(mut spec: PodSpec) -> PodSpec {
-    for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
-        (container.resources, container.resize_policy, container.hash, container.image_pull_policy) =
-            Default::default();
-    }
-    (spec.resources, spec.overhead, spec.placement, spec.os) = Default::default();
-    // The pod has no IP address of its own, and the engine would otherwise wait for one.
-    PodSpec { host_network: true, ..spec }
-}
-
-fn cpu(share: CpuShare) -> Cpu {
-    Cpu { request: saturated(share.request), limit: share.limit.map(saturated) }
-}
-
-fn nul_terminated(argv: &[String]) -> Vec<u8> {
-    argv.iter().flat_map(|word| word.bytes().chain([0])).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use husk_mcu_node::encode::nul_terminated;
     use husk_mcu_wire::MPS2_AN500;
 
     use super::*;

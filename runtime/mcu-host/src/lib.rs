@@ -7,14 +7,13 @@
 
 mod build;
 mod compat;
-mod fields;
 mod firmware_format;
 mod link;
-mod logs;
 mod messages;
 mod migrate;
 mod mirror;
 mod modules;
+mod node;
 mod proxy;
 mod sources;
 
@@ -28,5 +27,6 @@ pub use proxy::Proxy;
 pub mod internal {
     pub use crate::firmware_format::convert as convert_for_firmware;
     pub use crate::migrate::migrate;
+    pub use crate::node::{Provision, firmware_update, node_image, sign_module};
     pub use crate::sources::{flashed_part, read_file};
 }

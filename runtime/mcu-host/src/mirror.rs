@@ -5,18 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use husk_api::{WallClockEpoch, status_object};
-use husk_apiserver::{
-    EventTimes, Involved, Key, NAMESPACES, NODE_METRICS, NodeReport, Objects, POD_METRICS, PODS, Resource,
-};
+use husk_apiserver::{Involved, Key, NAMESPACES, NODE_METRICS, Objects, POD_METRICS, PODS, Resource};
 use husk_core::event::Event;
 use husk_core::{Instant, PodRecord};
-use husk_mcu_wire::message::{NodeEvent, PodAdmissionState, Refusal, Request, Subject, Summary, Tail, Usage};
+use husk_mcu_node::messages::{self, containers, meta, wall_clock_epoch};
+use husk_mcu_wire::message::{PodAdmissionState, Refusal, Request, Subject, Summary, Usage};
 use husk_mcu_wire::{Board, manifest};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::link::{self, Link};
-use crate::messages::{self, containers, meta};
 
 pub(crate) struct Mirror {
     pub(crate) link: Link,
@@ -83,7 +80,7 @@ impl Mirror {
             let object = self.objects.get(&key(&PODS, &self.pods[usize::from(*pod)])).await?;
             let grace = object.map_or(Some(0), |object| object["metadata"]["deletionGracePeriodSeconds"].as_u64());
             if grace != *forwarded_grace {
-                let grace_seconds = grace.map(crate::modules::saturated);
+                let grace_seconds = grace.map(husk_mcu_node::encode::saturated);
                 self.link.send(Request::Delete { generation: generation(&self.summary), pod: *pod, grace_seconds })?;
                 *forwarded_grace = grace;
             }
@@ -130,49 +127,23 @@ impl Mirror {
     }
 
     async fn publish_node(&self) -> Result<()> {
-        let Board { name, architecture, pods, pool, devices, .. } = self.board;
-        let amounts = [("cpu", "1".to_owned()), ("memory", format!("{}Ki", pool >> 10)), ("pods", pods.to_string())];
-        let amounts = amounts.into_iter().chain(devices.iter().map(|device| (*device, "1".to_owned())));
-        let capacity: BTreeMap<_, _> = amounts.map(|(resource, amount)| (resource.to_owned(), amount)).collect();
-        let info = [
-            ("operatingSystem", "none".to_owned()),
-            ("architecture", architecture.to_string()),
-            ("kubeletVersion", format!("husk-mcu-{}", self.summary.version)),
-            ("containerRuntimeVersion", "pulley://48".to_owned()),
-        ];
-        let info = info.map(|(field, text)| (field.to_owned(), text)).into();
-        let node_info = NodeReport {
-            name: name.to_string(),
-            allocatable: capacity.clone(),
-            capacity,
-            info,
-            ..NodeReport::default()
-        };
-        self.objects.report_node(&node_info).await?;
+        let name = self.board.name;
+        self.objects.report_node(&messages::node_report(name, self.board, &self.summary.version)).await?;
         let node = self.objects.get(&husk_apiserver::NODES.key("", name)).await?.unwrap_or_default();
         self.put(&husk_apiserver::NODES, Value::clone(&node)).await
     }
 
     async fn publish_events(&mut self) -> Result<()> {
         let bytes = self.link.read(Subject::Events)?;
-        let (first, events): Tail<'_, (u64, NodeEvent)> = postcard::from_bytes(&bytes)?;
-        for (number, (since_start, event)) in
-            (first..u64::MAX).zip(events.iter()).skip(self.next_event.saturating_sub(first) as usize)
-        {
-            let (kind, reason, message) = messages::event(event, &self.pods);
-            let (pod, seen) =
-                (self.board.name.into(), Instant::from_millis(self.summary.booted.saturating_add(since_start)));
-            let (field_path, reason) = (String::new(), reason.into());
-            let event = Event { pod, field_path, kind, reason, message, count: 1, first_seen: seen, last_seen: seen };
+        for new in messages::new_events(&bytes, &mut self.next_event, &self.summary)? {
+            let event = messages::node_event(self.board.name, new, &|number| self.pods.get(usize::from(number)));
             self.publish_event(Involved::Node, &event).await?;
-            self.next_event = number + 1;
         }
         Ok(())
     }
 
     async fn publish_event(&self, involved: Involved<'_>, event: &Event) -> Result<()> {
-        let times =
-            EventTimes { first: self.wall.timestamp(event.first_seen), last: self.wall.timestamp(event.last_seen) };
+        let times = messages::event_times(event, &self.wall);
         Ok(self.objects.copy_event(involved, event, times, self.board.name).await?)
     }
 
@@ -235,9 +206,4 @@ pub(crate) fn key(resource: &Resource, object: &Value) -> Key {
 
 fn generation(summary: &Summary) -> u32 {
     summary.bundle.as_ref().map_or(0, |bundle| bundle.generation)
-}
-
-/// Anchors the board's clock to the host's current time, because a board has no wall clock (RESTART-12).
-fn wall_clock_epoch(summary: &Summary) -> Result<WallClockEpoch> {
-    Ok(WallClockEpoch(Timestamp::now().checked_sub(Duration::from_millis(summary.now))?))
 }

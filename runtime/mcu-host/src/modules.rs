@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use husk_engine::internal::lower_atomics;
+use husk_mcu_node::encode::{Module, Program, saturated};
 use husk_mcu_wire::bundle::ALIGNMENT;
 use husk_mcu_wire::call::Call;
+use husk_mcu_wire::node::net::Function;
 use husk_mcu_wire::{List, manifest};
 use wasmparser::types::{EntityType, TypesRef};
 use wasmparser::{ElementItems, FuncType, Parser, Payload, ValType, Validator, WasmFeatures};
@@ -42,26 +44,13 @@ mod weight {
     pub(super) const DECLARED_TYPE: [usize; 2] = [32, 0];
 }
 
-/// Metadata of a compiled module.
-#[derive(Clone)]
-pub(crate) struct Module {
-    pub(crate) number: u8,
-    /// Location of the module's code in the bundle.
-    pub(crate) place: manifest::Module,
-    pub(crate) calls: Vec<Call>,
-    /// Exported functions that take no parameters and return nothing or an exit code.
-    pub(crate) functions: BTreeSet<String>,
-    /// Initial size of the linear memory in bytes.
-    pub(crate) memory: u64,
-    /// Heap usage of each instance in bytes.
-    pub(crate) heap: u32,
-}
-
 /// The modules of a bundle, without duplicates.
 #[derive(Default)]
 pub(crate) struct Modules {
     /// Each module's Wasm binary and its metadata.
     pub(crate) all: Vec<(Vec<u8>, Module)>,
+    /// The location of each module's code.
+    places: Vec<manifest::Module>,
     /// The compiled code of all modules, concatenated.
     pub(crate) code: Vec<u8>,
     types: Vec<FuncType>,
@@ -78,7 +67,12 @@ impl Modules {
 
     /// Returns the encoded list of the locations of the modules' code, for a manifest.
     pub(crate) fn places(&self) -> Vec<u8> {
-        self.all.iter().flat_map(|(_, module)| List::bytes_of(&module.place)).collect()
+        self.places.iter().flat_map(List::bytes_of).collect()
+    }
+
+    /// Adds the busy loop with which a board measures its speed.
+    pub(crate) fn add_calibration(&mut self) -> Result<Program> {
+        Program::new(self.add(wat::parse_str(include_str!("calibration.wat"))?)?, &[])
     }
 
     /// Validates and compiles a module and returns its metadata. A binary that was already added is reused.
@@ -97,7 +91,9 @@ impl Modules {
             |entity| if let EntityType::Func(id) = entity { signature(types[id].unwrap_func()) } else { String::new() };
         let (mut calls, mut functions) = (Vec::new(), BTreeSet::new());
         for (module, name, entity) in types.core_imports().into_iter().flatten() {
-            let known = Call::named(module, name).filter(|(_, expected)| *expected == signature_of(entity));
+            let own = Call::named(module, name).map(|(call, signature)| (Some(call), signature));
+            let known = own.or_else(|| Function::named(module, name).map(|(_, signature)| (None, signature)));
+            let known = known.filter(|(_, expected)| *expected == signature_of(entity));
             let missing = || {
                 format!(
                     "it imports {module}::{name}, which boards lack with that type: build it without `std` or a C library"
@@ -126,12 +122,14 @@ impl Modules {
 
         let module = Module {
             number: self.all.len().try_into().context("a bundle has 256 modules at most")?,
-            place: manifest::Module { offset: saturated(self.code.len()), length: saturated(code.len()) },
             memory: memories.map(|memory| memory.initial << memory.page_size_log2.unwrap_or(16)).sum(),
             heap: saturated(instance_heap),
-            calls,
+            handles_signals: calls.iter().flatten().any(|call| matches!(call, Call::SignalNext | Call::SignalWait)),
+            has_mailbox: calls.contains(&Some(Call::Receive)),
+            has_network: calls.contains(&None),
             functions,
         };
+        self.places.push(manifest::Module { offset: saturated(self.code.len()), length: saturated(code.len()) });
         self.code.extend(code);
         self.code.resize(self.code.len().next_multiple_of(ALIGNMENT), 0);
         self.all.push((binary, module.clone()));
@@ -186,9 +184,4 @@ fn signature(function: &FuncType) -> String {
         _ => '?',
     };
     function.params().iter().map(letter).chain([':']).chain(function.results().iter().map(letter)).collect()
-}
-
-/// Converts to `u32`, saturating. A larger value exceeds every board's capacity, which admission reports.
-pub(crate) fn saturated(number: impl TryInto<u32>) -> u32 {
-    number.try_into().unwrap_or(u32::MAX)
 }

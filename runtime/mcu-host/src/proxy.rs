@@ -1,19 +1,33 @@
 //! The Kubernetes API of a board, served inside the client process.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use async_trait::async_trait;
+use husk_api::WallClockEpoch;
 use husk_apiserver::{Api, Memory, NodeInfo, Objects};
+use husk_mcu_node::logs::{Logs, POLL_INTERVAL, Rings};
+use husk_mcu_node::messages::meta;
+use husk_mcu_wire::message::Subject;
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 
-use crate::logs::Logs;
 use crate::mirror::Mirror;
 use crate::{Address, Link};
 
-/// Interval between polls of a board while a client is watching.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(300);
+struct MirrorRings(Arc<Mutex<Mirror>>);
+
+#[async_trait]
+impl Rings for MirrorRings {
+    async fn number(&self, uid: &str) -> Option<u8> {
+        self.0.lock().await.pods.iter().position(|pod| meta(pod, "uid") == uid).map(|number| number as u8)
+    }
+
+    async fn read(&self, subject: Subject) -> Result<(Vec<u8>, WallClockEpoch)> {
+        let mut mirror = self.0.lock().await;
+        Ok((mirror.link.read(subject)?, mirror.wall))
+    }
+}
 
 /// The API of a board. Requests to the board block the async runtime.
 pub struct Proxy {
@@ -33,7 +47,11 @@ impl Proxy {
         let node_info = NodeInfo { node_name: mirror.board.name.into(), ..NodeInfo::default() };
         let mirror = Arc::new(Mutex::new(mirror));
         Ok(Self {
-            api: Api::new(objects.clone(), Arc::new(Logs { mirror: mirror.clone(), objects }), node_info),
+            api: Api::new(
+                objects.clone(),
+                Arc::new(Logs { rings: Arc::new(MirrorRings(mirror.clone())), objects }),
+                node_info,
+            ),
             mirror,
         })
     }

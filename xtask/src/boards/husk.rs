@@ -50,7 +50,7 @@ impl Program {
     fn features(self) -> &'static str {
         match self {
             // `terse` compiles out log messages below `info`, to save space.
-            Self::Husk => "terse,cluster,controllers,network,pull",
+            Self::Husk => "terse,cluster,controllers,microcontrollers,network,pull",
             Self::Compiler => "compile",
         }
     }

@@ -54,7 +54,7 @@ impl ClusterConfig {
         Self { join, settings }
     }
 
-    fn replica_config(&self, node_name: &str, gates: Gates) -> ReplicaConfig {
+    pub(crate) fn replica_config(&self, node_name: &str, gates: Gates) -> ReplicaConfig {
         let (settings, mut config) = (self.settings.clone(), ReplicaConfig::new(node_name));
         // The API server must be sent to an address on which the kubelet API listens.
         let bound = settings.address.filter(|address| !address.is_unspecified());
@@ -70,7 +70,7 @@ impl ClusterConfig {
         config
     }
 
-    fn kubelet_api_config(&self, node_name: &str) -> KubeletApiConfig {
+    pub(crate) fn kubelet_api_config(&self, node_name: &str) -> KubeletApiConfig {
         let mut config = KubeletApiConfig::new(node_name, &self.join.dir, |pod| is_replica(pod) || is_mirror_pod(pod));
         let settings = self.settings.clone();
         (config.address, config.port, config.node_ip) = (settings.address, settings.port, settings.node_ip);
@@ -82,7 +82,9 @@ impl ClusterConfig {
         config
     }
 
-    /// Starts the tasks, and returns the function that reports their state. They take over those of the `leftovers`
+    /// Starts the tasks, and returns the function that reports their state, and the membership.
+    ///
+    /// They take over those of the `leftovers`
     /// that may belong to the cluster's pods.
     pub(crate) fn start(
         &self,
@@ -92,7 +94,7 @@ impl ClusterConfig {
         administered: Administered,
         leftovers: &mut Vec<PathBuf>,
         tasks: &mut Tasks,
-    ) -> ClusterState {
+    ) -> (ClusterState, watch::Receiver<Membership>) {
         let manager = CertificateManager::new(self.join.clone());
         let (client, membership, name) = (manager.client(), manager.membership(), node.node_name());
         let (endpoint_sender, endpoint) = watch::channel(None);
@@ -144,10 +146,10 @@ impl ClusterConfig {
             tasks.spawn(named("the removal of unknown pods", removal));
         }
         tasks.spawn(named("the node's certificate", manager.run()));
-        tasks.spawn(named("the replication", replicator.run(membership)));
+        tasks.spawn(named("the replication", replicator.run(membership.clone())));
         let kubelet_api = serve_kubelet_api(self.kubelet_api_config(name), client, api.clone(), endpoint_sender);
         tasks.spawn(named("the kubelet API", kubelet_api));
-        state
+        (state, membership)
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use husk_api::internal::json::text;
 use husk_api::replica::DEVICE;
 use husk_apiserver::Objects;
 use husk_cluster::internal::describe_authorities;
@@ -11,7 +12,7 @@ use husk_cluster::{Backoff, Client, Error, Patch, encode};
 use husk_util::internal::idle;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::settings::Keys;
 use crate::node_events::{self, NodeEvent};
@@ -24,6 +25,8 @@ const MIN_REPLACEMENTS: u32 = 2;
 const MAX_DELAY: Duration = Duration::from_secs(120);
 /// Time without a replacement after which the other device counts as gone.
 const QUIET_TIME: Duration = Duration::from_secs(300);
+/// Maximum time for which the watch is expected to lag behind a write.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which the key files are read again.
 const KEY_INTERVAL: Duration = Duration::from_secs(600);
 /// Number of digits by which a key or a CA is named.
@@ -92,7 +95,15 @@ impl Reporter {
 
             if seen != report {
                 match Box::pin(self.write(&report, is_duplicate || is_flagged)).await {
-                    Ok(()) => is_flagged = is_duplicate,
+                    Ok(()) => {
+                        is_flagged = is_duplicate;
+                        // A rival may replace the report during the delay below.
+                        let is_shown = |all: &Option<Value>| {
+                            all.as_ref().is_some_and(|all| text(&all[DEVICE]).contains(&self.run))
+                        };
+                        was_own |= idle(timeout(WATCH_TIMEOUT, annotations.wait_for(is_shown))).await.is_ok();
+                        annotations.mark_changed();
+                    }
                     Err(error) => {
                         tracing::debug!(%error, "cannot report the node's keys and settings");
                         wake = Instant::now();

@@ -21,6 +21,7 @@ impl Configuration {
         self.checked_cluster()?;
         self.husk.logs.policy()?;
         self.husk.otlp.settings()?;
+        self.husk.microcontrollers.check()?;
         self.writes_per_day()?;
         for (field, actual, expected) in [("apiVersion", &self.api_version, API_VERSION), ("kind", &self.kind, KIND)] {
             if let Some(actual) = actual.as_ref().filter(|actual| *actual != expected) {

@@ -38,8 +38,7 @@ pub struct NetworkSettings {
     /// `httpsProxy` for pulls and updates.
     pub http_proxy: Option<String>,
     /// Proxy for the cluster, the relay, pulls, updates and the `https` requests of guests, such as
-    /// `http://user:password@proxy.example:3128`. An empty string means none for guests. Default: the agent's `HTTPS_PROXY`,
-    /// except for the cluster and the relay.
+    /// `http://user:password@proxy.example:3128`. An empty string means none for guests. Default: the agent's `HTTPS_PROXY`.
     pub https_proxy: Option<String>,
     /// Comma-separated domains, addresses and ranges that are reached without a proxy. Pods and Services always are.
     /// Default: the agent's `NO_PROXY`.

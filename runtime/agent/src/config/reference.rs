@@ -63,7 +63,7 @@ const VARIABLES: &str = "\
 | `HUSK_LOG` | `info` | Log filter of the agent and the relay, such as `info,husk_engine=debug`. |
 | `HUSK_CACHE` | `~/.cache/husk/modules` | Directory for the compiled code of `husk run` and `husk bundle build`. |
 | `HUSK_IMAGES` | none | Directories that are searched first for guests such as `toolbox.wasm`, separated by `:`. |
-| `HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY` | none | Proxies for image pulls and for the `wasi:http` requests of guests. |
+| `HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY` | none | Proxies for the cluster, for image pulls and for the `wasi:http` requests of guests. |
 | `SSL_CERT_FILE`, `SSL_CERT_DIR` | the system's | Root certificates. |
 | `DOCKER_CONFIG` | `~/.docker` | Directory with the registry credentials for `husk image`. |
 | `XDG_STATE_HOME`, `XDG_DATA_HOME`, `XDG_RUNTIME_DIR`, `XDG_CACHE_HOME` | below `HOME` | Parents of the default data directory and socket of a user other than root, and of the cache. |

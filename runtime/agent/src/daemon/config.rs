@@ -55,6 +55,8 @@ pub struct DaemonOptions {
     pub fuel_counter: husk_engine::FuelCounter,
     /// The export of logs and metrics.
     pub(crate) otlp: Option<crate::config::otlp::OtlpSettings>,
+    /// The microcontrollers that this node presents as nodes.
+    pub(crate) microcontrollers: crate::config::microcontrollers::MicrocontrollersSection,
     /// The settings from signed documents, if the process applies them when it starts.
     #[cfg_attr(not(feature = "cluster"), allow(dead_code))]
     pub(crate) managed: Option<crate::managed::Managed>,

@@ -186,6 +186,14 @@ impl Daemon {
 
         let restarts = Restarts::default();
         let mut cluster_tasks = Tasks::new();
+        #[cfg(feature = "microcontrollers")]
+        let mut gateway = crate::microcontrollers::Gateway {
+            api: api.clone(),
+            node: node.clone(),
+            data_dir: config.node.data_dir.clone(),
+            gates: config.gates,
+            cluster: None,
+        };
         #[cfg(feature = "cluster")]
         if let Some(cluster) = options.cluster {
             let keys = crate::cluster::settings::Keys {
@@ -194,10 +202,21 @@ impl Daemon {
             };
             let administered =
                 crate::cluster::Administered { keys, managed: options.managed, restarts: restarts.clone() };
-            let report =
+            #[cfg_attr(not(feature = "microcontrollers"), expect(unused_variables))]
+            let (report, membership) =
                 cluster.start(&api, &node, config.gates, administered, &mut recovery.leftovers, &mut cluster_tasks);
             let _ = inspector.cluster.set(report);
+            #[cfg(feature = "microcontrollers")]
+            gateway.cluster.replace((cluster, membership));
         }
+
+        #[cfg(feature = "microcontrollers")]
+        gateway.start(options.microcontrollers, &mut cluster_tasks);
+        #[cfg(not(feature = "microcontrollers"))]
+        if !options.microcontrollers.nodes.is_empty() {
+            tracing::warn!("husk.microcontrollers is ignored: this build of husk lacks that feature");
+        }
+
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         let static_pods = start_static_pods(&config, api.registry(), &node, recovery, &mut tasks);
 

@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const MAX_LABEL: usize = 63;
 
 /// The update that the Node's annotations request, or the reason why they are invalid.
-pub(super) type Request = Result<Option<Install>, String>;
+pub(crate) type Request = Result<Option<Install>, String>;
 
 /// Keeps the Node and `requests` up to date. Never returns.
 pub(super) async fn run(run_dir: &RunDir, objects: &Objects, name: &str, requests: &watch::Sender<Request>) {
@@ -93,7 +93,7 @@ async fn changed(notifications: Option<&AsyncFd<OwnedFd>>) {
     }
 }
 
-pub(super) fn request(node: &Value) -> Request {
+pub(crate) fn request(node: &Value) -> Request {
     let annotations = &node["metadata"]["annotations"];
     let Some(url) = annotations[URL].as_str().map(str::trim).filter(|url| !url.is_empty()) else { return Ok(None) };
     let flag = |key: &str| match annotations[key].as_str() {
@@ -109,7 +109,7 @@ pub(super) fn request(node: &Value) -> Request {
 }
 
 /// Sets the Node's labels and annotation. Returns whether any has changed.
-pub(super) fn set_status(node: &mut Value, status: &Status) -> bool {
+pub(crate) fn set_status(node: &mut Value, status: &Status) -> bool {
     // A label cannot contain the `+` of a version's build metadata.
     let label = |text: &dyn ToString| {
         let label: String = text.to_string().replace('+', "_").chars().take(MAX_LABEL).collect();
@@ -127,7 +127,7 @@ pub(super) fn set_status(node: &mut Value, status: &Status) -> bool {
 }
 
 /// Returns the event for a new status, if it marks the end of a step.
-fn event(status: &Status) -> Option<NodeEvent> {
+pub(crate) fn event(status: &Status) -> Option<NodeEvent> {
     let (kind, reason, verb) = match status.phase {
         Phase::Staged => (EventKind::Normal, "UpdateStaged", "is staged"),
         Phase::Trial => (EventKind::Normal, "UpdateOnTrial", "is on trial"),

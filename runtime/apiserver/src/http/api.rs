@@ -9,6 +9,7 @@ use crate::access::controller;
 use crate::access::token_file::TokenFile;
 use crate::backend::{Backend, BoxFuture};
 use crate::http::backup::Backups;
+use crate::http::boards::Boards;
 use crate::http::credentials::Credentials;
 use crate::http::kubelet::device::Restarter;
 use crate::http::status_page::Inspector;
@@ -32,6 +33,7 @@ struct Inner {
     backups: OnceLock<Arc<dyn Backups>>,
     system_updates: OnceLock<Arc<dyn SystemUpdates>>,
     restarter: OnceLock<Restarter>,
+    boards: Boards,
     /// The credentials of the TLS listeners, for token reviews.
     credentials: OnceLock<Vec<Arc<Credentials>>>,
 }
@@ -50,6 +52,7 @@ impl Api {
             backups: OnceLock::new(),
             system_updates: OnceLock::new(),
             restarter: OnceLock::new(),
+            boards: Boards::default(),
             credentials: OnceLock::new(),
         }))
     }
@@ -94,6 +97,10 @@ impl Api {
 
     pub(crate) fn backups(&self) -> &OnceLock<Arc<dyn Backups>> {
         &self.0.backups
+    }
+
+    pub(crate) fn boards(&self) -> &Boards {
+        &self.0.boards
     }
 
     pub(crate) fn restarter(&self) -> &OnceLock<Restarter> {

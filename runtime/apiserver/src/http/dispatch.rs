@@ -22,6 +22,14 @@ use crate::status::ApiError;
 impl Api {
     /// Handles a request.
     pub(crate) async fn handle(&self, request: &mut Request<Incoming>) -> Response {
+        match super::boards::is_target(request.uri().path()) {
+            true => super::boards::serve(self, request).await.unwrap_or_else(|error| respond::error(&error)),
+            false => self.handle_own(request).await,
+        }
+    }
+
+    /// Handles a request for this node itself.
+    pub(super) async fn handle_own(&self, request: &mut Request<Incoming>) -> Response {
         let result = match route(request.uri().path()) {
             Some(Route::Objects(location)) => self.objects_request(location, request).await,
             Some(Route::Health { endpoint: question, check }) if request.method() == Method::GET => {

@@ -4,6 +4,7 @@ pub(crate) mod api;
 mod auth;
 pub(crate) mod backup;
 mod bind;
+pub(crate) mod boards;
 mod body;
 mod compression;
 mod container;

@@ -118,7 +118,7 @@ fn page(code: u16) -> Response {
     response
 }
 
-async fn status(api: &Api, pod: Option<&str>) -> Result<Map<String, Value>, ApiError> {
+pub(super) async fn status(api: &Api, pod: Option<&str>) -> Result<Map<String, Value>, ApiError> {
     let name = api.node_info().node_name.as_str();
     let node = api.objects().get(&NODES.key("", name)).await.map_err(|error| api_error(error, &NODES, name))?;
     let node = node.unwrap_or_default();

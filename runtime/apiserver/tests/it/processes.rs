@@ -60,7 +60,9 @@ impl Processes {
     /// Watches the pods and runs them, as an agent does.
     pub(crate) async fn run(self: Arc<Self>) {
         let scope = pods();
-        let mut changes = self.objects.watch(scope.clone(), 1).expect("a watch");
+        // A test with a short history may have outrun this task.
+        let changes = self.objects.watch(scope.clone(), 1).or_else(|_| self.objects.watch_from_now(scope.clone()));
+        let mut changes = changes.expect("a watch");
         let mut stop_senders: HashMap<String, watch::Sender<Option<i64>>> = HashMap::new();
         loop {
             let change = changes.next().await.expect("a change");

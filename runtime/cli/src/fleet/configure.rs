@@ -63,7 +63,7 @@ impl Change for Published {
             return Err("the document does not list it".into());
         }
         let settings = &node.report()["settings"];
-        let own = settings["version"].as_u64().ok_or("its agent is too old for settings documents")?;
+        let own = settings["version"].as_u64().ok_or("it is a microcontroller, or its agent is too old")?;
 
         let cause = text(&settings["message"]);
         Ok(match text(&settings["phase"]) {

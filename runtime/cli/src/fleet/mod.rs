@@ -24,7 +24,8 @@ pub(crate) const HELP: &str = "\
 The commands use the cluster of --kubeconfig, $KUBECONFIG or ~/.kube/config. `husk timeline`, `husk diagnose`, `husk logs` and
 `husk update status` reach a node in the same way with --node.
 
-Exit code of a rollout: 0 complete, 1 stopped by failures or incomplete, 2 bad input. Run the same command again to resume one.
+Exit code of a rollout: 0 complete, 1 stopped by failures or incomplete, 2 bad input or a refused request.
+Run the same command again to resume one.
 
 Examples:
   husk fleet status

@@ -2,6 +2,7 @@
 
 pub(crate) mod authorities;
 mod changes;
+pub(crate) mod dependent;
 mod doorbell;
 mod files;
 mod identity;

@@ -22,7 +22,7 @@ const JOIN: &str = "join";
 /// The state of that request, for `husk join`.
 const PROGRESS: &str = "join-progress";
 /// The verified CA and the token of the last successful request, which can replace an expired certificate.
-const RECOVERY: &str = "recovery";
+pub(super) const RECOVERY: &str = "recovery";
 /// The digests of the configured kubeconfig and bootstrap kubeconfig.
 const SOURCES: &str = "sources";
 /// The marker of `husk leave`. It holds the digests of the configured files that must not be used again.

@@ -69,7 +69,7 @@ fn bad_files_name_the_cause() {
         ("a: b\n\tc: d".into(), "not a valid kubeconfig: line 2"),
         ("current-context: x".into(), "context \"x\" is not in the list"),
         (insecure.into(), "set certificate-authority-data"),
-        (user(json!({"exec": {"command": "aws"}})), "no credential plugins"),
+        (user(json!({"exec": {"command": "aws"}})), "set apiVersion"),
         (user(json!({"token": "a\nb"})), "copy it again"),
         (user(json!({"client-key-data": "!"})), "client-key-data is not valid base64"),
         (user(json!({"client-certificate": "/no/such.crt"})), "/no/such.crt: No such file"),

@@ -93,6 +93,11 @@ impl PublicKey {
     }
 }
 
+/// Returns the 32 bytes from which a private key is derived.
+pub fn key_seed(key: &PrivateKey) -> [u8; SECRET_KEY_LENGTH] {
+    key.0.to_bytes()
+}
+
 impl PrivateKey {
     /// Generates a key from the system's random number generator.
     pub fn generate() -> io::Result<Self> {

@@ -21,7 +21,7 @@ mod attestation;
 mod build;
 mod error;
 mod import;
-mod keys;
+pub(crate) mod keys;
 pub mod ledger;
 pub(crate) mod migrate;
 mod pods;

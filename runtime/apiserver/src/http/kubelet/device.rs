@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use http_body_util::BodyExt as _;
+use husk_api::internal::json::text;
 use husk_api::replica::is_replica;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, HeaderValue};
@@ -17,7 +18,7 @@ use crate::http::api::Api;
 use crate::http::query::Query;
 use crate::http::respond::{self, Response};
 use crate::http::route::{Location, Route, route};
-use crate::http::status_page::PageRoute;
+use crate::http::status_page::{self, PageRoute};
 use crate::resource::Endpoint;
 use crate::resources::{NAMESPACES, NODES, PODS, SECRETS};
 use crate::status::ApiError;
@@ -70,8 +71,22 @@ impl Kubelet<'_> {
 
         match route {
             Route::Objects(location) => self.objects(&location, request).await,
+            Route::StatusPage(PageRoute::Status) => self.status(request).await,
             _ => Ok(self.api.handle(request).await),
         }
+    }
+
+    /// Returns the data of the status page, without the usage of hidden pods.
+    async fn status(&self, request: &Request<Incoming>) -> Result<Response, ApiError> {
+        let key = |pod: &Value| format!("{}/{}", text(&pod["metadata"]["namespace"]), text(&pod["metadata"]["name"]));
+        let visible: BTreeSet<String> = self.pods().await?.iter().map(|pod| key(pod)).collect();
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+
+        let mut fields = status_page::status(self.api, query.get("pod").filter(|pod| visible.contains(*pod))).await?;
+        if let Some(Value::Object(usage)) = fields.get_mut("podUsage") {
+            usage.retain(|pod, _| visible.contains(pod));
+        }
+        Ok(respond::json(200, &Value::Object(fields)))
     }
 
     async fn objects(&self, location: &Location, request: &mut Request<Incoming>) -> Result<Response, ApiError> {

@@ -1,0 +1,244 @@
+//! Updates the firmware of a board as its Node requests, with the annotations and the status of a Linux board.
+
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use husk_api::system_update::{BOARD_LABEL, VERSION_LABEL};
+use husk_apiserver::{NODES, Objects, StorageError};
+use husk_engine::task::spawn_blocking;
+use husk_mcu_node::{Firmware, Handle};
+use husk_mcu_wire::bundle::Bundle;
+use husk_mcu_wire::node::{FIRMWARE, FirmwareAreas, Refusal};
+use husk_update::{Install, Phase, Slot, Status, Version};
+use husk_util::internal::{Durability, FileMode, Replacement};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::node_events;
+use crate::system_update::node::{event, request, set_status};
+
+const RECORD: &str = "update.json";
+/// Time for which a new firmware must answer without a restart before it is committed.
+const PROOF_TIME: Duration = Duration::from_secs(10);
+/// Delay after a failure of the store, and maximum delay before a failed transfer is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(15);
+const MAX_BACKOFF: Duration = Duration::from_secs(3600);
+
+/// The last request that needs no further attempt.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Record {
+    /// Digest of the request, whose URL may be secret.
+    request: String,
+    from: Option<Version>,
+    target: Option<Version>,
+    /// The boot in which the board was told to switch.
+    boot: u32,
+    refusal: Option<String>,
+}
+
+enum Failure {
+    /// Another attempt may succeed.
+    Transient(String),
+    Refused(String),
+}
+
+struct Updater {
+    handle: Handle,
+    objects: Objects,
+    name: String,
+    path: PathBuf,
+    record: Record,
+    /// The request whose last attempt has failed, the cause, and the time of the next attempt.
+    failing: Option<(String, String, Instant)>,
+    backoff: Duration,
+}
+
+/// Keeps the Node's labels and status up to date, and follows its request. Never returns.
+pub(super) async fn run(handle: Handle, objects: Objects, name: String, dir: PathBuf) {
+    let path = dir.join(RECORD);
+    let record = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    let mut updater = Updater { handle, objects, name, path, record, failing: None, backoff: RETRY_DELAY };
+
+    loop {
+        if let Err(error) = updater.follow().await {
+            tracing::debug!(%error, "watching the Node of a board again");
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+impl Updater {
+    async fn follow(&mut self) -> Result<(), StorageError> {
+        let mut states = self.handle.firmware();
+        let mut changes = self.objects.watch_from_now(NODES.scope(None))?;
+
+        loop {
+            let firmware = states.borrow_and_update().clone();
+            if let Some(firmware) = &firmware {
+                self.step(firmware).await?;
+            }
+
+            let is_on_trial = firmware.is_some_and(|firmware| firmware.is_on_trial == Some(true));
+            let retry = self.failing.as_ref().map(|(_, _, time)| *time).filter(|time| *time > Instant::now());
+            tokio::select! {
+                // Each session publishes the state again, which starts the proof again.
+                _ = states.changed() => {}
+                change = changes.next(), if !is_on_trial => drop(change?),
+                () = sleep_until(retry.unwrap_or_else(Instant::now)), if retry.is_some() => {}
+                () = sleep(PROOF_TIME), if is_on_trial => drop(self.handle.commit_firmware().await),
+            }
+        }
+    }
+
+    async fn step(&mut self, firmware: &Firmware) -> Result<(), StorageError> {
+        let key = NODES.key("", &self.name);
+        let version = firmware.version.parse::<Version>().ok().filter(|_| firmware.is_on_trial.is_some());
+        let Some(version) = version else {
+            let label = |node: &mut Value| {
+                let before = node["metadata"]["labels"].clone();
+                node["metadata"]["labels"][BOARD_LABEL] = firmware.board.name.into();
+                node["metadata"]["labels"][VERSION_LABEL] = firmware.version.replace('+', "_").into();
+                node["metadata"]["labels"] != before
+            };
+            return self.objects.update(&key, label).await.map(drop);
+        };
+
+        let wanted = request(&self.objects.get(&key).await?.unwrap_or_default()).ok().flatten();
+        let id = wanted.as_ref().map(identify);
+        self.failing.take_if(|(failed, ..)| Some(&*failed) != id.as_ref());
+        if id.is_none() {
+            self.record.request.clear();
+            self.record.refusal = None;
+        }
+
+        let idle = Status::new(firmware.board.name, version, Slot::A);
+        let is_due =
+            firmware.is_on_trial == Some(false) && self.failing.as_ref().is_none_or(|it| it.2 <= Instant::now());
+        if let Some((install, id)) = wanted.zip(id).filter(|(_, id)| is_due && *id != self.record.request) {
+            match self.install(&install, firmware, idle.clone()).await {
+                Ok(()) => self.failing = None,
+                Err(Failure::Refused(cause)) => {
+                    self.failing = None;
+                    self.record = Record { request: id, refusal: Some(cause), ..Record::default() };
+                    drop(self.save().await);
+                }
+                Err(Failure::Transient(cause)) => {
+                    self.backoff =
+                        if self.failing.is_some() { (self.backoff * 2).min(MAX_BACKOFF) } else { RETRY_DELAY };
+                    self.failing = Some((id, cause, Instant::now() + self.backoff));
+                }
+            }
+        }
+        self.publish(&self.status(firmware, idle)).await
+    }
+
+    fn status(&self, firmware: &Firmware, mut status: Status) -> Status {
+        let Record { from, target, boot, refusal, .. } = &self.record;
+        let failure = self.failing.as_ref().map(|(_, cause, _)| cause).or(refusal.as_ref());
+        status.target.clone_from(target);
+
+        (status.phase, status.message) = match target {
+            _ if firmware.is_on_trial == Some(true) => (Phase::Trial, None),
+            _ if failure.is_some() => (Phase::Failed, failure.cloned()),
+            None => (Phase::Idle, None),
+            Some(target) if *target == status.version => (Phase::Committed, None),
+            Some(_) if *boot == firmware.boot => (Phase::Switching, None),
+            Some(_) => {
+                (Phase::RolledBack, Some("the board restarted before its gateway had committed the update".into()))
+            }
+        };
+        status.other_version = from.clone().filter(|from| *from != status.version);
+        status
+    }
+
+    async fn install(&mut self, install: &Install, firmware: &Firmware, mut status: Status) -> Result<(), Failure> {
+        let transient = |error: &dyn std::fmt::Display| Failure::Transient(format!("{error:#}"));
+        if install.stage_only {
+            return Err(Failure::Refused(
+                "a microcontroller cannot keep a staged update; remove that annotation".into(),
+            ));
+        }
+        status.phase = Phase::Downloading;
+        self.publish(&status).await.map_err(|error| transient(&error))?;
+
+        let url = install.url.clone().unwrap_or_default();
+        let limit = FirmwareAreas::of(firmware.board).map_or(0, |areas| areas.active.len());
+        let file = spawn_blocking(move || download(&url, limit)).await.map_err(|error| transient(&error))?;
+        let file = file.map_err(|error| Failure::Transient(format!("cannot download the update: {error}")))?;
+
+        let target = version_of(&file, firmware, limit).map_err(Failure::Refused)?;
+        if target < status.version && !install.allow_downgrade {
+            return Err(Failure::Refused(format!("{target} is older than the running version; allow the downgrade")));
+        }
+
+        let is_new = target != status.version;
+        let from = Some(status.version.clone());
+        let record =
+            Record { request: identify(install), from, target: Some(target), boot: firmware.boot, refusal: None };
+        if is_new {
+            status.phase = Phase::Staging;
+            status.target.clone_from(&record.target);
+            self.publish(&status).await.map_err(|error| transient(&error))?;
+            self.handle.stage_firmware(&file).await.map_err(|error| transient(&error))?;
+        }
+
+        // The record comes first, so that a broken firmware is not tried again after a power cut.
+        let previous = std::mem::replace(&mut self.record, record);
+        let switched = match self.save().await {
+            Ok(()) if is_new => self.handle.try_firmware(&file).await.map_err(|error| match error.downcast_ref() {
+                Some(refusal @ Refusal::Bundle(_)) => Failure::Refused(refusal.to_string()),
+                _ => transient(&error),
+            }),
+            saved => saved.map_err(|error| transient(&error)),
+        };
+        if switched.is_err() {
+            self.record = previous;
+            drop(self.save().await);
+        }
+        switched
+    }
+
+    async fn save(&self) -> io::Result<()> {
+        let (path, text) = (self.path.clone(), serde_json::to_vec(&self.record)?);
+        let write = move |path: &Path| Replacement::new(path, FileMode::PRIVATE, Durability::New).write(&text);
+        spawn_blocking(move || write(&path)).await.map_err(io::Error::other)?
+    }
+
+    async fn publish(&self, status: &Status) -> Result<(), StorageError> {
+        let mut has_changed = false;
+        let update = |node: &mut Value| {
+            has_changed = set_status(node, status);
+            has_changed
+        };
+        self.objects.update(&NODES.key("", &self.name), update).await?;
+
+        node_events::record(&self.objects, &self.name, Vec::from_iter(event(status).filter(|_| has_changed))).await;
+        Ok(())
+    }
+}
+
+fn identify(install: &Install) -> String {
+    let Install { url, allow_downgrade, stage_only } = install;
+    husk_images::internal::digest(format!("{url:?} {allow_downgrade} {stage_only}").as_bytes()).hex()
+}
+
+/// Returns the file, of which one byte beyond `limit` is read.
+fn download(url: &str, limit: usize) -> io::Result<Vec<u8>> {
+    let mut file = Vec::new();
+    husk_images::HttpFile::open(url, 0, None)?.take(limit as u64 + 1).read_to_end(&mut file)?;
+    Ok(file)
+}
+
+/// Returns the version of an update, if it is one for this board. The board checks the signature.
+fn version_of(file: &[u8], firmware: &Firmware, limit: usize) -> Result<Version, String> {
+    let name = firmware.board.name;
+    let manifest = Bundle::read(file).ok().filter(|_| file.len() <= limit).map(|update| update.manifest);
+    let version =
+        manifest.filter(|it| it.board.strip_prefix(FIRMWARE) == Some(name)).and_then(|it| it.name.parse().ok());
+    version.ok_or_else(|| {
+        format!("the file is no intact firmware update for {name}; create one with `husk board firmware`")
+    })
+}

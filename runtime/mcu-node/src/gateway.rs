@@ -1,0 +1,253 @@
+//! A board as a node. The gateway keeps the board's API, and works on the board in *sessions*, each of which lasts as
+//! long as one connection and one boot.
+
+mod bundle_pods;
+mod document;
+mod line;
+mod listener;
+mod pods;
+mod session;
+mod sockets;
+mod status;
+mod transport;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use async_trait::async_trait;
+use ed25519_dalek::{Signer as _, SigningKey};
+use husk_api::WallClockEpoch;
+use husk_apiserver::{Backend, NodeReport, NodeUsage, Objects, Shared};
+use husk_mcu_wire::Board;
+use husk_mcu_wire::bundle::DIGEST;
+use husk_mcu_wire::message::Subject;
+use husk_mcu_wire::node::{Area, Change, Order, Request};
+use husk_node::internal::Remote;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::line::Line;
+pub use self::listener::Listener;
+pub use self::transport::Connection;
+use crate::logs::{Logs, Rings};
+use crate::messages::meta;
+
+/// Delay between attempts to reach a board.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Time after the end of a session at which the node is no longer ready. A reboot takes less.
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// The configuration of one board.
+pub struct Settings {
+    /// Name of its Node.
+    pub name: String,
+    /// The way to it.
+    pub connection: Connection,
+    /// The ID that it must have, if that is configured.
+    pub id: Option<[u8; 16]>,
+    /// The seed of the gateway's key. Without one, the board's pods can only be read.
+    pub key: Option<[u8; 32]>,
+}
+
+/// The firmware of a board that answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Firmware {
+    /// The type of board.
+    pub board: &'static Board,
+    /// The version.
+    pub version: String,
+    /// The number of the boot.
+    pub boot: u32,
+    /// Whether it is on trial, or `None` if it cannot be updated.
+    pub is_on_trial: Option<bool>,
+}
+
+/// The access to a board from outside its sessions. Clones share it.
+#[derive(Clone, Default)]
+pub struct Handle(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    live: Mutex<Live>,
+    /// Set once a session has published the statuses of all pods, and cleared when the board has gone silent.
+    firmware: watch::Sender<Option<Firmware>>,
+    /// Held from the choice of an order's serial until the board has answered it.
+    ordering: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Live {
+    line: Option<(Line, WallClockEpoch)>,
+    key: Option<SigningKey>,
+    remote: Option<Remote>,
+    /// The objects of the pods on the board, by their numbers.
+    pods: BTreeMap<u8, Shared>,
+    usage: Option<NodeUsage>,
+}
+
+impl Handle {
+    fn live(&self) -> MutexGuard<'_, Live> {
+        self.0.live.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn line(&self) -> Result<(Line, WallClockEpoch)> {
+        self.live().line.clone().context("the board does not respond")
+    }
+
+    /// Returns a receiver that holds `None` while the node is not ready.
+    pub fn firmware(&self) -> watch::Receiver<Option<Firmware>> {
+        self.0.firmware.subscribe()
+    }
+
+    /// Fetches the images of a pod, and checks that the board could run it. The error is the reason why not.
+    pub async fn prepare(&self, pod: serde_json::Value) -> Result<(), String> {
+        let board = self.0.firmware.borrow().as_ref().map(|firmware| firmware.board);
+        let remote = self.live().remote.clone();
+        let (board, remote) = board.zip(remote).ok_or("the board does not respond")?;
+        document::prepare(board, remote, pod.into()).await.map(drop).map_err(|obstacle| obstacle.message)
+    }
+
+    /// Writes a firmware update to the board. It is not used yet.
+    pub async fn stage_firmware(&self, update: &[u8]) -> Result<()> {
+        self.line()?.0.upload(Area::Firmware, update).await
+    }
+
+    /// Makes the board verify the staged update, stop its pods and restart into it.
+    pub async fn try_firmware(&self, update: &[u8]) -> Result<()> {
+        self.order(Change::TryFirmware(update.get(DIGEST).unwrap_or_default().try_into()?)).await.map(drop)
+    }
+
+    /// Ends the trial of the running firmware.
+    pub async fn commit_firmware(&self) -> Result<()> {
+        self.order(Change::CommitFirmware).await?;
+        self.0.firmware.send_modify(|firmware| firmware.iter_mut().for_each(|it| it.is_on_trial = Some(false)));
+        Ok(())
+    }
+
+    /// Signs an order, and has the board carry it out. Returns its serial.
+    async fn order(&self, change: Change) -> Result<u32> {
+        let (line, _) = self.line()?;
+        let key = self.live().key.clone().context("the gateway has no key: set husk.microcontrollers.key")?;
+        let _turn = self.0.ordering.lock().await;
+
+        // The board keeps the counter, so a replaced gateway needs only the key.
+        let hello = line.hello().await?;
+        let Some(serial) = hello.serial.checked_add(1) else {
+            bail!("the board has used up its serials: flash it again")
+        };
+        let order = Order { device: hello.id, serial, change };
+
+        line.ask(Request::Order { order, signature: &key.sign(&order.message()).to_bytes() }).await?;
+        Ok(serial)
+    }
+}
+
+#[async_trait]
+impl Rings for Handle {
+    async fn number(&self, uid: &str) -> Option<u8> {
+        self.live().pods.iter().find(|(_, pod)| meta(pod, "uid") == uid).map(|(number, _)| *number)
+    }
+
+    async fn read(&self, subject: Subject) -> Result<(Vec<u8>, WallClockEpoch)> {
+        let (line, wall) = self.line()?;
+        Ok((line.read(subject).await?, wall))
+    }
+
+    fn usage(&self) -> Option<NodeUsage> {
+        self.live().usage.clone()
+    }
+}
+
+/// Returns the backend for the API of a board.
+pub fn board_backend(handle: Handle, objects: Objects) -> Arc<dyn Backend> {
+    Arc::new(Logs { rings: Arc::new(handle), objects })
+}
+
+/// The state of a board that outlives its sessions.
+pub struct BoardNode {
+    name: String,
+    id: Option<[u8; 16]>,
+    handle: Handle,
+    objects: Objects,
+    remote: Remote,
+    /// The last status of the Node.
+    report: NodeReport,
+    documents: document::Documents,
+}
+
+impl BoardNode {
+    /// Runs the pods in `objects` on the board. Never returns.
+    pub async fn run(settings: Settings, handle: Handle, objects: Objects, remote: Remote) {
+        let Settings { name, mut connection, id, key } = settings;
+        handle.live().key = key.map(|seed| SigningKey::from_bytes(&seed));
+        handle.live().remote = Some(remote.clone());
+
+        let info =
+            [("operatingSystem", "none"), ("architecture", "unknown")].map(|(key, value)| (key.into(), value.into()));
+        let report = NodeReport { name: name.clone(), info: info.into(), ..NodeReport::default() };
+        let mut node = Self { name, id, handle, objects, remote, report, documents: Default::default() };
+
+        let mut cause = String::from("the board has not connected yet");
+        let mut deadline = Instant::now() + GRACE_PERIOD;
+        let mut next = None;
+        loop {
+            let opened = match next.take() {
+                Some(transport) => Ok(transport),
+                None => node.while_silent(connection.open(), deadline, &cause).await,
+            };
+            let error = match opened {
+                Ok(transport) => tokio::select! {
+                    error = session::run(&mut node, transport) => error,
+                    // The board has restarted, and its old connection would only time out.
+                    newer = connection.replacement() => {
+                        next = Some(newer);
+                        anyhow::anyhow!("the board has connected again")
+                    }
+                },
+                Err(error) => error,
+            };
+
+            if node.handle.live().line.take().is_some() {
+                deadline = Instant::now() + GRACE_PERIOD;
+            }
+            cause = format!("{error:#}");
+            tracing::debug!(node = node.name, "a session has ended: {cause}");
+            node.while_silent(sleep(if next.is_some() { Duration::ZERO } else { RETRY_DELAY }), deadline, &cause).await;
+        }
+    }
+
+    /// Waits for `work`, and marks the node as not ready if the deadline passes first. Its pods stay as they are.
+    async fn while_silent<T>(&mut self, work: impl Future<Output = T>, deadline: Instant, cause: &str) -> T {
+        let mut work = std::pin::pin!(work);
+        tokio::select! {
+            biased;
+            () = sleep_until(deadline) => {}
+            result = &mut work => return result,
+        }
+
+        if self.report.not_ready.is_none() {
+            tracing::warn!(node = self.name, "the board is not ready: {cause}");
+        }
+        self.report.not_ready = Some(cause.to_owned());
+        if let Err(error) = self.objects.report_node(&self.report).await {
+            tracing::debug!(%error, "cannot report that a board is not ready");
+        }
+        self.handle.live().usage = None;
+        self.handle.0.firmware.send_if_modified(|firmware| firmware.take().is_some());
+        work.await
+    }
+}
+
+/// Returns bytes from the kernel's random number generator.
+fn random<const N: usize>() -> std::io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    // A request of up to 256 bytes is never cut short.
+    rustix::rand::getrandom(&mut bytes[..], rustix::rand::GetRandomFlags::empty())?;
+    Ok(bytes)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

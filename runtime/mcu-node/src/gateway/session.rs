@@ -1,0 +1,301 @@
+//! One session: it reads the board's state whenever that or the API changes, and acts on the difference.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use husk_api::{WallClockEpoch, status_object};
+use husk_apiserver::{Involved, Key, NodeUsage, PODS, PodUsage, Shared, Usage};
+use husk_core::PodRecord;
+use husk_mcu_wire::Board;
+use husk_mcu_wire::message::{self, NodeEvent, Subject, Summary};
+use husk_mcu_wire::node::{Hello, Refusal};
+use jiff::Timestamp;
+use serde_json::Value;
+use tokio::sync::Notify;
+
+use super::line::{Line, NoNode};
+use super::sockets::Poller;
+use super::transport::Transport;
+use super::{BoardNode, Firmware, hex, status};
+use crate::messages::{self, containers, meta};
+
+/// Maximum interval between two passes if the board reports its changes, and if it does not.
+const NODE_INTERVAL: Duration = Duration::from_secs(5);
+const BUNDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum interval, which leaves the line to the guests' calls while a pod changes quickly.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct Session<'a> {
+    pub(super) node: &'a mut BoardNode,
+    pub(super) line: &'a Line,
+    pub(super) board: &'static Board,
+    pub(super) summary: Summary,
+    wall: WallClockEpoch,
+    /// The state of a node at the start of the session.
+    pub(super) hello: Option<Hello>,
+    /// The reason why the board takes no pods from this gateway.
+    pub(super) refusal: Option<String>,
+    next_event: u64,
+    /// The revision of each record that has been published, by the uid on the board.
+    revisions: BTreeMap<String, u32>,
+    /// The exit codes of terminating containers, by the uid of their pod.
+    pub(super) exits: BTreeMap<String, BTreeMap<u8, i32>>,
+    /// The labels of the pods in places, by their serials.
+    pub(super) labels: BTreeMap<u32, String>,
+    /// The grace periods that the board has been given, by the uid on the board.
+    pub(super) graces: BTreeMap<String, Option<u32>>,
+    /// The last reported obstacle to the update of a running pod, by its label.
+    pub(super) warned: BTreeMap<String, super::document::Obstacle>,
+}
+
+/// Works on a board until its connection fails or it restarts, and returns that cause.
+pub(super) async fn run(node: &mut BoardNode, transport: Transport) -> anyhow::Error {
+    let (line, driver) = Line::new(transport);
+    tokio::select! {
+        // The driver knows why a request has failed.
+        biased;
+        error = driver => error,
+        Err(error) = Box::pin(work(node, &line)) => error,
+    }
+}
+
+async fn work(node: &mut BoardNode, line: &Line) -> Result<Infallible> {
+    let mut session = Session::open(node, line).await?;
+    let mut changes = session.node.objects.watch_from_now(PODS.scope(None))?;
+    session.pass().await?;
+    session.announce().await?;
+
+    let changed = Notify::new();
+    let BoardNode { handle, remote, objects, name, .. } = &*session.node;
+    let poller = session.hello.as_ref().map(|hello| Poller {
+        line,
+        handle: handle.clone(),
+        remote: remote.clone(),
+        objects: objects.clone(),
+        node_name: name.clone(),
+        boot: hello.boot,
+        changed: &changed,
+    });
+    let interval = if poller.is_some() { NODE_INTERVAL } else { BUNDLE_INTERVAL };
+
+    let polling = async {
+        let Some(poller) = poller else { return std::future::pending().await };
+        poller.run().await
+    };
+    let passes = async {
+        loop {
+            tokio::select! {
+                // One pass covers all changes, so the watch starts again from here.
+                _ = changes.next() => {}
+                () = changed.notified() => {}
+                () = session.node.documents.progress() => {}
+                () = tokio::time::sleep(interval) => {}
+            }
+            tokio::time::sleep(MIN_INTERVAL).await;
+            changes = session.node.objects.watch_from_now(PODS.scope(None))?;
+
+            match session.pass().await {
+                // A full disk must not take the network from the guests.
+                Err(error) if error.is::<husk_apiserver::StorageError>() => {
+                    tracing::debug!(%error, "cannot store a board's pods")
+                }
+                result => result?,
+            }
+        }
+    };
+    tokio::select! {
+        result = polling => result,
+        result = passes => result,
+    }
+}
+
+impl<'a> Session<'a> {
+    async fn open(node: &'a mut BoardNode, line: &'a Line) -> Result<Self> {
+        let (hello, refusal) = match line.hello().await {
+            Ok(hello) => (Some(hello), None),
+            Err(error) if error.is::<NoNode>() || error.is::<Refusal>() => (None, Some(error.to_string())),
+            Err(error) => return Err(error),
+        };
+        if let Some(expected) = node.id {
+            let found = hello.as_ref().map_or("none".into(), |hello| hex(&hello.id));
+            ensure!(
+                found == hex(&expected),
+                "the board has the ID {found}, not {}: check its cable, or change `id`",
+                hex(&expected)
+            );
+        }
+
+        let own_key = node.handle.live().key.as_ref().map(|key| key.verifying_key().to_bytes());
+        let refusal = refusal.or_else(|| {
+            let is_other = hello.as_ref().map(|hello| hello.gateway_key) != own_key;
+            is_other.then(|| "the board was flashed for another key than husk.microcontrollers.key".to_owned())
+        });
+
+        let summary = line.summary().await?;
+        let board = Board::named(&summary.board)
+            .with_context(|| format!("the gateway does not know the board {:?}: update it", summary.board))?;
+        let wall = messages::wall_clock_epoch(&summary)?;
+        node.handle.live().line = Some((line.clone(), wall));
+
+        let (revisions, exits, labels, graces, warned) = Default::default();
+        Ok(Self {
+            node,
+            line,
+            board,
+            summary,
+            wall,
+            hello,
+            refusal,
+            next_event: 0,
+            revisions,
+            exits,
+            labels,
+            graces,
+            warned,
+        })
+    }
+
+    /// Marks the node as ready.
+    async fn announce(&mut self) -> Result<()> {
+        let version = self.hello.as_ref().map_or(&self.summary.version, |hello| &hello.version).clone();
+        let mut report = messages::node_report(&self.node.name, self.board, &version);
+        let kubelet_version = husk_api::git_version(env!("CARGO_PKG_VERSION"));
+        let own = [
+            ("osImage", format!("Husk firmware {version} on {}", self.board.name)),
+            ("kubeletVersion", kubelet_version),
+        ];
+        let identity = self.hello.iter().flat_map(|it| [("systemUUID", hex(&it.id)), ("bootID", it.boot.to_string())]);
+        report.info.extend(own.into_iter().chain(identity).map(|(field, text)| (field.to_owned(), text)));
+
+        self.node.objects.report_node(&report).await?;
+        if std::mem::replace(&mut self.node.report, report).not_ready.is_some() {
+            tracing::info!(node = self.node.name, "the board is ready");
+        }
+
+        let hello = self.hello.as_ref().filter(|_| self.refusal.is_none());
+        let boot = hello.map_or(0, |hello| hello.boot);
+        let firmware = Firmware { board: self.board, version, boot, is_on_trial: hello.and_then(|it| it.is_on_trial) };
+        self.node.handle.0.firmware.send_replace(Some(firmware));
+        Ok(())
+    }
+
+    async fn pass(&mut self) -> Result<()> {
+        let summary = self.line.summary().await?;
+        let generation = |summary: &Summary| summary.bundle.as_ref().map(|bundle| bundle.generation);
+        let is_same_boot = summary.booted == self.summary.booted
+            && summary.now >= self.summary.now
+            && generation(&summary) == generation(&self.summary);
+        ensure!(is_same_boot, "the board has restarted");
+        self.summary = summary;
+
+        // A pod that is missing from this list has already reported its exit codes.
+        let residents = self.residents().await?;
+        self.publish_events().await?;
+        self.mirror_bundle().await?;
+        self.reconcile(residents).await?;
+        self.measure();
+        Ok(())
+    }
+
+    async fn publish_events(&mut self) -> Result<()> {
+        let bytes = self.line.read(Subject::Events).await?;
+        let pods = self.node.handle.live().pods.clone();
+
+        for (time, code) in messages::new_events(&bytes, &mut self.next_event, &self.summary)? {
+            if let NodeEvent::Stopped(number, container, exit) = code {
+                let Some(pod) = pods.get(&number) else { continue };
+                self.exits.entry(meta(pod, "uid").to_owned()).or_default().insert(container, exit);
+            }
+
+            let event =
+                messages::node_event(&self.node.name, (time, code), &|number| pods.get(&number).map(|pod| &**pod));
+            let times = messages::event_times(&event, &self.wall);
+            self.node.objects.copy_event(Involved::Node, &event, times, &self.node.name).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes the status and the events of an admitted pod, if its record has changed. `id` is its uid on the board.
+    pub(super) async fn publish_record(
+        &mut self,
+        pod: &Shared,
+        (number, id): (u8, &str),
+        revision: u32,
+    ) -> Result<Shared> {
+        if self.revisions.get(id) == Some(&revision) {
+            return Ok(pod.clone());
+        }
+        let record = match self.line.read(Subject::Record(number)).await {
+            // The pod has just gone.
+            Err(error) if error.downcast_ref() == Some(&message::Refusal::NotFound) => return Ok(pod.clone()),
+            bytes => PodRecord::from_bytes(&bytes?)?,
+        };
+
+        // The board does not know the names of images, of the pod or of its Node.
+        for event in record.events().filter(|event| event.reason != "Pulled" && event.reason != "Scheduled") {
+            let event = husk_core::event::Event { pod: meta(pod, "uid").into(), ..event.clone() };
+            let times = messages::event_times(&event, &self.wall);
+            self.node.objects.copy_event(Involved::Pod(pod), &event, times, &self.node.name).await?;
+        }
+
+        let status = serde_json::to_value(status_object(record.status(), &self.wall))?;
+        let updated = self.set_status(pod, status::of_board(status, pod, id)).await?;
+        self.revisions.insert(id.to_owned(), revision);
+        Ok(updated)
+    }
+
+    /// Forgets a pod that has left the board.
+    pub(super) fn forget(&mut self, id: &str) {
+        self.revisions.remove(id);
+        self.graces.remove(id);
+    }
+
+    /// Replaces the status of a pod, and returns its object.
+    pub(super) async fn set_status(&self, pod: &Shared, status: Value) -> Result<Shared> {
+        let replace = |stored: &mut Value| {
+            meta(stored, "uid") == meta(pod, "uid")
+                && std::mem::replace(&mut stored["status"], status.clone()) != status
+        };
+        let stored = self.node.objects.update(&key(pod), replace).await?;
+        Ok(stored.filter(|stored| meta(stored, "uid") == meta(pod, "uid")).unwrap_or_else(|| pod.clone()))
+    }
+
+    /// Completes the deletion of a pod that is not on the board.
+    pub(super) async fn finish(&mut self, pod: &Shared) -> Result<()> {
+        let exits = self.exits.remove(meta(pod, "uid")).unwrap_or_default();
+        self.set_status(pod, status::ended(pod, &exits, Timestamp::now())).await?;
+        Ok(self.node.objects.end(&key(pod), meta(pod, "uid")).await?)
+    }
+
+    fn measure(&self) {
+        let mut live = self.node.handle.live();
+        let running = self.summary.bundle.as_ref().map_or(&[][..], |bundle| &bundle.usage);
+        let of_pod = |(number, pod): (&u8, &Shared)| {
+            let named = running.iter().filter(|usage| usage.pod == *number).filter_map(|usage| {
+                let name = containers(pod).nth(usage.container.into())?.to_owned();
+                Some((name, Usage { cpu: Duration::from_micros(usage.cpu), memory: usage.memory.into() }))
+            });
+            let containers: Vec<_> = named.collect();
+            let cpu = containers.iter().map(|(_, usage)| usage.cpu).sum();
+            let total = Usage { cpu, memory: containers.iter().map(|(_, usage)| usage.memory).sum() };
+            PodUsage { uid: meta(pod, "uid").to_owned(), total, containers }
+        };
+
+        let pods: Vec<_> = live.pods.iter().map(of_pod).collect();
+        let awake = self.summary.now.saturating_sub(self.summary.booted).saturating_sub(self.summary.slept);
+        let machine =
+            Usage { cpu: Duration::from_millis(awake), memory: pods.iter().map(|pod| pod.total.memory).sum() };
+        live.usage = Some(NodeUsage { time: Timestamp::now(), machine: Some(machine), pods });
+    }
+}
+
+pub(super) fn key(pod: &Value) -> Key {
+    PODS.key(meta(pod, "namespace"), meta(pod, "name"))
+}
+
+/// Returns the grace period of a deleted pod. `None` stands for the pod's own, as after a deletion by force.
+pub(super) fn grace_period(pod: &Value) -> Option<u32> {
+    pod["metadata"]["deletionGracePeriodSeconds"].as_u64().filter(|seconds| *seconds > 0).map(crate::encode::saturated)
+}
