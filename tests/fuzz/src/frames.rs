@@ -21,7 +21,7 @@ pub fn frames(bytes: &[u8]) {
     }
 }
 
-fn receive<'a>(reader: &'a mut Reader, sent: &[u8]) -> Frame<'a> {
+pub(crate) fn receive<'a>(reader: &'a mut Reader, sent: &[u8]) -> Frame<'a> {
     let (last, before) = sent.split_last().expect("bytes");
     before.iter().for_each(|byte| _ = reader.feed(*byte));
     reader.feed(*last).expect("a frame")

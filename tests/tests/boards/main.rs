@@ -34,6 +34,7 @@ mod guests;
 mod kind;
 mod kit;
 mod lan;
+mod microcontrollers;
 mod monitor;
 mod network;
 mod outage;

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use crate::husk::{self, root};
 
 /// Timeout for any wait. A test that waits longer is stuck.
-const TIMEOUT: Duration = Duration::from_secs(25); //TMP
+const TIMEOUT: Duration = Duration::from_secs(150);
 
 static DESCRIPTION: LazyLock<PathBuf> =
     LazyLock::new(|| std::env::var_os("HUSK_BOARD").expect("run by `cargo xtask boards test mcu`").into());

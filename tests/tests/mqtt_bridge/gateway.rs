@@ -49,6 +49,8 @@ impl Gateway {
             &built::guest("mqtt-bridge.wasm").to_string_lossy(),
             "--name",
             "mqtt-bridge",
+            "--data-dir",
+            &site.data.to_string_lossy(),
         ]);
         site.apply(&service("broker", &format!("type: ExternalName, externalName: {BROKER}")));
         run(tool("mosquitto_passwd").args(["-c", "-b"]).arg(site.path("passwords")).args(["gateway", "change-me"]));

@@ -1,0 +1,10 @@
+//! A board as a node, behind a gateway that runs on the host. Each test has its own network namespace.
+
+mod cluster;
+mod ethernet;
+mod firmware;
+mod network;
+mod orders;
+mod pods;
+mod power_loss;
+mod rig;
