@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::husk::root;
 use crate::network::CLUSTER;
-use crate::plant::{Plant, http_get};
+use crate::plant::{Plant, http_get, report};
 use crate::world::{World, is_ready, restarts, shell};
 
 #[test]
@@ -127,4 +127,34 @@ fn otlp_export_leaves_no_gap() {
         fs::read_to_string(&metrics).ok().filter(|it| it.contains("container_memory_working_set_bytes"))
     });
     assert!(!world.log().contains("rejects a batch"), "{}", world.log());
+}
+
+#[test]
+fn otlp_export_of_a_meter_is_small() {
+    const INTERVALS: usize = 20;
+    let Some(program) = ROTEL.check_some(rotel::installed()) else { return };
+    let mut world = World::without_agent(&[]);
+    let port = free_port();
+    let mut rotel = Command::new(&program);
+    rotel.args(["start", "--exporter=blackhole", "--debug-log-verbosity=detailed", "--debug-log", "metrics"]);
+    rotel.args([format!("--otlp-http-endpoint=127.0.0.1:{port}"), format!("--otlp-grpc-endpoint=127.0.0.1:{}", free_port())]);
+    let received = world.path("metrics");
+    let _receiver = Process::spawn(rotel, &received);
+
+    let link = Link::to(port);
+    world.configure(&format!("husk: {{otlp: {{endpoint: 'http://127.0.0.1:{}', interval: 1s}}}}", link.port()));
+    world.start();
+    world.seed_code_cache();
+    world.create("meter", &shell("while true; do echo \"$(date) 230.1 V 4.35 A 15302.7 kWh\"; sleep 1; done"));
+    world.wait_until_running("meter");
+
+    // Each export of metrics has this series once.
+    let exports = || fs::read_to_string(&received).unwrap_or_default().matches("husk_otlp_dropped_lines_total").count();
+    let sample = |least: usize| wait_for("an export", || Some((exports(), link.bytes(), link.connections())).filter(|it| it.0 >= least));
+    let before = sample(exports() + 3);
+    let after = sample(before.0 + INTERVALS);
+
+    let bytes = (after.1 - before.1) / (after.0 - before.0) as u64;
+    report(&format!("OTLP: {bytes} bytes per interval, {} connections in {INTERVALS}", after.2 - before.2));
+    assert!(bytes < 4096, "{bytes}");
 }

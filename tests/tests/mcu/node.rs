@@ -1,6 +1,7 @@
 //! A board as a node, behind a gateway that runs on the host. Each test has its own network namespace.
 
 mod cluster;
+mod compat;
 mod ethernet;
 mod firmware;
 mod network;

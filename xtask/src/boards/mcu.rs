@@ -313,6 +313,7 @@ impl Mcu {
         let mut skipped = vec![RENODE_TESTS];
         skipped.extend(RELEASED_TESTS.iter().filter(|_| !RELEASED_BOARDS.contains(&self.name.as_str())));
         skipped.extend((self.name == SMALLEST_BOARD).then_some("node::"));
+        skipped.extend((self.name != "virt-riscv32").then_some("node::compat::"));
         skipped.extend((self.name != ETHERNET_BOARD).then_some("node::ethernet::"));
         skipped.extend(self.file("loader").is_none().then_some("node::firmware::"));
         skipped
