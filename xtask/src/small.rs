@@ -68,6 +68,14 @@ pub(crate) fn cargo_for(subcommand: &str, target: &str, library: &str, extra_fla
     Ok(command)
 }
 
+/// Returns the options of Cargo that make the interpreter dispatch by guaranteed tail calls. Its default `match` loop is
+/// inlined into a function that is optimized for size, where LLVM computes the next address for every instruction length
+/// before each dispatch.
+pub(crate) fn tail_calls(profile: &str) -> [String; 3] {
+    let setting = format!("profile.{profile}.package.pulley-interpreter.rustflags = ['--cfg=pulley_tail_calls']");
+    ["-Zprofile-rustflags".into(), "--config".into(), setting]
+}
+
 /// Writes a target spec that is Rust's own except that it allows omitting the frame pointer, and returns its path. On
 /// Thumb the frame pointer takes one of eight registers, and no flag frees it.
 pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {

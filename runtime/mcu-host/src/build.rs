@@ -17,11 +17,15 @@ use husk_mcu_wire::bundle::{Bundle, BundleError};
 use husk_mcu_wire::manifest::{MAX_PODS, Manifest, Pod};
 use husk_mcu_wire::node::has_room;
 use husk_mcu_wire::{Board, List, Slot};
+use husk_native::{Cpu, Translation};
 use husk_node::Process;
 use serde_json::json;
 
 use crate::modules::Modules;
 use crate::sources;
+
+/// Bytes of a slot that are kept for the alignment and the longer offsets that native code causes.
+const NATIVE_RESERVE: usize = 256;
 
 /// Result of building a bundle.
 #[derive(Debug, Default)]
@@ -41,6 +45,19 @@ pub struct Built {
 /// # Errors
 /// Returns errors that concern the bundle as a whole.
 pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &ImageTable) -> Result<Built> {
+    build_with_native(board, name, files, images, &|_| false, &mut |_, _| {})
+}
+
+/// Like [`build`], and translates as much of the modules that `is_wanted` selects as fits into a slot. `report` receives
+/// each of them with its result.
+pub fn build_with_native(
+    board: &'static Board,
+    name: &str,
+    files: &[PodFile],
+    images: &ImageTable,
+    is_wanted: &dyn Fn(&[u8]) -> bool,
+    report: &mut dyn FnMut(&[u8], &Translation),
+) -> Result<Built> {
     let mut builder = Builder { board, images, modules: Modules::default(), dir: PathBuf::new() };
     let (mut built, mut pods, mut pod_locations, mut names) =
         (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
@@ -77,6 +94,7 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
         "{} pods, but a bundle needs 1 to {MAX_PODS}",
         pod_locations.len()
     );
+    let wanted = Vec::from_iter((0..builder.modules.all.len()).filter(|at| is_wanted(&builder.modules.all[*at].0)));
     let calibration = builder.modules.add_calibration()?;
     let modules = builder.modules.places();
     let manifest = Manifest {
@@ -94,6 +112,16 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
         }
     }
     built.bundle = write_file(board, &manifest, &builder.modules)?;
+
+    let cpu = if board.architecture == "riscv32" { Cpu::Riscv32 } else { Cpu::CortexM };
+    for index in wanted {
+        let room = board.slot(Slot::A).len() - sources::flashed_part(&built.bundle).len();
+        let translation = builder.modules.translate(index, cpu, room.saturating_sub(NATIVE_RESERVE))?;
+        report(&builder.modules.all[index].0, &translation);
+
+        let modules = builder.modules.places();
+        built.bundle = write_file(board, &Manifest { modules: List::new(&modules), ..manifest }, &builder.modules)?;
+    }
     Ok(built)
 }
 

@@ -25,6 +25,7 @@ pub use proxy::Proxy;
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::build::build_with_native;
     pub use crate::firmware_format::convert as convert_for_firmware;
     pub use crate::migrate::migrate;
     pub use crate::node::{Provision, firmware_update, node_image, sign_module};

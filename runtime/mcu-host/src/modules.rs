@@ -10,6 +10,7 @@ use husk_mcu_wire::bundle::ALIGNMENT;
 use husk_mcu_wire::call::Call;
 use husk_mcu_wire::node::net::Function;
 use husk_mcu_wire::{List, manifest};
+use husk_native::{Cpu, Translation};
 use wasmparser::types::{EntityType, TypesRef};
 use wasmparser::{ElementItems, FuncType, Parser, Payload, ValType, Validator, WasmFeatures};
 use wasmtime::{Config, Engine, OptLevel};
@@ -129,11 +130,33 @@ impl Modules {
             has_network: calls.contains(&None),
             functions,
         };
+        self.append(&code);
+        self.all.push((binary, module.clone()));
+        Ok(module)
+    }
+
+    fn append(&mut self, code: &[u8]) {
         self.places.push(manifest::Module { offset: saturated(self.code.len()), length: saturated(code.len()) });
         self.code.extend(code);
         self.code.resize(self.code.len().next_multiple_of(ALIGNMENT), 0);
-        self.all.push((binary, module.clone()));
-        Ok(module)
+    }
+
+    /// Adds at most `room` bytes of native code to the module at this index.
+    pub(crate) fn translate(&mut self, index: usize, cpu: Cpu, room: usize) -> Result<Translation> {
+        let lowered = lower_atomics(&self.all[index].0).map_err(|error| anyhow!("{error}"))?;
+        let code = compile(&lowered).map_err(|error| anyhow!("{}", error.root_cause()))?;
+        let mut translation = husk_native::translate(&code, cpu, room)?;
+        firmware_format::convert(&mut translation.code)?;
+
+        let old = std::mem::take(&mut self.code);
+        for (at, place) in std::mem::take(&mut self.places).into_iter().enumerate() {
+            self.append(if at == index {
+                &translation.code
+            } else {
+                &old[place.offset as usize..][..place.length as usize]
+            });
+        }
+        Ok(translation)
     }
 }
 

@@ -137,7 +137,10 @@ fn otlp_export_of_a_meter_is_small() {
     let port = free_port();
     let mut rotel = Command::new(&program);
     rotel.args(["start", "--exporter=blackhole", "--debug-log-verbosity=detailed", "--debug-log", "metrics"]);
-    rotel.args([format!("--otlp-http-endpoint=127.0.0.1:{port}"), format!("--otlp-grpc-endpoint=127.0.0.1:{}", free_port())]);
+    rotel.args([
+        format!("--otlp-http-endpoint=127.0.0.1:{port}"),
+        format!("--otlp-grpc-endpoint=127.0.0.1:{}", free_port()),
+    ]);
     let received = world.path("metrics");
     let _receiver = Process::spawn(rotel, &received);
 
@@ -150,7 +153,9 @@ fn otlp_export_of_a_meter_is_small() {
 
     // Each export of metrics has this series once.
     let exports = || fs::read_to_string(&received).unwrap_or_default().matches("husk_otlp_dropped_lines_total").count();
-    let sample = |least: usize| wait_for("an export", || Some((exports(), link.bytes(), link.connections())).filter(|it| it.0 >= least));
+    let sample = |least: usize| {
+        wait_for("an export", || Some((exports(), link.bytes(), link.connections())).filter(|it| it.0 >= least))
+    };
     let before = sample(exports() + 3);
     let after = sample(before.0 + INTERVALS);
 

@@ -82,9 +82,15 @@ fn unsupported_features_are_rejected_at_build_time() {
     let with = |more: &str| pod_with_containers("pod", "Always", &[actor("app", "wait", more)]);
     let image = |name: &str| pod("pod", &format!("containers: [{{name: app, image: {name}}}]"));
     let wrong = [
-        (with("livenessProbe: {httpGet: {port: 80}}"), "containers[0].livenessProbe.httpGet: a board has no network"),
-        (with("readinessProbe: {tcpSocket: {port: 80}}"), "readinessProbe.tcpSocket: a board has no network"),
-        (with("startupProbe: {grpc: {port: 80}}"), "startupProbe.grpc: a board has no network"),
+        (
+            with("livenessProbe: {httpGet: {port: 80}}"),
+            "containers[0].livenessProbe.httpGet: a guest on a board cannot accept connections",
+        ),
+        (
+            with("readinessProbe: {tcpSocket: {port: 80}}"),
+            "readinessProbe.tcpSocket: a guest on a board cannot accept connections",
+        ),
+        (with("startupProbe: {grpc: {port: 80}}"), "startupProbe.grpc: a guest on a board cannot accept connections"),
         (with("resources: {limits: {gpio.husk.dev/relay: 1}}"), "has one each of gpio.husk.dev/led"),
         (with("resources: {limits: {memory: 100}}"), "limits.memory: the module's initial memory is"),
         (with("livenessProbe: {exec: {command: [well]}, timeoutSeconds: 11}"), "10 or less"),

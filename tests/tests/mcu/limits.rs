@@ -14,7 +14,7 @@ fn millis_per_work_unit(board: &Board, pod: u8) -> f64 {
     (times[times.len() - 1] - times[0]) as f64 / (times.len() - 1) as f64
 }
 
-fn worker(name: &str, resources: &str) -> String {
+pub(crate) fn worker(name: &str, resources: &str) -> String {
     pod_with_containers(name, "Always", &[actor("app", "work", &format!("resources: {resources}"))])
 }
 
@@ -56,6 +56,11 @@ fn memory_grows_to_its_limit_and_not_beyond() {
 
 #[test]
 fn every_trap_has_its_exit_code() {
+    assert_exit_codes_of_traps("");
+}
+
+/// Checks each way in which a guest can end, with these options of `husk bundle build`.
+pub(crate) fn assert_exit_codes_of_traps(options: &str) {
     let expected_exits = [
         ("unreachable", 134, "unreachable"),
         ("divide", 136, "divide by zero"),
@@ -76,7 +81,7 @@ fn every_trap_has_its_exit_code() {
     for some in expected_exits.chunks(4) {
         let budget = |name| if name == "spin" { "resources: {limits: {husk.dev/fuel: 100k}}" } else { "" };
         let containers: Vec<_> = some.iter().map(|end| trap(end.0, budget(end.0))).collect();
-        let board = Board::with_pods(&pod_with_containers("traps", "Never", &containers));
+        let board = Board::new().start(&pod_with_containers("traps", "Never", &containers), options, Sleep::Real);
         for (name, code, text) in some {
             let end = board.wait_for_exit("traps", name);
             assert!(end["exitCode"] == *code && end.to_string().contains(text), "{name}: {end}");

@@ -33,7 +33,11 @@ fn board_decodes_frames_like_host_and_ignores_noise() {
         {
             *byte = [0, 1, 0xff, random(256) as u8][random(4)];
         }
-        let frame = Frame { version: VERSION + u8::from(sequence % 50 == 49), sequence, message: &message };
+        let frame = Frame {
+            version: if sequence % 50 == 49 { husk_mcu_wire::node::VERSION + 1 } else { VERSION },
+            sequence,
+            message: &message,
+        };
         let request = frame.read::<Request<'_>>();
         if matches!(request, Some(Request::Reset | Request::Delete { generation: 0, pod: 0, .. })) {
             continue;

@@ -36,6 +36,7 @@ mod lifecycle;
 mod limits;
 mod line;
 mod manifests;
+mod native;
 mod node;
 mod power_loss;
 mod renode;

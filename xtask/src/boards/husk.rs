@@ -105,6 +105,9 @@ impl Program {
         cargo.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
         cargo.args(["--package", self.name(), "--bin", self.name(), "--no-default-features"]);
         cargo.args(["--features", self.features(), "--profile", profile, "--target-dir"]).arg(&build_dir);
+        if board.target.starts_with("armv7") {
+            cargo.args(small::tail_calls(profile));
+        }
         cargo.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]).args(cross.link_flags);
 
         // These flags trade speed for size. The compiler is not kept in RAM, and pods wait for it.

@@ -30,10 +30,6 @@ const SERIAL_ADDRESS: &str = "127.0.0.1:14444";
 /// instead.
 const FLAGS: &[&str] = &["--cfg=pulley_disable_interp_simd", "-Zunstable-options", "-Cpanic=immediate-abort"];
 
-/// Makes the interpreter dispatch by guaranteed tail calls. Its default `match` loop is inlined into a function that is
-/// optimized for size, where LLVM computes the next address for every instruction length before each dispatch.
-const INTERPRETER_FLAGS: &str = "profile.release.package.pulley-interpreter.rustflags = ['--cfg=pulley_tail_calls']";
-
 /// Prefix of the tests that run under Renode. All others need QEMU.
 const RENODE_TESTS: &str = "renode::";
 
@@ -133,7 +129,7 @@ pub(crate) fn clippy(tier: Tier) -> Result<()> {
 /// Returns a Cargo command with the flags, profile and target directory that all firmware for `target` is built with.
 pub(crate) fn cargo_for(verb: &str, target: &str) -> Result<Command> {
     let mut cargo = small::cargo_for(verb, &small::without_frame_pointer(target)?, "core,alloc", FLAGS)?;
-    cargo.args(["-Zprofile-rustflags", "--config", INTERPRETER_FLAGS]);
+    cargo.args(small::tail_calls("release"));
     cargo.args(["-Zjson-target-spec", "--release", "--target-dir"]).arg(target_dir().join("boards/firmware"));
     Ok(cargo)
 }

@@ -86,7 +86,7 @@ pub(crate) struct Instance {
     /// Remaining fuel, according to what has been charged so far.
     fuel: u64,
     /// Fuel that the guest may consume before it is preempted.
-    slice: u32,
+    pub(crate) slice: u32,
 }
 
 impl Instance {

@@ -20,6 +20,11 @@ use crate::pods::{Container, Process, Role};
 
 /// Fuel per slice, after which the agent regains control: 50,000 to 130,000 instructions on a Cortex-M4.
 const SLICE_FUEL: u32 = 5000;
+/// The end of the text of a module with native code, and the fuel for a slice of about the same length there.
+const NATIVE_MARK: &[u8] = b"HUSKNAT1";
+const NATIVE_SLICE_FUEL: u32 = 12 * SLICE_FUEL;
+/// Native code is at most this many times as fast as the calibration.
+const NATIVE_SPEEDUP: u64 = 32;
 /// Cost of suspending and resuming a guest, in fuel.
 const SWITCH_FUEL: u64 = 200;
 /// Duration of the CPU calibration in milliseconds.
@@ -58,8 +63,9 @@ impl Agent<'_> {
         fuel: Option<u64>,
     ) -> Option<Instance> {
         let entry = (programs.ok()?.get(usize::from(command.module))?, command.function);
+        let slice = if entry.0.module().text().ends_with(NATIVE_MARK) { NATIVE_SLICE_FUEL } else { SLICE_FUEL };
         // SAFETY: guaranteed by the caller.
-        Some(unsafe { Instance::new(self.hardware.processor, entry, region, (fuel.unwrap_or(u64::MAX), SLICE_FUEL)) })
+        Some(unsafe { Instance::new(self.hardware.processor, entry, region, (fuel.unwrap_or(u64::MAX), slice)) })
     }
 
     /// Makes runnable the processes that can proceed. Returns the earliest wake-up time of the others.
@@ -137,17 +143,19 @@ impl Agent<'_> {
         let has_ticket = |process: &Process| (process.container, process.role.ticket()) == (container, ticket);
         let Some(process_index) = self.processes.iter().position(has_ticket) else { return true };
         let Some(instance) = &mut self.processes[process_index].instance else { return true };
+        // The fuel of native code says little about its time. The clock's errors cancel out over many slices.
+        let (speedup, error) = if instance.slice == NATIVE_SLICE_FUEL { (NATIVE_SPEEDUP, 0) } else { (1, 1) };
         let (consumed, has_pending_call) =
             (instance.run(self.hardware.processor), instance.shared.pending_call.is_some());
         let now = self.now();
         self.processes[process_index].paused_at = now;
         // The last slice is charged in full, which covers the creation and teardown of the instance.
-        let fuel = consumed.as_ref().map_or(SLICE_FUEL.into(), |consumed| *consumed) + SWITCH_FUEL;
+        let fuel = consumed.as_ref().map_or(SLICE_FUEL.into(), |consumed| *consumed / speedup) + SWITCH_FUEL;
         let used =
             Duration::from_nanos(fuel.saturating_mul(1_000_000_000) / u64::from(self.fuel_per_second.max(SLICE_FUEL)));
         // Some instructions, such as floating point, are slow for their fuel, so charge at least the elapsed time, less
         // 1 ms of clock error.
-        self.queue.spend(now, member, used.max((now - start).saturating_sub(Duration::from_millis(1))));
+        self.queue.spend(now, member, used.max((now - start).saturating_sub(Duration::from_millis(error))));
         match consumed {
             Ok(_) if has_pending_call => {}
             Ok(_) => self.enqueue(process_index, 0),

@@ -25,6 +25,11 @@ use crate::{Core, faults};
 /// Timeout of the [`Ticks`] watchdog in milliseconds.
 const WATCHDOG_TIMEOUT_MS: u64 = 8000;
 
+/// Full access to the coprocessors 10 and 11, the register that grants it, and the one that controls the saving of their state.
+const FPU_ACCESS: u32 = 0xf << 20;
+const CPACR: *mut u32 = 0xe000_ed88_usize as _;
+const FPCCR: *mut u32 = 0xe000_ef34_usize as _;
+
 static mut HANDLER_STACK: [u64; 96] = [0; _];
 static MILLIS: Mutex<Cell<u64>> = Mutex::new(Cell::new(0));
 static FED: Mutex<Cell<u64>> = Mutex::new(Cell::new(0));
@@ -45,6 +50,9 @@ pub fn start(hertz: u32, console_interrupt: usize) {
     unsafe {
         let top = (&raw mut HANDLER_STACK).add(1);
         asm!("mov {0}, sp", "msr PSP, {0}", "msr CONTROL, {1}", "isb", "msr MSP, {2}", out(reg) _, in(reg) 2, in(reg) top);
+        // Only the native code of guests uses the FPU. No handler does, so exceptions need not save its registers.
+        CPACR.write_volatile(CPACR.read_volatile() | FPU_ACCESS);
+        FPCCR.write_volatile(0);
         core.MPU.ctrl.write(0);
         guards::guard_stacks();
         core.MPU.ctrl.write(0b101);

@@ -41,8 +41,8 @@ pub(crate) struct Build {
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     version: Option<Version>,
     /// Targets to precompile for, so that nodes do not have to compile: x86_64, aarch64, riscv64, pulley32 (armv7 and
-    /// other 32-bit machines), pulley64; or a single microcontroller: mcu:netduinoplus2, mcu:mps2-an500,
-    /// mcu:virt-riscv32
+    /// other 32-bit machines), pulley64; or a single microcontroller: mcu:netduinoplus2, mcu:nrf52840, mcu:rp2350,
+    /// mcu:mps2-an500, mcu:mps2-an505, mcu:virt-riscv32
     #[arg(short, long, value_name = "TARGET", value_delimiter = ',')]
     target: Vec<String>,
     /// For a microcontroller: build even if some pods do not fit and the board will reject them
@@ -55,6 +55,9 @@ pub(crate) struct Build {
     /// husk.fuelCounter)
     #[arg(long, value_enum, value_name = "COUNTER")]
     fuel_counter: Option<Counter>,
+    /// For armv7 and microcontrollers: translate the code of these images, or of all, to native code; needs clang and lld
+    #[arg(long, value_name = "IMAGE", value_delimiter = ',', num_args = 0.., require_equals = true)]
+    native: Option<Vec<String>>,
 }
 
 impl Build {
@@ -76,7 +79,19 @@ impl Build {
 
         let added = images.iter().map(|(name, _)| name.clone()).collect();
         let target = Vec::from_iter(cfg!(feature = "cross").then(|| target.to_owned()));
-        Self { files, added, output, images, name: None, version: None, target, force: false, metering, fuel_counter }
+        Self {
+            files,
+            added,
+            output,
+            images,
+            name: None,
+            version: None,
+            target,
+            force: false,
+            metering,
+            fuel_counter,
+            native: None,
+        }
     }
 
     /// Builds the bundle.
@@ -94,6 +109,10 @@ impl Build {
             None => name_from_output(&self.output, self.version.as_ref())?,
         };
         self.metering.check_counter(self.fuel_counter)?;
+        anyhow::ensure!(
+            cfg!(feature = "cross") || self.native.is_none(),
+            "--native: this build of husk cannot cross-compile"
+        );
         let (pods, problems) = self.read_pod_files();
         let paths: HashMap<String, &PathBuf> =
             pods.iter().zip(&self.files).map(|((file, _), path)| (file.name.clone(), path)).collect();
@@ -126,6 +145,17 @@ impl Build {
         if !errors.is_empty() {
             return Ok(report_problems(&errors));
         }
+
+        #[cfg(feature = "cross")]
+        let native = self.native(&images)?;
+        #[cfg(feature = "cross")]
+        let compile =
+            |target, metering, module: &[u8]| native.apply(target, module, compile(target, metering, module)?);
+        #[cfg(feature = "cross")]
+        let compile_with_husk_fuel = |target, module: &[u8]| {
+            compile_with_husk_fuel(target, module)?.map(|code| native.apply(target, module, code)).transpose()
+        };
+
         let plan = Plan { name: &name, pods, images: &images, targets: &targets, metering, compile: &compile };
         let mut options = BuildOptions::default();
         (options.added, options.version) = (&self.added, self.version.as_ref());
@@ -144,7 +174,15 @@ impl Build {
             Err(error) => return Err(error.into()),
         };
         check::problems(&warnings, &[]);
+        #[cfg(feature = "cross")]
+        native.warn_about_unused();
         Ok(Some(text::line(&bundle.summary(&Trust::default())?)))
+    }
+
+    #[cfg(feature = "cross")]
+    fn native(&self, images: &ImageTable) -> Result<super::native::Native> {
+        let base = self.files.first().map_or(Path::new("."), |file| parent_dir(file));
+        super::native::Native::new(self.native.as_deref(), &self.target, images, base)
     }
 
     #[cfg(feature = "mcu")]
@@ -164,12 +202,18 @@ impl Build {
             self.fuel_counter != Some(Counter::Husk),
             "--fuel-counter: microcontrollers support only wasmtime's counter; omit it"
         );
-        let mut built = husk_mcu_host::build(board, name, files, &ImageTable::new(self.images.clone()))?;
+        let images = ImageTable::new(self.images.clone());
+        let native = self.native(&images)?;
+        let (is_wanted, mut report) =
+            (|it: &[u8]| native.is_wanted(it), |it: &[u8], result: &_| native.report(it, result));
+        let mut built =
+            husk_mcu_host::internal::build_with_native(board, name, files, &images, &is_wanted, &mut report)?;
         if self.force { &mut built.warnings } else { &mut built.errors }.append(&mut built.rejected);
         if !built.errors.is_empty() {
             return Ok(report_problems(&built.errors));
         }
         check::problems(&built.warnings, &[]);
+        native.warn_about_unused();
         super::mcu::write(&self.output, &built.bundle)?;
         Ok(Some(husk_mcu_host::describe(&built.bundle)?.0))
     }

@@ -11,6 +11,8 @@ pub(crate) mod mcu;
 #[cfg(all(feature = "tools", feature = "cross"))]
 mod migrate;
 #[cfg(target_os = "linux")]
+#[cfg(feature = "cross")]
+mod native;
 mod node;
 #[cfg(all(feature = "tools", feature = "pull"))]
 mod push;

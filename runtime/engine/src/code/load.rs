@@ -16,6 +16,17 @@ pub(crate) fn store_in_cache(cache: &Cache, file: &ModuleFile, code: &[u8]) -> O
     cached.inspect_err(|error| tracing::warn!("{}: cannot cache compiled code: {error}", file.path.display())).ok()
 }
 
+/// Returns whether `husk bundle build --native` has added Arm instructions to code for `pulley32`.
+fn is_for_armv7(path: &Path) -> std::io::Result<bool> {
+    /// The position of `e_flags` in the ELF header, and the flag that `husk-native` sets.
+    const FLAGS: u64 = 48;
+    const ARMV7: u32 = 1 << 16;
+
+    let mut flags = [0; 4];
+    std::os::unix::fs::FileExt::read_exact_at(&std::fs::File::open(path)?, &mut flags, FLAGS)?;
+    Ok(u32::from_le_bytes(flags) & ARMV7 != 0)
+}
+
 /// Maps a component again, for another engine. `mapped` must be the path that its [`Code::Component`] has.
 #[cfg(feature = "network")]
 pub(crate) fn open_component(engine: &wasmtime::Engine, mapped: &Path) -> wasmtime::Result<Component> {
@@ -91,6 +102,10 @@ impl Code {
     /// Maps code that was produced by this node's compiler or by a trusted one.
     pub(crate) fn open(engine: &wasmtime::Engine, cached: &Path) -> wasmtime::Result<Self> {
         let kind = wasmtime::Engine::detect_precompiled_file(cached)?;
+        if cfg!(all(target_pointer_width = "32", not(all(target_arch = "arm", target_abi = "eabihf")))) {
+            wasmtime::ensure!(!is_for_armv7(cached)?, "the code is for Armv7: build its bundle without --native");
+        }
+
         // SAFETY: the file was written by this node's compiler, or came with an image whose signature is trusted. Its
         // digest has just been verified or computed, only the agent's user can write to the directory, and the agent
         // replaces files there but never modifies them.
