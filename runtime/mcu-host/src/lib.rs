@@ -7,6 +7,7 @@
 
 mod build;
 mod compat;
+mod copies;
 mod firmware_format;
 mod link;
 mod messages;

@@ -188,6 +188,8 @@ fn estimate_heap(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
 
 /// Compiles with the settings of the engine in `husk-mcu`, which rejects code compiled with other settings.
 fn compile(binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let binary = &crate::copies::hide_lengths(binary).map_err(|error| wasmtime::Error::msg(error.to_string()))?;
+
     let mut config = Config::new();
     // The feature `wasi-p3` of husk-engine makes this the default.
     config.concurrency_support(false);

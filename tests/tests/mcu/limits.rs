@@ -91,6 +91,30 @@ pub(crate) fn assert_exit_codes_of_traps(options: &str) {
 }
 
 #[test]
+fn short_copies_need_no_vector_instructions() {
+    let module = r#"(module (memory (export "memory") 256 (pagesize 1)) (table 16 funcref)
+        (data (i32.const 0) "an active segment of thirty-five *.") (data $passive "a passive one of twenty.")
+        (elem $functions func $start $start $start $start $start)
+        (func $start (export "_start") (result i32) (local $length i32)
+          (local.set $length (i32.const 35))
+          (memory.copy (i32.const 64) (i32.const 0) (local.get $length))
+          (memory.init $passive (i32.const 128) (i32.const 0) (i32.const 24))
+          (table.init $functions (i32.const 0) (i32.const 0) (i32.const 5))
+          (table.copy (i32.const 8) (i32.const 0) (i32.const 5))
+          (i32.add (i32.load8_u (i32.const 97)) (i32.load8_u (i32.const 151)))))"#;
+    let board = Board::new();
+    std::fs::write(board.path("copies.wat"), module).expect("written");
+
+    let board = board.start(
+        &pod_with_containers("pod", "Never", &["{name: app, image: ./copies.wat}".into()]),
+        "",
+        Sleep::Real,
+    );
+    let end = board.wait_for_exit("pod", "app");
+    assert_eq!(end["exitCode"], b'*' + b'.', "{end}");
+}
+
+#[test]
 fn instances_leave_nothing_behind() {
     let probe = "resources: {limits: {cpu: 10m}}, livenessProbe: {exec: {command: [clean]}, periodSeconds: 1, failureThreshold: 1, timeoutSeconds: 9}";
     let board = Board::new().start(&pod_with_containers("pod", "Never", &[trap("spin", probe)]), "", Sleep::Skipped);
