@@ -70,6 +70,8 @@ pub(crate) struct Artifact<'a> {
     pub(crate) functions: BTreeMap<u32, Function>,
     /// The union of all signatures, which covers a call whose target is unknown.
     pub(crate) any: Signature,
+    /// Whether any signature has a vector.
+    pub(crate) passes_vectors: bool,
     /// The codes of the traps, by their offsets.
     pub(crate) traps: BTreeMap<u32, u8>,
     exceptions: ExceptionTable<'a>,
@@ -88,6 +90,7 @@ impl<'a> Artifact<'a> {
             text: section(file, ".text")?,
             functions: BTreeMap::new(),
             any: Signature { arguments: BUILTIN_ARGUMENTS.parts(), results: Reg::x(0).both() },
+            passes_vectors: false,
             traps: traps.map(|(at, code)| (at, code.as_u8())).collect(),
             exceptions: ExceptionTable::parse(section(file, ELF_WASMTIME_EXCEPTIONS)?).map_err(|_| MALFORMED)?,
         };
@@ -118,6 +121,7 @@ impl<'a> Artifact<'a> {
         for (index, sub_type) in types.wasm_types() {
             let WasmCompositeInnerType::Func(function) = &sub_type.composite_type.inner else { continue };
             let known = signature(function);
+            self.passes_vectors |= [function.params(), function.results()].concat().contains(&WasmValType::V128);
             self.any.arguments |= known.map_or(CONVENTION.parts(), |it| it.arguments);
             self.any.results |= known.map_or(CONVENTION.parts(), |it| it.results);
             add(FuncKey::WasmToArrayTrampoline(index), known.map_or(Kind::Other, Kind::Host));

@@ -25,8 +25,9 @@ pub(crate) enum Operand {
     /// An offset in the text.
     Target(u32),
     Address(Address),
-    /// A vector register or constant.
-    Vector,
+    /// The number of a vector register.
+    Vector(u8),
+    VectorConstant(u128),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +44,13 @@ pub(crate) enum Address {
 pub(crate) enum Bound {
     In(Reg),
     At(Reg, u8),
+}
+
+impl Instruction {
+    /// Returns the numbers of its vector registers.
+    pub(crate) fn vectors(&self) -> impl Iterator<Item = u8> {
+        self.operands.iter().filter_map(|it| if let Operand::Vector(number) = it { Some(*number) } else { None })
+    }
 }
 
 /// Decodes the function whose bytes begin at the offset `start`.
@@ -126,7 +134,8 @@ single! {
     i64: |value, _| Operand::Int(value);
     u64: |value, _| Operand::Int(value.cast_signed());
     U6: |value, _| Operand::Int(u8::from(value).into());
-    u128, VReg: |_, _| Operand::Vector;
+    VReg: |reg, _| Operand::Vector(reg.to_u8());
+    u128: |value, _| Operand::VectorConstant(value);
     XReg: |reg, _| Operand::Reg(x(reg));
     FReg: |reg, _| Operand::Reg(Reg::f(reg.to_u8()));
     PcRelOffset: |offset, at| Operand::Target(at.wrapping_add_signed(offset.into()));

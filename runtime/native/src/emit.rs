@@ -66,6 +66,8 @@ impl Function<'_> {
         let mentioned =
             self.plan.reachable().fold(Parts::default(), |all, (_, node)| all | node.live | node.step.overwrites);
         self.out.extend(mentioned.iter().map(|part| format!("{} {part}=0;", part.c_type())));
+        let vectors = BTreeSet::from_iter(self.plan.reachable().flat_map(|(_, node)| node.instruction.vectors()));
+        self.out.extend(vectors.iter().map(|number| format!("u64 v{number}=0,w{number}=0;")));
         *self.out += &format!("\nconst u32 x30=top-LINK-{};\n", self.plan.frame);
     }
 

@@ -11,6 +11,8 @@ use crate::sites::Sites;
 /// The reason why the interpreter keeps a function.
 pub(crate) type Reason = &'static str;
 
+const VECTORS: Reason = "it has vector or 128-bit instructions";
+
 /// Maximum number of instructions, because the time of clang grows faster than the size of a function.
 const MAX_INSTRUCTIONS: usize = 30_000;
 
@@ -176,8 +178,12 @@ impl Node {
         let step = semantics::step(&instruction, unknown).ok_or(match instruction.name {
             "stack_alloc32" | "stack_free32" => "it has a large frame, or arguments on the stack",
             "xjump" => "it has a tail call",
-            _ => "it has vector or 128-bit instructions",
+            _ => VECTORS,
         })?;
+
+        if artifact.passes_vectors && instruction.vectors().next().is_some() {
+            return Err(VECTORS);
+        }
 
         let call = match step.flow {
             // A handler expects the saved registers in the frame, as the interpreter leaves them.

@@ -82,13 +82,12 @@ impl Name {
 
 /// Returns the effect of an instruction after the first of its function, or `None` if it has no translation.
 pub(crate) fn step(instruction: &Instruction, facts: Facts) -> Option<Step> {
-    if instruction.operands.iter().any(|operand| matches!(operand, Operand::Vector)) {
-        return None;
-    }
-
     let name = Name::new(instruction.name);
-    let families = [Writer::control, Writer::memory, Writer::integer, Writer::float];
-    let step = families.into_iter().find_map(|family| {
+    let families: &[fn(&mut _, Name) -> Option<()>] = match instruction.vectors().next() {
+        Some(_) => &[Writer::vector],
+        None => &[Writer::control, Writer::memory, Writer::integer, Writer::float],
+    };
+    let step = families.iter().find_map(|family| {
         let mut writer = Writer { instruction, facts, step: Step::default() };
         family(&mut writer, name).map(|()| writer.step)
     })?;
@@ -232,7 +231,7 @@ mod tests {
             bytes[2] |= u8::from(opcode == [Opcode::BrTable32 as u8]);
             let instruction = crate::decode::function(&bytes, 0).expect("an instruction").remove(0);
 
-            let has_vector = instruction.operands.iter().any(|operand| matches!(operand, Operand::Vector));
+            let has_vector = instruction.vectors().next().is_some();
             let is_big_endian = instruction.name.contains("be_");
             if step(&instruction, Facts { defined: Parts::ALL, aligned: Parts::ALL }).is_none()
                 && !has_vector

@@ -83,13 +83,18 @@ fn attack_pod(name: &str, end: &str) -> Value {
 // spec: TERM-04
 #[test]
 fn attacks_terminate() {
+    assert_attacks_terminate(&["--target", &BOARD_SPEC.code]);
+}
+
+/// Runs every attack from a bundle that is built with these flags.
+pub(crate) fn assert_attacks_terminate(flags: &[&str]) {
     let (workstation, attacks) = (Workstation::new(), attacks());
     let mut pods = vec![idle_pod("neighbour")];
     for (name, text, end) in &attacks {
         workstation.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect(name));
         pods.push(attack_pod(name, end));
     }
-    workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &BOARD_SPEC.code);
+    workstation.bundle_with_flags("data/bundles/pods.tar", &manifest(&pods), flags);
     let mut board = Board::new(workstation);
     board.power_on();
     let ends: Vec<_> =
@@ -128,6 +133,10 @@ fn deselected_fuel_counter_runs_only_as_a_last_resort() {
 
 #[test]
 fn trap_logs_a_demangled_backtrace() {
+    assert_trap_logs_a_backtrace(&["--target", &BOARD_SPEC.code]);
+}
+
+pub(crate) fn assert_trap_logs_a_backtrace(flags: &[&str]) {
     // The atomic instruction makes the division fail, on boards that interpret their guests too.
     let text = r#"(module (memory (export "memory") 1) (data (i32.const 0) "\01")
         (func $decode (@name "_ZN5meter6decode17h0123456789abcdefE")
@@ -137,7 +146,7 @@ fn trap_logs_a_demangled_backtrace() {
         (func (export "_start") (call $read)))"#;
     let workstation = Workstation::new();
     workstation.write("meter.wasm", ::wat::parse_str(text).expect("a module"));
-    workstation.bundle("data/bundles/pods.tar", &manifest(&[job("meter", "meter", &[])]), &BOARD_SPEC.code);
+    workstation.bundle_with_flags("data/bundles/pods.tar", &manifest(&[job("meter", "meter", &[])]), flags);
 
     let mut board = Board::new(workstation);
     board.power_on();

@@ -11,6 +11,8 @@ mod client;
 #[path = "../e2e/husk.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
+#[path = "../mcu/native/programs.rs"]
+mod programs;
 #[path = "../hostile/wat.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod wat;
@@ -36,6 +38,7 @@ mod kit;
 mod lan;
 mod microcontrollers;
 mod monitor;
+mod native;
 mod network;
 mod outage;
 mod power_loss;

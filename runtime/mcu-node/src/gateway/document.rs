@@ -52,17 +52,20 @@ pub(super) fn label(pod: &Value) -> String {
     format!("{} {}", meta(pod, "uid"), hex(&digest[..8]))
 }
 
+/// The bundle of a pod, or the reason why there is none.
+type Prepared = Result<Arc<[u8]>, Obstacle>;
+
 /// The preparations, by the [`label`] of their pods.
 #[derive(Default)]
 pub(super) struct Documents {
     all: BTreeMap<String, Entry>,
-    tasks: JoinSet<(String, Result<Arc<[u8]>, Obstacle>)>,
+    tasks: JoinSet<(String, Prepared)>,
 }
 
 #[derive(Default)]
 struct Entry {
     /// `None` until the first attempt has ended.
-    result: Option<Result<Arc<[u8]>, Obstacle>>,
+    result: Option<Prepared>,
     task: Option<tokio::task::AbortHandle>,
     retry: Option<Instant>,
     backoff: Duration,
@@ -80,12 +83,7 @@ impl Entry {
 
 impl Documents {
     /// Returns the latest result for a pod, and starts an attempt if one is due.
-    pub(super) fn get(
-        &mut self,
-        board: &'static Board,
-        remote: &Remote,
-        pod: &Shared,
-    ) -> Option<Result<Arc<[u8]>, Obstacle>> {
+    pub(super) fn get(&mut self, board: &'static Board, remote: &Remote, pod: &Shared) -> Option<Prepared> {
         let key = label(pod);
         let entry = self.all.entry(key.clone()).or_default();
 
@@ -127,7 +125,7 @@ impl Documents {
 }
 
 /// Fetches the images of a pod, and returns its bundle.
-pub(super) async fn prepare(board: &'static Board, remote: Remote, object: Shared) -> Result<Arc<[u8]>, Obstacle> {
+pub(super) async fn prepare(board: &'static Board, remote: Remote, object: Shared) -> Prepared {
     let unsupported = |message: String| Obstacle::new("UnsupportedPod", message);
     if let Some((path, why)) = fields::unsupported(&object, Origin::Gateway).first() {
         return Err(unsupported(format!("{path}: {why}")));
@@ -149,12 +147,7 @@ pub(super) async fn prepare(board: &'static Board, remote: Remote, object: Share
     husk_engine::task::spawn_blocking(encode).await.map_err(|error| unsupported(error.to_string()))?
 }
 
-fn write(
-    board: &'static Board,
-    pod: &k8s::Pod,
-    label: &str,
-    mut source: SignedCode<'_>,
-) -> Result<Arc<[u8]>, Obstacle> {
+fn write(board: &'static Board, pod: &k8s::Pod, label: &str, mut source: SignedCode<'_>) -> Prepared {
     let mut first = None;
     let mut report = |path: &str, cause: &str| {
         let reason = if path.ends_with(".env") { "CreateContainerConfigError" } else { "UnsupportedPod" };

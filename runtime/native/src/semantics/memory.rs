@@ -42,6 +42,29 @@ impl Writer<'_> {
         }
     }
 
+    /// Moves a vector, as Cranelift does for short copies and fills. Its halves are the variables `vN` and `wN`, which
+    /// no call preserves or passes on.
+    pub(super) fn vector(&mut self, Name { stem, bits, suffix }: Name) -> Option<()> {
+        let code = match (stem, self.operand(0)?, self.operand(1)?) {
+            _ if suffix.starts_with("be") => return None,
+            ("vmov", Operand::Vector(to), Operand::Vector(from)) => format!("v{to}=v{from};w{to}=w{from};"),
+            ("vconst", Operand::Vector(to), Operand::VectorConstant(value)) => {
+                format!("v{to}={}ull;w{to}={}ull;", value as u64, value >> 64)
+            }
+            ("vload", Operand::Vector(to), Operand::Address(address)) if bits == 128 => {
+                let place = self.locate(address, bits)?;
+                format!("v{to}=load64({place});w{to}=load64({place}+8);")
+            }
+            ("vstore", Operand::Address(address), Operand::Vector(from)) => {
+                let place = self.locate(address, bits)?;
+                format!("store64({place},v{from});store64({place}+8,w{from});")
+            }
+            _ => return None,
+        };
+        self.step.code += &code;
+        Some(())
+    }
+
     /// Writes the checks of an access, and returns its address.
     fn locate(&mut self, address: Address, bits: u8) -> Option<String> {
         Some(match address {

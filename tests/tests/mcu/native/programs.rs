@@ -289,7 +289,10 @@ impl Generator {
             }
             2 => format!("({kind}.store {} {})", self.address(), self.value(kind, 2)),
             3 => {
-                let length = format!("(i32.and {} (i32.const 63))", self.value("i32", 1));
+                let length = match self.rng.bool() {
+                    true => format!("(i32.and {} (i32.const 63))", self.value("i32", 1)),
+                    false => format!("(i32.const {})", self.rng.u8(..64)),
+                };
                 let operator = self.pick(["copy", "fill"]);
                 format!("(memory.{operator} {} {} {length})", self.address(), self.address())
             }

@@ -1,0 +1,73 @@
+//! On a board that interprets its guests, translated code behaves as the interpreter does.
+
+use serde_json::json;
+
+use crate::api::PODS;
+use crate::board::Board;
+use crate::guests::{assert_attacks_terminate, assert_trap_logs_a_backtrace};
+use crate::kind::BOARD_SPEC;
+use crate::programs;
+use crate::workstation::{Workstation, job, manifest};
+
+const FLAGS: [&str; 5] = ["--target", "armv7", "--fuel-counter", "husk", "--native"];
+
+fn is_interpreted() -> bool {
+    let is_32_bit = BOARD_SPEC.code == "pulley32" || BOARD_SPEC.code == "armv7";
+    if !is_32_bit {
+        husk_prerequisites::not_applicable("the board has a compiler for its own instructions");
+    }
+    is_32_bit
+}
+
+/// Runs each module with its fuel on a board without a compiler, and returns how it ends and its log.
+fn outcomes(modules: &[(String, &str)], flags: &[&str]) -> Vec<(String, String)> {
+    let workstation = Workstation::new();
+    let mut pods = Vec::new();
+    for (index, (text, fuel)) in modules.iter().enumerate() {
+        let name = format!("m{index}");
+        workstation.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect("a module"));
+        let mut pod = job(&name, &name, &[]);
+        pod["spec"]["containers"][0]["resources"] = json!({"limits": {"husk.dev/fuel": fuel}});
+        pods.push(pod);
+    }
+    workstation.bundle_with_flags("data/bundles/pods.tar", &manifest(&pods), flags);
+
+    let mut board = Board::new(workstation);
+    board.command = &BOARD_SPEC.run_only_command;
+    board.power_on();
+    let outcome = |index| {
+        let end = board.wait_for_exit(&format!("m{index}-husk"));
+        (end, board.try_request("GET", &format!("{PODS}/m{index}-husk/log"), None).expect("a log").body)
+    };
+    (0..modules.len()).map(outcome).collect()
+}
+
+#[test]
+fn generated_modules_have_the_same_results_and_use_the_same_fuel() {
+    if !is_interpreted() {
+        return;
+    }
+    let mut modules = Vec::from_iter(programs::every_instruction(100).into_iter().map(|module| (module, "1G")));
+    modules.extend((100..112).map(programs::random).chain([programs::recursion()]).map(|module| (module, "1M")));
+
+    let interpreted = outcomes(&modules, &FLAGS[..4]);
+    for (((module, fuel), expected), actual) in modules.iter().zip(&interpreted).zip(outcomes(&modules, &FLAGS)) {
+        assert_eq!(expected.0, if *fuel == "1G" { "0 Completed" } else { "152 Error" }, "{module}");
+        assert!(expected.1.lines().count() > 2, "{expected:?}");
+        assert_eq!(&actual, expected, "{module}");
+    }
+}
+
+#[test]
+fn attacks_terminate() {
+    if is_interpreted() {
+        assert_attacks_terminate(&FLAGS);
+    }
+}
+
+#[test]
+fn trap_logs_the_same_backtrace() {
+    if is_interpreted() {
+        assert_trap_logs_a_backtrace(&FLAGS);
+    }
+}
