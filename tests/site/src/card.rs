@@ -34,7 +34,7 @@ pub(crate) fn make(options: &Options, target: &str, api_port: u16) -> Result<Pat
     let logger = format!("can-logger={}", options.guests.join("can-logger.wasm").display());
     let mut build = vec!["bundle", "build", "--target", target, "-o", bundle];
     if matches!(target, "armv7" | "pulley32") {
-        build.extend(["--fuel-counter", "husk", "--native"]);
+        build.extend(["--fuel-counter", "husk", "--native=modbus,mqtt-bridge,device-tool,can-logger"]);
     }
     build.extend(["--image", &logger, "--add", "can-logger"]);
     build.extend(BUILT_IN_IMAGES.into_iter().flat_map(|image| ["--add", image]));

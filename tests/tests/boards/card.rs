@@ -107,7 +107,9 @@ impl Board {
     /// Creates a board with a new card. A trial ends after `trial_seconds`, and must be healthy for `settle_seconds`.
     pub(crate) fn with_slots(workstation: Workstation, trial_seconds: u32, settle_seconds: u32) -> Self {
         let update = format!("update: {{trialSeconds: {trial_seconds}, settleSeconds: {settle_seconds}}}");
-        workstation.write("data/board.yaml", format!("watchdog: {{timeoutSeconds: 45}}\n{update}\n"));
+        let settings = fs::read_to_string(workstation.path("data/board.yaml")).unwrap_or_default();
+        let name = settings.lines().find(|line| line.starts_with("hostname:")).unwrap_or_default();
+        workstation.write("data/board.yaml", format!("watchdog: {{timeoutSeconds: 45}}\n{update}\n{name}\n"));
         let card = workstation.card(&fs::read(&BOARD_SPEC.u_boot.system).expect("a system image"), layout::DATA.end);
         let mut board = Self::new(workstation);
         board.card = Some(card);

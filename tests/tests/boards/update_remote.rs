@@ -145,7 +145,7 @@ fn broken_update_stops_at_its_canary() {
     let workstation = |name: &str| {
         let workstation = Workstation::new();
         workstation.write("data/join.txt", site.join_command());
-        workstation.write("data/hostname", name);
+        workstation.write("data/board.yaml", format!("hostname: {name}"));
         workstation
     };
     let (mut canary, server) = board_and_server(workstation("pump-1"));

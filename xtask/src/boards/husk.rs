@@ -100,6 +100,10 @@ impl Program {
         let mut flags = vec!["-Ctarget-feature=+crt-static", "-Crelocation-model=static"];
         flags.extend(libc.rustc.iter().map(String::as_str));
         flags.extend(cross.flags);
+        if board.target.starts_with("armv7") && board.optimization == Optimization::Quick {
+            // On 32-bit Arm, LLD merges functions of different objects although they refer to different constants.
+            flags.push("-Clink-arg=--icf=none");
+        }
         let mut cargo = small::cargo_for("rustc", &board.target, "std,panic_abort", &flags)?;
         cargo.env("TARGET_CC", cross.gcc);
         cargo.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));

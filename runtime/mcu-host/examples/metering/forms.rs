@@ -7,6 +7,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use ed25519_dalek::{Signer as _, SigningKey};
 use husk_images::ImageTable;
 use husk_images::bundle::PodFile;
+use husk_mcu_host::internal::build_with_native;
 use husk_mcu_wire::bundle::{self, ALIGNMENT, Bundle, SIGNATURE};
 use husk_mcu_wire::manifest::{Manifest, Module};
 use husk_mcu_wire::{Board, List};
@@ -27,6 +28,8 @@ pub(crate) enum Form {
     HuskMeter,
     /// Wasmtime's fuel, as in the output of `husk bundle build`.
     Fuel,
+    /// The same, with `--native`.
+    Native,
 }
 
 impl Form {
@@ -40,7 +43,11 @@ impl Form {
     /// Returns a flash image with one pod that runs the guest.
     pub(crate) fn flash(self, board: &'static Board, firmware: &[u8], guest: &[u8]) -> Result<Vec<u8>> {
         let guest = self.rewrite(guest)?;
-        let regular = regular_bundle(board, &guest)?;
+        let regular = regular_bundle(board, &guest, self)?;
+        if self == Self::Native {
+            return sign_and_flash(firmware, regular);
+        }
+
         let regular = Bundle::read(&regular)?;
         let regular_code = regular.manifest.modules.iter().next().and_then(|module| regular.code(module));
         ensure!(
@@ -57,11 +64,10 @@ impl Form {
         }
         // The benchmark firmware configures its engine by this name.
         let name = if self == Self::Fuel { "fuel" } else { "no-fuel" };
-        let mut bundle = bundle::write(&Manifest { name, modules: List::new(&modules), ..regular.manifest }, &code);
-        let key = SigningKey::from_bytes(&KEY);
-        let signature = key.sign(&bundle[..SIGNATURE.start]);
-        bundle[SIGNATURE].copy_from_slice(&signature.to_bytes());
-        husk_mcu_host::flash_image(firmware, key.verifying_key().as_bytes(), &bundle)
+        sign_and_flash(
+            firmware,
+            bundle::write(&Manifest { name, modules: List::new(&modules), ..regular.manifest }, &code),
+        )
     }
 
     fn rewrite(self, guest: &[u8]) -> Result<Vec<u8>> {
@@ -88,12 +94,20 @@ impl Form {
     }
 }
 
+fn sign_and_flash(firmware: &[u8], mut bundle: Vec<u8>) -> Result<Vec<u8>> {
+    let key = SigningKey::from_bytes(&KEY);
+    let signature = key.sign(&bundle[..SIGNATURE.start]);
+    bundle[SIGNATURE].copy_from_slice(&signature.to_bytes());
+    husk_mcu_host::flash_image(firmware, key.verifying_key().as_bytes(), &bundle)
+}
+
 /// Builds a bundle as `husk bundle build` does. Its modules are the guest and the calibration loop, in that order.
-fn regular_bundle(board: &'static Board, guest: &[u8]) -> Result<Vec<u8>> {
+fn regular_bundle(board: &'static Board, guest: &[u8], form: Form) -> Result<Vec<u8>> {
     let path = std::path::absolute(Path::new("guest.wasm"))?;
     fs::write(&path, guest)?;
     let files = [PodFile { name: "pod.yaml".into(), text: POD.into() }];
-    let built = husk_mcu_host::build(board, "compute", &files, &ImageTable::new([("guest".into(), path)]))?;
+    let images = ImageTable::new([("guest".into(), path)]);
+    let built = build_with_native(board, "compute", &files, &images, &|_| form == Form::Native, &mut |_, _| {})?;
     ensure!(built.errors.is_empty() && built.rejected.is_empty(), "{:?} {:?}", built.errors, built.rejected);
     Ok(built.bundle)
 }

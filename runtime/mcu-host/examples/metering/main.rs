@@ -68,7 +68,16 @@ fn main() -> Result<()> {
         print!("{:>9.2} ({:.2})", mean / 1e6, mean / geometric_mean(&unmetered));
     }
 
-    println!("\n\nbytes of bytecode, and of the whole compiled module");
+    let native = measure(&regular, Form::Native)?;
+    println!("\n\nwith --native: millions of instructions, and the speed-up over the regular firmware's interpreter");
+    let rows = PROGRAMS.into_iter().zip(native.iter().copied().zip(shipped.iter().copied()));
+    for (name, (native, interpreted)) in
+        rows.chain([("geo. mean", (geometric_mean(&native), geometric_mean(&shipped)))])
+    {
+        println!("{name:<10}{:>10.2} ({:.1})", native / 1e6, interpreted / native);
+    }
+
+    println!("\nbytes of bytecode, and of the whole compiled module");
     println!("{:<12}{:>18}{:>18}{:>18}", "guest", "unmetered", "husk-meter", "fuel");
     for name in SIZED_GUESTS {
         print!("{name:<12}");
