@@ -20,7 +20,9 @@ fn outcome(module: &str, fuel: &str, options: &str) -> (Value, String) {
     let board = board.start(&pod_with_containers("program", "Never", &[app]), options, Sleep::Real);
     let code = board.wait_for_exit("program", "app")["exitCode"].take();
     board.assert_unharmed();
-    (code, board.query("logs program"))
+
+    // How many lines the board keeps depends on their timestamps. Each line is a checksum of all that came before.
+    (code, board.query("logs program --tail 16"))
 }
 
 /// Returns what `husk bundle build` reports about the translation of these pods.

@@ -31,6 +31,7 @@ const FILES: &[(&str, &str)] = embed![
     "src/mailbox.rs",
     "src/net.rs",
     "src/signals.rs",
+    "src/socket.rs",
     "src/sys/bare.rs",
     "src/sys/component.rs",
     "src/sys/core_module.rs",

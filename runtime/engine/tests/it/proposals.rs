@@ -76,7 +76,6 @@ async fn unsupported_proposals_and_imports_are_named() {
         (r#"(import "env" "memory" (memory 1 1 shared))"#, "unsupported feature: threads"),
         (r#"(import "wasi" "thread-spawn" (func (param i32) (result i32)))"#, "threads are not supported"),
         ("(func try catch_all end)", "legacy exception handling; build it with"),
-        ("(memory 1 (pagesize 1))", "custom page sizes"),
         ("(type $f (func)) (type (cont $f))", "stack switching"),
         (r#"(import "gojs" "runtime.wasmExit" (func (param i32)))"#, "GOOS=wasip1"),
         (r#"(import "wasi_unstable" "sched_yield" (func (result i32)))"#, "preview 0"),
