@@ -143,6 +143,57 @@ fn changed_root_is_not_reused() {
 }
 
 #[test]
+fn pods_that_only_read_share_one_root_and_have_no_directory() {
+    if !husk_prerequisites::SHARED_MEMORY.check(Path::new("/dev/shm").is_dir()) {
+        return;
+    }
+    let mut world = World::new(&[]);
+    for name in ["a", "b", "c"] {
+        world.create(name, &shell("ls /tmp /etc && cat /etc/hostname /dev/termination-log && sleep 1000"));
+        world.wait_until_running(name);
+    }
+    world.until("the last pod has read its name", |world| {
+        world.container_log("c", "app")?.ends_with("c\n").then_some(())
+    });
+
+    let files = inodes(&world.data.join("containers"));
+    assert_eq!(files.iter().filter(|(path, ..)| path.ends_with("termination-log")).count(), 1, "{files:#?}");
+    assert!(!world.data.join("pods").exists());
+}
+
+#[test]
+fn termination_messages_of_shared_roots_stay_apart() {
+    let mut world = World::new(&[]);
+    let contexts = [
+        json!({}),
+        json!({"readOnlyRootFilesystem": true}),
+        json!({"readOnlyRootFilesystem": true, "runAsUser": 1000}),
+    ];
+    for (n, context) in contexts.iter().flat_map(|context| [context; 2]).enumerate() {
+        let name = format!("p{n}");
+        let mut spec = shell("cat /dev/termination-log; echo -n $HOSTNAME >> /dev/termination-log");
+        spec["restartPolicy"] = "Never".into();
+        spec["containers"][0]["securityContext"] = context.clone();
+        world.create(&name, &spec);
+
+        let ended = world.until("it has ended", |world| {
+            world.get(&format!("{PODS}/{name}"))?.ok().pointer("/status/containerStatuses/0/state/terminated").cloned()
+        });
+        assert_eq!(ended["message"], *name, "{ended}");
+    }
+}
+
+#[test]
+fn change_of_the_hosts_file_reaches_only_the_same_pod() {
+    let mut world = World::new(&[]);
+    let mut spec = shell("test $(grep -c added /etc/hosts) = 1");
+    let edit = "grep -q localhost /etc/hosts && echo 10.0.0.1 added >> /etc/hosts";
+    spec["initContainers"] = json!([{"name": "edit", "image": "busybox", "command": ["sh", "-c", edit]}]);
+    create_job(&world, "edit", 2, spec);
+    wait_for_successes(&mut world, "edit", 2);
+}
+
+#[test]
 fn hosts_file_in_memory_has_a_size_limit() {
     if !husk_prerequisites::SHARED_MEMORY.check(Path::new("/dev/shm").is_dir()) {
         return;

@@ -214,6 +214,18 @@ fn outcome_matches(arena: &Arena, pod: &Value, expected: &Outcome) -> Option<boo
     }
 }
 
+/// Returns whether a directory of a root has only what the engine creates.
+fn is_pristine(root: &Path, dir: &Path) -> bool {
+    let created = ["tmp", "dev/fd", "etc", "proc/self/fd", "proc/1/fd", "var/run/secrets/kubernetes.io"];
+    fs::read_dir(root.join(dir)).into_iter().flatten().flatten().all(|entry| {
+        let (path, metadata) = (dir.join(entry.file_name()), entry.metadata());
+        match metadata {
+            Ok(file) if file.is_file() => path == Path::new("dev/termination-log") && file.len() == 0,
+            _ => created.iter().any(|known| Path::new(known).starts_with(&path)) && is_pristine(root, &path),
+        }
+    })
+}
+
 fn held_resources(world: &World) -> HeldResources {
     let process = PathBuf::from(format!("/proc/{}", world.pid()));
     let entries =
@@ -228,11 +240,10 @@ fn held_resources(world: &World) -> HeldResources {
         }
     }
     // `containers` has one directory per engine, which contains the directories of its containers.
-    // A root that its guest has not changed is kept for reuse.
+    // The template of a root is kept for reuse. It gains only the directories that lead to mounts.
     let is_unchanged = |root: &PathBuf| {
-        entries(root.clone()).count() == 2
-            && entries(root.clone()).flat_map(entries).count() == 1
-            && fs::metadata(root.join("dev/termination-log")).is_ok_and(|file| file.len() == 0)
+        let is_template = !root.to_string_lossy().contains("container-own-") && root.join("tmp").is_dir();
+        is_template && is_pristine(root, Path::new(""))
     };
     let engines = entries(world.data.join("containers"));
     let directories =

@@ -11,10 +11,12 @@
 //!
 //! wasmtime-wasi performs only the calls on open descriptors.
 
+mod agent;
 mod components;
 mod copy_up;
 mod creation;
 mod credentials;
+mod deferred;
 mod dot_locks;
 mod entry;
 mod guessed;
@@ -33,7 +35,7 @@ mod permissions;
 mod positions;
 pub(crate) mod preopens;
 pub(crate) mod quota;
-mod root_use;
+mod root;
 mod route;
 mod script;
 mod state;
@@ -54,14 +56,16 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, PathFlags};
 
 pub(crate) use husk_compiler::preopens::FIRST_PREOPEN;
 
+pub(crate) use self::agent::AgentThreads;
 pub(crate) use self::components::add_to_components;
 use self::creation::Creation;
 pub(crate) use self::credentials::Credentials;
+pub use self::deferred::DeferredFile;
 use self::intent::At;
 pub(crate) use self::modules::add_to_modules;
 pub(crate) use self::namespace::{Namespace, NamespaceConfig};
 pub(crate) use self::positions::Preopen;
-pub(crate) use self::root_use::RootUse;
+pub(crate) use self::root::{Places, Root};
 use self::route::Route;
 pub(crate) use self::state::{FsState, FsView, WithGuest};
 use self::streams::Stream;
@@ -112,7 +116,8 @@ impl Files {
 
         let mut routes = BTreeMap::new();
         let mut mounted = BTreeMap::new();
-        for (dir, Preopen { index, route, .. }) in dirs.into_iter().zip(preopens) {
+        for (dir, Preopen { index, route, mount }) in dirs.into_iter().zip(preopens) {
+            namespace.root.track(&dir.dir, &mount.host)?;
             routes.insert(Arc::as_ptr(&dir.dir).addr(), (Arc::downgrade(&dir.dir), route));
             mounted.entry(index).or_insert(dir);
         }

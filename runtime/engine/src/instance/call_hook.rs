@@ -83,6 +83,14 @@ impl CallHookHandler<Guest> for HostCallHook {
 }
 
 impl HostCallHook {
+    /// Makes [`check`](Self::check) notice an end that preceded the instance.
+    pub(crate) fn noting_earlier_end(mut self) -> Self {
+        if self.stop.borrow().is_some() || self.ended.borrow().is_some() {
+            self.stop.mark_changed();
+        }
+        self
+    }
+
     /// Updates the instance's charges, and fails if it has exceeded a limit or must stop.
     fn check(&self, mut store: StoreContextMut<'_, Guest>) -> wasmtime::Result<()> {
         if store.engine().get_consume_fuel() {
@@ -97,6 +105,11 @@ impl HostCallHook {
         let copy_limit = (meter.charged_bytes() + COPY_ALLOWANCE).min(MAX_COPIED);
         let copy_limit = if store.engine().get_concurrency_support() { MAX_COPIED_CONCURRENTLY } else { copy_limit };
         store.set_hostcall_fuel(copy_limit as usize);
+
+        // Borrowing takes a lock that all instances of the container share.
+        if matches!((self.stop.has_changed(), self.ended.has_changed()), (Ok(false), Ok(false))) {
+            return Ok(());
+        }
         let signal = *self.stop.borrow();
         let signal = signal.or_else(|| self.ended.borrow().is_some().then_some(signal::KILL));
         signal.map_or(Ok(()), |signal| Err(Stopped(signal).into()))

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use crate::code::image::{DEFAULT_PATH, ImageError};
 use crate::code::working_dir::Support;
 use crate::error::{RootError, StartError};
-use crate::host::fs::{Credentials, Namespace, NamespaceConfig};
+use crate::host::fs::{AgentThreads, Credentials, Namespace, NamespaceConfig};
 use crate::host::http::Outbound;
 use crate::host::net::{Attachment, Interface, Protocol};
 use crate::host::peripherals::{ClaimError, Claims};
@@ -33,9 +33,8 @@ use crate::instance::options::ContainerOptions;
 use crate::instance::outcome::Ended;
 use crate::instance::owner::OwnerError;
 use crate::instance::scratch::ContainerDirs;
-use crate::instance::termination_message::TerminationMessageFile;
 use crate::instance::toolbox::{Searches, ToolboxSource};
-use crate::instance::{network, root, server};
+use crate::instance::{network, server};
 use crate::limits::account::{InUse, MemoryUse};
 use crate::limits::pod::Pod;
 use crate::spec::conventions::Warnings;
@@ -93,8 +92,8 @@ pub(crate) struct Inner {
     log: Log,
     /// Number of lines written to the log before this container was created.
     lines_before: u64,
-    /// The container's own scratch directories on disk.
-    scratch_dirs: Vec<PathBuf>,
+    /// The container's own scratch directories. Its root does not exist while it is shared.
+    pub(crate) scratch_dirs: Vec<PathBuf>,
     /// The way in which the main program learns its working directory.
     support: Support,
     command_warning: Option<String>,
@@ -114,20 +113,18 @@ impl Container {
         options: ContainerOptions,
         log: Log,
     ) -> Result<Self, StartError> {
-        let ContainerOptions { conventions, privileges, command_source, mailbox } = options;
+        let ContainerOptions { conventions, privileges, command_source, mailbox, deferred_files } = options;
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
             return Err(StartError { reason: "CreateContainerError", message });
         }
         let acts_as = config.owner.as_ref().map(|owner| engine.owners().threads_for(owner)).transpose()?;
-        let mut scratch = ContainerDirs::new(engine.scratch().clone(), &config)?;
-        root::add(&mut config, &scratch.dirs)?;
-        let has_private_root = !scratch.dirs.is_empty();
-        let message_file = TerminationMessageFile::prepare(&mut config, &scratch.parent, &mut scratch.dirs)?;
-        if let Some(owner) = &config.owner {
-            root::chown_all(&scratch.dirs, owner)?;
-        }
+        let agent = AgentThreads(config.owner.as_ref().map(|_| engine.threads().clone()));
+        let mut scratch = ContainerDirs::new(engine.scratch().clone(), &config, agent.clone())?;
+        let message_file = scratch.prepare(&mut config)?;
+        config.env.shrink_to_fit();
+        config.mounts.shrink_to_fit();
         let warnings = Warnings::default();
         let mut credentials = Credentials::from_agent(privileges);
         if let Some(owner) = &config.owner {
@@ -139,8 +136,11 @@ impl Container {
             devices: &config.devices,
             image_root: config.image.root(),
             working_dir: config.working_dir.as_deref(),
+            deferred_files: &deferred_files,
+            agent,
         };
-        let namespace = Arc::new(Namespace::new(&paths, has_private_root, scratch.root_use.clone(), warnings.clone())?);
+        let namespace =
+            Arc::new(Namespace::new(&paths, scratch.has_private_root, scratch.root.clone(), warnings.clone())?);
         let quotas = config.pod.as_ref().map(|pod| pod.quotas.clone()).unwrap_or_default();
         let (sched_entity, memory) = match config.pod.take() {
             Some(pod) => pod.container(config.cpu, config.memory_limit),
@@ -216,6 +216,7 @@ impl Container {
             let (context, stdout, stderr, ready) = (context.clone(), stdout.clone(), stderr.clone(), ready.clone());
             match program.handler.clone() {
                 Some(handler) => {
+                    context.prepare_root(&program)?;
                     let debug_info = program.debug_info.clone();
                     let parts = ServerParts { argv, stdout, stderr, signals, ready, layout, start, stop, debug_info };
                     Box::pin(async move {
@@ -234,7 +235,7 @@ impl Container {
         };
 
         let inner = Inner {
-            scratch_dirs: scratch.dirs.iter().map(|scratch| scratch.path().to_path_buf()).collect(),
+            scratch_dirs: scratch.own_paths(),
             id: new_id(),
             support,
             command_warning,
@@ -260,7 +261,7 @@ impl Container {
                 stderr.write(format!("husk: {backtrace}\n").into());
             }
             end.log.flush();
-            if let Some(last_words) = message_file.and_then(|file| file.read()) {
+            if let Some(last_words) = message_file.and_then(|file| file.read(&end.context.namespace.root)) {
                 let _ = end.context.termination_message.set(last_words);
             }
             end.context.ended.send_replace(Some(ended));
@@ -369,6 +370,8 @@ impl Container {
 
     /// Returns the container's scratch directories, which back its writable root until it exits.
     pub fn scratch_dirs(&self) -> &[PathBuf] {
+        // The caller expects them to exist. On a full disk, or after the exit, it finds that they do not.
+        let _ = self.0.context.namespace.root.make_own();
         &self.0.scratch_dirs
     }
 

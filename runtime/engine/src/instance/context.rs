@@ -149,11 +149,25 @@ impl ExecContext {
 
     /// Creates the store data for an instance that runs a program as a command.
     pub(crate) fn command_guest(&self, program: &Program, parts: GuestParts<'_>) -> Result<Guest, StartError> {
+        self.prepare_root(program)?;
+
         let portable = program.portable_function(parts.argv).map(|function| {
             let dialer = Dialer::new(self.interface.clone(), self.memory.clone(), self.engine.threads().clone(), 0);
             Box::new(Portable { function: function.to_owned(), mailbox: self.mailbox.clone(), dialer })
         });
         Ok(Guest { portable, ..self.guest(parts)? })
+    }
+
+    /// Gives the container its own root if a program could change a shared one without naming a path.
+    pub(crate) fn prepare_root(&self, program: &Program) -> Result<(), StartError> {
+        if !program.sets_descriptor_times {
+            return Ok(());
+        }
+
+        self.namespace.root.make_own().map_err(|error| StartError {
+            reason: "CreateContainerError",
+            message: format!("cannot create the container's root directory: {error}"),
+        })
     }
 
     pub(crate) fn main_program(&self) -> Option<Arc<Program>> {
@@ -217,7 +231,9 @@ impl ExecContext {
         let stopped = stop.clone();
         // Each future that wraps this one would otherwise hold two copies of it for as long as the instance runs.
         let running = Box::pin(async {
-            let result = match self.store(program.engine(), *guest, stopped) {
+            // The closure frees the box, which would otherwise stay allocated for as long as the instance runs.
+            let create_store = |guest: Box<Guest>| self.store(program.engine(), *guest, stopped);
+            let result = match create_store(guest) {
                 Ok(mut store) => program.run(&mut store).await,
                 Err(error) => Err(error),
             };
@@ -263,7 +279,8 @@ impl ExecContext {
         let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
         let (ended, fuel_consumed) = (self.ended.subscribe(), self.fuel.clone());
         let sampler = self.profile.get().cloned().map(Sampler::new);
-        store.call_hook_async(HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed, sampler });
+        let hook = HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed, sampler };
+        store.call_hook_async(hook.noting_earlier_end());
         self.configure_metering(&mut store, fuel)?;
         #[cfg(feature = "wasi-p3")]
         crate::host::p3::limit_store(&mut store, self.engine.bounds.handles);

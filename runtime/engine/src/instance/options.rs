@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::toolbox::ToolboxSource;
+use crate::host::fs::DeferredFile;
 use crate::host::mailbox::Mailbox;
 use crate::spec::conventions::Conventions;
 use crate::spec::privileges::FilePrivileges;
@@ -18,6 +19,8 @@ pub struct ContainerOptions {
     pub command_source: Option<Arc<dyn ToolboxSource>>,
     /// The container's access to the mailboxes of its pod.
     pub mailbox: Option<Mailbox>,
+    /// The files that mounts name, and that need not exist.
+    pub deferred_files: Vec<Arc<DeferredFile>>,
 }
 
 impl From<Conventions> for ContainerOptions {

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use husk_compiler::preopens::Usage;
 use wasmtime::Store;
+use wasmtime::component::Component;
+use wasmtime::component::types::ComponentItem;
 use wasmtime_wasi::p2::bindings::CommandPre;
 
 use crate::code::cache::Cache;
@@ -28,6 +30,8 @@ pub(crate) struct Program {
     pub(crate) handler: Option<Handler>,
     /// Whether it imports the signal functions of the lifecycle interface.
     pub(crate) handles_signals: bool,
+    /// Whether it imports a function that sets the times of an open file or directory.
+    pub(crate) sets_descriptor_times: bool,
     /// The way in which it learns its working directory.
     pub(crate) working_dir: Support,
     /// The evidence that it selects preopened directories by position.
@@ -158,6 +162,7 @@ impl Program {
                     engine: module.engine().clone(),
                     entry: Some(if portable::is_portable(&module) { Entry::Portable(pre) } else { Entry::Core(pre) }),
                     handler: None,
+                    sets_descriptor_times: module.imports().any(|import| import.name() == "fd_filestat_set_times"),
                     handles_signals,
                     working_dir,
                     preopens: Usage::from_exports(module.exports().map(|export| export.name())),
@@ -187,6 +192,7 @@ impl Program {
                     entry,
                     handler,
                     handles_signals,
+                    sets_descriptor_times: imports_function(&component, "[method]descriptor.set-times"),
                     working_dir: Support::from_component(&component, engine),
                     preopens: Usage::from_exports(component.component_type().exports(engine).map(|(name, _)| name)),
                     debug_info: DebugInfo::new(file),
@@ -194,6 +200,15 @@ impl Program {
             }
         }
     }
+}
+
+/// Returns whether a component imports a function with this name from any interface.
+fn imports_function(component: &Component, name: &str) -> bool {
+    let engine = component.engine();
+    component.component_type().imports(engine).any(|(_, import)| match import.ty {
+        ComponentItem::ComponentInstance(interface) => interface.get_export(engine, name).is_some(),
+        _ => false,
+    })
 }
 
 fn compiler_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {

@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -23,7 +24,7 @@ const DIR_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CL
 
 /// Mounts the container's private root, which is the first of `scratch_dirs` if there is one, and creates the working
 /// directory.
-pub(crate) fn add(config: &mut ContainerConfig, scratch_dirs: &[Scratch]) -> Result<(), RootError> {
+pub(crate) fn add(config: &mut ContainerConfig, scratch_dirs: &[Arc<Scratch>]) -> Result<(), RootError> {
     let has_root = find_mount("/", &config.mounts).is_some();
     let image = config.image.root().filter(|_| !has_root).map(Path::to_path_buf);
     // An outer mount moves first, so that the mounts below it follow the same symlink.
@@ -67,7 +68,7 @@ pub(crate) fn create(config: &ContainerConfig, dir: &Path) -> io::Result<Scratch
     Ok(root)
 }
 
-fn add_working_dir(path: &str, mounts: &[Mount], scratch_dirs: &[Scratch]) -> Result<(), RootError> {
+fn add_working_dir(path: &str, mounts: &[Mount], scratch_dirs: &[Arc<Scratch>]) -> Result<(), RootError> {
     let Some((rest, mount)) = find_mount(path, mounts) else { return Ok(()) };
     // In the container's own scratch directory it can be created even if the guest's mount is read-only.
     if !mount.read_only || scratch_dirs.iter().any(|scratch_dir| scratch_dir.path() == mount.host) {
@@ -115,7 +116,7 @@ pub(crate) fn open_dir_nofollow(base: &Path, rest: &Path) -> io::Result<OwnedFd>
 }
 
 /// Changes the owner of a container's scratch directories.
-pub(crate) fn chown_all(scratch_dirs: &[Scratch], owner: &Owner) -> Result<(), RootError> {
+pub(crate) fn chown_all(scratch_dirs: &[Arc<Scratch>], owner: &Owner) -> Result<(), RootError> {
     scratch_dirs.iter().try_for_each(|scratch_dir| chown_tree(scratch_dir.path(), owner))
 }
 
@@ -127,7 +128,7 @@ fn chown_tree(path: &Path, owner: &Owner) -> Result<(), RootError> {
             chown_tree(&entry.path(), owner)?;
         }
     }
-    // A reused root has its owner already, and `chown` would write its inodes all the same.
+    // A template in use has its owner already, and `chown` would write its inodes all the same.
     if fs::symlink_metadata(path).is_ok_and(|now| (now.uid(), now.gid()) == (owner.user, owner.group)) {
         return Ok(());
     }

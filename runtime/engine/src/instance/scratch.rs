@@ -3,13 +3,13 @@
 //! An engine starts without it on a full disk, and creates it when a container needs it.
 
 mod dir;
-mod reuse;
+mod templates;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{self, Sender};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -17,8 +17,8 @@ use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 pub(crate) use self::dir::Scratch;
-pub(crate) use self::reuse::ContainerDirs;
-use self::reuse::IdleRoots;
+pub(crate) use self::templates::ContainerDirs;
+use self::templates::Templates;
 use husk_util::internal::{Shortage, remove_tree};
 
 /// Name prefix of an engine's scratch directory. The PID and boot ID follow.
@@ -33,9 +33,9 @@ const MIN_AVAILABLE: u64 = 256;
 #[derive(Debug)]
 pub(crate) struct ScratchArea {
     place: PathBuf,
-    reuses_roots: bool,
-    idle: Mutex<IdleRoots>,
-    new_roots: AtomicU32,
+    shares_roots: bool,
+    templates: Mutex<Templates>,
+    new_roots: Arc<AtomicU32>,
     /// The free blocks and inodes at which the last test write failed.
     full_at: Mutex<Option<(u64, u64)>>,
     own: Mutex<Option<Scratch>>,
@@ -54,9 +54,9 @@ impl ScratchArea {
         let remove_now = remove_abandoned(&place, removed_after)?;
         let area = Self {
             place,
-            reuses_roots: !removed_after.is_zero(),
-            idle: Mutex::default(),
-            new_roots: AtomicU32::new(0),
+            shares_roots: !removed_after.is_zero(),
+            templates: Mutex::default(),
+            new_roots: Arc::default(),
             full_at: Mutex::default(),
             own: Mutex::default(),
             remove_now,
@@ -91,8 +91,8 @@ impl ScratchArea {
         written
     }
 
-    fn idle(&self) -> MutexGuard<'_, IdleRoots> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    fn templates(&self) -> MutexGuard<'_, Templates> {
+        self.templates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the scratch directory, and creates it if it is missing.
@@ -100,7 +100,7 @@ impl ScratchArea {
         if is_nearly_full(&self.place) {
             // The receiver is gone if nothing remains to be removed.
             let _ = self.remove_now.send(());
-            self.idle().clear();
+            let _removed = self.templates().remove_idle(0);
         }
 
         let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);

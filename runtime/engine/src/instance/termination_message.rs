@@ -13,11 +13,13 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::error::RootError;
+use crate::host::fs::Root;
 use crate::instance::config::ContainerConfig;
 use crate::instance::root::{create_dir_all_nofollow, find_mount, open_dir_nofollow};
 use crate::instance::scratch::Scratch;
@@ -64,7 +66,7 @@ impl TerminationMessageFile {
     pub(crate) fn prepare(
         config: &mut ContainerConfig,
         scratch: &Path,
-        scratch_dirs: &mut Vec<Scratch>,
+        scratch_dirs: &mut Vec<Arc<Scratch>>,
     ) -> Result<Option<Self>, RootError> {
         let Some(path) = config.last_words.clone() else { return Ok(None) };
         let failed = |source| RootError::TerminationMessage { path: path.clone(), source };
@@ -80,7 +82,7 @@ impl TerminationMessageFile {
         } else if !dir.as_os_str().is_empty() && is_empty_or_missing(&mount.host, &dir) {
             let new_dir = Scratch::new("last-words-", scratch).map_err(failed)?;
             let host = new_dir.path().to_path_buf();
-            scratch_dirs.push(new_dir);
+            scratch_dirs.push(Arc::new(new_dir));
             (Self { host, dir: PathBuf::new(), name, owner, initial_version: None }, false)
         } else if !mount.read_only {
             (Self { host: mount.host.clone(), dir, name, owner, initial_version: None }, true)
@@ -121,7 +123,7 @@ impl TerminationMessageFile {
 
     /// Replaces anything left by a previous instance with an empty file.
     fn clear(&self) -> Result<(), Errno> {
-        // A reused root has the file already, unless a guest has made it read-only.
+        // A template that is in use has the file already.
         if self.open().is_some_and(|(_, metadata)| metadata.len() == 0 && metadata.mode() & 0o200 != 0) {
             return Ok(());
         }
@@ -140,7 +142,8 @@ impl TerminationMessageFile {
     }
 
     /// Reads the tail of the file. Symlinks and special files that the guest put in its place are not read.
-    pub(crate) fn read(&self) -> Option<Vec<u8>> {
+    pub(crate) fn read(mut self, root: &Root) -> Option<Vec<u8>> {
+        self.host = root.locate(&self.host);
         let (mut file, metadata) = self.open()?;
         if self.initial_version == Some(Stamp::from_metadata(&metadata)) {
             return None;

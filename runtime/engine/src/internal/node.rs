@@ -8,6 +8,7 @@ use crate::engine::Engine;
 pub use crate::engine::ahead::{AheadCompiler, PendingModule};
 use crate::error::StartError;
 pub use crate::host::dialer::{Dialer, NetError};
+pub use crate::host::fs::DeferredFile;
 pub use crate::host::mailbox::{Mailbox, Mailboxes};
 use crate::host::net::Attachment;
 pub use crate::host::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
@@ -26,6 +27,11 @@ pub use crate::spec::privileges::{FilePrivileges, IdMap};
 /// Returns the number of root directories that the engine has created on the disk since the last call.
 pub fn take_new_roots(engine: &Engine) -> u32 {
     engine.0.scratch().take_new_roots()
+}
+
+/// Like [`Container::scratch_dirs`], but does not create the root of a container that has not changed it.
+pub fn scratch_paths(container: &Container) -> &[std::path::PathBuf] {
+    &container.0.scratch_dirs
 }
 
 /// Like [`Engine::create_attached`], or [`Engine::create`] without an attachment, with further options.

@@ -10,6 +10,7 @@ mod permissions;
 mod preopens;
 mod released;
 mod root;
+mod shared_root;
 mod sqlite;
 mod support;
 mod toolbox_files;

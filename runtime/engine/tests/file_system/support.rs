@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use husk_core::io::Outcome;
 use husk_engine::internal::{self, Conventions};
@@ -15,7 +16,9 @@ pub(crate) const PATH_TOOLS: [&str; 2] = ["path-tool", "path-tool.p1"];
 pub(crate) static ENGINE: LazyLock<Engine> = LazyLock::new(|| {
     let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
     let cache_dir = Some(husk_prerequisites::built::code_cache());
-    Engine::new(EngineConfig { scratch_dir, cache_dir, ..EngineConfig::default() }).expect("an engine")
+    // As under the agent, this makes containers share their roots.
+    let leftovers_after = Duration::from_secs(1);
+    Engine::new(EngineConfig { scratch_dir, cache_dir, leftovers_after, ..EngineConfig::default() }).expect("an engine")
 });
 
 /// Returns the path of a compiled guest.

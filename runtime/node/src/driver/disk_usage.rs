@@ -48,7 +48,9 @@ impl Driver {
         let mut pod_dirs: HashMap<PodUid, PodDirs> = pods.map(entry).collect();
         for (instance, container) in self.running() {
             if let Some(pod_dirs) = pod_dirs.get_mut(&instance.pod) {
-                pod_dirs.containers.push((instance.container.to_string(), container.scratch_dirs().to_vec()));
+                pod_dirs
+                    .containers
+                    .push((instance.container.to_string(), husk_engine::internal::scratch_paths(container).to_vec()));
             }
         }
         pod_dirs

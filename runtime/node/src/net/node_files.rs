@@ -3,13 +3,13 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
 use husk_api::Hostname;
 use husk_engine::Mount;
+use husk_engine::internal::DeferredFile;
 use k8s_openapi::api::core::v1::{HostAlias, Pod, PodSpec};
 
 use super::CLUSTER_DOMAIN;
@@ -20,14 +20,7 @@ const MAX_HOSTNAME: usize = 64;
 
 /// Path of the hosts file in a container.
 pub(super) const HOSTS_PATH: &str = "/etc/hosts";
-
-/// The name of each file in the pod's directory, and its path in the containers.
-const FILES: [(&str, &str); 4] = [
-    ("resolv.conf", "/etc/resolv.conf"),
-    ("hosts", HOSTS_PATH),
-    ("hostname", "/etc/hostname"),
-    ("namespace", "/var/run/secrets/kubernetes.io/serviceaccount/namespace"),
-];
+const NAMESPACE_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 
 /// The header of upstream's hosts file.
 const HOSTS: &str = "# Kubernetes-managed hosts file.
@@ -39,12 +32,9 @@ fe00::1\tip6-allnodes
 fe00::2\tip6-allrouters
 ";
 
-/// The files of one pod.
+/// The files of one pod, with their paths in the containers.
 #[derive(Debug)]
-pub(crate) struct NodeFiles {
-    dir: PathBuf,
-    names: Vec<&'static str>,
-}
+pub(crate) struct NodeFiles(Vec<(&'static str, Arc<DeferredFile>)>);
 
 /// Returns the output of `hostname` in the pod, and the pod's host name and domain.
 pub(crate) fn identity(pod: &Pod) -> Result<(String, Hostname), String> {
@@ -72,32 +62,25 @@ pub(super) fn host_entries(text: &str) -> Vec<(String, IpAddr)> {
 }
 
 impl NodeFiles {
-    /// Writes the files into a directory of the pod. The namespace file is for pods that get no token.
-    pub(crate) fn write(
-        dir: PathBuf,
-        pod: &Pod,
-        ip: Ipv4Addr,
-        resolv_conf: &str,
-        has_namespace_file: bool,
-    ) -> io::Result<Self> {
-        fs::create_dir_all(&dir)?;
-        let mut names = Vec::new();
-        // Lookups do not read this file, so a pod from before a change of name servers can be restored on a full disk.
-        if write_if_changed(&dir.join("resolv.conf"), resolv_conf).is_ok() {
-            names.push("resolv.conf");
-        }
+    /// Creates the files, which are stored in `dir` when a container changes them. The namespace file is for pods that
+    /// get no token.
+    pub(crate) fn new(dir: &Path, pod: &Pod, ip: Ipv4Addr, resolv_conf: &str, has_namespace_file: bool) -> Self {
+        let mut contents = vec![("/etc/resolv.conf", resolv_conf.to_owned())];
         // An invalid host name is reported when the pod's containers start.
         if let Ok((nodename, _)) = identity(pod) {
-            write_if_changed(&dir.join("hosts"), &hosts(pod, ip))?;
-            write_if_changed(&dir.join("hostname"), &format!("{nodename}\n"))?;
-            names.extend(["hosts", "hostname"]);
+            contents.extend([(HOSTS_PATH, hosts(pod, ip)), ("/etc/hostname", format!("{nodename}\n"))]);
         }
-        // This file is also requested when the token could not be written, as on a full disk.
-        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        if has_namespace_file && write_if_changed(&dir.join("namespace"), namespace).is_ok() {
-            names.push("namespace");
+        if has_namespace_file {
+            contents.push((NAMESPACE_PATH, pod.metadata.namespace.clone().unwrap_or_default()));
         }
-        Ok(Self { dir, names })
+
+        let host = |guest| dir.join(Path::new(guest).file_name().unwrap_or_default());
+        Self(contents.into_iter().map(|(guest, text)| (guest, DeferredFile::new(host(guest), text))).collect())
+    }
+
+    /// Returns the files to which the [mounts](Self::mounts) refer.
+    pub(crate) fn deferred(&self) -> Vec<Arc<DeferredFile>> {
+        self.0.iter().map(|(_, file)| file.clone()).collect()
     }
 
     /// Returns mounts for the files that no volume provides. As in Kubernetes, those in `/etc` are writable unless the
@@ -109,24 +92,10 @@ impl NodeFiles {
                 rest => rest.is_ok(),
             })
         };
-        let files = FILES.iter().filter(|(name, guest)| self.names.contains(name) && !is_provided(guest));
+        let files = self.0.iter().filter(|(guest, _)| !is_provided(guest));
         let is_read_only = |guest: &str| has_read_only_root || !guest.starts_with("/etc/");
-        files.map(|(name, guest)| Mount::new(self.dir.join(name), *guest, is_read_only(guest))).collect()
+        files.map(|(guest, file)| Mount::new(file.path(), *guest, is_read_only(guest))).collect()
     }
-}
-
-/// Writes a file unless it already has this content, so that a pod can be restored even on a full disk.
-fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
-    // A container can make the file arbitrarily large.
-    let has_length = fs::metadata(path).is_ok_and(|there| there.len() == text.len() as u64);
-    let is_there = has_length && fs::read(path).is_ok_and(|there| there == text.as_bytes());
-    if is_there {
-        return Ok(());
-    }
-
-    // A container can also make it read-only. If the mode cannot be set, the write reports any error that matters.
-    let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o644));
-    fs::write(path, text)
 }
 
 /// Returns the content of `/etc/hosts`, byte for byte as upstream writes it.
@@ -160,34 +129,4 @@ fn aliases(pod: &Pod) -> impl Iterator<Item = &HostAlias> {
 
 fn spec_flag(pod: &Pod, field: impl Fn(&PodSpec) -> Option<bool>) -> Option<bool> {
     pod.spec.as_ref().and_then(field)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the number of bytes that this thread has read.
-    fn bytes_read() -> u64 {
-        let counters = fs::read_to_string("/proc/thread-self/io").expect("I/O counters");
-        counters.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).expect("a counter")
-    }
-
-    #[test]
-    fn read_only_file_is_restored() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        fs::set_permissions(file.path(), fs::Permissions::from_mode(0o444)).expect("changed");
-        write_if_changed(file.path(), HOSTS).expect("written");
-        assert_eq!(fs::read_to_string(file.path()).expect("readable"), HOSTS);
-        assert_eq!(fs::metadata(file.path()).expect("a file").permissions().mode() & 0o777, 0o644);
-    }
-
-    #[test]
-    fn enlarged_file_is_replaced_unread() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        file.as_file().set_len(16 << 20).expect("extended");
-        let before = bytes_read();
-        write_if_changed(file.path(), HOSTS).expect("written");
-        assert!(bytes_read() - before < 1 << 20);
-        assert_eq!(fs::read_to_string(file.path()).expect("readable"), HOSTS);
-    }
 }

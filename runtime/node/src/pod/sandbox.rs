@@ -143,14 +143,8 @@ impl Sandbox {
         let on_disk = dir.join("node");
         let in_memory = deps.memory.create_for_job(pod, &on_disk, ".node");
         let files_quota = in_memory.clone().map(|dir| Arc::new(Quota::new(dir, MAX_FILES_IN_MEMORY, quota_usage)));
-        let files = NodeFiles::write(
-            in_memory.unwrap_or(on_disk),
-            pod,
-            address.ip(),
-            resolv_conf,
-            is_automounted && account.is_none(),
-        )
-        .map_err(|error| failed(format!("can't write the node-provided files into {}: {error}", dir.display())))?;
+        let has_namespace_file = is_automounted && account.is_none();
+        let files = NodeFiles::new(&in_memory.unwrap_or(on_disk), pod, address.ip(), resolv_conf, has_namespace_file);
         Ok(Self {
             address,
             volumes,

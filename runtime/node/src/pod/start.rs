@@ -127,7 +127,8 @@ impl Start {
         let mailboxes = sandbox.mailboxes.get_or_init(|| Mailboxes::new(containers.map(|it| it.name.as_str())));
         let mailbox = Some(mailboxes.of(&container.name));
 
-        let options = ContainerOptions { conventions, privileges, command_source: None, mailbox };
+        let deferred_files = sandbox.files.deferred();
+        let options = ContainerOptions { conventions, privileges, command_source: None, mailbox, deferred_files };
         Ok(Prepared { config, attachment, options, view, user: run_as.shown })
     }
 }

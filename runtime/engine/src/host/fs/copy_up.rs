@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, RenameFlags};
 use rustix::io::{Errno, Result};
 
-use super::entry::Entry;
+use super::entry::{Entry, to_errno};
 use super::walk::View;
 
 /// Name prefix of a copy until it is complete.
@@ -76,7 +76,7 @@ impl View {
                 () if self.namespace.hidden().contains(&path) => Err(Errno::EXIST),
                 () => Ok(()),
             };
-            copy_content(&original, &copy, check).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+            copy_content(&original, &copy, check).map_err(to_errno)?;
         }
         let mut hidden = self.namespace.hidden();
         if hidden.contains(&path) {

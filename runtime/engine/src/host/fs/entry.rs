@@ -85,6 +85,10 @@ pub(super) fn open_child(parent: &File, name: &OsStr) -> Result<Arc<File>> {
     Ok(Arc::new(rustix::fs::openat(parent, name, flags, Mode::empty())?.into()))
 }
 
+pub(super) fn to_errno(error: std::io::Error) -> Errno {
+    Errno::from_io_error(&error).unwrap_or(Errno::IO)
+}
+
 /// Returns a path that leads to an open file, whatever happens to its name.
 pub(super) fn proc_path(file: &File) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())

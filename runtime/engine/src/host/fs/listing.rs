@@ -16,7 +16,7 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::FsState;
-use super::entry::Directory;
+use super::entry::{Directory, to_errno};
 use super::intent::Intent;
 use super::metadata::{describe, inode};
 use super::namespace::{Leaf, Mounted};
@@ -98,6 +98,10 @@ impl View {
             let described = match mounted {
                 Mounted::Directory(index) => rustix::fs::fstat(&self.dirs[*index].dir).map(|stat| describe(&stat)),
                 Mounted::Leaf(Leaf::File { file, .. }) => rustix::fs::fstat(file).map(|stat| describe(&stat)),
+                Mounted::Deferred { file, .. } => {
+                    let file = file.open(&self.namespace.agent).map_err(to_errno);
+                    file.and_then(rustix::fs::fstat).map(|stat| describe(&stat))
+                }
                 Mounted::Leaf(Leaf::Device(_)) => synthetic(DescriptorType::CharacterDevice),
                 Mounted::Leaf(Leaf::Stream(_)) => synthetic(DescriptorType::Unknown),
             };

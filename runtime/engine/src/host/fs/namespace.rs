@@ -9,11 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rustix::fs::{Mode, OFlags};
 
+use super::agent::AgentThreads;
 use super::credentials::Credentials;
+use super::deferred::DeferredFile;
 use super::guessed::Written;
+use super::root::Root;
 use super::streams::Stream;
 use crate::error::RootError;
-use crate::host::fs::RootUse;
 use crate::host::peripherals::{Peripheral, poll_file};
 use crate::spec::conventions::{PreopenOrder, Warnings};
 use crate::spec::mount::{Mount, relative_path};
@@ -28,6 +30,11 @@ pub(super) enum Mounted {
     /// A directory, by its index in [`Namespace::directories`].
     Directory(usize),
     Leaf(Leaf),
+    /// A regular file that is opened on demand.
+    Deferred {
+        file: Arc<DeferredFile>,
+        read_only: bool,
+    },
 }
 
 impl Mounted {
@@ -64,8 +71,8 @@ pub(crate) struct Namespace {
     pub(super) warnings: Warnings,
     /// Whether the root is a scratch directory, and not a volume.
     pub(super) has_private_root: bool,
-    /// Tracks changes of the root, which is reused if there are none.
-    pub(super) root_use: Arc<RootUse>,
+    pub(crate) root: Arc<Root>,
+    pub(super) agent: AgentThreads,
     /// The files of the image, which are the lower layer of a private root.
     pub(super) image: Option<Arc<File>>,
     pub(super) working_dir: PathBuf,
@@ -85,6 +92,8 @@ pub(crate) struct NamespaceConfig<'a> {
     pub(crate) image_root: Option<&'a Path>,
     pub(crate) working_dir: Option<&'a str>,
     pub(crate) credentials: Arc<Credentials>,
+    pub(crate) deferred_files: &'a [Arc<DeferredFile>],
+    pub(crate) agent: AgentThreads,
 }
 
 impl Namespace {
@@ -92,7 +101,7 @@ impl Namespace {
     pub(crate) fn new(
         config: &NamespaceConfig<'_>,
         has_private_root: bool,
-        root_use: Arc<RootUse>,
+        root: Arc<Root>,
         warnings: Warnings,
     ) -> Result<Self, RootError> {
         let mut mounts: BTreeMap<_, _> = built_in().map(|(path, leaf)| (path.into(), Mounted::Leaf(leaf))).collect();
@@ -104,6 +113,11 @@ impl Namespace {
         ordered.sort_by_key(|(path, mount)| (!path.as_os_str().is_empty(), mount.guest == Mount::SERVICE_ACCOUNT_DIR));
         let mut directories = Vec::new();
         for (path, mount) in ordered {
+            if let Some(file) = config.deferred_files.iter().find(|file| file.path() == mount.host) {
+                mounts.insert(path, Mounted::Deferred { file: file.clone(), read_only: mount.read_only });
+                continue;
+            }
+
             let (host, guest) = (mount.host.clone(), mount.guest.clone());
             let failed = |source| RootError::Mount { host: host.clone(), guest: guest.clone(), source };
             let file = open_path(&mount.host).map_err(failed)?;
@@ -114,6 +128,7 @@ impl Namespace {
             } else if path.as_os_str().is_empty() {
                 return Err(failed(io::ErrorKind::NotADirectory.into()));
             } else if metadata.is_file() {
+                root.track(&file, &mount.host).map_err(failed)?;
                 Mounted::Leaf(Leaf::File { file, read_only: mount.read_only })
             } else {
                 return Err(RootError::Special { host, guest });
@@ -136,7 +151,8 @@ impl Namespace {
             observed_order: OnceLock::new(),
             warnings,
             has_private_root,
-            root_use,
+            root,
+            agent: config.agent.clone(),
             image: image.transpose()?,
             working_dir: relative_path(config.working_dir.unwrap_or_default()),
             hidden: Mutex::default(),
@@ -168,6 +184,14 @@ impl Namespace {
             _ => None,
         };
         path.ancestors().find_map(directory).unwrap_or((Path::new(""), 0))
+    }
+
+    /// Returns the deferred file of which `file` is the copy in memory.
+    pub(super) fn deferred(&self, file: &Arc<File>) -> Option<&Arc<DeferredFile>> {
+        self.mounts.values().find_map(|mounted| match mounted {
+            Mounted::Deferred { file: deferred, .. } if deferred.is_in_memory(file) => Some(deferred),
+            _ => None,
+        })
     }
 
     /// Returns the paths of the image that the container has removed.

@@ -8,13 +8,14 @@ mod two_paths;
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustix::fs::{FileType, Mode};
 use rustix::io::{Errno, Result};
 
 use super::copy_up::{Caller, Content};
-use super::entry::{Directory, Entry, open_child};
+use super::entry::{Directory, Entry, open_child, to_errno};
 use super::intent::{At, Intent, Layer, New, Place, Target};
 use super::namespace::Leaf;
 use super::route::{Origin, Route};
@@ -26,12 +27,14 @@ struct Resolved {
     slash: Slash,
     /// The route that the object gets if the path has been [guessed](super::guessed).
     guessed: Option<Route>,
+    /// The object's path, if it may be in the template of a [shared root](super::root).
+    in_template: Option<PathBuf>,
 }
 
 impl View {
     /// Resolves a path and makes it ready for an operation that has no other path.
     pub(super) fn prepare(&self, at: &At, intent: Intent, caller: &Caller) -> Result<Target> {
-        let Resolved { found, slash, guessed } = self.resolve(at, intent)?;
+        let Resolved { found, slash, guessed, in_template } = self.resolve(at, intent)?;
         let mut target = match intent {
             Intent::Read => self.read(found, slash),
             Intent::Write { create, truncate } => {
@@ -50,14 +53,20 @@ impl View {
             Intent::RenameFrom | Intent::RenameTo => Err(Errno::INVAL),
         }?;
 
+        // Like a directory of the image, one of the template is found by its path after the root has been copied.
+        if let (Target::At(place), Some(path)) = (&mut target, in_template) {
+            place.layer = Layer::Lower;
+            place.fixed_route = Some(Route::confined(path));
+        }
         if let (Target::At(place), Some(route)) = (&mut target, guessed) {
             place.fixed_route = Some(route);
         }
         Ok(target)
     }
 
-    /// Walks a path, with the conventions of older programs, and announces a change of the root.
+    /// Walks a path, with the conventions of older programs, and makes a copy of a shared object that is to change.
     fn resolve(&self, at: &At, intent: Intent) -> Result<Resolved> {
+        let is_root_shared = self.namespace.root.is_shared();
         let route = self.disambiguate(&self.guess(&at.route, &at.path), &at.path, intent);
         let mut walked = self.walk(&route, &at.path, intent.last_symlink(at.lookup));
         if intent == Intent::Read && route.origin == Origin::WorkingDir {
@@ -65,11 +74,42 @@ impl View {
         }
         let (found, slash) = walked?;
 
-        let guessed = if route.origin == Origin::Guessed { self.check_guess(&found, intent)? } else { None };
-        if intent != Intent::Read && may_be_in_root(&found) {
-            self.namespace.root_use.begin_change()?;
+        if self.may_change(&found, intent) {
+            if let Found::Leaf(Leaf::File { file, .. }) = &found
+                && let Some(deferred) = self.namespace.deferred(file)
+            {
+                deferred.store(&self.namespace.agent).map_err(to_errno)?;
+                return self.resolve(at, intent);
+            }
+
+            let is_in_template = match &found {
+                // The termination message file of a read-only root is mounted on its own.
+                Found::Leaf(Leaf::File { file, .. }) => self.namespace.root.may_be_in_template(file),
+                _ => is_root_shared && path_in_root(&found).is_some(),
+            };
+            if is_in_template {
+                self.namespace.root.make_own().map_err(to_errno)?;
+                return self.resolve(at, intent);
+            }
         }
-        Ok(Resolved { found, slash, guessed })
+
+        let guessed = if route.origin == Origin::Guessed { self.check_guess(&found, intent)? } else { None };
+        let in_template = is_root_shared.then(|| path_in_root(&found)).flatten();
+        Ok(Resolved { found, slash, guessed, in_template })
+    }
+
+    /// Returns `false` if an operation only reads an object, or is certain to be rejected.
+    fn may_change(&self, found: &Found, intent: Intent) -> bool {
+        match (found, intent) {
+            (_, Intent::Read) | (Found::Leaf(Leaf::Device(_) | Leaf::Stream(_)), _) => false,
+            (Found::Entry(entry), Intent::Create(_)) => !entry.exists() && !self.is_read_only(entry.parent.mount),
+            (_, Intent::Create(_)) => false,
+            (Found::Leaf(Leaf::File { read_only, .. }), _) => !read_only,
+            (
+                Found::Entry(Entry { parent: dir, .. }) | Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir),
+                _,
+            ) => !self.is_read_only(dir.mount),
+        }
     }
 
     /// Replaces a missing file with the image's file at the same path from the root. In release 1, descriptor 3 was the
@@ -109,7 +149,8 @@ impl View {
             return self.directory_place(dir, lower.clone(), Layer::Lower);
         }
 
-        // The directory is created when it is first needed. Where that is impossible, its mount stands in for it.
+        // The directory is created when it is first needed. Where that is impossible, its mount stands in for it. It only
+        // leads to mounts, so in a shared root every container sees it already.
         let may_create = !self.is_read_only(dir.mount) || (dir.mount == 0 && self.namespace.has_private_root);
         match may_create.then(|| self.create_upper(dir)) {
             Some(Ok(created)) => self.directory_place(dir, created, Layer::Upper),
@@ -268,9 +309,6 @@ impl View {
         if let Some(upper) = &dir.upper {
             return Ok(upper.clone());
         }
-        if dir.mount == 0 {
-            self.namespace.root_use.begin_change()?;
-        }
 
         let depth = self.namespace.directories[dir.mount].0.iter().count();
         let create = |parent: Arc<File>, name| match rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755)) {
@@ -295,12 +333,11 @@ fn change_leaf(leaf: Leaf) -> Result<Target> {
     if matches!(leaf, Leaf::File { read_only: true, .. }) { Err(Errno::ROFS) } else { Ok(Target::Leaf(leaf)) }
 }
 
-fn may_be_in_root(found: &Found) -> bool {
+/// Returns the path of an object, unless it is in another mount than the root.
+fn path_in_root(found: &Found) -> Option<PathBuf> {
     match found {
-        Found::Entry(Entry { parent: dir, .. }) | Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => {
-            dir.mount == 0
-        }
-        // The termination message file of a read-only root is mounted on its own.
-        Found::Leaf(leaf) => matches!(leaf, Leaf::File { .. }),
+        Found::Entry(entry) => (entry.parent.mount == 0).then(|| entry.path()),
+        Found::Current(dir) | Found::Parent(dir) | Found::Pinned(dir) => (dir.mount == 0).then(|| dir.path.clone()),
+        Found::Leaf(_) => None,
     }
 }

@@ -27,7 +27,7 @@ impl Namespace {
     /// Opens the mounted directories read-only. The container's user need not have access to their paths on the host.
     pub(crate) fn open_directories(&self) -> Option<Vec<Dir>> {
         let open = |host| Some(Dir::new(File::open(host).ok()?, FsPerms::ReadOnly, OpenMode::READ, false));
-        self.directories.iter().map(|(_, mount)| open(&mount.host)).collect()
+        self.directories.iter().map(|(_, mount)| open(self.root.locate(&mount.host))).collect()
     }
 }
 

@@ -16,7 +16,7 @@ use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, Result};
 use wasmtime_wasi::filesystem::Dir;
 
-use super::entry::{Directory, Entry, proc_path};
+use super::entry::{Directory, Entry, proc_path, to_errno};
 use super::namespace::{Leaf, Mounted, Namespace};
 use super::route::{Origin, Route};
 
@@ -130,6 +130,10 @@ impl View {
         match self.namespace.mounted_at(&path) {
             Some(Mounted::Directory(index)) => return Ok(Found::Pinned(self.mount_point(&path, *index))),
             Some(Mounted::Leaf(leaf)) => return Ok(Found::Leaf(leaf.clone())),
+            Some(Mounted::Deferred { file, read_only }) => {
+                let file = file.open(&self.namespace.agent).map_err(to_errno)?;
+                return Ok(Found::Leaf(Leaf::File { file, read_only: *read_only }));
+            }
             None => {}
         }
 

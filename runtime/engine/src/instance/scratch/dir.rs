@@ -15,6 +15,11 @@ impl Scratch {
         Ok(Self(tempfile::Builder::new().prefix(prefix).tempdir_in(parent)?.keep()))
     }
 
+    /// Takes charge of a directory that may be created later.
+    pub(crate) fn at(path: PathBuf) -> Self {
+        Self(path)
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
