@@ -1,5 +1,6 @@
 //! The main process of a container that exports `wasi:http/incoming-handler`: an HTTP/1.1 server.
 
+mod connection;
 mod export;
 mod handler;
 #[cfg(feature = "wasi-p3")]
@@ -19,6 +20,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::{mpsc, watch};
 
+use self::connection::{Gated, Handlers};
 pub(crate) use self::export::Handler;
 use self::handler::{Instances, STALL_TIMEOUT};
 pub(crate) use self::pool::Pools;
@@ -140,28 +142,44 @@ fn admit(context: &ExecContext, handles: &mut Lease, connections: usize) -> Resu
 async fn serve_connection(
     instances: Arc<Instances>,
     accepted: Accepted,
+    draining: watch::Receiver<bool>,
+    charge: Charge,
+) {
+    let mut handlers = Handlers::default();
+    exchange(instances, accepted, draining, &mut handlers).await;
+
+    drop(charge);
+    handlers.finish().await;
+}
+
+/// Reads requests and writes responses until the connection ends.
+async fn exchange(
+    instances: Arc<Instances>,
+    accepted: Accepted,
     mut draining: watch::Receiver<bool>,
-    _charge: Charge,
+    handlers: &mut Handlers,
 ) {
     let is_from_node = accepted.is_from_node();
     let Accepted { stream, peer, .. } = accepted;
     // Without it, the longer timeout of ordinary sockets applies.
     let _ = set_peer_timeout(&stream, STALL_TIMEOUT);
     let interface = instances.context.interface.clone();
+    let task = handlers.shared.clone();
     let service = service_fn(move |request| {
-        let response = instances.clone().respond(request, is_from_node);
+        let response = instances.clone().respond(request, is_from_node, task.clone());
         async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD);
-    let stream = TokioIo::new(Metered::new(stream, peer, interface.clone()));
+    let stream =
+        TokioIo::new(Gated { stream: Metered::new(stream, peer, interface.clone()), shared: handlers.shared.clone() });
     let mut connection = pin!(builder.serve_connection(stream, service));
     let result = tokio::select! {
         biased;
-        result = &mut connection => result,
+        result = handlers.drive(connection.as_mut()) => result,
         _ = draining.changed() => {
             connection.as_mut().graceful_shutdown();
-            connection.await
+            handlers.drive(connection.as_mut()).await
         }
     };
     if result.is_err_and(|error| error.is_parse_too_large()) {

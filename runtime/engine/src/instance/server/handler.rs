@@ -17,6 +17,7 @@ use wasmtime::Store;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 
+use super::connection::Shared;
 use super::export::{Exports, Handler};
 use super::pool::PooledHandler;
 use crate::host::guest::Guest;
@@ -128,6 +129,7 @@ impl Instances {
         self: Arc<Self>,
         mut request: Request<Incoming>,
         is_from_node: bool,
+        task: Arc<Shared>,
     ) -> Response<WasiBody> {
         if request.uri().authority().is_none() {
             match request.headers().get(HOST).map(HeaderValue::to_str) {
@@ -159,7 +161,7 @@ impl Instances {
         let ((sender, response), (completion, completed)) = (oneshot::channel(), oneshot::channel());
         let has_failed = Arc::new(AtomicBool::new(false));
         let (this, failure_flag) = (self.clone(), has_failed.clone());
-        self.spawn(Box::pin(async move {
+        task.start(Box::pin(async move {
             this.handle(request, sender, completed, &failure_flag).await;
             drop(slot);
         }));
