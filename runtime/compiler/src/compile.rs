@@ -3,6 +3,8 @@
 #[cfg(feature = "cross")]
 pub(crate) mod cross;
 
+use husk_meter::internal::instrument_with_interval;
+
 use crate::binary::is_component;
 use crate::settings::{CodeConfig, Preemption};
 use crate::target::Target;
@@ -50,6 +52,11 @@ pub(crate) fn rewrite(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>, 
     Ok(crate::names::section::rewrite(split.as_deref().unwrap_or(binary)).or(split).or(corrected))
 }
 
+/// Returns the fuel between two reports of a guest, which typical CPUs of the target consume in about 0.1 ms.
+fn report_interval(target: Target) -> u32 {
+    if target == Target::X86_64 { 1_000_000 } else { husk_meter::MAX_REPORT_INTERVAL }
+}
+
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
 fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let binary = &*crate::lower_atomics(binary)?;
@@ -61,9 +68,9 @@ fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmt
     let rewritten = rewrite(binary, target);
     if Preemption::from_engine(&engine) == Preemption::HuskFuel {
         // Metering comes last, so that it covers the code that the other rewrites add.
-        let metered = rewritten
-            .ok()
-            .and_then(|binary_after| husk_meter::instrument(binary_after.as_deref().unwrap_or(binary)).ok());
+        let metered = rewritten.ok().and_then(|after| {
+            instrument_with_interval(after.as_deref().unwrap_or(binary), report_interval(target)).ok()
+        });
         return precompile(&metered.ok_or(CannotMeter)?)
             .map_err(|error| if error.is::<wasmtime::OutOfMemory>() { error } else { CannotMeter.into() });
     }

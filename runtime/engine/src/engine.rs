@@ -62,7 +62,8 @@ pub struct EngineConfig {
     /// How guests are preempted.
     pub metering: Metering,
     /// Fuel (about one unit per Wasm instruction) that a guest consumes between preemption checks. With
-    /// [`FuelCounter::Husk`], a guest that has run for a while is checked at most once per 200,000 units.
+    /// [`FuelCounter::Husk`], a guest that has run for a while is checked at most once per 200,000 units, or
+    /// 1,000,000 on x86-64.
     pub slice: u64,
     /// Per-container limits on resources that a pod spec cannot limit.
     pub bounds: Bounds,

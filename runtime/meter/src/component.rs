@@ -9,7 +9,7 @@ use crate::sections::{self, HEADER};
 use crate::{Error, Limit, module};
 
 /// Rewrites a component so that it counts its own fuel.
-pub(crate) fn instrument(binary: &[u8], origins: &mut Origins) -> Result<Vec<u8>, Error> {
+pub(crate) fn instrument(binary: &[u8], max_interval: u32, origins: &mut Origins) -> Result<Vec<u8>, Error> {
     let mut allocators = adapters::validate_and_find_allocators(binary)?;
     // The enclosing components: the position of each in `binary`, its remaining sections and its output so far.
     let mut parents = Vec::new();
@@ -29,8 +29,12 @@ pub(crate) fn instrument(binary: &[u8], origins: &mut Origins) -> Result<Vec<u8>
             (start, remaining, output) =
                 (position, sections::read(section.content), section.content[..HEADER].to_vec());
         } else if section.id == ComponentSectionId::CoreModule as u8 {
-            let module =
-                module::instrument(section.content, &allocators.remove(&position).unwrap_or_default(), origins)?;
+            let module = module::instrument(
+                section.content,
+                &allocators.remove(&position).unwrap_or_default(),
+                max_interval,
+                origins,
+            )?;
             sections::write(&mut output, section.id, &module)?;
         } else {
             sections::write(&mut output, section.id, section.content)?;

@@ -29,13 +29,18 @@ const ORDER: [SectionId; 13] = {
 const STALE_SECTIONS: [&str; 2] = [".debug_", "metadata.code."];
 
 /// Rewrites a core module so that it counts its own fuel.
-pub(crate) fn instrument(binary: &[u8], allocators: &Allocators<'_>, origins: &mut Origins) -> Result<Vec<u8>, Error> {
+pub(crate) fn instrument(
+    binary: &[u8],
+    allocators: &Allocators<'_>,
+    max_interval: u32,
+    origins: &mut Origins,
+) -> Result<Vec<u8>, Error> {
     let layout = Layout::read(binary)?;
     let allocators = find_allocators(&layout, allocators)?;
     if layout.bodies.is_empty() {
         return Ok(binary.to_vec());
     }
-    let mut runtime = Runtime::new(layout.types())?;
+    let mut runtime = Runtime::new(layout.types(), max_interval)?;
     let mut bodies = (0..layout.bodies.len()).map(|index| decode(&layout, index)).collect::<Result<Vec<_>, _>>()?;
     allocators.into_iter().for_each(|function| charge_allocation(&mut bodies[function]));
     let code = code_section(bodies, &layout.visibility, &mut runtime, origins)?;

@@ -41,7 +41,7 @@ impl Origins {
     /// Fails if the binary is invalid or cannot be metered.
     pub fn instrument(binary: &[u8]) -> Result<(Vec<u8>, Self), crate::Error> {
         let mut origins = Self { base: Some(binary.as_ptr().addr()), functions: HashMap::new() };
-        let rewritten = crate::instrument_recording(binary, &mut origins)?;
+        let rewritten = crate::instrument_recording(binary, crate::MAX_REPORT_INTERVAL, &mut origins)?;
         Ok((rewritten, origins))
     }
 

@@ -31,6 +31,7 @@ pub(crate) struct Runtime {
     report_type: u32,
     /// The `i64` global with the value to which the counter was last set.
     interval: u32,
+    max_interval: u32,
     table: u32,
     /// The types of the further globals, which hold locals during a report.
     slots: Vec<ValType>,
@@ -48,7 +49,7 @@ pub(crate) struct Additions {
 }
 
 impl Runtime {
-    pub(crate) fn new(types: TypesRef<'_>) -> Result<Self, Error> {
+    pub(crate) fn new(types: TypesRef<'_>, max_interval: u32) -> Result<Self, Error> {
         Limit::Types.check(types.core_type_count_in_module() as usize + 1)?;
         Limit::Functions.check(types.function_count() as usize + 1)?;
         Limit::Tables.check(types.table_count() as usize + 1)?;
@@ -57,6 +58,7 @@ impl Runtime {
             report: types.function_count(),
             report_type: types.core_type_count_in_module(),
             interval: types.global_count() + 1,
+            max_interval,
             table: types.table_count(),
             slots: Vec::new(),
             slots_by_type: HashMap::new(),
@@ -111,7 +113,7 @@ impl Runtime {
 
         code.global_get(self.interval).local_get(consumed).i64_const(GROWTH_SHIFT).i64_shr_u().i64_add();
         code.local_set(scratch);
-        push_minimum(code, scratch, MAX_REPORT_INTERVAL.into());
+        push_minimum(code, scratch, self.max_interval.into());
         code.global_set(self.interval).global_get(self.interval).global_set(self.counter);
 
         code.loop_(BlockType::Empty).ref_null(HeapType::FUNC);

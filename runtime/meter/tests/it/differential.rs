@@ -1,5 +1,6 @@
 //! Compares rewritten modules with the originals: results, traps, memories, globals and fuel.
 
+use husk_meter::internal::instrument_with_interval;
 use husk_meter::{MAX_REPORT_INTERVAL, instrument};
 use wasmparser::{Parser, Payload, Validator, WasmFeatures};
 use wasmtime::{Extern, Func, Instance, Module, Result, Store, Trap, Val};
@@ -206,14 +207,22 @@ fn unreported_fuel_is_small_share() {
         r#"(module (func (export "run") (param i32)
             (loop (br_if 0 (local.tee 0 (i32.sub (local.get 0) (i32.const 1)))))))"#,
     );
-    let module = Module::new(&ENGINE, instrument(&binary).expect("the module is valid")).expect("the result is valid");
+    let usual = (instrument(&binary), MAX_REPORT_INTERVAL);
+    let others = [1000, 1_000_000].map(|limit| (instrument_with_interval(&binary, limit), limit));
+    for (code, limit) in others.into_iter().chain([usual]) {
+        let module = Module::new(&ENGINE, code.expect("the module is valid")).expect("the result is valid");
+        assert_unreported_fuel_is_small(&module, limit);
+    }
+}
+
+fn assert_unreported_fuel_is_small(module: &Module, max_interval: u32) {
     for iterations in [100, 10_000, 10_000_000_u32] {
         let mut store = store(None, u64::MAX);
-        let instance = Instance::new(&mut store, &module, &[]).expect("there are no imports");
+        let instance = Instance::new(&mut store, module, &[]).expect("there are no imports");
         let run = instance.get_typed_func::<u32, ()>(&mut store, "run").expect("it is exported");
         run.call(&mut store, iterations).expect("there is no budget");
         let (exact, reported) = (1 + 5 * u64::from(iterations), store.data().meter.consumed());
-        let interval = (256 + exact / 32).min(MAX_REPORT_INTERVAL.into());
+        let interval = (256 + exact / 32).min(max_interval.into());
         assert!(exact.abs_diff(reported) <= interval, "{reported} of {exact}");
     }
 }
