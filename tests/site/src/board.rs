@@ -28,9 +28,15 @@ pub struct Machine {
     memory: String,
     /// The compilation target for guests.
     pub(crate) code: String,
+    /// The kernel modules of the image.
+    modules: Vec<String>,
 }
 
 impl Machine {
+    pub(crate) fn has_can_driver(&self) -> bool {
+        self.modules.iter().any(|module| module == "kvaser_pci")
+    }
+
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let description = fs::read(path).with_context(|| format!("could not read {}", path.display()))?;
         serde_json::from_slice(&description).with_context(|| format!("{} is invalid", path.display()))

@@ -6,19 +6,20 @@ use std::process::Command;
 
 use anyhow::Result;
 
+use crate::board::Machine;
 use crate::{Options, example, output, program};
 
 /// The built-in images that the manifests use, and the toolbox for `kubectl exec`.
 const BUILT_IN_IMAGES: [&str; 4] = ["modbus", "mqtt-bridge", "device-tool", "toolbox"];
 const PARTITION_SIZE: &str = "128M";
 
-/// Creates the partition with native code for `target`, and a kubeconfig for `api_port`. Returns the partition's path.
-pub(crate) fn make(options: &Options, target: &str, api_port: u16) -> Result<PathBuf> {
+/// Creates the partition with native code for the machine, and a kubeconfig for `api_port`. Returns the partition's path.
+pub(crate) fn make(options: &Options, machine: &Machine, api_port: u16) -> Result<PathBuf> {
     let data = options.dir.join("data");
     for name in ["bundles", "trust.d", "pods"] {
         fs::create_dir_all(data.join(name))?;
     }
-    fs::copy(example("config.yaml"), data.join("config.yaml"))?;
+    fs::write(data.join("config.yaml"), agent_config(machine)?)?;
     // On a busy machine, the emulator may stall for longer than the default watchdog timeout.
     fs::write(data.join("board.yaml"), "hostname: gateway\nwatchdog: {timeoutSeconds: 45}\n")?;
 
@@ -30,6 +31,7 @@ pub(crate) fn make(options: &Options, target: &str, api_port: u16) -> Result<Pat
     husk(&["bundle", "keygen", "release"])?;
     fs::copy(options.dir.join("release.pub.pem"), data.join("trust.d/release.pub.pem"))?;
 
+    let target = machine.code.as_str();
     let bundle = "data/bundles/images.tar";
     let logger = format!("can-logger={}", options.guests.join("can-logger.wasm").display());
     let mut build = vec!["bundle", "build", "--target", target, "-o", bundle];
@@ -46,4 +48,15 @@ pub(crate) fn make(options: &Options, target: &str, api_port: u16) -> Result<Pat
     format.args(["-q", "-t", "ext4", "-b", "4096", "-m", "0", "-L", "husk-data", "-E", "lazy_itable_init=0", "-d"]);
     output(format.arg(data).arg(&partition).arg(PARTITION_SIZE))?;
     Ok(partition)
+}
+
+/// Returns the example's configuration. On a board without a driver for the CAN controllers, their bus is virtual.
+fn agent_config(machine: &Machine) -> Result<String> {
+    let config = fs::read_to_string(example("config.yaml"))?;
+    if machine.has_can_driver() {
+        return Ok(config);
+    }
+
+    let replace = |config: String, name| config.replace(&format!("{name}, bitRate: 250000"), "vcan0, virtual: true");
+    Ok(["can0", "can1"].into_iter().fold(config, replace))
 }

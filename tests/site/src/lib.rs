@@ -65,7 +65,7 @@ impl Site {
     pub fn new(options: Options) -> Result<Self> {
         let machine = Machine::read(&options.machine)?;
         let api_port = free_port();
-        let disk = card::make(&options, &machine.code, api_port)?;
+        let disk = card::make(&options, &machine, api_port)?;
 
         let broker = Broker::start(&options.dir)?;
         let uplink = Link::to(broker.port());

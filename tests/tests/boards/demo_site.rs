@@ -10,8 +10,8 @@ use crate::kind::BOARD_SPEC;
 
 /// Returns whether the site can run on this board and machine, and reports the test as skipped otherwise.
 pub(crate) fn is_possible() -> bool {
-    if !["ftdi_sio", "kvaser_pci"].iter().all(|module| BOARD_SPEC.has_kernel_module(module)) {
-        husk_prerequisites::not_applicable("the board has no drivers for QEMU's serial adapter and CAN controller");
+    if !BOARD_SPEC.has_kernel_module("ftdi_sio") {
+        husk_prerequisites::not_applicable("the board has no driver for QEMU's serial adapter");
         return false;
     }
     MOSQUITTO.check(find_program("mosquitto").is_some()) && pymodbus::interpreter().is_some()
