@@ -9,6 +9,7 @@ mod calls;
 mod data;
 mod interpreter;
 mod numeric;
+mod records;
 mod text;
 
 /// A program, which returns its checksum.
@@ -36,4 +37,7 @@ programs![
     calls::closures,
     calls::queens,
     calls::sort,
+    records::floats,
+    records::hashing,
+    records::diff,
 ];

@@ -64,7 +64,7 @@ impl Clang {
         Some(self.program.with_file_name("llvm-ar")).filter(|program| program.is_file()).unwrap_or_else(|| "ar".into())
     }
 
-    pub(super) fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.arg(format!("--target={}", self.target));
         command

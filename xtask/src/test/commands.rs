@@ -18,7 +18,7 @@ pub(super) fn simulate(tier: Tier) -> Result<()> {
 pub(super) fn format() -> Result<()> {
     run(cargo().args(["fmt", "--all", "--check"]))?;
     run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(fuzz::manifest()))?;
-    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(bench::compute::manifest()))?;
+    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(bench::compute::programs::manifest()))?;
     run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(boards::mcu::manifest()))?;
     run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(guests_manifest()))
 }
@@ -26,7 +26,7 @@ pub(super) fn format() -> Result<()> {
 pub(super) fn clippy(tier: Tier) -> Result<()> {
     run(workspace("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
     run(native_guests("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
-    if tier == Tier::All { bench::compute::clippy() } else { Ok(()) }
+    if tier == Tier::All { bench::compute::programs::lint() } else { Ok(()) }
 }
 
 pub(super) fn docs() -> Result<()> {
