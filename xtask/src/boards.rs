@@ -2,6 +2,7 @@
 //!
 //! A Linux board is a directory in `boards/linux`. This module does not hard-code any board.
 
+mod bench;
 mod board;
 mod call_order;
 mod card;
@@ -20,6 +21,7 @@ mod machine;
 pub(crate) mod mcu;
 mod own_modules;
 mod packages;
+mod peers;
 mod programs;
 mod released;
 mod roots;
@@ -54,7 +56,7 @@ Usage: cargo xtask boards list
        cargo xtask boards run BOARD [--run-only] [--data DIR | --pods FILE...] [--version VERSION]
                               [--memory SIZE] [--u-boot]
        cargo xtask boards test BOARD [NAME...]
-       cargo xtask boards bench MICROCONTROLLER
+       cargo xtask boards bench BOARD
        cargo xtask boards prepare [--all | --shard NAME]
        cargo xtask boards lock [--check]
 
@@ -70,8 +72,9 @@ run     builds and starts the board under QEMU; its serial console is your termi
         machine keeps the data partition from its last run.
 test    builds the board and runs its tests: power cuts, peripherals, hostile guests, kubectl,
         budgets. With NAMEs, runs only the tests whose names contain one of them.
-bench   counts the CPU instructions of compute guests on a microcontroller under QEMU: without
-        metering, with husk-meter and with wasmtime's fuel.
+bench   counts the CPU instructions of compute guests under QEMU. On a 32-bit CPU, it compares the
+        interpreter and translated code with plain C and wasm2c. On a microcontroller and on a 64-bit
+        CPU, it measures the cost of metering.
 prepare builds the boards that `cargo xtask test` tests with the same option, and installs their emulators.
 lock    writes the newest versions of the images' Debian packages to boards/linux/debian.lock, and
         prints the changes. With --check, it writes nothing and fails if the file is stale. If Debian
@@ -188,6 +191,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             }
             machine::run(&board, &image, Start::Direct, &image.disk, memory.as_deref())
         }
+        "bench" => reject_extra_args(arguments).and_then(|()| bench::measure(&board)),
         "test" if !board.is_testable() => {
             bail!("QEMU emulates too little of {name} for the tests; boot it with `cargo xtask boards run {name}`")
         }

@@ -41,7 +41,7 @@ pub(super) fn kernel_options(console: &str) -> String {
 }
 
 /// Returns the emulator's command line, without memory and network options. `DISK` stands for the disk image.
-fn command(board: &Board, image: &Image, start: Start) -> Vec<String> {
+pub(super) fn command(board: &Board, image: &Image, start: Start) -> Vec<String> {
     let mut args = board.machine.command.clone();
     args.push("-nographic".into());
     let Some(console) = &board.machine.console else { return args };

@@ -84,9 +84,9 @@ impl Emulator {
     }
 }
 
-/// Parses a log line, which consists of a checksum and a duration in milliseconds.
+/// Parses a log line, which consists of a checksum and a duration in microseconds.
 fn parse(line: &[u8]) -> Result<Measurement> {
     let line = str::from_utf8(line)?.trim_end();
-    let (checksum, millis) = line.split_once(' ').with_context(|| format!("unexpected log line {line:?}"))?;
-    Ok(Measurement { checksum: checksum.parse()?, instructions: (millis.parse::<u64>()? * 1_000_000) >> ICOUNT_SHIFT })
+    let (checksum, micros) = line.split_once(' ').with_context(|| format!("unexpected log line {line:?}"))?;
+    Ok(Measurement { checksum: checksum.parse()?, instructions: (micros.parse::<u64>()? * 1000) >> ICOUNT_SHIFT })
 }

@@ -43,7 +43,7 @@ impl Form {
     /// Returns a flash image with one pod that runs the guest.
     pub(crate) fn flash(self, board: &'static Board, firmware: &[u8], guest: &[u8]) -> Result<Vec<u8>> {
         let guest = self.rewrite(guest)?;
-        let regular = regular_bundle(board, &guest, self)?;
+        let regular = self.bundle(board, &guest)?;
         if self == Self::Native {
             return sign_and_flash(firmware, regular);
         }
@@ -68,6 +68,17 @@ impl Form {
             firmware,
             bundle::write(&Manifest { name, modules: List::new(&modules), ..regular.manifest }, &code),
         )
+    }
+
+    /// Builds a bundle as `husk bundle build` does. Its modules are the guest and the calibration loop, in that order.
+    pub(crate) fn bundle(self, board: &'static Board, guest: &[u8]) -> Result<Vec<u8>> {
+        let path = std::path::absolute(Path::new("guest.wasm"))?;
+        fs::write(&path, guest)?;
+        let files = [PodFile { name: "pod.yaml".into(), text: POD.into() }];
+        let images = ImageTable::new([("guest".into(), path)]);
+        let built = build_with_native(board, "compute", &files, &images, &|_| self == Self::Native, &mut |_, _| {})?;
+        ensure!(built.errors.is_empty() && built.rejected.is_empty(), "{:?} {:?}", built.errors, built.rejected);
+        Ok(built.bundle)
     }
 
     fn rewrite(self, guest: &[u8]) -> Result<Vec<u8>> {
@@ -99,15 +110,4 @@ fn sign_and_flash(firmware: &[u8], mut bundle: Vec<u8>) -> Result<Vec<u8>> {
     let signature = key.sign(&bundle[..SIGNATURE.start]);
     bundle[SIGNATURE].copy_from_slice(&signature.to_bytes());
     husk_mcu_host::flash_image(firmware, key.verifying_key().as_bytes(), &bundle)
-}
-
-/// Builds a bundle as `husk bundle build` does. Its modules are the guest and the calibration loop, in that order.
-fn regular_bundle(board: &'static Board, guest: &[u8], form: Form) -> Result<Vec<u8>> {
-    let path = std::path::absolute(Path::new("guest.wasm"))?;
-    fs::write(&path, guest)?;
-    let files = [PodFile { name: "pod.yaml".into(), text: POD.into() }];
-    let images = ImageTable::new([("guest".into(), path)]);
-    let built = build_with_native(board, "compute", &files, &images, &|_| form == Form::Native, &mut |_, _| {})?;
-    ensure!(built.errors.is_empty() && built.rejected.is_empty(), "{:?} {:?}", built.errors, built.rejected);
-    Ok(built.bundle)
 }

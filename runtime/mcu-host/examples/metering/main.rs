@@ -1,6 +1,7 @@
 //! Counts the CPU instructions that compute guests execute on an emulated board, under each kind of metering.
 //!
-//! Run it with `cargo xtask boards bench BOARD`. It writes its files to the working directory.
+//! Run it with `cargo xtask boards bench BOARD`. It writes its files to the working directory, including
+//! `counts.json` with the results of the interpreter and of translated code.
 
 mod emulator;
 mod forms;
@@ -10,13 +11,14 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use husk_mcu_wire::Board;
+use serde_json::{Value, json};
 use wasmtime::{Config, Engine, Linker, Module, Store};
 
 use crate::emulator::{Emulator, Measurement};
 use crate::forms::Form;
 
 /// The programs of the guest `mcu-compute`, in the order in which it runs them.
-const PROGRAMS: [&str; 5] = ["crc", "fir", "iir", "queens", "sort"];
+const PROGRAMS: [&str; 10] = ["crc", "fir", "iir", "queens", "sort", "chacha", "matrix", "tokens", "lzss", "energy"];
 /// The guests whose compiled size is reported.
 const SIZED_GUESTS: [&str; 2] = ["mcu-compute", "greenhouse"];
 /// Fuel between two yields of the regular firmware: its `SLICE_FUEL`.
@@ -69,15 +71,13 @@ fn main() -> Result<()> {
     }
 
     let native = measure(&regular, Form::Native)?;
-    println!("\n\nwith --native: millions of instructions, and the speed-up over the regular firmware's interpreter");
-    let rows = PROGRAMS.into_iter().zip(native.iter().copied().zip(shipped.iter().copied()));
-    for (name, (native, interpreted)) in
-        rows.chain([("geo. mean", (geometric_mean(&native), geometric_mean(&shipped)))])
-    {
-        println!("{name:<10}{:>10.2} ({:.1})", native / 1e6, interpreted / native);
-    }
+    let counts = |form: Form, instructions: &[f64]| -> Result<Value> {
+        let results = reference.iter().zip(instructions).map(|(expected, count)| (expected.checksum, *count as u64));
+        Ok(json!({"bytes": form.bundle(board, &guest)?.len(), "results": Vec::from_iter(results)}))
+    };
+    fs::write("counts.json", json!([counts(Form::Fuel, &shipped)?, counts(Form::Native, &native)?]).to_string())?;
 
-    println!("\nbytes of bytecode, and of the whole compiled module");
+    println!("\n\nbytes of bytecode, and of the whole compiled module");
     println!("{:<12}{:>18}{:>18}{:>18}", "guest", "unmetered", "husk-meter", "fuel");
     for name in SIZED_GUESTS {
         print!("{name:<12}");

@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::Mcu;
+use crate::boards::peers;
 use crate::run::{cargo, run, run_quietly, target_dir};
 use crate::{debian, guests};
 
@@ -34,5 +35,8 @@ pub(super) fn measure(board: &Mcu) -> Result<()> {
         .args([board.output().join("firmware.bin"), unmetered, guests::dir()])
         .arg(qemu.get_program())
         .args(&emulator.command[1..])
-        .current_dir(directory))
+        .current_dir(&directory))?;
+
+    let [interpreted, translated] = serde_json::from_slice(&fs::read(directory.join("counts.json"))?)?;
+    peers::compare(&board.target, &directory, interpreted, translated)
 }

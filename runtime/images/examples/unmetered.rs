@@ -1,0 +1,45 @@
+//! Builds a bundle whose code claims to count its own fuel and does not, as the baseline of `cargo xtask boards bench`.
+//! **A node that trusts this bundle cannot stop its guests.**
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+
+use husk_compiler::{CodeConfig, DEFAULT_STACK, Preemption, Target, address_space, features};
+use husk_engine::Metering;
+use husk_images::ImageTable;
+use husk_images::bundle::{self, BuildOptions, Plan, PodFile};
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let [target, output, manifest] = &arguments[..] else {
+        return Err("usage: unmetered TARGET BUNDLE MANIFEST".into());
+    };
+
+    let pods = PodFile { name: manifest.clone(), text: std::fs::read_to_string(manifest)? };
+    let plan = Plan {
+        name: "pods",
+        pods: vec![(pods, PathBuf::from("."))],
+        images: &ImageTable::new([]),
+        targets: &[target.parse()?],
+        metering: Metering::Fuel,
+        compile: &|_, _, _| Err("only one kind of code is needed".into()),
+    };
+
+    let husk_fuel = |target, module: &[u8]| compile(target, module).map(Some).map_err(|error| format!("{error:#}"));
+    let mut options = BuildOptions::default();
+    options.husk_fuel = Some(&husk_fuel);
+    options.husk_fuel_only = true;
+    bundle::build_with_options(plan, &options, Path::new(output))?;
+    Ok(())
+}
+
+/// Compiles a core module with the settings of Husk's counter, but without its rewrite.
+fn compile(target: Target, module: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let memory_reservation = address_space::reservation(target, u64::MAX);
+    let mut config =
+        CodeConfig { preemption: Preemption::HuskFuel, stack: DEFAULT_STACK, memory_reservation }.to_wasmtime();
+    let triple = if target == Target::Riscv64 { "riscv64gc" } else { &target.to_string() };
+    config.wasm_relaxed_simd(false).wasm_simd(false).target(&format!("{triple}-unknown-linux-gnu"))?;
+
+    features::engine_for(config, module)?.precompile_module(module)
+}
