@@ -106,8 +106,10 @@ fn names_cannot_traverse_paths() {
     let log = world.get(&format!("{PODS}/..%2f..%2fstate/log?container=..%2fx")).expect("a response");
     assert_eq!(log.code, 404);
     // A client cannot choose the UID, which is used as a directory name.
+    let mut spec = shell("sleep 100000");
+    spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
     let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "spec": shell("sleep 100000"),
+        "apiVersion": "v1", "kind": "Pod", "spec": spec,
         "metadata": {"name": "web", "uid": "../../../escaped"},
     });
     world.send("POST", PODS, &pod).ok();

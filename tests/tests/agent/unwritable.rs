@@ -4,6 +4,8 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use serde_json::json;
+
 use crate::world::{World, shell};
 
 /// Wrapper that drops `CAP_DAC_OVERRIDE`, so that file permissions apply to root too.
@@ -43,12 +45,15 @@ fn unwritable_data_directory_fails_startup() {
 fn temporarily_unwritable_directory_stops_no_pod() {
     let mut world = world_without_dac_override();
     world.start();
-    world.create("web", &shell("sleep 100000"));
+    // Only a pod with a volume has a directory.
+    let mut spec = shell("sleep 100000");
+    spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
+    world.create("web", &spec);
     let before = world.wait_until_running("web");
     let pods = world.data.join("pods");
     chmod(&pods, 0o500);
-    world.create("late", &shell("sleep 100000"));
-    world.event("late", "FailedCreatePodSandBox", "Permission denied");
+    world.create("late", &spec);
+    world.event("late", "FailedMount", "Permission denied");
     let same = world.wait_until_running("web");
     assert_eq!(before["status"]["containerStatuses"], same["status"]["containerStatuses"]);
     chmod(&pods, 0o700);
