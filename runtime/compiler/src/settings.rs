@@ -15,7 +15,7 @@ pub const MAX_FRAMES: NonZeroUsize = NonZeroUsize::new(128).unwrap();
 
 /// Version of the rewrites in `atomics`, `split`, `working_dir` and `preopens`. Increment it whenever their output
 /// changes.
-const REWRITES: u32 = 6;
+const REWRITES: u32 = 5;
 
 /// The way in which a piece of compiled code is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
