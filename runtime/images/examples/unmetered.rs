@@ -11,15 +11,16 @@ use husk_images::bundle::{self, BuildOptions, Plan, PodFile};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
-    let [target, output, manifest] = &arguments[..] else {
-        return Err("usage: unmetered TARGET BUNDLE MANIFEST".into());
+    let [target, output, manifest, images @ ..] = &arguments[..] else {
+        return Err("usage: unmetered TARGET BUNDLE MANIFEST --image=NAME=PATH...".into());
     };
 
+    let images = images.iter().filter_map(|flag| flag.strip_prefix("--image=")?.split_once('='));
     let pods = PodFile { name: manifest.clone(), text: std::fs::read_to_string(manifest)? };
     let plan = Plan {
         name: "pods",
         pods: vec![(pods, PathBuf::from("."))],
-        images: &ImageTable::new([]),
+        images: &ImageTable::new(images.map(|(name, path)| (name.into(), path.into()))),
         targets: &[target.parse()?],
         metering: Metering::Fuel,
         compile: &|_, _, _| Err("only one kind of code is needed".into()),

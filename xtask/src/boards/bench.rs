@@ -84,15 +84,16 @@ impl Bench<'_> {
         let _ = fs::remove_dir_all(&self.dir);
         ["bundles", "trust.d"].iter().try_for_each(|name| fs::create_dir_all(data.join(name)))?;
 
+        builder.arg("pod.json").current_dir(&self.dir);
         let mut containers = Vec::new();
         for (index, module) in modules.iter().enumerate() {
-            fs::copy(module, self.dir.join(format!("c{index}.wasm")))?;
-            containers.push(json!({"name": format!("c{index}"), "image": format!("./c{index}.wasm")}));
+            builder.arg(format!("--image=c{index}={}", module.display()));
+            containers.push(json!({"name": format!("c{index}"), "image": format!("c{index}")}));
         }
         let spec = json!({"restartPolicy": "Never", "containers": [containers.pop()], "initContainers": containers});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "compute"}, "spec": spec});
         fs::write(self.dir.join("pod.json"), pod.to_string())?;
-        run(builder.arg("pod.json").current_dir(&self.dir))?;
+        run(builder)?;
 
         let (private, public) = data::keys(&self.husk)?;
         fs::copy(public, data.join("trust.d/key.pem"))?;
@@ -126,6 +127,12 @@ impl Console {
 
     fn wait_for_pod(&mut self) -> Result<()> {
         let started = Instant::now();
+        // A serial port that receives text before its driver has started may stay deaf.
+        while !String::from_utf8_lossy(&fs::read(&self.log)?).contains("the agent is ready") {
+            ensure!(started.elapsed() < TIMEOUT, "the board has not booted; see {}", self.log.display());
+            sleep(POLL_INTERVAL);
+        }
+
         loop {
             let answer = self.ask("get pods -o jsonpath={.items[0].status.phase}")?;
             if answer.contains("Succeeded") {

@@ -1,4 +1,5 @@
 /* CODE and DATA are defined on the command line. DATA is 0 if the code is in RAM too. */
+ENTRY(_start)
 SECTIONS {
     . = CODE;
     .text : { KEEP(*(.start)) *(.text* .rodata* .srodata*) }
