@@ -57,6 +57,7 @@ fn agent_config(machine: &Machine) -> Result<String> {
         return Ok(config);
     }
 
-    let replace = |config: String, name| config.replace(&format!("{name}, bitRate: 250000"), "vcan0, virtual: true");
-    Ok(["can0", "can1"].into_iter().fold(config, replace))
+    // Two resources of one interface cannot both send the same IDs.
+    let config = config.replace("can0, bitRate: 250000", "vcan0, virtual: true, send: []");
+    Ok(config.replace("can1, bitRate: 250000", "vcan0, virtual: true"))
 }
