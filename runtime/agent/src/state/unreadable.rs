@@ -11,8 +11,6 @@ use crate::node_events::NodeEvent;
 
 /// Maximum number of events about unreadable objects at one start. The node's other events share their rate limit.
 const MAX_EVENTS: usize = 5;
-/// A depth far below the limit of the parser.
-const SHALLOW_DEPTH: usize = 32;
 
 /// Returns the body of a stored object, or a placeholder if it is not an API object.
 pub(super) fn body_or_placeholder(object: &Object) -> Value {
@@ -25,24 +23,12 @@ pub(super) fn body_or_placeholder(object: &Object) -> Value {
 
 /// Serializes a part of an object for the store, and checks that the text can be parsed again.
 pub(super) fn readable_bytes(part: &Value) -> Result<Vec<u8>, StorageError> {
-    let checked = serde_json::to_vec(part).and_then(|bytes| match is_shallow(part, SHALLOW_DEPTH) {
-        true => Ok(bytes),
-        false => serde_json::from_slice::<Value>(&bytes).map(|_| bytes),
-    });
+    let checked = serde_json::to_vec(part).and_then(|bytes| serde_json::from_slice::<Value>(&bytes).map(|_| bytes));
     checked.map_err(|error| {
         StorageError::Failed(format!(
             "the object was not stored, because it could not be read back: {error}; simplify it"
         ))
     })
-}
-
-/// Returns whether a value has at most `levels` levels and no fractions, whose text may be out of the parser's range.
-fn is_shallow(value: &Value, levels: usize) -> bool {
-    match value {
-        Value::Array(items) => levels > 0 && items.iter().all(|item| is_shallow(item, levels - 1)),
-        Value::Object(fields) => levels > 0 && fields.values().all(|field| is_shallow(field, levels - 1)),
-        other => !other.is_f64(),
-    }
 }
 
 /// Logs each stored object that cannot be read completely, and returns node events for the first few.
