@@ -10,9 +10,9 @@ mod keys;
 pub(crate) mod mcu;
 #[cfg(all(feature = "tools", feature = "cross"))]
 mod migrate;
-#[cfg(target_os = "linux")]
 #[cfg(feature = "cross")]
 mod native;
+#[cfg(target_os = "linux")]
 mod node;
 #[cfg(all(feature = "tools", feature = "pull"))]
 mod push;
