@@ -1,5 +1,6 @@
 //! Synchronises pods between the API and the node: desired state goes to the node, and statuses come back.
 
+mod listing;
 mod mirrors;
 mod placement;
 pub(crate) mod scheduling;
@@ -15,8 +16,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use husk_api::Gates;
-use husk_api::static_pod::{FILE_ANNOTATION, file};
-use husk_apiserver::{Key, Objects, PODS, Shared, StorageError};
+use husk_api::static_pod::file;
+use husk_apiserver::{Key, Objects, PODS, Shared, StorageError, revision_of};
 use husk_core::io::PodUid;
 use husk_node::container::log_store::LogStore;
 use husk_node::net::NodeAddresses;
@@ -30,10 +31,10 @@ use tokio::time::{Instant, sleep_until};
 use crate::daemon::DaemonConfig;
 use crate::health::Health;
 use crate::node::LocalNode;
-use crate::pod_sync::spec::has_zero_grace_period;
+use crate::pod_sync::listing::{Listed, Listing};
 use crate::pod_sync::status_queue::StatusQueue;
 use crate::state::records::RecordWriter;
-use crate::status::pod_object::{State, is_mirror_pod, is_terminating, key_of, uid_of};
+use crate::status::pod_object::{State, is_mirror_pod, key_of, uid_of};
 use crate::status::wall_clock::WallClock;
 
 /// Delay before retrying after a failure.
@@ -51,6 +52,8 @@ pub(crate) struct PodSync {
     base: PathBuf,
     gates: Gates,
     known: HashMap<PodUid, KnownPod>,
+    /// Revision up to which the changes of pod objects have been passed to the node.
+    applied: u64,
     records: Arc<RecordWriter>,
     updates: broadcast::Receiver<NodeUpdate>,
     /// Updates that were received from the node and are not written yet.
@@ -93,6 +96,7 @@ impl PodSync {
             base: config.node.data_dir.clone(),
             gates: config.gates,
             known,
+            applied: 0,
             records,
             updates,
             pending,
@@ -103,8 +107,8 @@ impl PodSync {
 
     /// Sets the status of every restored pod, before the API serves requests.
     pub(crate) async fn publish_restored(&mut self) {
-        match self.objects.list(&PODS.scope(None)).await {
-            Ok(page) => self.resync(&page.items).await,
+        match Listing::read(&self.objects, |_| false).await {
+            Ok(listing) => self.resync(listing.pods).await,
             Err(error) => tracing::warn!(%error, "cannot publish the statuses of restored pods yet"),
         }
         // The collected statuses are durable after this write, even if their pods have changed again since.
@@ -135,19 +139,20 @@ impl PodSync {
     /// Lists and watches the pods. Returns when the node has stopped. `is_restart` is set if an earlier watch
     /// failed.
     async fn follow(&mut self, is_restart: bool) -> Result<(), StorageError> {
-        let scope = PODS.scope(None);
-        let page = self.objects.list(&scope).await?;
+        let is_news = |object: &Value| revision_of(object) > self.applied || !self.known.contains_key(&uid_of(object));
+        let listing = Listing::read(&self.objects, is_news).await?;
         if is_restart {
-            self.apply_missed_changes(&page.items);
+            self.apply_missed_changes(&listing);
         }
-        for object in &page.items {
-            self.apply_desired(object, None);
+        for object in listing.selected {
+            self.apply_desired(&object, None);
         }
-        let mut changes = self.objects.watch(scope, page.revision)?;
+        self.applied = listing.revision;
+
+        let mut changes = self.objects.watch(PODS.scope(None), listing.revision)?;
         let mut written = self.records.written();
         let mut saved = self.node.logs().store().map(LogStore::written);
-        self.resync(&page.items).await;
-        drop(page);
+        self.resync(listing.pods).await;
         self.health.is_restored.store(true, Ordering::Relaxed);
         loop {
             // One write causes many changes, so the watch would expire if each got only one turn.
@@ -174,8 +179,8 @@ impl PodSync {
                     if has_lagged {
                         // Older updates that are still queued must not overwrite the current states.
                         self.drain_updates();
-                        let page = self.objects.list(&PODS.scope(None)).await?;
-                        self.resync(&page.items).await;
+                        let listing = Listing::read(&self.objects, |_| false).await?;
+                        self.resync(listing.pods).await;
                     } else {
                         self.write().await;
                     }
@@ -185,7 +190,7 @@ impl PodSync {
     }
 
     /// Reconciles all objects with the node's current state.
-    async fn resync(&mut self, objects: &[Shared]) {
+    async fn resync(&mut self, objects: Vec<Listed>) {
         let Some(states) = self.node.pods().await else { return };
         for state in &states {
             if let Some(current) = State::from_pod_state(state) {
@@ -193,21 +198,19 @@ impl PodSync {
             }
         }
         let on_node: HashMap<&PodUid, &PodState> = states.iter().map(|state| (&state.uid, state)).collect();
-        let object_uids: HashSet<PodUid> = objects.iter().map(|object| uid_of(object)).collect();
+        let object_uids: HashSet<&PodUid> = objects.iter().map(|object| &object.uid).collect();
         self.known.retain(|uid, _| on_node.contains_key(uid) || object_uids.contains(uid));
         for object in objects {
-            let uid = uid_of(object);
+            let uid = object.uid;
             let state = on_node.get(&uid);
             let is_on_node = state.is_some_and(|state| state.status.is_some());
             let is_static = self.known.get(&uid).is_some_and(|known| known.is_static);
             let file = state.and_then(|state| file(&state.pod));
-            if let Some(file) =
-                file.filter(|file| is_static && object["metadata"]["annotations"][FILE_ANNOTATION] != *file)
-            {
+            if let Some(file) = file.filter(|file| is_static && object.file.as_deref() != Some(file)) {
                 self.pending.push_file_change(&uid, file.to_owned());
             }
-            if !is_on_node && is_terminating(object) && !is_mirror_pod(object) && has_zero_grace_period(object) {
-                self.known.entry(uid.clone()).or_insert_with(|| KnownPod::from_object(object));
+            if let Some(known) = object.force_deleted.filter(|_| !is_on_node) {
+                self.known.entry(uid.clone()).or_insert(known);
             }
             // This includes pods that the node deleted itself, for example by preemption.
             if !is_on_node && self.known.contains_key(&uid) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use husk_store::{Boot, Options, Store};
 use serde_json::{Value, json};
 
-use crate::world::{LOOPBACK_ONLY, PODS, World, is_ready, shell};
+use crate::world::{LOOPBACK_ONLY, PODS, World, is_ready, restarts, shell};
 
 const POD_COUNT: usize = 200;
 
@@ -122,4 +122,45 @@ fn concurrent_writes_survive_a_kill_and_are_listed_in_pages() {
         }
         assert!(next.is_empty() && names.len() == expected && names.is_sorted_by(|a, b| a < b), "{names:?}");
     }
+}
+
+/// The store keeps 2 MiB of changes. Concurrent writes of large pods exceed that at once, so the node has to list them again.
+#[test]
+fn changes_reach_the_node_after_its_watch_has_expired() {
+    const ROUNDS: usize = 3;
+    const PER_ROUND: usize = 24;
+
+    let mut world = World::new(&[]);
+    let name = |index: usize| format!("p{index}");
+    for index in 0..=ROUNDS * PER_ROUND {
+        world.create(&name(index), &shell("sleep 3600"));
+    }
+    for index in 0..=ROUNDS * PER_ROUND {
+        world.wait_until_running(&name(index));
+    }
+
+    let metadata = json!({"annotations": {"ballast": "x".repeat(250_000)}});
+    let patch = json!({"metadata": metadata, "spec": {"activeDeadlineSeconds": 1}});
+    for round in 0..ROUNDS {
+        let names: Vec<_> = (round * PER_ROUND..(round + 1) * PER_ROUND).map(name).collect();
+        let (deleted, updated) = names.split_at(PER_ROUND / 4);
+        std::thread::scope(|scope| {
+            for name in updated {
+                scope.spawn(|| world.send("PATCH", &format!("{PODS}/{}", *name), &patch).ok());
+            }
+            for name in deleted {
+                scope.spawn(|| world.delete(name));
+            }
+        });
+
+        for name in updated {
+            world.pod_until(name, |pod| pod["status"]["reason"] == "DeadlineExceeded");
+        }
+        for name in deleted {
+            world.wait_until_gone(name);
+        }
+    }
+
+    let untouched = world.wait_until_running(&name(ROUNDS * PER_ROUND));
+    assert_eq!(restarts(&untouched), 0);
 }

@@ -8,12 +8,19 @@ use husk_core::Input;
 use husk_core::io::PodUid;
 use serde_json::Value;
 
+use super::listing::Listing;
 use super::{KnownPod, PodSync};
 use crate::status::pod_object::{self, State, is_mirror_pod, is_terminating, object_uid, uid_of};
 
 impl PodSync {
     /// Handles a change of a pod object.
     pub(super) async fn handle_change(&mut self, change: &Change) -> Result<(), StorageError> {
+        self.forward_change(change).await?;
+        self.applied = change.revision;
+        Ok(())
+    }
+
+    async fn forward_change(&mut self, change: &Change) -> Result<(), StorageError> {
         match (&change.after, &change.before) {
             (Some(object), before) => {
                 self.apply_desired(object, before.as_ref());
@@ -60,8 +67,8 @@ impl PodSync {
     }
 
     /// Passes on the updates and deletions of known pods that happened while no watch was running.
-    pub(super) fn apply_missed_changes(&mut self, objects: &[Shared]) {
-        let existing: HashSet<PodUid> = objects.iter().map(|object| uid_of(object)).collect();
+    pub(super) fn apply_missed_changes(&mut self, listing: &Listing) {
+        let existing: HashSet<&PodUid> = listing.pods.iter().map(|pod| &pod.uid).collect();
         self.known.retain(|uid, known| {
             let is_removed = !known.is_static && !existing.contains(uid);
             if is_removed && known.is_forgotten {
@@ -72,7 +79,7 @@ impl PodSync {
             !(is_removed && known.is_forgotten)
         });
         let is_active = |object: &&Shared| !is_mirror_pod(object) && !pod_object::has_finished(object);
-        for pod in objects.iter().filter(is_active).filter_map(|object| pod_object::pod_of(object)) {
+        for pod in listing.selected.iter().filter(is_active).filter_map(|object| pod_object::pod_of(object)) {
             self.node.update(pod, self.base.clone());
         }
     }

@@ -22,7 +22,7 @@ pub(super) struct Watches {
 
 impl Watches {
     pub(super) async fn start(objects: &Objects) -> Result<Self, StorageError> {
-        let pods = objects.list(&PODS.scope(None)).await?;
+        let pods = objects.storage(PODS.plural).scan(&PODS.scope(None), None).await?;
         let watch = |resource: &Resource| objects.watch_from_now(resource.scope(None));
         let mut watches = Self {
             pods: objects.watch(PODS.scope(None), pods.revision)?,
@@ -32,8 +32,9 @@ impl Watches {
             nodes: watch(&NODES)?,
             consumers: BTreeMap::new(),
         };
-        for pod in &pods.items {
-            watches.set_pod(&super::key_of(&PODS, pod), Some(pod));
+        for pod in pods {
+            let pod = pod?;
+            watches.set_pod(&super::key_of(&PODS, &pod), Some(&pod));
         }
         Ok(watches)
     }
