@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use husk_apiserver::{Shared, set_revision};
 use husk_store::Object;
+use serde_json::Value;
 
-use super::{unreadable, volatile};
+use super::unreadable::{self, ReadBack};
+use super::volatile;
 
 /// Maximum total size of the cached objects' JSON, in bytes.
 const MAX_BYTES: usize = 384 << 10;
@@ -28,13 +30,39 @@ struct Cache {
     bytes: usize,
 }
 
+/// The parts of an object that is being written.
+pub(super) struct Parsed {
+    pub(super) body: ReadBack,
+    pub(super) status: Option<ReadBack>,
+}
+
+impl Parsed {
+    /// Returns whether these parts are what parsing the stored object would give.
+    fn matches(&self, object: &Object) -> bool {
+        let status = self.status.as_ref().map(|status| &status.text[..]);
+        *object.body == *self.body.text
+            && object.status.as_deref() == status
+            && unreadable::is_well_formed(&self.body.value)
+    }
+}
+
 impl Decoded {
     /// Returns an object as clients see it, and keeps it for other callers.
     pub(super) fn get(&self, object: &Object) -> Shared {
+        self.get_written(object, None)
+    }
+
+    /// Like [`get`](Self::get), for an object that the caller may have parsed while it wrote it.
+    pub(super) fn get_written(&self, object: &Object, parsed: Option<Parsed>) -> Shared {
         if let Some((value, _)) = self.cache().objects.get(&object.version) {
             return value.clone();
         }
-        let (value, size) = (decode(object), object.body.len() + object.status.as_ref().map_or(0, |part| part.len()));
+
+        let value = match parsed.filter(|parsed| parsed.matches(object)) {
+            Some(Parsed { body, status }) => assemble(object, body.value, status.map(|status| status.value)),
+            None => decode(object),
+        };
+        let size = object.body.len() + object.status.as_ref().map_or(0, |part| part.len());
         if size > MAX_BYTES / 4 {
             return value;
         }
@@ -67,9 +95,13 @@ impl Decoded {
 
 /// Returns an object as clients see it, with its resource version and status. A damaged one becomes a placeholder.
 pub(crate) fn decode(object: &Object) -> Shared {
-    let mut value = unreadable::body_or_placeholder(object);
     // This process has written the status, and has checked that it can be parsed.
-    if let Some(part) = object.status.as_ref().and_then(|part| serde_json::from_slice(part).ok()) {
+    let status = object.status.as_ref().and_then(|part| serde_json::from_slice(part).ok());
+    assemble(object, unreadable::body_or_placeholder(object), status)
+}
+
+fn assemble(object: &Object, mut value: Value, status: Option<Value>) -> Shared {
+    if let Some(part) = status {
         volatile::merge(object.key.resource(), &mut value, part);
     }
     set_revision(&mut value, object.version);

@@ -12,8 +12,8 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::commit_queue::CommitQueue;
-use super::decoded::{Decoded, decode};
-use super::unreadable::readable_bytes;
+use super::decoded::{Decoded, Parsed, decode};
+use super::unreadable::read_back;
 use super::volatile;
 use super::wear::{Wear, is_deferrable};
 use crate::health::Health;
@@ -50,7 +50,7 @@ impl StoreStorage {
     }
 
     /// Commits a batch, and returns the object that its last write produced.
-    async fn commit(&self, batch: Batch) -> Result<Shared, StorageError> {
+    async fn commit(&self, batch: Batch, parsed: Option<Parsed>) -> Result<Shared, StorageError> {
         let written =
             self.commits.commit(batch).await.ok_or_else(|| StorageError::Failed("the store is closed".into()));
         // A loop that writes many objects to a slow disk has not stalled.
@@ -63,7 +63,7 @@ impl StoreStorage {
             }
             CommitError::Invalid(_) => StorageError::Failed(error.to_string()),
         })?;
-        Ok(self.decoded.get(committed.objects.last().ok_or(StorageError::Conflict)?))
+        Ok(self.decoded.get_written(committed.objects.last().ok_or(StorageError::Conflict)?, parsed))
     }
 }
 
@@ -104,27 +104,27 @@ impl Storage for StoreStorage {
         let is_deletion =
             !object["metadata"]["deletionTimestamp"].is_null() || husk_api::storage::is_claim_deleted(&object);
         let may_wait = is_deferrable(&key.resource, Some(&object));
-        let (key, body) = (key_of(key), readable_bytes(&object)?);
+
+        let parsed = Parsed { body: read_back(&object)?, status: status.map(|part| read_back(&part)).transpose()? };
         drop(object);
+
+        let key = key_of(key);
+        let body = parsed.body.text.clone();
         let before = self.store.object(&key);
         let same_body = before.is_some_and(|before| *before.uid == *uid && *before.body == *body);
-        let batch = match status {
+        let batch = match parsed.status.as_ref().map(|status| status.text.clone()) {
             // A change of only the status needs no disk write.
-            Some(status) if same_body && expected != Expected::Absent => {
-                Batch::new().status(key, readable_bytes(&status)?, expect)
-            }
-            Some(status) => {
-                Batch::new().put(key.clone(), &uid, body, expect).status(key, readable_bytes(&status)?, Expect::Present)
-            }
+            Some(status) if same_body && expected != Expected::Absent => Batch::new().status(key, status, expect),
+            Some(status) => Batch::new().put(key.clone(), &uid, body, expect).status(key, status, Expect::Present),
             None => Batch::new().put(key, &uid, body, expect),
         };
         let batch = if may_wait { batch.deferred() } else { batch };
-        self.commit(if is_deletion { batch.essential() } else { batch }).await
+        self.commit(if is_deletion { batch.essential() } else { batch }, Some(parsed)).await
     }
 
     async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
         let batch = Batch::new().delete(key_of(key), Expect::Version(revision)).essential();
-        self.commit(if is_deferrable(&key.resource, None) { batch.deferred() } else { batch }).await
+        self.commit(if is_deferrable(&key.resource, None) { batch.deferred() } else { batch }, None).await
     }
 
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {

@@ -21,9 +21,16 @@ pub(super) fn body_or_placeholder(object: &Object) -> Value {
     }
 }
 
+/// The text of a part of an object, and the value that it parses to.
+pub(super) struct ReadBack {
+    pub(super) text: Vec<u8>,
+    pub(super) value: Value,
+}
+
 /// Serializes a part of an object for the store, and checks that the text can be parsed again.
-pub(super) fn readable_bytes(part: &Value) -> Result<Vec<u8>, StorageError> {
-    let checked = serde_json::to_vec(part).and_then(|bytes| serde_json::from_slice::<Value>(&bytes).map(|_| bytes));
+pub(super) fn read_back(part: &Value) -> Result<ReadBack, StorageError> {
+    let checked =
+        serde_json::to_vec(part).and_then(|text| serde_json::from_slice(&text).map(|value| ReadBack { text, value }));
     checked.map_err(|error| {
         StorageError::Failed(format!(
             "the object was not stored, because it could not be read back: {error}; simplify it"
@@ -55,7 +62,7 @@ pub(crate) fn report(store: &Store) -> Vec<NodeEvent> {
 }
 
 /// Returns whether the maps that the agent writes to are maps. Indexing a value of another type would panic.
-fn is_well_formed(body: &Value) -> bool {
+pub(super) fn is_well_formed(body: &Value) -> bool {
     let metadata = &body["metadata"];
     let optional = [&body["spec"], &body["status"], &metadata["labels"], &metadata["annotations"]];
     metadata.is_object() && optional.iter().all(|map| map.is_object() || map.is_null())
@@ -90,7 +97,7 @@ mod tests {
     #[test]
     fn unreadable_text_is_not_stored() {
         let nested = |levels| (0..levels).fold(json!(0), |inner, _| json!([inner]));
-        assert!(readable_bytes(&nested(deep_json::MAX_READABLE_DEPTH)).is_ok());
-        assert!(readable_bytes(&nested(deep_json::MAX_READABLE_DEPTH + 1)).is_err());
+        assert!(read_back(&nested(deep_json::MAX_READABLE_DEPTH)).is_ok());
+        assert!(read_back(&nested(deep_json::MAX_READABLE_DEPTH + 1)).is_err());
     }
 }
