@@ -20,6 +20,10 @@ pub(super) const PAYLOAD: usize = PAGE - 64;
 const MAGIC: &[u8; 8] = b"huskjnl1";
 /// Offset of the part that the checksum covers.
 const CHECKED: usize = MAGIC.len() + 4;
+/// The header of a zlib stream, and that of a final block without compression.
+const STORED_START: [u8; 3] = [0x78, 0x01, 0x01];
+/// Size of such a stream without its data: these headers, the length twice and a checksum.
+const STORED_OVERHEAD: usize = STORED_START.len() + 8;
 
 pub(super) type Page = [u8; PAGE];
 
@@ -75,14 +79,37 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 
 /// Returns the payload of a frame.
 pub(super) fn pack(edits: impl Iterator<Item = io::Result<Edit>>) -> io::Result<Vec<u8>> {
+    let mut rows = edits.map(|edit| encode_row(edit?));
+
+    // A frame takes a whole page anyway, and a compressor has to map and clear 350 kB.
+    let mut start = Vec::new();
+    while start.len() <= PAYLOAD - STORED_OVERHEAD {
+        match rows.next() {
+            Some(row) => start.append(&mut row?),
+            None => return stored_stream(&start),
+        }
+    }
+
     // Level 1 has only fixed Huffman codes, which enlarge encrypted values.
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(2));
-    for edit in edits {
-        let (key, value) = edit?;
-        encoder.write_all(&postcard::to_allocvec(&(key, value.as_ref().map(Vec::len))).map_err(invalid)?)?;
-        encoder.write_all(&value.unwrap_or_default())?;
+    encoder.write_all(&start)?;
+    for row in rows {
+        encoder.write_all(&row?)?;
     }
     encoder.finish()
+}
+
+fn encode_row((key, value): Edit) -> io::Result<Vec<u8>> {
+    let mut row = postcard::to_allocvec(&(key, value.as_ref().map(Vec::len))).map_err(invalid)?;
+    row.append(&mut value.unwrap_or_default());
+    Ok(row)
+}
+
+/// Returns a zlib stream (RFC 1950) of one block without compression (RFC 1951, section 3.2.4).
+fn stored_stream(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;
+    let checksum = zlib_rs::adler32::adler32(1, bytes);
+    Ok([&STORED_START[..], &length.to_le_bytes(), &(!length).to_le_bytes(), bytes, &checksum.to_be_bytes()].concat())
 }
 
 /// Applies the payload of a frame to `rows`.
@@ -104,4 +131,25 @@ pub(super) fn apply(payload: &[u8], rows: &mut Rows) -> io::Result<()> {
 
 fn invalid(error: postcard::Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compressible_rows_take_one_page_at_any_size_around_it() {
+        for size in (0..3).chain(PAYLOAD - 40..PAYLOAD + 40) {
+            let rows = Rows::from([(RowKey::fact("a"), vec![7; size]), (RowKey::fact("b"), vec![1, 2])]);
+            let removal = (RowKey::fact("gone"), None);
+            let edits = rows.clone().into_iter().map(|(key, value)| (key, Some(value))).chain([removal]);
+
+            let payload = pack(edits.map(Ok)).unwrap();
+            assert!(payload.len() <= PAYLOAD, "{size}");
+
+            let mut read = Rows::from([(RowKey::fact("gone"), vec![0])]);
+            apply(&payload, &mut read).unwrap();
+            assert_eq!(read, rows, "{size}");
+        }
+    }
 }
