@@ -45,7 +45,9 @@ impl Shortage {
 
 /// Fails if the process is out of file descriptors, or nearly so.
 pub fn check_descriptors() -> io::Result<()> {
-    match (0..SPARE_DESCRIPTORS).map(|_| UnixDatagram::unbound()).collect::<io::Result<Vec<_>>>() {
+    // Duplicates count against the same limit, and are much cheaper than sockets.
+    let duplicate = |first: UnixDatagram| (1..SPARE_DESCRIPTORS).map(|_| first.try_clone()).collect();
+    match UnixDatagram::unbound().and_then::<Vec<_>, _>(duplicate) {
         Err(error) if Shortage::from_error(&error).is_some() => Err(error),
         _ => Ok(()),
     }
