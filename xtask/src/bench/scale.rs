@@ -67,7 +67,8 @@ fn latency(husk: &Path) -> Result<()> {
     for name in names("one", SINGLE_PODS) {
         writes.push(timed(|| create_config_map(&agent, &name))?);
         starts.push(timed(|| start(&agent, &watch, std::slice::from_ref(&name)))?);
-        thread::sleep(Duration::from_millis(20));
+        // A container receives no signal in its first 50 ms.
+        thread::sleep(Duration::from_millis(60));
         deletions.push(timed(|| delete(&agent, &watch, std::slice::from_ref(&name)))?);
         thread::sleep(Duration::from_millis(20));
     }
