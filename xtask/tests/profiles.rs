@@ -19,11 +19,22 @@ fn shipped_binaries_are_fully_optimised() {
     let unoptimised = profiles["release"]["package"].as_table().expect("a table");
 
     for (profile, level) in [("dist", r#""s""#), ("board", r#""z""#)] {
-        for package in unoptimised.keys().map(String::as_str).chain(["wasmtime"]) {
+        for package in unoptimised.keys().map(String::as_str).chain(["tokio"]) {
             assert_eq!(setting(profiles, profile, package, "opt-level"), level, "{package} in {profile}");
         }
         for (key, value) in [("lto", r#""fat""#), ("codegen-units", "1"), ("panic", r#""abort""#), ("strip", "true")] {
             assert_eq!(setting(profiles, profile, "husk", key), value, "{key} in {profile}");
         }
+    }
+}
+
+#[test]
+fn engine_is_optimised_for_speed_except_on_boards() {
+    let manifest: Table = toml::from_str(MANIFEST).expect("valid TOML");
+    let profiles = &manifest["profile"];
+
+    for package in ["husk-engine", "wasmtime", "wasmtime-wasi-http", "wasmtime-wasi-io"] {
+        assert_eq!(setting(profiles, "dist", package, "opt-level"), "3", "{package}");
+        assert_eq!(setting(profiles, "board", package, "opt-level"), r#""z""#, "{package}");
     }
 }
