@@ -42,5 +42,13 @@ fn compile(target: Target, module: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let triple = if target == Target::Riscv64 { "riscv64gc" } else { &target.to_string() };
     config.wasm_relaxed_simd(false).wasm_simd(false).target(&format!("{triple}-unknown-linux-gnu"))?;
 
+    let module = if target == Target::Riscv64 { &hide_copy_lengths(module)? } else { module };
     features::engine_for(config, module)?.precompile_module(module)
+}
+
+/// Turns the length of every `memory.copy` into an expression, which the optimiser removes later. Cranelift panics on
+/// short copies with a constant length for RV64GC, and Husk's own rewrite avoids them too.
+fn hide_copy_lengths(module: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let text = wasmprinter::print_bytes(module).map_err(wasmtime::Error::msg)?;
+    Ok(wat::parse_str(text.replace(" memory.copy\n", " i32.const 0 i32.or memory.copy\n"))?)
 }
