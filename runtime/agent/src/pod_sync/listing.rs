@@ -1,4 +1,4 @@
-//! Lists the pods without holding all their objects, which take ten times the memory of their text once parsed.
+//! Lists the pods without holding all their objects, which take several times the memory of their text once parsed.
 
 use husk_api::static_pod::FILE_ANNOTATION;
 use husk_apiserver::{Objects, PODS, Shared, StorageError};
