@@ -82,7 +82,7 @@ impl Tutorial {
     pub fn start_console(&mut self, program: Command, stages: &[&str]) {
         let console = self.console.insert(Terminal::start(program, self.home.path().join("console.log")));
         for stage in stages {
-            console.wait_for(0, stage);
+            console.wait_for_stage(stage);
         }
     }
 

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 /// Timeout for one wait. It suffices for an emulated board on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(400);
+/// Timeout for a stage of a program's start, which can be a build that takes minutes of CPU time.
+const STAGE_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running program. Dropping it kills the program and its children.
@@ -35,7 +37,16 @@ impl Terminal {
 
     /// Waits until the output from `offset` on contains `text`, and returns that output.
     pub(super) fn wait_for(&mut self, offset: usize, text: &str) -> String {
-        wait(text, || {
+        self.wait_for_within(TIMEOUT, offset, text)
+    }
+
+    /// Waits until the program has printed `text` while it starts.
+    pub(super) fn wait_for_stage(&mut self, text: &str) {
+        self.wait_for_within(STAGE_TIMEOUT, 0, text);
+    }
+
+    fn wait_for_within(&mut self, timeout: Duration, offset: usize, text: &str) -> String {
+        wait(timeout, text, || {
             let status = self.program.try_wait().expect("a child");
             let output = String::from_utf8_lossy(&self.output()[offset..]).into_owned();
             assert!(output.contains(text) || status.is_none(), "the program has exited ({status:?}):\n{output}");
@@ -45,7 +56,7 @@ impl Terminal {
 
     /// Waits until the program has exited successfully.
     pub(super) fn wait_for_success(&mut self) {
-        let status = wait("the exit", || self.program.try_wait().expect("a child"));
+        let status = wait(TIMEOUT, "the exit", || self.program.try_wait().expect("a child"));
         assert!(status.success(), "{status}");
     }
 
@@ -63,8 +74,8 @@ impl Drop for Terminal {
     }
 }
 
-fn wait<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+fn wait<T>(timeout: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(value) = poll() {
             return value;
