@@ -20,7 +20,8 @@ fn bundle_is_rolled_back_unless_pods_become_ready() {
     };
 
     let bad = board.bundle("bad", &single_actor_pod("bad", "sleep=300 exit=1"), "").expect("a bundle");
-    assert!(board.try_query("board apply bad --ready-within 1s").expect_err("it crashes").contains("rolled back"));
+    let error = board.try_query("board apply bad --ready-within 1s").expect_err("it crashes");
+    assert!(error.contains("rolled back"), "{error}");
     assert_rolled_back(&board);
 
     board.link().upload(&bad, &mut |_| {}).expect("uploaded");

@@ -57,6 +57,7 @@ fn updates_use_both_slots_and_roll_back() {
     }
 
     board.bundle("bad", &single_actor_pod("bad", "sleep=300 exit=1"), "").expect("a bundle");
-    assert!(board.try_query("board apply bad --ready-within 1s").expect_err("it crashes").contains("rolled back"));
+    let error = board.try_query("board apply bad --ready-within 1s").expect_err("it crashes");
+    assert!(error.contains("rolled back"), "{error}");
     assert_eq!(board.query("get pods -o name"), "pod/third\n");
 }
