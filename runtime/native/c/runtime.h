@@ -86,13 +86,22 @@ COLD u32 trap(State *s, u32 top, u32 sp, u32 pc);
 void copy_memory(u32 to, u32 from, u32 length);
 void fill_memory(u32 to, u32 byte, u32 length);
 
+/*
+ * Another thread advances the epoch, which the bytecode reads with an ordinary load of 64 bits. Without a barrier, clang
+ * moves that load out of a loop, which then cannot be preempted. `volatile` would select LDRD, which needs alignment.
+ */
+INLINE void before_load(u32 bits) {
+    if (POLLS_EPOCH && bits == 64) __asm__ volatile("" ::: "memory");
+}
+
 /* Arm can access a word at any address. RISC-V may trap, so it tests the address first. */
 #define ACCESS(bits, alignment)                                                                                          \
     typedef u##bits __attribute__((aligned(alignment))) aligned##bits;                                                   \
     typedef u##bits __attribute__((aligned(1))) unaligned##bits;                                                         \
-    INLINE u##bits aligned_load##bits(u32 at) { return *(aligned##bits *)at; }                                           \
+    INLINE u##bits aligned_load##bits(u32 at) { before_load(bits); return *(aligned##bits *)at; }                        \
     INLINE void aligned_store##bits(u32 at, u##bits value) { *(aligned##bits *)at = value; }                             \
     INLINE u##bits load##bits(u32 at) {                                                                                  \
+        before_load(bits);                                                                                               \
         if (!IS_STRICT) return *(unaligned##bits *)at;                                                                   \
         return RARE(at % alignment) ? load_bytes##bits(at) : aligned_load##bits(at);                                     \
     }                                                                                                                    \

@@ -72,6 +72,8 @@ pub(crate) struct Artifact<'a> {
     pub(crate) any: Signature,
     /// Whether any signature has a vector.
     pub(crate) passes_vectors: bool,
+    /// Whether the code is preempted by epochs.
+    pub(crate) polls_epoch: bool,
     /// The codes of the traps, by their offsets.
     pub(crate) traps: BTreeMap<u32, u8>,
     exceptions: ExceptionTable<'a>,
@@ -91,6 +93,7 @@ impl<'a> Artifact<'a> {
             functions: BTreeMap::new(),
             any: Signature { arguments: BUILTIN_ARGUMENTS.parts(), results: Reg::x(0).both() },
             passes_vectors: false,
+            polls_epoch: false,
             traps: traps.map(|(at, code)| (at, code.as_u8())).collect(),
             exceptions: ExceptionTable::parse(section(file, ELF_WASMTIME_EXCEPTIONS)?).map_err(|_| MALFORMED)?,
         };
@@ -140,6 +143,10 @@ impl<'a> Artifact<'a> {
         add(FuncKey::WasmToBuiltinTrampoline(BuiltinFunctionIndex::out_of_gas()), Kind::Host(refuel));
         add(FuncKey::WasmToBuiltinTrampoline(BuiltinFunctionIndex::memory_copy()), Kind::MemoryCopy);
         add(FuncKey::WasmToBuiltinTrampoline(BuiltinFunctionIndex::memory_fill()), Kind::MemoryFill);
+
+        // Only the functions of the runtime that the code calls have a trampoline.
+        self.polls_epoch =
+            table.func_loc(FuncKey::WasmToBuiltinTrampoline(BuiltinFunctionIndex::new_epoch())).is_some();
         Ok(())
     }
 

@@ -185,6 +185,7 @@ impl<'a> Glue<'a> {
 
         self.constants = BTreeMap::from([
             ("AREA", self.area()),
+            ("POLLS_EPOCH", self.artifact.polls_epoch.into()),
             ("INTEGERS", self.registers.integers.into()),
             ("FLOATS", self.registers.floats.into()),
             ("ARGUMENT_INTEGERS", arguments.integers.into()),

@@ -5,7 +5,8 @@ use std::process::Command;
 #[test]
 fn software_arithmetic_agrees_with_the_host() {
     let dir = tempfile::tempdir().expect("a directory");
-    std::fs::write(dir.path().join("layout.h"), "#define INTEGERS 1\n#define FLOATS 1\n").expect("written");
+    let layout = "#define INTEGERS 1\n#define FLOATS 1\n#define POLLS_EPOCH 0\n";
+    std::fs::write(dir.path().join("layout.h"), layout).expect("written");
 
     let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/soft_float.c");
     let mut cc = Command::new("cc");

@@ -88,7 +88,13 @@ fn attacks_terminate() {
 
 /// Runs every attack from a bundle that is built with these flags.
 pub(crate) fn assert_attacks_terminate(flags: &[&str]) {
-    let (workstation, attacks) = (Workstation::new(), attacks());
+    let workstation = Workstation::new();
+    let mut attacks = attacks();
+    if flags.contains(&"epochs") {
+        workstation.write("data/config.yaml", format!("{CONFIG}  metering: Epochs\n"));
+        attacks.retain(|(name, ..)| *name != "fuel");
+    }
+
     let mut pods = vec![idle_pod("neighbour")];
     for (name, text, end) in &attacks {
         workstation.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect(name));

@@ -66,6 +66,13 @@ fn attacks_terminate() {
 }
 
 #[test]
+fn attacks_terminate_under_epochs() {
+    if is_interpreted() {
+        assert_attacks_terminate(&["--target", "armv7", "--metering", "epochs", "--native"]);
+    }
+}
+
+#[test]
 fn trap_logs_the_same_backtrace() {
     if is_interpreted() {
         assert_trap_logs_a_backtrace(&FLAGS);
