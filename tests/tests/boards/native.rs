@@ -7,7 +7,8 @@ use crate::board::Board;
 use crate::guests::{assert_attacks_terminate, assert_trap_logs_a_backtrace};
 use crate::kind::BOARD_SPEC;
 use crate::programs;
-use crate::workstation::{Workstation, job, manifest};
+use crate::wat::guest;
+use crate::workstation::{Workstation, idle_pod, job, manifest};
 
 const FLAGS: [&str; 5] = ["--target", "armv7", "--fuel-counter", "husk", "--native"];
 
@@ -77,4 +78,28 @@ fn trap_logs_the_same_backtrace() {
     if is_interpreted() {
         assert_trap_logs_a_backtrace(&FLAGS);
     }
+}
+
+#[test]
+fn translation_runs_although_the_board_has_compiled_its_module() {
+    if !is_interpreted() {
+        return;
+    }
+
+    let workstation = Workstation::with(&[idle_pod("shell")]);
+    workstation.write("plain.wasm", ::wat::parse_str(guest("(call $sleep)")).expect("a module"));
+    workstation.bundle_with_flags("data/bundles/plain.tar", &manifest(&[job("plain", "plain", &[])]), &[]);
+    let flags = [&FLAGS[..], &["--add", "fast:1", "--image=fast:1=plain.wasm"]].concat();
+    workstation.image_bundle("data/bundles/fast.tar", "key.pem", &flags);
+
+    // Guests run in the agent's process, which maps a file of the image store as executable only if it is translated.
+    let has_native_code = "grep -q 'r-xp.*/blobs/' /proc/self/maps";
+    let mut board = Board::new(workstation);
+    board.power_on();
+    board.wait_until_ready("plain-husk");
+    board.run(&format!("! {has_native_code}"));
+
+    board.create(&job("fast", "fast:1", &[]));
+    board.wait_until_ready("fast");
+    board.run(has_native_code);
 }

@@ -25,6 +25,7 @@ pub(crate) use self::command::follow_symlinks;
 use self::command::program_name;
 pub use self::error::ImageError;
 use self::file::{declared_commands, is_module, read, read_bounded};
+use super::translated::is_translated_code;
 
 /// Search path for commands when the container has no `PATH`.
 pub(crate) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -134,6 +135,8 @@ pub(crate) struct ModuleFile {
     commands: Arc<str>,
     /// The precompiled code that the image includes, in order of preference.
     pub(crate) code: Arc<[PrecompiledCode]>,
+    /// SHA-256 of the preferred code, if that has been translated from bytecode.
+    pub(crate) translation: Option<[u8; 32]>,
 }
 
 impl Image {
@@ -284,8 +287,14 @@ impl ModuleFile {
         let bytes = read(path)?;
         let (digest, commands) = (Sha256::digest(&bytes).into(), declared_commands(&bytes).unwrap_or_default().into());
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let code = code.iter().filter(|code| code.module == digest).cloned().collect();
-        Ok(Self { path: path.to_path_buf(), name, digest, key: digest, commands, code })
+        let code: Arc<[_]> = code.iter().filter(|code| code.module == digest).cloned().collect();
+
+        // Unreadable code is reported when it is loaded.
+        let is_translated =
+            |path: &Path| path.is_file() && fs::File::open(path).and_then(is_translated_code).unwrap_or(false);
+        let translation = code.first().filter(|code| is_translated(&code.path)).map(|code| code.digest);
+
+        Ok(Self { path: path.to_path_buf(), name, digest, key: digest, commands, code, translation })
     }
 
     /// Applies `search` to the module, or returns `None` if it cannot be read. This blocks.

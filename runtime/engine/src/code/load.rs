@@ -1,5 +1,6 @@
 //! Loads native code from the cache, from an image, or from the compiler's output.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use wasmtime::component::Component;
@@ -8,23 +9,13 @@ use wasmtime::{Module, Precompiled};
 use super::cache::{Cache, check_precompiled};
 use super::image::{ImageError, ModuleFile, PrecompiledCode};
 use super::runtimes::{Runtime, Runtimes};
+use super::translated::is_translated_code;
 
 /// Stores code in the cache and returns its path. A failure is only logged, and the module is compiled again when next
 /// needed.
 pub(crate) fn store_in_cache(cache: &Cache, file: &ModuleFile, code: &[u8]) -> Option<PathBuf> {
     let cached = cache.store(&file.key, code).inspect(|cached| Cache::record_source(cached, &file.path));
     cached.inspect_err(|error| tracing::warn!("{}: cannot cache compiled code: {error}", file.path.display())).ok()
-}
-
-/// Returns whether `husk bundle build --native` has added Arm instructions to code for `pulley32`.
-fn is_for_armv7(path: &Path) -> std::io::Result<bool> {
-    /// The position of `e_flags` in the ELF header, and the flag that `husk-native` sets.
-    const FLAGS: u64 = 48;
-    const ARMV7: u32 = 1 << 16;
-
-    let mut flags = [0; 4];
-    std::os::unix::fs::FileExt::read_exact_at(&std::fs::File::open(path)?, &mut flags, FLAGS)?;
-    Ok(u32::from_le_bytes(flags) & ARMV7 != 0)
 }
 
 /// Maps a component again, for another engine. `mapped` must be the path that its [`Code::Component`] has.
@@ -103,7 +94,8 @@ impl Code {
     pub(crate) fn open(engine: &wasmtime::Engine, cached: &Path) -> wasmtime::Result<Self> {
         let kind = wasmtime::Engine::detect_precompiled_file(cached)?;
         if cfg!(all(target_pointer_width = "32", not(all(target_arch = "arm", target_abi = "eabihf")))) {
-            wasmtime::ensure!(!is_for_armv7(cached)?, "the code is for Armv7: build its bundle without --native");
+            let is_for_armv7 = is_translated_code(File::open(cached)?)?;
+            wasmtime::ensure!(!is_for_armv7, "the code is for Armv7: build its bundle without --native");
         }
 
         // SAFETY: the file was written by this node's compiler, or came with an image whose signature is trusted. Its

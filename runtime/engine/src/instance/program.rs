@@ -60,10 +60,16 @@ impl Program {
         cache: Option<&Cache>,
         file: &ModuleFile,
     ) -> Option<Result<Arc<Self>, ImageError>> {
-        let code = match cache.and_then(|cache| Code::load(runtimes, cache, file)) {
-            Some(code) => Ok(code),
-            None => Code::from_image(runtimes, file)?,
+        let from_cache = || cache.and_then(|cache| Code::load(runtimes, cache, file)).map(Ok);
+        let code = match file.translation {
+            None => from_cache().or_else(|| Code::from_image(runtimes, file))?,
+            // The cache has only bytecode, which is far slower.
+            Some(_) => match Code::from_image(runtimes, file) {
+                Some(Ok(code)) => Ok(code),
+                unusable => from_cache().or(unusable)?,
+            },
         };
+
         Some(code.and_then(|(code, runtime)| {
             code.create_memory_images().map_err(|error| compiler_error(&error, file))?;
             Self::link(code, runtime, file).map(Arc::new)

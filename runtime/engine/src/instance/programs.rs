@@ -83,7 +83,8 @@ impl EngineState {
 
     /// Returns the compiled program for a module. Concurrent callers share one compilation.
     pub(crate) async fn program(self: &Arc<Self>, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
-        let slot = self.slot(&module.key);
+        // Images with the same module share its program, unless they differ in its translation.
+        let slot = self.slot(&module.translation.unwrap_or(module.key));
         let program = slot.get_or_try_init(|| self.build(module)).await?;
         Ok(program.clone())
     }

@@ -25,3 +25,4 @@ mod quota;
 mod single_files;
 mod streams;
 mod support;
+mod translated;

@@ -64,7 +64,7 @@ fn endless_guests() -> Vec<(&'static str, String)> {
     ]
 }
 
-async fn start(engine: &Engine, image: Image, fuel_budget: Option<u64>) -> Container {
+pub(crate) async fn start(engine: &Engine, image: Image, fuel_budget: Option<u64>) -> Container {
     engine.start(ContainerConfig { fuel_budget, ..ContainerConfig::new(image) }, Log::default()).await.expect("started")
 }
 
@@ -105,7 +105,7 @@ async fn counters_agree_on_budgets() {
 }
 
 /// Returns an image with precompiled code, in order of preference.
-fn precompiled(binary: &[u8], kinds: &[&Vec<u8>]) -> (Image, File) {
+pub(crate) fn precompiled(binary: &[u8], kinds: &[&Vec<u8>]) -> (Image, File) {
     let file = file("guest.wasm", binary);
     let code = kinds.iter().enumerate().map(|(index, code)| {
         let path = file.path.with_extension(format!("{index}.cwasm"));
