@@ -111,22 +111,34 @@ pub fn build_with_native(
             built.rejected.push(Problem { message: messages::rejection(board, rejection).1, ..place });
         }
     }
-    built.bundle = write_file(board, &manifest, &builder.modules)?;
-
-    let cpu = if board.architecture == "riscv32" { Cpu::Riscv32 } else { Cpu::CortexM };
-    for index in wanted {
-        let room = board.slot(Slot::A).len() - sources::flashed_part(&built.bundle).len();
-        let translation = builder.modules.translate(index, cpu, room.saturating_sub(NATIVE_RESERVE))?;
-        report(&builder.modules.all[index].0, &translation);
-
-        let modules = builder.modules.places();
-        built.bundle = write_file(board, &Manifest { modules: List::new(&modules), ..manifest }, &builder.modules)?;
-    }
+    built.bundle = write_translated(board, &manifest, &mut builder.modules, &wanted, report)?;
     Ok(built)
 }
 
+/// Serializes an unsigned bundle file, after translating as much of the modules at these indices as fits into a slot.
+pub(crate) fn write_translated(
+    board: &Board,
+    manifest: &Manifest<'_>,
+    modules: &mut Modules,
+    wanted: &[usize],
+    report: &mut dyn FnMut(&[u8], &Translation),
+) -> Result<Vec<u8>> {
+    let cpu = if board.architecture == "riscv32" { Cpu::Riscv32 } else { Cpu::CortexM };
+    let mut file = write_file(board, manifest, modules)?;
+
+    for &index in wanted {
+        let room = board.slot(Slot::A).len() - sources::flashed_part(&file).len();
+        let translation = modules.translate(index, cpu, room.saturating_sub(NATIVE_RESERVE))?;
+        report(&modules.all[index].0, &translation);
+
+        let places = modules.places();
+        file = write_file(board, &Manifest { modules: List::new(&places), ..*manifest }, modules)?;
+    }
+    Ok(file)
+}
+
 /// Serializes an unsigned bundle file. Fails if the bundle does not fit into a slot.
-pub(crate) fn write_file(board: &Board, manifest: &Manifest<'_>, modules: &Modules) -> Result<Vec<u8>> {
+fn write_file(board: &Board, manifest: &Manifest<'_>, modules: &Modules) -> Result<Vec<u8>> {
     let file = sources::write(manifest, modules)?;
 
     let size = sources::flashed_part(&file).len();

@@ -4,17 +4,23 @@ use anyhow::{Context, Result, ensure};
 use husk_mcu_wire::bundle::BundleError;
 use husk_mcu_wire::manifest::{Command, Container, Manifest, Pod};
 use husk_mcu_wire::{Board, List};
+use husk_native::{Translation, is_translated};
 
-use crate::build::write_file;
+use crate::build::write_translated;
 use crate::modules::Modules;
 use crate::sources;
 
-/// Returns an unsigned bundle file with the same pods, and with code from this version's compiler.
+/// Returns an unsigned bundle file with the same pods, and with code from this version's compiler. Modules that had
+/// native code are translated again, and `report` receives each of them with its result.
 ///
 /// # Errors
 /// Fails if the file is corrupt or has no Wasm modules, or if the new code does not fit the board.
-pub fn migrate(file: &[u8]) -> Result<Vec<u8>> {
-    let old = sources::read_file(file)?.manifest;
+pub fn migrate(file: &[u8], report: &mut dyn FnMut(&[u8], &Translation)) -> Result<Vec<u8>> {
+    let bundle = sources::read_file(file)?;
+    let native = bundle.manifest.modules.iter().map(|place| bundle.code(place).is_some_and(is_translated));
+    let wanted = Vec::from_iter(native.enumerate().filter_map(|(index, is_native)| is_native.then_some(index)));
+
+    let old = bundle.manifest;
     let board = Board::named(old.board).ok_or(BundleError::OtherBoard)?;
 
     let mut modules = Modules::default();
@@ -32,7 +38,7 @@ pub fn migrate(file: &[u8]) -> Result<Vec<u8>> {
         pods: List::new(&pods),
         ..old
     };
-    write_file(board, &manifest, &modules)
+    write_translated(board, &manifest, &mut modules, &wanted, report)
 }
 
 fn encode_pod(pod: Pod<'_>, modules: &Modules) -> Vec<u8> {

@@ -204,7 +204,7 @@ fn pad(file: &mut Vec<u8>, alignment: u64) {
     file.resize(file.len().next_multiple_of(alignment.max(1) as usize), 0);
 }
 
-fn section<'a>(file: &'a [u8], name: &str) -> Result<&'a [u8], Error> {
+pub(crate) fn section<'a>(file: &'a [u8], name: &str) -> Result<&'a [u8], Error> {
     let table = FileHeader64::<LE>::parse(file).and_then(|header| header.sections(LE, file)).map_err(|_| MALFORMED)?;
     let (_, section) = table.section_by_name(LE, name.as_bytes()).ok_or(MALFORMED)?;
     section.data(LE, file).map_err(|_| MALFORMED)

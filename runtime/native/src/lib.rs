@@ -50,7 +50,9 @@ pub enum Cpu {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A program is not installed.
-    #[error("--native needs clang and ld.lld 14 or newer, but `{0}` is missing: install both, or omit --native")]
+    #[error(
+        "--native needs clang and ld.lld 14 or newer, but `{0}` is missing: install both, or build without --native"
+    )]
     Missing(&'static str),
     /// A program has failed.
     #[error("`{program}` cannot build the native code; it must be version 14 or newer, with Arm and RISC-V: {output}")]
@@ -76,6 +78,11 @@ pub struct Translation {
     pub native: usize,
     /// The number of those that the interpreter runs, by the reason.
     pub interpreted: BTreeMap<&'static str, usize>,
+}
+
+/// Returns whether compiled code has functions that [`translate`] has made native.
+pub fn is_translated(code: &[u8]) -> bool {
+    artifact::section(code, ".text").is_ok_and(|text| text.ends_with(&MARK))
 }
 
 /// Translates the output of wasmtime for `pulley32`. It grows by at most `room` bytes.

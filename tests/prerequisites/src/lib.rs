@@ -62,6 +62,8 @@ pub const C_GUESTS: Prerequisite =
     Prerequisite { name: "a C compiler for Wasm", remedy: "install one and run `cargo xtask guests`" };
 /// The version control system.
 pub const GIT: Prerequisite = Prerequisite { name: "git", remedy: "install it" };
+/// The programs that `husk bundle build --native` runs.
+pub const CLANG: Prerequisite = Prerequisite { name: "clang and ld.lld", remedy: "install both" };
 /// The terminal multiplexer.
 pub const TMUX: Prerequisite = Prerequisite { name: "tmux", remedy: RUN_SETUP };
 /// The registry of the Distribution project.

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
+use std::process::Command;
 
 use flate2::read::GzDecoder;
+use husk_images::internal::digest;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -44,10 +46,46 @@ impl Desk {
         fs::read(self.path(name)).expect(name)
     }
 
-    fn husk(&self, args: &str) -> CommandOutput {
+    fn command(&self, args: &str) -> Command {
         let mut husk = command();
         husk.current_dir(self.0.path()).env("HUSK_CACHE", self.path("cache")).args(args.split(' '));
-        CommandOutput::new(husk.output().expect("husk starts"))
+        husk
+    }
+
+    fn husk(&self, args: &str) -> CommandOutput {
+        CommandOutput::new(self.command(args).output().expect("husk starts"))
+    }
+
+    /// Asserts that a command fails without clang, and does not write its output `none.tar`.
+    fn assert_needs_clang(&self, args: &str) {
+        let mut husk = self.command(&format!("{args} -o none.tar"));
+        let output = CommandOutput::new(husk.env("PATH", self.0.path()).output().expect("husk starts"));
+
+        assert!(output.code == 2 && output.err.matches("`clang` is missing: install").count() == 1, "{output:?}");
+        assert!(!self.path("none.tar").exists());
+    }
+
+    /// Labels the code in a bundle's directory as that of an earlier engine.
+    fn backdate(&self, bundle: &str) {
+        let blob = |digest: &Value| format!("{bundle}/blobs/{}", digest.as_str().expect("a digest").replace(':', "/"));
+        let mut index: Value = serde_json::from_slice(&self.read(&format!("{bundle}/index.json"))).expect("JSON");
+
+        for entry in index["manifests"].as_array_mut().expect("a list") {
+            let manifest = String::from_utf8(self.read(&blob(&entry["digest"]))).expect("text");
+            let manifest = manifest.replace(husk_engine::ENGINE_VERSION, "48.0.1");
+            fs::remove_file(self.path(&blob(&entry["digest"]))).expect("removed");
+
+            entry["digest"] = digest(manifest.as_bytes()).to_string().into();
+            entry["size"] = manifest.len().into();
+            fs::write(self.path(&blob(&entry["digest"])), manifest).expect("written");
+        }
+        fs::write(self.path(&format!("{bundle}/index.json")), index.to_string()).expect("written");
+    }
+
+    /// Returns the distinct pieces of compiled code in a bundle's directory.
+    fn code_blobs(&self, bundle: &str) -> BTreeSet<Vec<u8>> {
+        let files = fs::read_dir(self.path(bundle).join("blobs/sha256")).expect("a directory").flatten();
+        files.map(|file| fs::read(file.path()).expect("a blob")).filter(|blob| blob.starts_with(b"\x7fELF")).collect()
     }
 
     fn assert_fails(&self, args: &str, message: &str) {
@@ -110,6 +148,48 @@ fn microcontroller_bundle_is_compiled_from_its_own_modules() {
     fs::write(desk.path("forged.husk"), forged).expect("written");
     desk.assert_fails("bundle migrate --key own.pem forged.husk", "does not match its digest");
     desk.assert_fails("bundle migrate forged.husk -o out.husk", "does not match its digest");
+}
+
+/// Returns a directory with two images that can be translated, `app` and `other`.
+fn desk_with_clang() -> Option<Desk> {
+    let is_installed = |program| Command::new(program).arg("--version").output().is_ok();
+    if !husk_prerequisites::CLANG.check(is_installed("clang") && is_installed("ld.lld")) {
+        return None;
+    }
+
+    let desk = Desk::new();
+    fs::write(desk.path("other.yaml"), POD.replace("app", "other")).expect("written");
+    desk.write_module("unreachable");
+    fs::rename(desk.path("app.wasm"), desk.path("other.wasm")).expect("renamed");
+    desk.write_module("(loop (br 0))");
+    Some(desk)
+}
+
+const BUILD_NATIVE: &str = "bundle build other.yaml pod.yaml -i app=app.wasm -i other=other.wasm --native=app --target";
+
+#[test]
+fn linux_bundle_keeps_its_translations() {
+    let Some(desk) = desk_with_clang() else { return };
+    desk.assert_needs_clang(&format!("{BUILD_NATIVE} armv7"));
+    desk.husk(&format!("{BUILD_NATIVE} armv7,aarch64 -o old")).ok();
+    desk.backdate("old");
+
+    desk.assert_needs_clang("bundle migrate old");
+    assert!(desk.husk("bundle migrate old -o new").ok().contains("added 8 layers"));
+    assert_eq!(desk.code_blobs("old").len(), 8);
+    assert!(desk.code_blobs("new") == desk.code_blobs("old"), "the same compilers give the same bytes");
+}
+
+#[test]
+fn microcontroller_bundle_keeps_its_translations() {
+    let Some(desk) = desk_with_clang() else { return };
+    for board in ["netduinoplus2", "virt-riscv32"] {
+        desk.husk(&format!("{BUILD_NATIVE} mcu:{board} -o old.husk")).ok();
+
+        desk.assert_needs_clang("bundle migrate old.husk");
+        desk.husk("bundle migrate old.husk -o new.husk").ok();
+        assert!(desk.read("new.husk") == desk.read("old.husk"), "{board}");
+    }
 }
 
 #[test]

@@ -10,11 +10,13 @@ use husk_images::bundle::{Bundle, BundleError, PrivateKey, Trust};
 use husk_images::internal::{Compilers, migrate};
 
 use super::cross;
+use super::native::Native;
 use crate::out::out;
 
 pub(super) const HELP: &str = "\
 Compiles the Wasm modules in a bundle again, for the same targets. A Linux bundle also keeps its old code, so it runs on nodes of both
 versions. Run-only nodes need this after an update that changes the engine; other nodes would compile the modules themselves.
+Modules that were built with --native are translated again, which needs clang and lld.
 
 Examples:
   husk bundle migrate --key release.pem edge.tar
@@ -72,7 +74,11 @@ fn migrate_linux(path: &Path, key: Option<&PrivateKey>, output: &Path) -> Result
         ensure!(path.is_dir() || is_tar_name, "{}: the name does not end in .tar; pass --output", path.display());
     }
 
-    let compilers = Compilers { plain: &cross::compile, husk_fuel: &cross::compile_with_husk_fuel };
+    let compilers = Compilers {
+        plain: &cross::compile,
+        husk_fuel: &cross::compile_with_husk_fuel,
+        translate: &|target, module, code| Native::everything().apply(target, module, code),
+    };
     let added = migrate(&bundle, &compilers, key, output)?;
     Ok(match added {
         0 => format!("no code is missing for engine {ENGINE_VERSION}"),
@@ -87,7 +93,8 @@ fn migrate_mcu(bytes: &[u8], key: Option<&PrivateKey>) -> Result<Vec<u8>> {
         super::mcu::verify(bytes, &trusting(key))?;
     }
 
-    let mut migrated = husk_mcu_host::internal::migrate(bytes)?;
+    let mut migrated =
+        husk_mcu_host::internal::migrate(bytes, &mut |module, result| Native::everything().report(module, result))?;
     if let Some(key) = key {
         super::mcu::add_signature(&mut migrated, key);
     }

@@ -50,6 +50,11 @@ impl Native {
         Ok(Self { selection, seen: RefCell::default() })
     }
 
+    /// Selects every module.
+    pub(super) fn everything() -> Self {
+        Self { selection: Selection::Everything, seen: RefCell::default() }
+    }
+
     pub(super) fn is_wanted(&self, module: &[u8]) -> bool {
         match &self.selection {
             Selection::Nothing => false,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use husk_engine::internal::{is_release_1_code, keep_release_1_conventions};
+use husk_engine::internal::{is_release_1_code, is_translated_code, keep_release_1_conventions};
 use husk_engine::{ENGINE_VERSION, Metering, Target};
 use serde_json::Value;
 
@@ -18,12 +18,17 @@ use crate::code::{CodeLayer, HUSK_FUEL, metering_name};
 use crate::oci::{CODE_LAYER, Descriptor, MANIFEST};
 use crate::{Digest, ImageStore, StoreError};
 
+/// Takes a target, a module and its bytecode, and returns the code with its translation.
+type Translate<'a> = dyn Fn(Target, &[u8], Vec<u8>) -> Result<Vec<u8>, String> + 'a;
+
 /// The compilers of a migration.
 pub struct Compilers<'a> {
     /// Generates code with wasmtime's metering.
     pub plain: &'a CompileFor<'a>,
     /// Generates code with Husk's fuel counter.
     pub husk_fuel: &'a CompileWithHuskFuel<'a>,
+    /// Adds native code to the bytecode of a module whose old code has some.
+    pub translate: &'a Translate<'a>,
 }
 
 /// Writes a copy of a bundle in which each piece of code also exists for this engine, signed only by `key`. The code of
@@ -126,13 +131,16 @@ impl Migration<'_> {
                 keep_release_1_conventions(&mut binary);
             }
 
+            let is_translated = self.is_translated(image, module)?;
             let of_module = missing.iter().filter(|code| code.module == module);
             let kinds: BTreeSet<(&str, &str)> = of_module.map(|code| (&*code.target, &*code.metering)).collect();
             for (target, metering) in kinds {
                 let target: Target = target.parse().map_err(|error| refused(format!("{error}")))?;
-                let (metering, code) = self
-                    .compile(target, metering, &binary)
-                    .map_err(|detail| refused(format!("cannot be compiled for {target}: {detail}")))?;
+                let failed = |detail| refused(format!("cannot be compiled for {target}: {detail}"));
+                let (metering, mut code) = self.compile(target, metering, &binary).map_err(failed)?;
+                if is_translated && target == Target::Pulley32 {
+                    code = (self.compilers.translate)(target, &binary, code).map_err(failed)?;
+                }
 
                 let description = CodeLayer::new(module, target, metering);
                 let mut layer = Descriptor::new(CODE_LAYER, Digest::of(&code), code.len() as u64);
@@ -166,6 +174,18 @@ impl Migration<'_> {
                 .ok_or_else(|| format!("unknown metering `{}`; use a newer husk", name.escape_debug()))?,
         };
         Ok((metering_name(metering), (self.compilers.plain)(target, metering, binary)?))
+    }
+
+    /// Returns whether a module was built with `--native`.
+    fn is_translated(&self, image: &Image, module: Digest) -> Result<bool, BundleError> {
+        let layers = image.manifest.code().zip(&image.code);
+        for (layer, _) in layers.filter(|(_, code)| code.module == module) {
+            let code = self.bundle.layout().blob(layer.digest)?;
+            if is_translated_code(code).map_err(io_error_at(self.bundle.path()))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns whether all code of a module follows the conventions of release 1.
