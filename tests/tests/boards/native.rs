@@ -1,5 +1,7 @@
 //! On a board that interprets its guests, translated code behaves as the interpreter does.
 
+mod traps;
+
 use serde_json::json;
 
 use crate::api::PODS;
@@ -8,7 +10,7 @@ use crate::guests::{assert_attacks_terminate, assert_trap_logs_a_backtrace};
 use crate::kind::BOARD_SPEC;
 use crate::programs;
 use crate::wat::guest;
-use crate::workstation::{Workstation, idle_pod, job, manifest};
+use crate::workstation::{Workstation, job, manifest, script};
 
 const FLAGS: [&str; 5] = ["--target", "armv7", "--fuel-counter", "husk", "--native"];
 
@@ -60,6 +62,31 @@ fn generated_modules_have_the_same_results_and_use_the_same_fuel() {
 }
 
 #[test]
+fn instructions_trap_at_the_same_operands() {
+    if !is_interpreted() {
+        return;
+    }
+    let edges = traps::edges();
+    let pods = Vec::from_iter((0..edges.len()).map(|index| job(&format!("e{index}"), "edges", &vec!["x"; index])));
+
+    for flags in [&FLAGS[..4], &FLAGS] {
+        let workstation = Workstation::new();
+        workstation.write("edges.wasm", ::wat::parse_str(traps::module(&edges)).expect("a module"));
+        workstation.bundle_with_flags("data/bundles/pods.tar", &manifest(&pods), flags);
+
+        let mut board = Board::new(workstation);
+        board.power_on();
+        for (index, edge) in edges.iter().enumerate() {
+            let name = format!("e{index}-husk");
+            board.wait_for_exit(&name);
+
+            let log = board.wait_for_log(&name, "\n");
+            assert!(log.starts_with("accepted\n") && log.contains(edge.message), "{flags:?} {}: {log}", edge.statement);
+        }
+    }
+}
+
+#[test]
 fn attacks_terminate() {
     if is_interpreted() {
         assert_attacks_terminate(&FLAGS);
@@ -86,7 +113,7 @@ fn translation_runs_although_the_board_has_compiled_its_module() {
         return;
     }
 
-    let workstation = Workstation::with(&[idle_pod("shell")]);
+    let workstation = Workstation::with(&[script("shell", "sleep 100000")]);
     workstation.write("plain.wasm", ::wat::parse_str(guest("(call $sleep)")).expect("a module"));
     workstation.bundle_with_flags("data/bundles/plain.tar", &manifest(&[job("plain", "plain", &[])]), &[]);
     let flags = [&FLAGS[..], &["--add", "fast:1", "--image=fast:1=plain.wasm"]].concat();
