@@ -36,7 +36,7 @@ pub(super) fn measure(husk: &Path) -> Result<()> {
     let (agent, watch) = warm_agent(husk, SINGLE_STARTS + INSTANCES)?;
     let start_pods = |names: &[String]| {
         in_parallel(names, |name| agent.request("POST", PODS, Some(&pod(name, &GUEST))).map(drop))?;
-        watch.wait_for(names, Seen::Running)
+        watch.wait_for(&agent, names, Seen::Running)
     };
     print_row("Husk, until the pod is Running", &start_pods, &|| agent.proc_value("smaps_rollup", "Pss"))?;
     drop(agent);

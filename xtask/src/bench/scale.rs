@@ -102,8 +102,9 @@ fn with_pods(husk: &Path, count: usize) -> Result<()> {
             let path = format!("{PODS}/{name}");
             agent.request_with_type("PATCH", &path, Some(&patch), "application/merge-patch+json").map(drop)
         };
-        let time =
-            timed(|| in_parallel(&all[..BATCH], label).and_then(|()| labels.wait_for(&all[..BATCH], Seen::Running)));
+        let time = timed(|| {
+            in_parallel(&all[..BATCH], label).and_then(|()| labels.wait_for(&agent, &all[..BATCH], Seen::Running))
+        });
         events.push(time? / BATCH as u32);
     }
     delete(&agent, &watch, &all)?;
@@ -149,13 +150,13 @@ fn create_config_map(agent: &BenchAgent, name: &str) -> Result<()> {
 /// Creates idle pods, and waits until the watch has seen them run.
 fn start(agent: &BenchAgent, watch: &PodWatch, names: &[String]) -> Result<()> {
     in_parallel(names, |name| agent.request("POST", PODS, Some(&pod(name, &["pause"]))).map(drop))?;
-    watch.wait_for(names, Seen::Running)
+    watch.wait_for(agent, names, Seen::Running)
 }
 
 /// Deletes pods gracefully, and waits until the watch has seen their removal.
 fn delete(agent: &BenchAgent, watch: &PodWatch, names: &[String]) -> Result<()> {
     in_parallel(names, |name| agent.request("DELETE", &format!("{PODS}/{name}"), None).map(drop))?;
-    watch.wait_for(names, Seen::Deleted)
+    watch.wait_for(agent, names, Seen::Deleted)
 }
 
 /// Runs `work` for each name, on up to [`CLIENTS`] threads.
