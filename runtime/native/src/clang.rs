@@ -121,8 +121,9 @@ fn compile(dir: &Path, cpu: Cpu, names: &[String]) -> Result<(), Error> {
 
 /// Links the objects at an address. The code has no variables, because it runs from flash.
 fn link(dir: &Path, names: &[String], address: u32) -> Result<Built, Error> {
+    // Only the tables refer to a function. Its section is `.text.unlikely.NAME` if clang infers that it is cold.
     let script = format!(
-        "ENTRY(enter) SECTIONS {{ .text {address} : {{ *(.text.enter) KEEP(*(.text.f[0-9]*_)) *(.text* .rodata* .srodata* .sdata*) }} \
+        "ENTRY(enter) SECTIONS {{ .text {address} : {{ *(.text.enter) KEEP(*(.text*.f[0-9]*_)) *(.text* .rodata* .srodata* .sdata*) }} \
          /DISCARD/ : {{ *(.ARM.exidx* .ARM.extab* .eh_frame .data* .bss* .sbss*) }} }}"
     );
     fs::write(dir.join("link.ld"), script)?;
@@ -158,5 +159,31 @@ fn run<'a>(dir: &Path, program: &'static str, arguments: impl Iterator<Item = &'
         Ok(output) => Err(failed(&String::from_utf8_lossy(&output.stderr))),
         Err(error) if error.kind() == ErrorKind::NotFound => Err(Error::Missing(program)),
         Err(error) => Err(failed(&error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Newer versions of clang infer the attribute for a function that always traps.
+    #[test]
+    fn cold_functions_are_linked() {
+        let is_installed = |program| Command::new(program).arg("--version").output().is_ok();
+        if !husk_prerequisites::CLANG.check(is_installed("clang") && is_installed("ld.lld")) {
+            return;
+        }
+
+        let directory = tempfile::tempdir().expect("a directory");
+        let dir = directory.path();
+        let unit = "int enter(){return 0;} int f8_(){return 1;} __attribute__((cold)) int f16_(){return 2;}";
+        fs::write(dir.join("0.c"), unit).expect("written");
+
+        let names = ["0".to_owned()];
+        for cpu in [Cpu::Armv7, Cpu::CortexM, Cpu::Riscv32] {
+            compile(dir, cpu, &names).expect("compiled");
+            let built = link(dir, &names, 64).expect("linked");
+            assert_eq!(Vec::from_iter(built.addresses.into_keys()), [8, 16], "{cpu:?}");
+        }
     }
 }
