@@ -18,6 +18,7 @@ mod kubelet_api;
 mod lease;
 mod mirror;
 mod node;
+mod refusals;
 mod relay;
 mod replica;
 mod report;

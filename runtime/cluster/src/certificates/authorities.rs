@@ -19,13 +19,12 @@ use crate::backoff::pause;
 use crate::discovery::ca_hash;
 use crate::kubeconfig::parse_authorities;
 use crate::kubelet_api::tls::verify_client;
+use crate::refusals::Refusals;
 use crate::replica::json::text;
 use crate::{Backoff, Client, Credentials, WatchEvent, Watcher};
 
 /// The ConfigMaps of a namespace that only the cluster's administrators can change.
 const PATH: &str = "/api/v1/namespaces/kube-public/configmaps";
-/// Time after which a node that may not read the ConfigMap asks again on the same connection.
-const FORBIDDEN_DELAY: Duration = Duration::from_secs(3600);
 /// Time after the arrival of a CA for which the node tries to get a certificate from it, and the maximum interval.
 const RENEWAL_PERIOD: Duration = Duration::from_secs(30 * 86_400);
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -112,6 +111,7 @@ async fn follow(config: &JoinConfig, client: &Client, is_metered: bool) {
     let mut watcher = Watcher::new(client.clone(), PATH, "metadata.name=kube-root-ca.crt").metered(is_metered);
     let mut connections = client.connections();
     let mut backoff = Backoff::new(Duration::from_secs(10), MAX_RENEWAL_INTERVAL);
+    let mut refusals = Refusals::default();
     let mut published = Vec::new();
     let mut publisher = None;
     let mut retry = None;
@@ -124,12 +124,19 @@ async fn follow(config: &JoinConfig, client: &Client, is_metered: bool) {
         };
         let is_listed = matches!(event, Some(WatchEvent::Listed(_)));
         let object = match event {
-            Some(WatchEvent::Listed(mut objects)) => objects.pop(),
+            Some(WatchEvent::Listed(mut objects)) => {
+                refusals.record_success();
+                objects.pop()
+            }
             Some(WatchEvent::Applied(object)) => Some(object),
             Some(WatchEvent::Failed(error)) if error.is_forbidden() => {
-                log.info("the node cannot follow a rotation of the cluster's CA; apply the manifests in deploy/");
+                let delay = refusals.record(client);
+                if refusals.should_report() {
+                    log.info("the node cannot follow a rotation of the cluster's CA; apply the manifests in deploy/");
+                }
+
                 connections.mark_unchanged();
-                drop(idle(tokio::time::timeout(FORBIDDEN_DELAY, connections.changed())).await);
+                drop(idle(tokio::time::timeout(delay, connections.changed())).await);
                 continue;
             }
             Some(WatchEvent::Deleted(_) | WatchEvent::Failed(_)) => continue,

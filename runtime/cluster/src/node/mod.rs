@@ -4,6 +4,7 @@
 //! control plane has marked the node as unready, and the Node is created again whenever it is missing.
 
 mod extended;
+mod labels;
 pub(crate) mod object;
 pub(crate) mod reservation;
 mod system_update;
@@ -18,9 +19,10 @@ use husk_apiserver::{NODES, StorageError};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use self::labels::Labels;
 use self::reservation::Reservation;
 use crate::backoff::pause;
-use crate::replica::json::{fields, is_outdated, now, pick, uid_of};
+use crate::replica::json::{is_outdated, now, pick, uid_of};
 use crate::replica::{Context, log_failure, publish, sleep_until, store_error};
 use crate::report::pacing::{Pace, Pacer};
 use crate::{Backoff, Error, Patch, WatchEvent, Watcher, encode, jitter};
@@ -40,8 +42,7 @@ struct NodeLoop {
     /// The cluster's Node, if it exists. It is meaningless until `is_listed` is set.
     remote: Option<Value>,
     is_listed: bool,
-    /// The uid of the Node whose labels have been set. Administrators may change them afterwards.
-    labelled: String,
+    labels: Labels,
     reservation: Reservation,
     pacer: Pacer,
     backoff: Backoff,
@@ -56,7 +57,7 @@ pub(crate) async fn maintain(context: Arc<Context>) {
         context,
         remote: None,
         is_listed: false,
-        labelled: String::new(),
+        labels: Labels::default(),
         reservation: Reservation::default(),
         pacer: Pacer::default(),
         backoff: Backoff::default(),
@@ -163,9 +164,11 @@ impl NodeLoop {
             None => self.register(&desired).await?,
         };
         let wake = self.update_status(&desired, &remote).await?;
-        self.update_labels(&desired, &remote).await?;
+        if let Some(node) = self.labels.update(&context, &desired, &remote).await? {
+            self.set_remote(Some(&node));
+        }
         self.sync_system_update(&local).await?;
-        Ok(wake)
+        Ok(wake.into_iter().chain(self.labels.retry_at).min())
     }
 
     /// Passes the cluster's update request to the agent of a board, and reports the board's version and update status.
@@ -220,22 +223,5 @@ impl NodeLoop {
         self.heartbeat = next_heartbeat();
         self.set_remote(Some(&node));
         Ok(self.heartbeat)
-    }
-
-    /// Sets the configured labels on a Node that existed before, once per run of the agent.
-    async fn update_labels(&mut self, status: &Value, remote: &Value) -> Result<(), Error> {
-        let (context, labels) = (self.context.clone(), object::labels(&self.context.config, status));
-        if self.labelled != uid_of(remote)
-            && fields(&labels).any(|(key, value)| remote["metadata"]["labels"][key] != *value)
-        {
-            let patch = json!({"metadata": {"labels": labels}});
-            match context.client.patch(&path(&context.config.node_name), Patch::Merge, &patch).await {
-                Ok(node) => self.set_remote(Some(&node)),
-                Err(error) if error.is_transient() => return Err(error),
-                Err(error) => tracing::warn!(%error, "cannot set the Node's labels; correct --node-labels"),
-            }
-        }
-        self.labelled = uid_of(remote).to_owned();
-        Ok(())
     }
 }

@@ -19,11 +19,7 @@ use crate::schedule::DAY;
 const POINT_HEADER: [u8; 3] = [0x03, 0x42, 0x00];
 const POINT_BYTES: usize = 65;
 
-static ISSUER: LazyLock<CertifiedIssuer<'static, KeyPair>> = LazyLock::new(|| {
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate")
-});
+static ISSUER: LazyLock<CertifiedIssuer<'static, KeyPair>> = LazyLock::new(new_authority);
 
 /// The time at which every run starts, and at which TLS verifies certificates. Like kube-apiserver, the server answers
 /// an expired certificate with 401 and not with an alert.
@@ -56,6 +52,17 @@ pub(crate) static ACCEPTOR: LazyLock<TlsAcceptor> = LazyLock::new(|| {
     config.send_tls13_tickets = 0;
     Arc::new(config).into()
 });
+
+fn new_authority() -> CertifiedIssuer<'static, KeyPair> {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate")
+}
+
+/// Returns the cluster's CA and a new one, as they are published in the first step of a rotation.
+pub(crate) fn rotating_authorities() -> String {
+    pem("CERTIFICATE", ISSUER.der()) + &pem("CERTIFICATE", new_authority().der())
+}
 
 fn anonymous() -> Credentials {
     Credentials::new(Server::parse("https://127.0.0.1:1").expect("a URL"), vec![ISSUER.der().clone()])

@@ -22,6 +22,8 @@ pub(crate) struct Cluster {
     watches: Vec<(Key, WeakSender<Bytes>)>,
     /// The time of the lease's last renewal, or `None` while the node counts as unreachable.
     pub(crate) renewed: Option<u64>,
+    /// The number of requests that admission or a missing role has refused.
+    pub(crate) refusals: usize,
 }
 
 impl Cluster {

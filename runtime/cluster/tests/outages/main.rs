@@ -52,6 +52,27 @@ fn broken_server_behind_a_balancer_is_left() {
 }
 
 #[test]
+fn rotation_is_followed_after_a_starting_server_has_refused_requests() {
+    for seconds in [2, 30, 200] {
+        let schedule = Schedule { credential: Credential::Expiring, ..Schedule::new(0) };
+        assert!(play(schedule.fault(300..300 + seconds, Fault::Status(403)).change(300, Change::Compaction)));
+    }
+}
+
+#[test]
+fn node_without_the_role_asks_rarely_and_notices_it_after_a_restart_of_the_server() {
+    let schedule = Schedule { credential: Credential::Expiring, max_refusals: 18, ..Schedule::new(0) };
+    // The server still refuses the first request on the new connection.
+    let schedule = schedule.fault(0..3060, Fault::MissingRole).change(3000, Change::Address);
+    assert!(play(schedule));
+}
+
+#[test]
+fn labels_are_set_after_a_starting_server_has_refused_them() {
+    assert!(play(Schedule::new(0).fault(60..90, Fault::Admission).change(60, Change::Relabelled)));
+}
+
+#[test]
 #[ignore = "fires every timer of a month, which takes about a minute"]
 fn month_offline_without_clock_jumps() {
     let schedule = Schedule { credential: Credential::Expiring, skips_time: false, ..Schedule::new(0) };

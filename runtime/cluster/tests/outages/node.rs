@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use husk_apiserver::{Memory, NAMESPACES, NODES, NodeInfo, Objects, PODS, Registry, Shared};
+use husk_cluster::internal::follow_authorities;
 use husk_cluster::{CertificateManager, Client, JoinConfig, Membership, ReplicaConfig, Replicator};
 use husk_util::internal::Supervisor;
 use serde_json::{Value, json};
@@ -64,6 +65,8 @@ impl Node {
             Some((join, _)) => {
                 let manager = CertificateManager::new(join.clone());
                 let handles = (manager.client(), manager.membership());
+                let authorities = follow_authorities(join.clone(), manager.client(), self.config.metered);
+                self.tasks.spawn(self.supervisor.scope(authorities));
                 self.tasks.spawn(self.supervisor.scope(manager.run()));
                 handles
             }
@@ -74,6 +77,15 @@ impl Node {
         let endpoint = watch::channel(None).1;
         let replicator = Replicator::new(self.config.clone(), client, registry, endpoint, watch::Sender::default());
         self.tasks.spawn(self.supervisor.scope(replicator.run(membership)));
+    }
+
+    pub(crate) async fn restart_with_label(&mut self, key: &str, value: String) {
+        self.config.node_labels.insert(key.into(), value);
+        self.restart().await;
+    }
+
+    pub(crate) fn has_own_labels(&self, remote: &Value) -> bool {
+        self.config.node_labels.iter().all(|(key, value)| remote["metadata"]["labels"][key] == *value)
     }
 
     pub(crate) async fn set_address(&self, address: IpAddr) {
@@ -101,6 +113,11 @@ impl Node {
     pub(crate) fn free_disk(&self) {
         let (join, _) = self.files.as_ref().expect("stored credentials");
         TEMPORARY_FILES.iter().for_each(|name| fs::remove_dir(join.dir.join(name)).expect("removed"));
+    }
+
+    /// Returns the number of CAs on the disk.
+    pub(crate) fn stored_authorities(&self) -> Option<usize> {
+        Some(self.files.as_ref()?.0.credentials()?.authorities.len())
     }
 
     /// Returns the expiry of the certificate on the disk.

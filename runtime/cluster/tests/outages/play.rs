@@ -9,6 +9,7 @@ use husk_cluster::internal::simulate;
 use serde_json::{Value, json};
 use tokio::time::{advance, sleep};
 
+use crate::authority::rotating_authorities;
 use crate::cluster::name_of;
 use crate::network::BLOCKS_UPLINK;
 use crate::node::Node;
@@ -56,6 +57,24 @@ async fn run(schedule: Schedule) -> Result<(), String> {
         converge(&world, &node).await?;
         ensure(node.stored_expiry() > Some(world.date()), "the new certificate is not stored")?;
     }
+    if world.schedule.credential != Credential::Permanent {
+        start_rotation(&world, &node).await?;
+    }
+
+    let refusals = world.cluster().refusals;
+    ensure(refusals <= world.schedule.max_refusals, &format!("{refusals} requests were refused"))
+}
+
+/// Publishes a second CA, and waits until the node has stored it.
+async fn start_rotation(world: &World, node: &Node) -> Result<(), String> {
+    let metadata = json!({"namespace": "kube-public", "name": "kube-root-ca.crt"});
+    world.cluster().create("configmaps", json!({"metadata": metadata, "data": {"ca.crt": rotating_authorities()}}));
+
+    let deadline = world.now() + RECOVERY_SECONDS;
+    while node.stored_authorities() != Some(2) {
+        ensure(world.now() <= deadline, "the new CA is not stored")?;
+        sleep(Duration::from_secs(3)).await;
+    }
     Ok(())
 }
 
@@ -91,6 +110,7 @@ async fn apply(world: &World, node: &mut Node, change: Change) {
         }
         Change::ContainersRestarted => node.set_restart_counts(world.count(change)).await,
         Change::AgentRestarted => node.restart().await,
+        Change::Relabelled => node.restart_with_label("generation", world.count(change).to_string()).await,
     }
 }
 
@@ -140,6 +160,7 @@ async fn compare(world: &World, node: &Node) -> Result<(), String> {
     let remote = cluster.get("nodes", "edge").ok_or("the Node is missing")?;
     let lease = cluster.get("leases", "edge").ok_or("the lease is missing")?;
     ensure(is_ready(remote), "the Node is not ready")?;
+    ensure(node.has_own_labels(remote), "a label is outdated")?;
     ensure(remote["status"]["addresses"][0]["address"] == world.address().to_string(), "the address is outdated")?;
     ensure(lease["metadata"]["ownerReferences"][0]["uid"] == remote["metadata"]["uid"], "the lease has an old owner")?;
 

@@ -26,6 +26,10 @@ pub(crate) enum Fault {
     HangingRequests,
     /// The server rejects requests with this code.
     Status(u16),
+    /// The admission plugins are not ready, so writes get 403.
+    Admission,
+    /// The node lacks the role that lets it read the cluster's CAs.
+    MissingRole,
 }
 
 /// An event at one point in time.
@@ -43,6 +47,8 @@ pub(crate) enum Change {
     ConfigMapEdited,
     ContainersRestarted,
     AgentRestarted,
+    /// The agent restarts with another value of a label.
+    Relabelled,
 }
 
 /// The kind of the node's credentials.
@@ -63,6 +69,8 @@ pub(crate) struct Schedule {
     pub(crate) credential: Credential,
     /// Whether the clock jumps through the middle of outages that last for hours.
     pub(crate) skips_time: bool,
+    /// The number of refusals above which the node has asked too often.
+    pub(crate) max_refusals: usize,
     pub(crate) faults: Vec<(Range<u64>, Fault)>,
     pub(crate) changes: Vec<(u64, Change)>,
 }
@@ -76,6 +84,7 @@ impl Schedule {
             report_seconds: None,
             credential: Credential::Permanent,
             skips_time: true,
+            max_refusals: usize::MAX,
             faults: Vec::new(),
             changes: Vec::new(),
         }

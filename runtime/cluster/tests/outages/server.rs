@@ -61,12 +61,23 @@ async fn respond(world: &World, peer: Peer, request: Request<Incoming>) -> hyper
     if let Some((Fault::Status(code), _)) = world.faults().find(|(fault, _)| matches!(fault, Fault::Status(_))) {
         return Ok(status(code));
     }
+    if is_forbidden(world, &head.method, &head.uri) {
+        world.cluster().refusals += 1;
+        return Ok(status(403));
+    }
     if peer.expires.is_some_and(|expires| expires < world.date()) {
         return Ok(status(401));
     }
 
     world.cluster().monitor_node(world.now());
     Ok(handle(world, &head.method, &head.uri, serde_json::from_slice(&body).unwrap_or_default()))
+}
+
+fn is_forbidden(world: &World, method: &Method, uri: &Uri) -> bool {
+    match *method {
+        Method::GET => world.has(Fault::MissingRole) && uri.path().contains("/kube-public/"),
+        _ => world.has(Fault::Admission),
+    }
 }
 
 fn handle(world: &World, method: &Method, uri: &Uri, mut body: Value) -> Response {
