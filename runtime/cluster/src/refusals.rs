@@ -15,7 +15,7 @@ const MAX_DELAY: Duration = Duration::from_secs(3600);
 const NEW_CONNECTION_DELAY: Duration = Duration::from_secs(60);
 /// Time without a refusal after which a success resets the back-off. A role may allow a list, but not the watch after it.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
-/// Number of refusals in a row that are not reported. They take up to half a minute.
+/// Number of refusals in a row that are not reported. They take about half a minute.
 const TOLERATED: u32 = 4;
 
 /// The recent refusals of one request.
