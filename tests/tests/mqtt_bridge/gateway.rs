@@ -58,6 +58,13 @@ impl Gateway {
         let mut gateway = Self { site, broker: None, cloud: None, pod: String::new(), address: String::new() };
         gateway.start_broker("");
         gateway.cloud = Some(gateway.subscribe(BROKER, "cloud", "meters/#"));
+
+        // mosquitto_sub exits if its first connection fails, so a test must not stop the broker before then. The first of
+        // the two subscriptions only creates the session.
+        gateway.site.until("the subscriber is connected", |world| {
+            let log = fs::read_to_string(world.path("subscriptions")).ok()?;
+            (log.matches("cloud 1 meters/#").count() >= 2).then_some(())
+        });
         Some(gateway)
     }
 
@@ -92,7 +99,8 @@ impl Gateway {
     pub(crate) fn start_broker(&mut self, settings: &str) {
         let dir = self.site.path("").display().to_string();
         let config = format!(
-            "user root\nlog_dest none\nlistener 1883 {BROKER}\npassword_file {dir}/passwords\n\
+            "user root\nlog_dest file {dir}/subscriptions\nlog_type subscribe\n\
+             listener 1883 {BROKER}\npassword_file {dir}/passwords\n\
              persistence true\npersistence_location {dir}/\nmax_queued_messages 100000\n{settings}\n"
         );
         let path = self.site.path("mosquitto.conf");
