@@ -6,12 +6,16 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use crate::agent::{CommandOutput, TestAgent};
 use crate::subcommands::{SETTINGS, WEB};
 
 /// Number of attempts per command, because ages can change between the two runs.
 const ATTEMPTS: usize = 5;
+/// Maximum number of runs of `husk` beside one of kubectl, after a first attempt has failed.
+const MAX_SAMPLES: usize = 100;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 #[test]
 fn output_is_identical_to_kubectl() {
@@ -60,8 +64,19 @@ fn output_is_identical_to_kubectl() {
         let parts = |output: CommandOutput| (output.code, output.out, output.err);
         let mut last = None;
         let agree = (0..ATTEMPTS).any(|_| {
-            let (ours, theirs) = (parts(agent.husk(&arguments)), parts(kubectl.run(&arguments)));
-            let is_same = ours == theirs;
+            // On a busy machine, kubectl takes more than a second to start. Only a run beside it sees the same ages.
+            let mut ours = vec![parts(agent.husk(&arguments))];
+            let theirs = thread::scope(|scope| {
+                let running = scope.spawn(|| kubectl.run(&arguments));
+                while last.is_some() && !running.is_finished() && ours.len() < MAX_SAMPLES {
+                    ours.push(parts(agent.husk(&arguments)));
+                    thread::sleep(SAMPLE_INTERVAL);
+                }
+                parts(running.join().expect("kubectl runs"))
+            });
+
+            ours.dedup();
+            let is_same = ours.contains(&theirs);
             last = Some((ours, theirs));
             is_same
         });
