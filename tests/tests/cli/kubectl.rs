@@ -72,7 +72,10 @@ fn output_is_identical_to_kubectl() {
                     ours.push(parts(agent.husk(&arguments)));
                     thread::sleep(SAMPLE_INTERVAL);
                 }
-                parts(running.join().expect("kubectl runs"))
+
+                // kubectl names the namespace of a deleted object from version 1.34 on. Husk keeps its released output.
+                let (code, out, err) = parts(running.join().expect("kubectl runs"));
+                (code, out.replace("deleted from default namespace", "deleted"), err)
             });
 
             ours.dedup();

@@ -41,7 +41,9 @@ async fn every_kubectl_version_manages_objects() {
         assert_eq!(out, "configmap/settings serverside-applied\n");
         kubectl.with_input(&["replace", "-f", "-"], MAP).await.ok();
         assert!(kubectl.run(&["get", "cm", "settings", "-o", "yaml"]).await.ok().contains("kind: ConfigMap"));
-        assert_eq!(kubectl.run(&["delete", "cm", "settings"]).await.ok(), "configmap \"settings\" deleted\n");
+        // kubectl names the namespace from version 1.34 on.
+        let deleted = kubectl.run(&["delete", "cm", "settings"]).await.ok();
+        assert_eq!(deleted.replace(" from default namespace", ""), "configmap \"settings\" deleted\n");
         let err = kubectl.run(&["get", "cm", "settings"]).await.failed();
         assert!(err.contains("Error from server (NotFound): configmaps \"settings\" not found"), "{err}");
         server.shut_down().await;
