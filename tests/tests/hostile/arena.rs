@@ -206,6 +206,7 @@ fn outcome_matches(arena: &Arena, pod: &Value, expected: &Outcome) -> Option<boo
     let runs = !state["running"].is_null();
     match expected {
         Outcome::KeepsRunning if runs => Some(true),
+        Outcome::BecomesReady if runs => (status["containerStatuses"][0]["ready"] == true).then_some(true),
         Outcome::Writes(text) if runs => {
             let name = pod["metadata"]["name"].as_str()?;
             arena.world.container_log(name, "app-0")?.contains(text).then_some(true)

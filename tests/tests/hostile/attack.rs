@@ -47,6 +47,8 @@ pub(crate) enum Outcome {
     KeepsRunning,
     /// Keeps running after it has logged this text.
     Writes(&'static str),
+    /// Keeps running and passes its readiness probe.
+    BecomesReady,
     /// Enters `CrashLoopBackOff` after terminating with this reason and exit code.
     BacksOff(&'static str, i64),
     /// Has its pod evicted with a message that contains this text.
@@ -103,6 +105,10 @@ impl Attack {
 
     pub(crate) fn writes(self, text: &'static str) -> Self {
         Self { expected_outcome: Outcome::Writes(text), ..self }
+    }
+
+    pub(crate) fn becomes_ready(self) -> Self {
+        Self { expected_outcome: Outcome::BecomesReady, ..self }
     }
 
     pub(crate) fn backs_off(self, reason: &'static str, code: i64) -> Self {

@@ -52,10 +52,10 @@ fn guest_memory_is_limited() {
         Attack::new("a probe that exhausts its memory", guest(GREEDY_PROBE))
             .memory(8)
             .with(|spec| {
-                let probe = json!({"exec": {"command": ["take", "all"]}, "periodSeconds": 1});
+                let probe = json!({"exec": {"command": ["take", "all"]}, "periodSeconds": 1, "timeoutSeconds": 60});
                 spec["containers"][0]["readinessProbe"] = probe;
             })
-            .writes("up"),
+            .becomes_ready(),
     ]);
 }
 
@@ -67,11 +67,15 @@ const TOUCHES: &str = "(local i32)
 const GROW_64: &str = "(loop $more (br_if $more (i64.ne (memory.grow (i64.const 100)) (i64.const -1))))";
 const DATA: &str = r#"(data $d "0123456789abcdef")"#;
 const INIT: &str = "(memory.init $d (i32.const 65536) (i32.const 0) (i32.const 0)) (data.drop $d)";
-/// With an argument, allocates all available memory. Without one, logs `up` and sleeps.
+/// Without an argument, creates `/tmp/up` and sleeps. With one, it is a probe that allocates all available memory once,
+/// and succeeds afterwards. It waits for `/tmp/up`, because the main program needs memory from the same limit to start.
 const GREEDY_PROBE: &str = "(call $must (call $args_sizes_get (i32.const 0) (i32.const 4)))
     (if (i32.gt_u (i32.load (i32.const 0)) (i32.const 1)) (then
+        (call $must (call $path_filestat_get (i32.const 3) (i32.const 0) {tmp/up} (i32.const 128)))
+        (if (i32.eqz (call $path_filestat_get (i32.const 3) (i32.const 0) {tmp/taken} (i32.const 128))) (then (return)))
+        (call $must (call $path_create_directory (i32.const 3) {tmp/taken}))
         (loop $more (drop (memory.grow (i32.const 1))) (br $more))))
-    (call $say {up\n}) (call $sleep)";
+    (call $must (call $path_create_directory (i32.const 3) {tmp/up})) (call $sleep)";
 
 fn many_memories(count: u32) -> String {
     let grow = |n: u32| format!("(drop (memory.grow $m{n} (i32.const 10)))");
