@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use super::board::boards_dir;
 use crate::debian::{self, Deb, Request};
 use crate::run::{output, run, which};
+use crate::small::MERGE_SIMILAR;
 
 /// The Debian suite that musl is taken from.
 const MUSL_SUITE: &str = "trixie";
@@ -57,11 +58,7 @@ const CROSS: &[Cross] = &[
         flags: &[],
         // The Cortex-A53 of a Raspberry Pi 3 has this erratum, which no emulator shows.
         link_flags: &["-Clink-arg=--fix-cortex-a53-843419"],
-        final_flags: &[
-            "-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog",
-            // Merge functions that differ only in constants, such as the functions that they call.
-            "-Cllvm-args=-enable-global-merge-func",
-        ],
+        final_flags: &["-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog", MERGE_SIMILAR],
     },
     Cross {
         target: "riscv64gc-unknown-linux-musl",
@@ -85,7 +82,7 @@ const CROSS: &[Cross] = &[
         gcc: "x86_64-linux-gnu-gcc",
         flags: &[],
         link_flags: &[],
-        final_flags: &[],
+        final_flags: &[MERGE_SIMILAR],
     },
     Cross {
         target: "x86_64-unknown-linux-gnu",
@@ -93,7 +90,7 @@ const CROSS: &[Cross] = &[
         gcc: "x86_64-linux-gnu-gcc",
         flags: &[],
         link_flags: &[],
-        final_flags: &[],
+        final_flags: &[MERGE_SIMILAR],
     },
 ];
 

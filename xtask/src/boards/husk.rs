@@ -119,7 +119,7 @@ impl Program {
         if is_shrunk {
             // Outlining everything would slow the interpreter of a 32-bit board down by 18 %.
             cargo.args((!board.target.starts_with("armv7")).then_some(small::OUTLINE_ALL));
-            cargo.args(small::FINAL_FLAGS).args(cross.final_flags);
+            cargo.args(small::final_flags(&board.target)).args(cross.final_flags);
         }
         let link_inputs = (is_shrunk && board.target.starts_with("riscv64")).then(|| build_dir.join("link.tar"));
         cargo.args(link_inputs.iter().map(|archive| format!("-Clink-arg=--reproduce={}", archive.display())));
