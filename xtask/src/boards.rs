@@ -9,7 +9,7 @@ mod card;
 mod contents;
 pub(crate) mod cross;
 mod data;
-pub(crate) mod disk;
+pub mod disk;
 mod dynamic;
 mod fat;
 mod husk;

@@ -53,7 +53,7 @@ that is an error.",
 pub(crate) const BUILT_IN: &str = include_str!("../../images/built-in.txt");
 
 /// Returns the output directory for the modules.
-pub(crate) fn dir() -> PathBuf {
+pub fn dir() -> PathBuf {
     target_dir().join("guests")
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn build_available() -> Result<()> {
 }
 
 /// Compiles the Rust guests for WASI that need no C compiler, and returns the names of their modules.
-pub(crate) fn build_all_rust() -> Result<Vec<String>> {
+pub fn build_all_rust() -> Result<Vec<String>> {
     fs::create_dir_all(dir())?;
     let mut modules = Vec::new();
     for (target, guests) in rust_guests(Compilers::Rust)?.iter().filter(|(target, _)| *target != BARE_WASM) {
@@ -110,7 +110,7 @@ pub(crate) fn build_all_rust() -> Result<Vec<String>> {
 }
 
 /// Compiles only the WASI preview 2 guests with these names.
-pub(crate) fn build_named(names: &[&str]) -> Result<()> {
+pub fn build_named(names: &[&str]) -> Result<()> {
     fs::create_dir_all(dir())?;
     let mut guests = rust_guests(Compilers::Rust)?.remove(WASIP2).unwrap_or_default();
     guests.retain(|guest| names.contains(&guest.name.as_str()));

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 const TESTED_BINARIES: &[&str] = &["husk", "husk-compiler", "demo-site", "local-cluster"];
 
 /// Returns the root of the workspace.
-pub(crate) fn root() -> PathBuf {
+pub fn root() -> PathBuf {
     // `cargo xtask` sets the variable at run time, so it is correct even if the repository has moved.
     let xtask =
         env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
@@ -20,7 +20,7 @@ pub(crate) fn root() -> PathBuf {
 }
 
 /// Returns this workspace's target directory.
-pub(crate) fn target_dir() -> PathBuf {
+pub fn target_dir() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), |dir| root().join(dir))
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn cache_dir() -> Result<PathBuf> {
 }
 
 /// Returns a command for the cargo that started this process.
-pub(crate) fn cargo() -> Command {
+pub fn cargo() -> Command {
     tool(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
 /// Builds with `--workspace`, because for a single package cargo would select other features for shared dependencies,
 /// including wasmtime, and compile them again. An example is included so that cargo selects the same features as for
 /// tests.
-pub(crate) fn build(binary: &str) -> Result<PathBuf> {
+pub fn build(binary: &str) -> Result<PathBuf> {
     run_quietly(cargo().args(["build", "--workspace", "--bin", binary, "--example", "clock"]))?;
     Ok(target_dir().join("debug").join(binary))
 }
@@ -72,13 +72,13 @@ pub(crate) fn build_for_long_run(package: &str, binary: &str) -> Result<PathBuf>
 }
 
 /// Searches `PATH` for a program.
-pub(crate) fn which(program: &str) -> Option<PathBuf> {
+pub fn which(program: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH")?;
     env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
 /// Runs a command to completion, inheriting the terminal.
-pub(crate) fn run(command: &mut Command) -> Result<()> {
+pub fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("could not start {}", program(command)))?;
     if !status.success() {
         bail!("`{}` failed ({status})", line(command));
@@ -87,7 +87,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 }
 
 /// Runs a command and returns its standard output.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
+pub fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("could not start {}", program(command)))?;
     if !output.status.success() {
         let message = String::from_utf8_lossy(&output.stderr);
@@ -97,7 +97,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Runs a cargo command and forwards its messages except `Finished`, so that an up-to-date build prints nothing.
-pub(crate) fn run_quietly(command: &mut Command) -> Result<()> {
+pub fn run_quietly(command: &mut Command) -> Result<()> {
     let colour = if std::io::stderr().is_terminal() { "always" } else { "never" };
     let mut child = command
         .env("CARGO_TERM_COLOR", colour)
@@ -120,7 +120,7 @@ pub(crate) fn run_quietly(command: &mut Command) -> Result<()> {
 }
 
 /// Formats a command line for messages.
-pub(crate) fn line(command: &Command) -> String {
+pub fn line(command: &Command) -> String {
     let arguments = command.get_args().map(|argument| argument.to_string_lossy().into_owned());
     std::iter::once(program(command)).chain(arguments).collect::<Vec<_>>().join(" ")
 }

@@ -138,7 +138,7 @@ fn venv_package() -> Option<&'static str> {
 }
 
 /// Installs etcd and the Kubernetes servers into the cache, unless they are available.
-pub(crate) fn control_plane() -> Result<()> {
+pub fn control_plane() -> Result<()> {
     conda::install("etcd", "etcd=3.4.16")?;
     conda::install("kube-apiserver", "kubernetes-server=1.34.3 kubernetes-client=1.34.3")
 }
@@ -172,7 +172,7 @@ pub(crate) fn optional(name: &str, installed: Result<()>) -> Result<()> {
 }
 
 /// Ensures that a compiler and standard library exist for each target.
-pub(crate) fn targets(targets: &[&str]) -> Result<()> {
+pub fn targets(targets: &[&str]) -> Result<()> {
     for source in Source::allowed()? {
         let missing = missing(targets)?;
         if missing.is_empty() {

@@ -1,7 +1,7 @@
 //! Selects the compiler for a target.
 //!
 //! Rustup's is used if it has the target. Otherwise the distribution's compiler is used, with a standard library that
-//! [`sysroot`] has built. The lookup has no side effects and takes a few milliseconds.
+//! `sysroot` has built. The lookup has no side effects and takes a few milliseconds.
 
 use std::env;
 use std::ffi::OsString;
@@ -15,9 +15,9 @@ use crate::run::{cargo, output};
 use crate::sysroot::{self, Compiler};
 
 /// Target for guests that are WASI components.
-pub(crate) const WASIP2: &str = "wasm32-wasip2";
+pub const WASIP2: &str = "wasm32-wasip2";
 /// Target for guests that are core modules.
-pub(crate) const WASIP1: &str = "wasm32-wasip1";
+pub const WASIP1: &str = "wasm32-wasip1";
 /// Target for microcontroller guests, which have only `core` and `alloc`.
 pub(crate) const BARE_WASM: &str = "wasm32v1-none";
 

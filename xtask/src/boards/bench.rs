@@ -18,7 +18,7 @@ use super::image::{self, Image};
 use super::machine::{self, Start};
 use super::peers::{self, Counts};
 use super::{Board, data};
-use crate::bench::compute::{programs, results};
+use crate::compute::{programs, results};
 use crate::guests;
 use crate::run::{build, cargo, run, run_quietly, target_dir};
 

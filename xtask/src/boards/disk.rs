@@ -20,7 +20,7 @@ use crate::run::run;
 const UUID: &str = "68757368-0000-4000-8000-626f61726473";
 
 /// Creates a file system in a byte range of an image, and fills it from the `content` directory.
-pub(crate) fn make(image: &Path, range: Range<u64>, content: Option<&Path>) -> Result<()> {
+pub fn make(image: &Path, range: Range<u64>, content: Option<&Path>) -> Result<()> {
     make_with(image, range, content, &[])
 }
 

@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::Tier;
 use crate::run::{cargo, run};
 use crate::sim::sim;
-use crate::{bench, boards, fuzz, guests};
+use crate::{boards, compute, fuzz, guests};
 
 pub(super) fn simulate(tier: Tier) -> Result<()> {
     let steps = if tier == Tier::All { "10000000" } else { "1000000" };
@@ -18,7 +18,7 @@ pub(super) fn simulate(tier: Tier) -> Result<()> {
 pub(super) fn format() -> Result<()> {
     run(cargo().args(["fmt", "--all", "--check"]))?;
     run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(fuzz::manifest()))?;
-    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(bench::compute::programs::manifest()))?;
+    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(compute::programs::manifest()))?;
     run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(boards::mcu::manifest()))?;
     run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(guests_manifest()))
 }
@@ -26,7 +26,7 @@ pub(super) fn format() -> Result<()> {
 pub(super) fn clippy(tier: Tier) -> Result<()> {
     run(workspace("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
     run(native_guests("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
-    if tier == Tier::All { bench::compute::programs::lint() } else { Ok(()) }
+    if tier == Tier::All { compute::programs::lint() } else { Ok(()) }
 }
 
 pub(super) fn docs() -> Result<()> {

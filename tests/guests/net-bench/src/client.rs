@@ -1,4 +1,4 @@
-//! The protocol and the client. xtask includes this file, so that native and guest clients run the same code.
+//! The protocol and the client. The benchmarks include it, so that native and guest clients run the same code.
 //!
 //! A request is any number of zero bytes followed by [`ACKNOWLEDGE`] or [`SEND_BLOCK`]. The client waits for the
 //! response before it sends the next request.

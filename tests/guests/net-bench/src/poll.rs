@@ -1,4 +1,4 @@
-//! A periodic loop that measures its own jitter. xtask includes this file, so that native and guest code are the same.
+//! A periodic loop that measures its own jitter. The benchmarks include it, so that native and guest code are the same.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};

@@ -6,20 +6,20 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use serde_json::json;
+use xtask::guests;
+use xtask::run::output;
 
 use super::{
     ROUNDS, ServerProcess, find_tool, free_address, http_server_pod, median, median_ratio, print_header, start_agent,
     start_pod,
 };
-use crate::bench::tools::wasmtime;
-use crate::guests;
-use crate::run::output;
+use crate::tools::wasmtime;
 
 /// Numbers of requests that one instance handles. The first is the default of both servers.
 const REQUESTS_PER_INSTANCE: [u32; 2] = [1, 128];
 
 /// Runs the benchmark and prints its table.
-pub(in crate::bench) fn measure(husk: &Path) -> Result<()> {
+pub(crate) fn measure(husk: &Path) -> Result<()> {
     let Some(wrk) = find_tool("wrk", "apt-get install wrk") else { return Ok(()) };
     let wasmtime = wasmtime()?;
     let version = output(Command::new(&wasmtime).arg("--version"))?;

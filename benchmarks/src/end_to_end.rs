@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use xtask::run::{line as line_of, output, target_dir, which};
 
 use super::sample::Sample;
 use super::tools::{oci_bundle, wasmtime};
-use crate::run::{line as line_of, output, target_dir, which};
 
 /// Number of containers that run in sequence in the container lifecycle benchmark.
 const SEQUENTIAL_CONTAINERS: usize = 100;

@@ -7,8 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
-
-use crate::run::target_dir;
+use xtask::run::target_dir;
 
 /// Runs the benchmark and prints the results.
 pub(super) fn measure(husk: &Path) -> Result<()> {

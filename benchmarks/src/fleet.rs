@@ -5,9 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use pico_args::Arguments;
-
-use crate::run::{build, root, run};
-use crate::setup;
+use xtask::run::{build, root, run};
+use xtask::setup;
 
 /// The extent of the two parts. Zero skips a part.
 pub(super) struct Settings {

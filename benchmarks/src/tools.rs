@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use serde_json::json;
-
-use crate::run::{cargo, run, target_dir, which};
+use xtask::run::{cargo, run, target_dir, which};
 
 /// Returns the wasmtime CLI from the `PATH`, or else installs the major version that Husk uses from crates.io.
 pub(super) fn wasmtime() -> Result<PathBuf> {

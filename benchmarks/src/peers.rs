@@ -10,13 +10,13 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use xtask::run::{line, output, target_dir, which};
 
 use super::pod_watch::Seen;
 use super::running_agent::{PODS, pod};
 use super::sample::Sample;
 use super::scale::{in_parallel, names, timed, warm_agent};
 use super::tools::{oci_bundle, wasmtime};
-use crate::run::{line, output, target_dir, which};
 
 /// Number of instances that are started one at a time.
 const SINGLE_STARTS: usize = 21;

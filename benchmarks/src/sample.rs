@@ -5,8 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-
-use crate::run::line;
+use xtask::run::line;
 
 /// The measured durations of one command.
 pub(super) struct Sample {

@@ -1,6 +1,6 @@
 //! The jitter of a periodic poll in a guest and in a native thread, on an idle node and beside busy pods.
 
-#[path = "../../../tests/guests/net-bench/src/poll.rs"]
+#[path = "../../tests/guests/net-bench/src/poll.rs"]
 mod poll;
 
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use serde_json::json;
+use xtask::run::target_dir;
 
 use self::peers::{Cloud, Publisher, free_port, mosquitto};
 use super::running_agent::{BenchAgent, PODS, pod};
 use super::wear::LoopDisk;
-use crate::run::target_dir;
 
 /// Time for which the publisher sends as fast as it can.
 const LOAD_TIME: Duration = Duration::from_secs(2);

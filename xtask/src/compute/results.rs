@@ -21,14 +21,15 @@ const HELD_OUT: [&str; 12] = [
 
 /// The checksum and the time of one program.
 #[derive(Clone)]
-pub(crate) struct Timing {
+pub struct Timing {
     name: String,
     checksum: String,
-    pub(super) nanoseconds: f64,
+    /// The run time that the program has reported.
+    pub nanoseconds: f64,
 }
 
 /// Parses several outputs of the same programs, and fails unless their checksums agree.
-pub(crate) fn parse_all(outputs: &[String]) -> Result<Vec<Vec<Timing>>> {
+pub fn parse_all(outputs: &[String]) -> Result<Vec<Vec<Timing>>> {
     let timings = outputs.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
     let results = |timings: &[Timing]| timings.iter().map(|it| it.checksum.clone()).collect::<Vec<_>>();
     ensure!(timings.iter().all(|it| results(it) == results(&timings[0])), "the results differ: {outputs:?}");
@@ -47,7 +48,7 @@ fn parse(text: &str) -> Result<Vec<Timing>> {
 }
 
 /// Prints each later column relative to the first.
-pub(crate) fn print_ratios(titles: &[&str], columns: &[Vec<Timing>]) {
+pub fn print_ratios(titles: &[&str], columns: &[Vec<Timing>]) {
     let (held_out, others): (Vec<_>, Vec<_>) =
         (0..columns[0].len()).partition(|row| HELD_OUT.contains(&&*columns[0][*row].name));
     print_table("Program for tuning", titles, columns, &others);

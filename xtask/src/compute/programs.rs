@@ -15,10 +15,13 @@ use crate::{packages, setup};
 const C_FLAGS: [&str; 4] = ["-O2", "-Wall", "-Wextra", "-Werror"];
 
 /// The programs of one language.
-pub(crate) struct Suite {
-    pub(crate) language: &'static str,
-    pub(crate) module: PathBuf,
-    pub(super) native: PathBuf,
+pub struct Suite {
+    /// The name of the language, in lower case.
+    pub language: &'static str,
+    /// The programs as a Wasm module.
+    pub module: PathBuf,
+    /// The programs as an executable for this machine.
+    pub native: PathBuf,
 }
 
 impl Suite {
@@ -50,7 +53,7 @@ pub(crate) fn lint() -> Result<()> {
 }
 
 /// Builds the programs, starting with those in Rust.
-pub(crate) fn build() -> Result<Vec<Suite>> {
+pub fn build() -> Result<Vec<Suite>> {
     fs::create_dir_all(build_dir())?;
     setup::clang()?;
     setup::cxx()?;
@@ -106,6 +109,7 @@ fn sources() -> PathBuf {
     root().join("tests/compute")
 }
 
-pub(super) fn build_dir() -> PathBuf {
+/// Returns the directory of the compiled programs.
+pub fn build_dir() -> PathBuf {
     target_dir().join("compute")
 }

@@ -10,10 +10,10 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use xtask::disk;
+use xtask::run::run_quietly;
 
 use super::running_agent::{BenchAgent, PODS};
-use crate::boards::disk;
-use crate::run::run_quietly;
 
 const DISK_BYTES: u64 = 512 << 20;
 const WAITING_PODS: usize = 1000;

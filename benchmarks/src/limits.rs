@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use xtask::run::run;
 
 use super::running_agent::{BenchAgent, PODS, pod};
 use super::sample::Sample;
-use crate::run::run;
 
 /// Number of times that each request is sent.
 const REQUESTS: usize = 100;

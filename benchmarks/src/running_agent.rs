@@ -10,8 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
-
-use crate::run::target_dir;
+use xtask::run::target_dir;
 
 /// API path of the pods in the namespace that the benchmarks use.
 pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";

@@ -14,11 +14,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use xtask::run::run_quietly;
 
 use super::client::{ACKNOWLEDGE, BLOCK_CHUNKS, CHUNK, SEND_BLOCK};
 use super::tcp::Route;
 use super::{PORT, limited_pod, median, median_ratio, print_header, start_agent, start_pod};
-use crate::run::run_quietly;
 
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 const DEVICE: &str = "long";
@@ -30,7 +30,7 @@ const TESTS: [&str; 2] = ["upload", "download"];
 const MEMORY_LIMITS: [&str; 2] = ["64Mi", "8Mi"];
 
 /// Runs the benchmark and prints its table.
-pub(in crate::bench) fn measure(husk: &Path) -> Result<()> {
+pub(crate) fn measure(husk: &Path) -> Result<()> {
     let isolated = || {
         // SAFETY: the call takes no pointers. It affects this thread, and the threads and processes that it starts.
         check(unsafe { libc::unshare(libc::CLONE_NEWNET) })

@@ -1,6 +1,6 @@
 //! Benchmarks pod networking. All traffic stays on the loopback interface or in a network namespace.
 
-#[path = "../../../tests/guests/net-bench/src/client.rs"]
+#[path = "../../tests/guests/net-bench/src/client.rs"]
 mod client;
 pub(super) mod http;
 mod idle;
@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use xtask::run::{line, target_dir, which};
 
 use super::running_agent::{BenchAgent, PODS, pod};
-use crate::run::{line, target_dir, which};
 
 /// Number of times that each side of a comparison is measured. The sides alternate.
 const ROUNDS: usize = 5;

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use husk_prerequisites::find_program;
-
-use crate::run::run_quietly;
+use xtask::run::run_quietly;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const PAYLOAD: [u8; 100] = [b'x'; 100];

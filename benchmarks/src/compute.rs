@@ -1,8 +1,5 @@
 //! Benchmarks compiled programs in Husk's pods, under `wasmtime run` and as native code.
 
-pub(crate) mod programs;
-pub(crate) mod results;
-
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -10,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use xtask::compute::programs::{self, Suite, build_dir};
+use xtask::compute::results::{Timing, parse_all, print_ratios};
+use xtask::run::output;
 
-use self::programs::{Suite, build_dir};
-use self::results::{Timing, parse_all, print_ratios};
 use super::running_agent::{BenchAgent, PODS, pod};
 use super::sample::Sample;
 use super::tools::wasmtime;
-use crate::run::output;
 
 /// Husk's modes: the column's title, the field under `husk` that selects it, its value, and the flags of `husk compile`.
 const MODES: [(&str, &str, &str, [&str; 2]); 3] = [
