@@ -1,5 +1,5 @@
 // Uses the status page of an emulated board after an update, a rollback, a crash and a power cut, which
-// tests/tests/boards/unattended.rs causes.
+// tests/system/tests/boards/unattended.rs causes.
 
 import { DESKTOP, PHONE, expectText, openPage, origin, screenshot, settings, withBrowser } from "./session.js";
 

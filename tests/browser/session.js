@@ -1,4 +1,4 @@
-// Controls Chromium for the tests in this directory. tests/tests/browser/chromium.rs passes the settings as JSON.
+// Controls Chromium for the tests in this directory. tests/support/src/chromium.rs passes the settings as JSON.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-// Uses the status page of a running agent, which tests/tests/browser/main.rs starts.
+// Uses the status page of a running agent, which tests/system/tests/browser/mod.rs starts.
 //
 // The kubeconfig has the role `view`. The script creates its pods through `settings.plainUrl`, which needs no token. It
 // takes the screenshots when the node has `settings.samples` usage samples.

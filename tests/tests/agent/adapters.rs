@@ -6,11 +6,11 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
+use husk_test_support::world::{World, restarts, sleeper};
 use serde_json::{Value, json};
 
-use crate::devices::terminal;
-use crate::static_pods::write_manifest;
-use crate::world::{World, restarts, sleeper};
+use crate::agent::devices::terminal;
+use crate::agent::static_pods::write_manifest;
 
 const BUS: &str = "serial.husk.dev/bus";
 
@@ -195,7 +195,7 @@ fn port_of_idle_guest_is_closed_and_reopened() {
 #[test]
 fn usb_selector_follows_its_adapter() {
     const SCRIPT: &str = "ip link set lo up && mount --bind \"$CLASS\" /sys/class/tty && exec \"$0\" \"$@\"";
-    let Some(mut world) = World::isolated(crate::world::LOOPBACK_ONLY) else { return };
+    let Some(mut world) = World::isolated(husk_test_support::world::LOOPBACK_ONLY) else { return };
     world.wrapper = &["unshare", "--map-root-user", "--net", "--mount", "sh", "-c", SCRIPT];
     world.environment.push(("CLASS", world.path("class")));
     fs::create_dir(world.path("class")).expect("a directory");

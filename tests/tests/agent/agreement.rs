@@ -2,11 +2,11 @@
 
 use std::fs;
 
+use husk_test_support::husk::{root, run_text, start};
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-use crate::husk::{root, run_text, start};
-use crate::static_pods::write_manifest;
-use crate::world::{World, shell};
+use crate::agent::static_pods::write_manifest;
 
 /// Returns a Pod that exits at once and has the additional `fields` in its spec.
 fn pod(name: &str, fields: &Value) -> Value {

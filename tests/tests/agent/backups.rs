@@ -6,11 +6,11 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use husk_test_support::world::World;
 use serde_json::json;
 
-use crate::ext4::Disk;
-use crate::workload::{MAPS, assert_objects, assert_running, claim_dir, path, populate, runs};
-use crate::world::World;
+use crate::agent::ext4::Disk;
+use crate::agent::workload::{MAPS, assert_objects, assert_running, claim_dir, path, populate, runs};
 
 /// Runs a command that must fail, and returns its standard error.
 fn refusal(world: &World, arguments: &[&str]) -> String {
@@ -121,7 +121,7 @@ fn full_disk_allows_a_backup_and_refuses_a_restore() {
 
 #[test]
 fn remote_backups_need_an_administrator() {
-    let Some((world, _)) = crate::tokens::start() else { return };
+    let Some((world, _)) = crate::agent::tokens::start() else { return };
     let rules = json!([{"verbs": ["*"], "nonResourceURLs": ["*"]}]);
     let role = json!({"metadata": {"name": "urls"}, "rules": rules});
     world.send("POST", "/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).ok();

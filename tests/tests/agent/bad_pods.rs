@@ -1,10 +1,10 @@
 //! Pods that cannot run and files that are not manifests. Each failure is reported in the right place, and other pods
 //! still run.
 
+use husk_test_support::world::{World, shell};
 use serde_json::json;
 
-use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{World, shell};
+use crate::agent::static_pods::{MANIFEST, write_manifest};
 
 #[test]
 fn invalid_module_affects_only_its_pod() {

@@ -4,10 +4,9 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use husk_test_support::husk::{BAD_INPUT, FAILED, command};
+use husk_test_support::world::{PODS, World, shell};
 use serde_json::json;
-
-use crate::husk::{BAD_INPUT, FAILED, command};
-use crate::world::{PODS, World, shell};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const GIGABYTE: u64 = 1 << 30;
@@ -98,8 +97,9 @@ fn names_cannot_traverse_paths() {
         for (method, body) in [("GET", None), ("DELETE", None), ("PUT", Some(())), ("PATCH", Some(()))] {
             let body = body.map(|()| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}}));
             let path = format!("{CONFIG_MAPS}/{path}");
-            let response = crate::client::send_request(&world.path("husk.sock"), method, &path, body.as_ref())
-                .expect("a response");
+            let response =
+                husk_test_support::client::send_request(&world.path("husk.sock"), method, &path, body.as_ref())
+                    .expect("a response");
             assert!((400..500).contains(&response.code), "{method} {path}: {response:?}");
         }
     }

@@ -4,10 +4,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use husk_test_support::husk::command;
+use husk_test_support::world::{World, is_ready, sleeper};
 use serde_json::{Value, json};
-
-use crate::husk::command;
-use crate::world::{World, is_ready, sleeper};
 
 /// Creates a signing key and a node that trusts it. `more` is appended to the `husk` section of the configuration.
 fn world_with_trusted_key(more: &str) -> World {

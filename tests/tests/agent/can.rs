@@ -1,8 +1,7 @@
 //! The configuration of CAN buses and of input pins. The board tests exchange frames, which needs a kernel with CAN.
 
+use husk_test_support::world::World;
 use serde_json::json;
-
-use crate::world::World;
 
 fn world_with(devices: &str) -> World {
     let mut world = World::without_agent(&[]);

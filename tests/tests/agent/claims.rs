@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-use crate::static_pods::write_manifest;
-use crate::world::{World, shell};
+use crate::agent::static_pods::write_manifest;
 
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 const DATA: &str = "/api/v1/namespaces/default/persistentvolumeclaims/data";
@@ -262,7 +262,7 @@ fn pod_is_unschedulable_until_its_claim_is_usable() {
 
 #[test]
 fn husk_run_rejects_claim_larger_than_disk() {
-    let ended = crate::husk::run_text(&manifest(&user("true")).replace("8Ki", "1Ei"), &[]);
+    let ended = husk_test_support::husk::run_text(&manifest(&user("true")).replace("8Ki", "1Ei"), &[]);
     assert_eq!(ended.code, Some(2), "{}", ended.stderr);
     assert!(ended.stderr.contains("requests 1Ei, but the disk"), "{}", ended.stderr);
 }

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use husk_test_support::world::{World, restarts, shell, shell_with_trap};
 use serde_json::{Value, json};
 
-use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{World, restarts, shell, shell_with_trap};
+use crate::agent::static_pods::{MANIFEST, write_manifest};
 
 /// Length of a day in seconds, the unit of all clock offsets here.
 const DAY: i64 = 86_400;

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
+use husk_test_support::world::{World, shell, sleeper};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell, sleeper};
 
 /// Returns the content and inode of each cache file. A recompiled module has a different inode.
 fn cache_files(world: &World) -> BTreeMap<String, (Vec<u8>, u64)> {

@@ -1,8 +1,7 @@
 //! Effects of the configuration file, and when they apply.
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -58,7 +57,7 @@ fn gates_apply_to_api_static_pods_and_apply() {
     let file = world.path("sent.json");
     std::fs::write(&file, pod_object("sent", &spec).to_string()).expect("written");
     let socket = world.path("husk.sock").display().to_string();
-    let applied = crate::husk::output(&["apply", "--socket", &socket, "-f", &file.display().to_string()]);
+    let applied = husk_test_support::husk::output(&["apply", "--socket", &socket, "-f", &file.display().to_string()]);
     assert!(applied.status.success(), "{applied:?}");
     world.wait_until_running("sent");
 }

@@ -5,11 +5,11 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::Path;
 
 use husk_prerequisites::{MOUNT_NAMESPACE, ROOT};
+use husk_test_support::registry::{Image, Registry};
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-use crate::pulls::{insecure, pod_with_image};
-use crate::registry::{Image, Registry};
-use crate::world::{World, shell};
+use crate::agent::pulls::{insecure, pod_with_image};
 
 fn with_host_path(script: &str, path: &Path) -> Value {
     let mut spec = shell(&format!("{script}; sleep 100000"));

@@ -1,9 +1,8 @@
 //! State that survives SIGKILL and SIGTERM of the agent.
 
+use husk_test_support::husk::output;
+use husk_test_support::world::{PODS, World, is_ready, restarts, shell, shell_with_trap};
 use serde_json::json;
-
-use crate::husk::output;
-use crate::world::{PODS, World, is_ready, restarts, shell, shell_with_trap};
 
 // spec: TERM-11, STATE-04, NODE-04
 #[test]

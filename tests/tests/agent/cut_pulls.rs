@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use husk_test_support::registry::{Fault, FaultyRegistry, Image, digest};
+use husk_test_support::world::World;
 use serde_json::Value;
 
-use crate::pulls::{combined_output, image, insecure, pod_with_image, waiting_message};
-use crate::registry::{Fault, FaultyRegistry, Image, digest};
-use crate::world::World;
+use crate::agent::pulls::{combined_output, image, insecure, pod_with_image, waiting_message};
 
 /// Size in bytes of a layer that is downloaded in several parts.
 const BIG_LAYER_BYTES: u32 = 3 << 20;

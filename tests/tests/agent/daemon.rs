@@ -1,8 +1,7 @@
 //! Pods created through the API, from creation to deletion.
 
+use husk_test_support::world::{World, shell};
 use serde_json::json;
-
-use crate::world::{World, shell};
 
 #[test]
 fn pod_lifecycle_shows_in_logs_events_and_metrics() {
@@ -82,7 +81,7 @@ fn invalid_configurations_are_rejected_with_a_remedy() {
         ("husk: {listen: '0.0.0.0:80'}\n", "not a loopback address"),
     ] {
         std::fs::write(&file, text).expect("written");
-        let output = crate::husk::output(&["agent", "--config", &file.display().to_string()]);
+        let output = husk_test_support::husk::output(&["agent", "--config", &file.display().to_string()]);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{stderr}");
         assert!(stderr.contains("config.yaml") && stderr.contains(expected), "{stderr}");

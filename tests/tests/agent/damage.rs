@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use husk_store::{Boot, Options, Store, Urgency};
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-use crate::ext4::Disk;
-use crate::static_pods::write_manifest;
-use crate::workload::{MAPS, assert_objects, assert_running, populate, runs};
-use crate::world::{World, shell};
+use crate::agent::ext4::Disk;
+use crate::agent::static_pods::write_manifest;
+use crate::agent::workload::{MAPS, assert_objects, assert_running, populate, runs};
 
 const NODE: &str = "/api/v1/nodes/edge-7";
 /// The files that are restored even if they are missing.

@@ -1,8 +1,7 @@
 //! Ephemeral containers that inspect a target container (EPH-04).
 
+use husk_test_support::world::{PODS, World};
 use serde_json::{Value, json};
-
-use crate::world::{PODS, World};
 
 /// Waits until a container has logged this line.
 fn wait_for_line(world: &mut World, container: &str, line: &str) {

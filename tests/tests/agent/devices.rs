@@ -6,11 +6,11 @@ use std::io::{Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, FromRawFd as _};
 use std::path::PathBuf;
 
+use husk_test_support::husk::share_code_cache;
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-use crate::husk::share_code_cache;
-use crate::static_pods::write_manifest;
-use crate::world::{World, shell};
+use crate::agent::static_pods::write_manifest;
 
 const FAN: &str = "pwm.husk.dev/fan";
 /// Duty cycle of the fan in its safe state, in nanoseconds per 1 ms period.
@@ -328,14 +328,14 @@ fn restarted_container_regains_its_peripheral() {
     let mut spec = pod(vec![tool("app", &[FAN], &["names", "pwm", "fan", "75", "exit", "1"])]);
     spec["restartPolicy"] = "OnFailure".into();
     world.create("web", &spec);
-    let pod = world.pod_until("web", |pod| crate::world::restarts(pod) >= 2);
+    let pod = world.pod_until("web", |pod| husk_test_support::world::restarts(pod) >= 2);
     let last = &pod["status"]["containerStatuses"][0]["lastState"]["terminated"];
     assert_eq!((&last["exitCode"], &last["reason"]), (&json!(1), &json!("Error")));
     // The same holds after an agent crash.
     world.kill();
     world.start();
-    let restarts = world.pod("web").map_or(0, |pod| crate::world::restarts(&pod));
-    world.pod_until("web", |pod| crate::world::restarts(pod) > restarts);
+    let restarts = world.pod("web").map_or(0, |pod| husk_test_support::world::restarts(&pod));
+    world.pod_until("web", |pod| husk_test_support::world::restarts(pod) > restarts);
 }
 
 // spec: RES-14
@@ -470,14 +470,14 @@ fn run_rejects_unknown_peripheral_immediately() {
         file.display().to_string()
     };
     let config = world.path("config.yaml").display().to_string();
-    let run = |file: &str, more: &[&str]| crate::husk::output(&[&["run", file], more].concat());
+    let run = |file: &str, more: &[&str]| husk_test_support::husk::output(&[&["run", file], more].concat());
     let file = manifest("gpio.husk.dev/relay-1", &["names"]);
     for (more, names) in
         [(&[][..], "names none"), (&["--config", &config], "names adc.husk.dev/light, pwm.husk.dev/fan")]
     {
         let refused = run(&file, more);
         let output = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert_eq!(refused.status.code(), Some(crate::husk::BAD_INPUT), "{output}");
+        assert_eq!(refused.status.code(), Some(husk_test_support::husk::BAD_INPUT), "{output}");
         assert!(output.contains("spec.containers[0].resources.limits[gpio.husk.dev/relay-1]"), "{output}");
         assert!(output.contains(names), "{output}");
     }

@@ -5,10 +5,9 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::world::{World, restarts, shell};
 use serde_json::{Value, json};
-
-use crate::namespace::is_isolated;
-use crate::world::{World, restarts, shell};
 
 /// The text that is part of every credential in the tests.
 const MARKER: &str = "s3cr3t";

@@ -1,8 +1,7 @@
 //! Failures of the disk that backs a volume (PHASE-10).
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell};
 
 /// Returns the spec of a pod with `restartPolicy: Always` that mounts a host directory.
 fn with_host_path(directory: &std::path::Path) -> Value {

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use husk_test_support::husk::command;
+use husk_test_support::world::{World, restarts, shell, shell_with_trap, sleeper};
 use serde_json::{Value, json};
 
-use crate::husk::command;
-use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{World, restarts, shell, shell_with_trap, sleeper};
+use crate::agent::static_pods::{MANIFEST, write_manifest};
 
 /// Configuration with a threshold that is always exceeded, so the node is under memory pressure.
 const MEMORY_PRESSURE: &str = "evictionHard: {memory.available: 99.9%}\nevictionPressureTransitionPeriod: 1s\n";

@@ -4,10 +4,9 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use husk_test_support::husk::{container, example, share_code_cache};
+use husk_test_support::world::{World, is_ready};
 use serde_json::{Value, json};
-
-use crate::husk::{container, example, share_code_cache};
-use crate::world::{World, is_ready};
 
 /// The name of the only example that is not a pod.
 const JOB: &str = "log-shipper";
@@ -79,7 +78,7 @@ fn assert_documented_behavior(world: &mut World, suffix: &str) {
     let name = |pod: &str| format!("{pod}{suffix}");
     let phase = |pod: &Value| pod["status"]["phase"].clone();
     let pods = world.until("all pods exist", |world| {
-        let list = world.get(crate::world::PODS)?.ok()["items"].as_array().cloned()?;
+        let list = world.get(husk_test_support::world::PODS)?.ok()["items"].as_array().cloned()?;
         let mut names: Vec<_> =
             list.iter().map(|pod| pod["metadata"]["name"].as_str().expect("a name").to_owned()).collect();
         names.retain(|name| !name.starts_with(JOB));

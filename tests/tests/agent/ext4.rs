@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::world::World;
+use husk_test_support::world::World;
 
 /// An ext4 file system on a loop device, mounted at the data directory.
 pub(crate) struct Disk {

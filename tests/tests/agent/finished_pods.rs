@@ -1,8 +1,7 @@
 //! The guarantees that workload controllers need: a pod's outcome lasts as long as its object.
 
+use husk_test_support::world::{PODS, World, restarts, shell};
 use serde_json::{Value, json};
-
-use crate::world::{PODS, World, restarts, shell};
 
 const EXIT_ON_TERM: &str = "trap 'exit 3' TERM; echo ready; while true; do sleep 0.1; done";
 

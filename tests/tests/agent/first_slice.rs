@@ -1,8 +1,7 @@
 //! A container runs its first commands before the next container starts and before it gets a stop signal.
 
+use husk_test_support::world::{PODS, World, shell, shell_with_trap};
 use serde_json::json;
-
-use crate::world::{PODS, World, shell, shell_with_trap};
 
 // spec: SIDE-01
 #[test]

@@ -1,9 +1,8 @@
 //! Precedence of flags, environment variables and the configuration file, and the log format.
 
+use husk_test_support::husk::command;
+use husk_test_support::world::{World, shell};
 use serde_json::Value;
-
-use crate::husk::command;
-use crate::world::{World, shell};
 
 #[test]
 fn json_log_has_only_json_lines() {
@@ -53,7 +52,7 @@ fn flags_override_environment_which_overrides_file() {
     };
     // All settings come from the file, which `HUSK_CONFIG` names.
     world.configure(&config(&format!(", socket: {}", socket.display())));
-    std::fs::write(pods.join("beacon.yaml"), crate::static_pods::MANIFEST).expect("written");
+    std::fs::write(pods.join("beacon.yaml"), crate::agent::static_pods::MANIFEST).expect("written");
     start_agent(&mut world, &[], &[]);
     assert_eq!(nodes(&world), ["\"of-the-file\""]);
     assert!(data_from_file.join("state.redb").exists());

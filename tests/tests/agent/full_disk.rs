@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use husk_test_support::world::{PODS, World, is_ready, restarts, shell, sleeper};
 use serde_json::{Value, json};
 
-use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{PODS, World, is_ready, restarts, shell, sleeper};
+use crate::agent::static_pods::{MANIFEST, write_manifest};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 

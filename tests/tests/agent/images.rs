@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::process::Output;
 
+use husk_test_support::husk::command;
+use husk_test_support::world::{World, sleeper};
 use serde_json::{Value, json};
-
-use crate::husk::command;
-use crate::world::{World, sleeper};
 
 fn image(world: &World, args: &[&str]) -> Output {
     let mut command = command();

@@ -4,10 +4,10 @@ use std::process::Output;
 use std::time::{Duration, SystemTime};
 
 use husk_control_plane::{Authority, ControlPlane, Link, Options, free_port, wait_for};
+use husk_test_support::world::{World, restarts, shell};
 use serde_json::json;
 
-use crate::clocks::clock_library;
-use crate::world::{World, restarts, shell};
+use crate::agent::clocks::clock_library;
 
 const NODE: &str = "/api/v1/nodes/edge-7";
 const SCRIPT: &str = "trap 'exit 0' TERM; while true; do sleep 1; done";

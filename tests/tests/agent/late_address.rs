@@ -3,9 +3,8 @@
 use std::process::Command;
 
 use husk_prerequisites::find_program;
-
-use crate::namespace::is_isolated;
-use crate::world::World;
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::world::World;
 
 /// Starts an agent that listens at `host`, then adds the address to the loopback interface and lists the nodes there.
 fn check(host: &str, ip_arguments: &[&str]) {

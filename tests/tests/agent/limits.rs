@@ -4,9 +4,8 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
+use husk_test_support::world::{SMALL_ADDRESS_SPACE, World, restarts, shell};
 use serde_json::json;
-
-use crate::world::{SMALL_ADDRESS_SPACE, World, restarts, shell};
 
 // spec: RES-06
 #[test]
@@ -46,7 +45,7 @@ fn exec_limit_does_not_apply_to_probes() {
     let mut first = first.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("husk");
     let mut lines = BufReader::new(first.stdout.take().expect("a pipe")).lines();
     assert_eq!(lines.next().expect("a line").expect("text"), "here");
-    world.pod_until("busy", crate::world::is_ready);
+    world.pod_until("busy", husk_test_support::world::is_ready);
     let second = world.husk(&["exec", "busy", "--", "true"]).output().expect("husk");
     assert!(
         !second.status.success() && String::from_utf8_lossy(&second.stderr).contains("husk.guestExecs"),

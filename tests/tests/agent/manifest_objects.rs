@@ -2,10 +2,10 @@
 
 use std::fs;
 
+use husk_test_support::world::{World, sleeper};
 use serde_json::{Value, json};
 
-use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{World, sleeper};
+use crate::agent::static_pods::{MANIFEST, write_manifest};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
@@ -193,7 +193,9 @@ fn deployment_finds_an_image_beside_its_file() {
     write_manifest(&world, "web.yaml", &deployment("./own.wat"));
     wait_for(&mut world, DEPLOYMENTS, "web", |web| web["status"]["readyReplicas"] == 1);
     remove(&world, "web.yaml");
-    world.until("its pod is gone", |world| (world.get(crate::world::PODS)?.ok()["items"] == json!([])).then_some(()));
+    world.until("its pod is gone", |world| {
+        (world.get(husk_test_support::world::PODS)?.ok()["items"] == json!([])).then_some(())
+    });
 }
 
 #[test]

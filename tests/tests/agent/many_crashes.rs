@@ -7,10 +7,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use husk_test_support::client::send_request;
+use husk_test_support::world::{LOOPBACK_ONLY, World, is_ready, shell};
 use serde_json::{Value, json};
-
-use crate::client::send_request;
-use crate::world::{LOOPBACK_ONLY, World, is_ready, shell};
 
 const DEFAULT_KILLS: usize = 20;
 /// Number of concurrent writers. Each uses its own object names.

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use husk_store::{Boot, Options, Store};
+use husk_test_support::world::{LOOPBACK_ONLY, PODS, World, is_ready, restarts, shell};
 use serde_json::{Value, json};
-
-use crate::world::{LOOPBACK_ONLY, PODS, World, is_ready, restarts, shell};
 
 const POD_COUNT: usize = 200;
 

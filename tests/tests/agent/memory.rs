@@ -5,10 +5,9 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::world::{World, shell};
 
 /// Wrapper that runs a command as root in a private mount namespace, with the directory `HUSK_TEST_RUN` mounted at
 /// `/run`.
@@ -136,7 +135,7 @@ fn killed_run_leaves_nothing_in_memory() {
     let spec = with_memory("echo line >> /mem/lines; sleep 1000", "1Mi");
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": spec});
     fs::write(&manifest, pod.to_string()).expect("written");
-    let husk = crate::husk::command();
+    let husk = husk_test_support::husk::command();
     let mut command = run.command(husk.get_program());
     command.envs(husk.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.arg("run").arg(&manifest).arg("--data-dir").arg(world.path("data"));

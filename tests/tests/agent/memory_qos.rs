@@ -2,9 +2,8 @@
 
 use std::fs;
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell};
 
 /// A module that allocates memory until it is killed.
 const HOG: &str = r#"(module (memory (export "memory") 1)

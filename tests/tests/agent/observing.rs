@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use husk_core::io::Urgency;
 use husk_store::{Boot, Options, Store};
+use husk_test_support::husk::command;
+use husk_test_support::world::{World, shell, shell_with_trap};
 use serde_json::{Value, json};
-
-use crate::husk::command;
-use crate::world::{World, shell, shell_with_trap};
 
 const NODE_EVENTS: &str = "/api/v1/namespaces/default/events?fieldSelector=involvedObject.kind%3DNode";
 
@@ -204,7 +203,7 @@ fn metrics_parse_strictly_and_match_the_kubelet() {
     let text = world.until("all metrics exist", |world| {
         let stream = std::os::unix::net::UnixStream::connect(world.path("husk.sock")).ok()?;
         let accept = "Accept: application/openmetrics-text\r\n";
-        let text = crate::client::send_request_over(stream, accept, "GET", "/metrics", None)?.body;
+        let text = husk_test_support::client::send_request_over(stream, accept, "GET", "/metrics", None)?.body;
         let is_measured = text.contains("container_cpu_usage_seconds_total{");
         (text.contains("CreateContainerConfigError") && is_measured).then_some(text)
     });

@@ -1,10 +1,10 @@
 //! A node without a network: pods with local images start and are restored.
 
+use husk_test_support::husk::command;
+use husk_test_support::world::{LOOPBACK_ONLY, World, restarts, sleeper};
 use serde_json::Value;
 
-use crate::husk::command;
-use crate::static_pods::write_manifest;
-use crate::world::{LOOPBACK_ONLY, World, restarts, sleeper};
+use crate::agent::static_pods::write_manifest;
 
 /// Wrapper that runs a command in a network namespace whose loopback interface is down.
 const NO_LOOPBACK: &[&str] = &["unshare", "--map-root-user", "--net"];

@@ -2,9 +2,8 @@
 
 use husk_core::Instant;
 use husk_store::{Batch, Boot, Expect, ObjectKey, Options, Store};
+use husk_test_support::world::World;
 use serde_json::{Value, json};
-
-use crate::world::World;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 

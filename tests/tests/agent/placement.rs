@@ -7,9 +7,8 @@ use std::process::Stdio;
 use std::{io, thread};
 
 use husk_kubectl::{CommandOutput, Kubectl};
+use husk_test_support::world::{PODS, World, is_ready, shell};
 use serde_json::{Value, json};
-
-use crate::world::{PODS, World, is_ready, shell};
 
 const NODE: &str = "/api/v1/nodes/edge-7";
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";

@@ -2,13 +2,12 @@
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
+use husk_test_support::husk::container;
+use husk_test_support::probe_servers::{HealthService, Protocol, Server};
+use husk_test_support::world::World;
 use hyper::Version;
 use serde_json::{Value, json};
 use tonic_health::ServingStatus;
-
-use crate::husk::container;
-use crate::servers::{HealthService, Protocol, Server};
-use crate::world::World;
 
 /// Returns a port on which nothing listens.
 fn closed_port() -> u16 {

@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::process::Output;
 
+use husk_test_support::husk::command;
+use husk_test_support::registry::{Artifact, Image, PASSWORD, Registry, Settings, TokenServer, USER, digest, pem};
+use husk_test_support::world::World;
 use serde_json::{Value, json};
-
-use crate::husk::command;
-use crate::registry::{Artifact, Image, PASSWORD, Registry, Settings, TokenServer, USER, digest, pem};
-use crate::world::World;
 
 /// Returns a configuration that allows plain HTTP for these registries.
 pub(crate) fn insecure(hosts: &[&str], more: &str) -> String {

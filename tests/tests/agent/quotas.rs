@@ -1,9 +1,9 @@
 //! LimitRanges, ResourceQuotas, extended resources and the binding of pods, with the real agent.
 
+use husk_test_support::world::{PODS, World, is_ready, shell};
 use serde_json::{Value, json};
 
-use crate::static_pods::write_manifest;
-use crate::world::{PODS, World, is_ready, shell};
+use crate::agent::static_pods::write_manifest;
 
 const NODE: &str = "/api/v1/nodes/edge-7";
 const QUOTA: &str = "/api/v1/namespaces/default/resourcequotas/q";

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use husk_test_support::world::{PODS, World, restarts, shell};
 use serde_json::json;
 
-use crate::ext4::{Disk, succeeds};
-use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{PODS, World, restarts, shell};
+use crate::agent::ext4::{Disk, succeeds};
+use crate::agent::static_pods::{MANIFEST, write_manifest};
 
 /// A duration longer than two health checks of the volumes' disks.
 const TWO_VOLUME_CHECKS: Duration = Duration::from_secs(12);

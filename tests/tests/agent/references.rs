@@ -1,8 +1,7 @@
 //! Objects that pods reference. Pods wait for them to be created and pick up changes to them.
 
+use husk_test_support::world::{PODS, World, shell};
 use serde_json::{Value, json};
-
-use crate::world::{PODS, World, shell};
 
 fn put(world: &World, kind: &str, name: &str, data: &Value) {
     let resource = format!("/api/v1/namespaces/default/{}s", kind.to_lowercase());

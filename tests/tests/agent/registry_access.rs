@@ -4,12 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use husk_control_plane::{Authority, Proxy};
+use husk_test_support::husk::command;
+use husk_test_support::registry::{IDENTITY_TOKEN, Image, PASSWORD, Registry, Settings, TokenServer, USER};
+use husk_test_support::world::World;
 use serde_json::json;
 
-use crate::husk::command;
-use crate::pulls::{combined_output, insecure, pod_with_image};
-use crate::registry::{IDENTITY_TOKEN, Image, PASSWORD, Registry, Settings, TokenServer, USER};
-use crate::world::World;
+use crate::agent::pulls::{combined_output, insecure, pod_with_image};
 
 /// Runs `husk image pull` with this configuration and this Docker config, and returns its output.
 fn pull(world: &World, name: &str, config: &str, logins: &serde_json::Value) -> String {

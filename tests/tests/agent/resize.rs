@@ -1,8 +1,7 @@
 //! In-place resizing of running containers (RES-11).
 
+use husk_test_support::world::{PODS, World};
 use serde_json::{Value, json};
-
-use crate::world::{PODS, World};
 
 /// Script that grows beyond 8 MiB once `/data/go` exists.
 const GROW_SCRIPT: &str = "while [ ! -e /data/go ]; do sleep 0.1; done; x=0123456789abcdef; \

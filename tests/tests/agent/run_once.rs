@@ -2,10 +2,10 @@
 
 use husk_core::Instant;
 use husk_store::{Batch, Boot, Expect, ObjectKey, Options, Store};
+use husk_test_support::world::{World, restarts, shell};
 use serde_json::{Value, json};
 
-use crate::static_pods::write_manifest;
-use crate::world::{World, restarts, shell};
+use crate::agent::static_pods::write_manifest;
 
 /// A pod that appends a line to the file `shared/NAME` each time it runs.
 fn migration(world: &World, name: &str) -> Value {

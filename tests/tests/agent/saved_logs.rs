@@ -3,9 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
+use husk_test_support::world::{PODS, World, restarts, shell};
 use serde_json::{Value, json};
-
-use crate::world::{PODS, World, restarts, shell};
 
 /// Creates a pod whose first instance fails with code 3, and waits until its second instance runs.
 fn crash_once(world: &mut World, name: &str) -> Value {

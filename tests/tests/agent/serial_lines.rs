@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
+use husk_test_support::world::{World, sleeper};
 use serde_json::json;
 
-use crate::devices::terminal;
-use crate::world::{World, sleeper};
+use crate::agent::devices::terminal;
 
 const BUS: &str = "serial.husk.dev/bus";
 

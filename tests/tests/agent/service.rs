@@ -6,9 +6,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use husk_prerequisites::{SYSTEMD_ANALYZE, find_program};
-
-use crate::husk::{BAD_INPUT, command, output};
-use crate::world::{World, shell_with_trap};
+use husk_test_support::husk::{BAD_INPUT, command, output};
+use husk_test_support::world::{World, shell_with_trap};
 
 /// Timeout for a notification.
 const TIMEOUT: Duration = Duration::from_secs(60);

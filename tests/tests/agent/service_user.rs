@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use husk_prerequisites::{MOUNTS, NETWORK_NAMESPACE, ROOT, SYSTEMD_ANALYZE, find_program};
+use husk_test_support::husk::command;
+use husk_test_support::registry::{Fault, FaultyRegistry, Image};
+use husk_test_support::world::{World, shell, sleeper};
 use serde_json::json;
 
-use crate::husk::command;
-use crate::registry::{Fault, FaultyRegistry, Image};
-use crate::secrets::{files_with, has_shared_memory};
-use crate::world::{World, shell, sleeper};
+use crate::agent::secrets::{files_with, has_shared_memory};
 
 const USER: u32 = 54_321;
 

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use husk_test_support::world::{World, restarts, shell, sleeper};
 use serde_json::{Value, json};
 
-use crate::ext4::{Disk, succeeds};
-use crate::world::{World, restarts, shell, sleeper};
+use crate::agent::ext4::{Disk, succeeds};
 
 fn write_module(world: &World) -> PathBuf {
     let image = world.path("sleeper.wasm");
@@ -78,7 +78,7 @@ fn socket_on_a_full_disk_does_not_prevent_the_start() {
     let socket = world.data.join("husk.sock");
     symlink(&socket, world.path("husk.sock")).expect("linked");
     let launch = |world: &mut World| {
-        let mut agent = crate::husk::command();
+        let mut agent = husk_test_support::husk::command();
         agent.args(["agent", "--data-dir"]).arg(&world.data).arg("--socket").arg(&socket);
         world.launch_as(agent);
     };

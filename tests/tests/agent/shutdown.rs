@@ -1,10 +1,10 @@
 //! Node shutdown under load, and shutdowns that are interrupted.
 
+use husk_test_support::husk::output;
+use husk_test_support::world::{LOOPBACK_ONLY, PODS, World, is_ready, restarts, shell, shell_with_trap, sleeper};
 use serde_json::{Value, json};
 
-use crate::husk::output;
-use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{LOOPBACK_ONLY, PODS, World, is_ready, restarts, shell, shell_with_trap, sleeper};
+use crate::agent::static_pods::{MANIFEST, write_manifest};
 
 const POD_COUNT: usize = 30;
 
@@ -98,7 +98,7 @@ fn interrupted_shutdown_completes_after_restart() {
 #[test]
 fn clean_restart_keeps_uid_restart_count_and_volumes() {
     // The agent of another test could claim the pod's address while this one is stopped.
-    if !crate::namespace::is_isolated() {
+    if !husk_test_support::namespace::is_isolated() {
         return;
     }
     let mut world = World::new(&[]);

@@ -2,12 +2,12 @@
 
 use std::fs;
 
+use husk_test_support::husk::command;
+use husk_test_support::registry::{Image, PASSWORD, Registry, TokenServer, USER};
+use husk_test_support::world::{World, sleeper};
 use serde_json::json;
 
-use crate::husk::command;
-use crate::pulls::{combined_output, image, insecure, pod_with_image, waiting_message};
-use crate::registry::{Image, PASSWORD, Registry, TokenServer, USER};
-use crate::world::{World, sleeper};
+use crate::agent::pulls::{combined_output, image, insecure, pod_with_image, waiting_message};
 
 /// Runs `husk` with a command line in the world's directory, and returns whether it succeeded and its output.
 fn try_husk(world: &World, line: &str) -> (bool, String) {

@@ -4,11 +4,12 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::bundles::{build, deliver};
-use crate::clocks::clock_library;
-use crate::ext4::Disk;
-use crate::service::MockSystemd;
-use crate::world::World;
+use husk_test_support::world::World;
+
+use crate::agent::bundles::{build, deliver};
+use crate::agent::clocks::clock_library;
+use crate::agent::ext4::Disk;
+use crate::agent::service::MockSystemd;
 
 const CONFIG_MAP: &str = "{apiVersion: v1, kind: ConfigMap, metadata: {name: late}}";
 

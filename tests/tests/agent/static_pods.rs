@@ -1,8 +1,7 @@
 //! Static pods and their mirror pods in the API (META-12).
 
+use husk_test_support::world::{World, shell};
 use serde_json::json;
-
-use crate::world::{World, shell};
 
 /// Manifest of the static pod `beacon`. On the test node `edge-7`, its mirror pod is `beacon-edge-7`.
 pub(crate) const MANIFEST: &str = "apiVersion: v1
@@ -119,7 +118,7 @@ fn invalid_edit_is_reported_and_pod_keeps_running() {
     write_manifest(&world, "beacon.yaml", &MANIFEST.replace("image:", "imago:"));
     let message = world.event("beacon-edge-7", "FailedValidation", "Error validating pod beacon-edge-7 from file");
     assert!(message.contains("beacon.yaml") && message.contains("imago"), "{message}");
-    let mut describe = crate::husk::command();
+    let mut describe = husk_test_support::husk::command();
     describe.args(["describe", "pod", "beacon-edge-7"]).env("HUSK_SOCKET", world.path("husk.sock"));
     let described = describe.output().expect("husk starts");
     let described = String::from_utf8_lossy(&described.stdout).into_owned();

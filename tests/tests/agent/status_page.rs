@@ -2,10 +2,9 @@
 
 use std::os::unix::net::UnixStream;
 
+use husk_test_support::client::send_request_over;
+use husk_test_support::world::{World, shell};
 use serde_json::json;
-
-use crate::client::send_request_over;
-use crate::world::{World, shell};
 
 #[test]
 fn page_is_served_with_a_policy() {

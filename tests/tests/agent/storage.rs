@@ -1,8 +1,7 @@
 //! Limits on a pod's disk usage: `limits.ephemeral-storage`.
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell};
 
 /// Returns a pod that writes 2 MiB to its root file system and keeps running.
 fn writer(limit: &str) -> Value {

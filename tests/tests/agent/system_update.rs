@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::namespace::is_isolated;
-use crate::world::World;
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::world::World;
 
 /// Runs a client command that must exit with 1, and returns its standard error.
 fn failure(world: &World, arguments: &[&str]) -> String {

@@ -1,8 +1,7 @@
 //! On a machine that is not a board, the agent reports the clock but leaves it to the operating system.
 
+use husk_test_support::world::{LOOPBACK_ONLY, World};
 use serde_json::json;
-
-use crate::world::{LOOPBACK_ONLY, World};
 
 #[test]
 fn host_clock_is_reported_but_not_set() {

@@ -7,16 +7,15 @@ use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_test_support::client::{Response, send_request_over};
+use husk_test_support::fixtures;
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::world::{PODS, World};
 use serde_json::{Value, json};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-
-use crate::client::{Response, send_request_over};
-use crate::compat::fixtures;
-use crate::namespace::is_isolated;
-use crate::world::{PODS, World};
 
 const SECURE: &str = "127.0.0.1:6443";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_store::{Batch, Boot, Expect, ObjectKey, Options, Store};
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-use crate::static_pods::write_manifest;
-use crate::world::{World, shell};
+use crate::agent::static_pods::write_manifest;
 
 const CORE: &str = "/api/v1/namespaces/default";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";

@@ -4,9 +4,8 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use husk_test_support::world::{World, shell};
 use serde_json::json;
-
-use crate::world::{World, shell};
 
 /// Wrapper that drops `CAP_DAC_OVERRIDE`, so that file permissions apply to root too.
 const NO_DAC_OVERRIDE: &[&str] = &["setpriv", "--bounding-set=-dac_override"];

@@ -1,8 +1,7 @@
 //! Reporting of the resource usage of pods (RES-13).
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell};
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 

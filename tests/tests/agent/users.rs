@@ -4,9 +4,8 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell};
 
 /// Number of IDs in the range of a pod with `hostUsers: false`.
 const IDS_PER_POD: u32 = 65_536;

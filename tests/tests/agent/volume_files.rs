@@ -3,9 +3,8 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell};
 
 /// Returns a pod that runs a script once, with a volume at `/data`.
 fn job(script: &str, source: (&str, Value)) -> Value {

@@ -5,11 +5,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use husk_test_support::registry::{Image, Registry};
+use husk_test_support::world::{PODS, World, restarts, shell};
 use serde_json::{Value, json};
 
-use crate::pulls::{insecure, pod_with_image};
-use crate::registry::{Image, Registry};
-use crate::world::{PODS, World, restarts, shell};
+use crate::agent::pulls::{insecure, pod_with_image};
 
 const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
 
@@ -94,7 +94,7 @@ fn waiting_pods_write_nothing() {
 #[test]
 fn unusable_image_is_unpacked_once_until_its_tag_moves() {
     let Some(registry) = Registry::start() else { return };
-    registry.push("linux", "1", &Image::docker(crate::pulls::tar_archive(&[("bin/sh", b"\x7fELF")])));
+    registry.push("linux", "1", &Image::docker(crate::agent::pulls::tar_archive(&[("bin/sh", b"\x7fELF")])));
     let mut world = World::configured(&insecure(&[&registry.host], ""));
     let spec = pod_with_image(&registry.name("linux:1"), "");
     world.create("first", &spec);

@@ -2,9 +2,8 @@
 
 use std::fs;
 
+use husk_test_support::world::{World, shell, sleeper};
 use serde_json::{Value, json};
-
-use crate::world::{World, shell, sleeper};
 
 pub(crate) const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";

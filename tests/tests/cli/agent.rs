@@ -7,10 +7,9 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use husk_test_support::husk::{command, share_code_cache};
 use serde_json::Value;
 use tempfile::TempDir;
-
-use crate::husk::{command, share_code_cache};
 
 /// Maximum number of polls, two minutes in total. A test that waits longer is stuck.
 const MAX_POLLS: u32 = 6000;

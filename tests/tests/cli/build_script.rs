@@ -4,10 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use husk_test_support::husk::root;
+use husk_test_support::installation::succeed;
 use tempfile::TempDir;
-
-use crate::husk::root;
-use crate::installation::succeed;
 
 const OUT_DIR: &str = "target/aarch64-unknown-linux-gnu/release/build/husk-0123/out";
 

@@ -3,10 +3,9 @@
 use std::process::Command;
 use std::{fs, thread};
 
+use husk_test_support::husk::{command, example, root};
+use husk_test_support::installation::{Installation, log, succeed};
 use serde_json::Value;
-
-use crate::husk::{command, example, root};
-use crate::installation::{Installation, log, succeed};
 
 /// Copies the binary deep enough into a temporary directory that it finds no guests relative to its own path.
 fn install() -> Installation {

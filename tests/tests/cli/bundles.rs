@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use husk_test_support::husk::command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::agent::CommandOutput;
-use crate::husk::command;
+use crate::cli::agent::CommandOutput;
 
 const POD: &str = "apiVersion: v1
 kind: Pod

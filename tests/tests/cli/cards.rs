@@ -7,7 +7,7 @@ use husk_card::internal::{Files, Kit, KitInfo, Loader, parts};
 use husk_slots::internal::{BootGuard, CARD_SIZE, Partitions, read_fat_file};
 use husk_update::{Release, Slot};
 
-use crate::bundles::Workspace;
+use crate::cli::bundles::Workspace;
 
 const START: &str = "kit: kit.tar.gz\nkey: release.pem\n";
 const CONFIG: &str = include_str!("../../../boards/linux/rootfs/etc/husk/config.yaml");

@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use crate::agent::CommandOutput;
-use crate::husk::command;
+use husk_test_support::husk::command;
+
+use crate::cli::agent::CommandOutput;
 
 #[test]
 fn module_is_cross_compiled() {

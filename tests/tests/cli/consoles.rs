@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::agent::{TestAgent, until, wait_for_lines};
-use crate::subcommands::WEB;
+use crate::cli::agent::{TestAgent, until, wait_for_lines};
+use crate::cli::subcommands::WEB;
 
 /// Timeout for any wait.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::agent::TestAgent;
-use crate::kubectl::Kubectl;
+use crate::cli::agent::TestAgent;
+use crate::cli::kubectl::Kubectl;
 
 #[test]
 fn kubectl_copies_to_and_from_any_image() {

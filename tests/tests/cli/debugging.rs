@@ -9,10 +9,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use husk_test_support::installation::succeed;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::installation::succeed;
 
 /// A directory with modules and manifests.
 struct Project(TempDir);

@@ -1,6 +1,6 @@
 //! Container details in the output of `husk describe` (STATE-08).
 
-use crate::agent::TestAgent;
+use crate::cli::agent::TestAgent;
 
 const POD: &str = r#"
 apiVersion: v1

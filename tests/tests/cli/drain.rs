@@ -4,8 +4,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use crate::agent::TestAgent;
-use crate::kubectl::Kubectl;
+use crate::cli::agent::TestAgent;
+use crate::cli::kubectl::Kubectl;
 
 const MEMBERS: &str = r#"
 apiVersion: v1

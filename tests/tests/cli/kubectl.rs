@@ -8,8 +8,8 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use crate::agent::{CommandOutput, TestAgent};
-use crate::subcommands::{SETTINGS, WEB};
+use crate::cli::agent::{CommandOutput, TestAgent};
+use crate::cli::subcommands::{SETTINGS, WEB};
 
 /// Number of attempts per command, because ages can change between the two runs.
 const ATTEMPTS: usize = 5;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::husk::root;
+use husk_test_support::husk::root;
 
 /// Returns the text files below a directory, without build output and the data of released fixtures.
 fn text_files(dir: &Path) -> Vec<(PathBuf, String)> {

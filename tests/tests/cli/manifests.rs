@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::agent::TestAgent;
+use crate::cli::agent::TestAgent;
 
 fn pod(name: &str, image: &str) -> String {
     format!(
@@ -100,7 +100,7 @@ fn first_lines(manifest: &str, count: usize) -> Vec<String> {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("a.yaml");
     std::fs::write(&path, manifest).expect("written");
-    let mut run = crate::husk::start(&path, &[]);
+    let mut run = husk_test_support::husk::start(&path, &[]);
     run.wait_until(|seen| seen.iter().filter(|line| line["type"] == "log").count() >= count);
     run.interrupt();
     let seen = run.finish().seen;
@@ -148,7 +148,7 @@ fn check_run_apply_and_create_accept_the_same_file() {
         assert_eq!(result.err.matches("privileged: it has no effect").count(), 1, "{arguments:?}: {result:?}");
         assert_eq!(result.err.contains("\"b\" has no effect without an agent"), arguments[0] == "run", "{result:?}");
         let outdated = file.replace("policy/v1", "policy/v1beta1");
-        let crate::agent::CommandOutput { code, err, .. } = agent.with_input(arguments, &outdated);
+        let crate::cli::agent::CommandOutput { code, err, .. } = agent.with_input(arguments, &outdated);
         assert_ne!(code, 0, "{arguments:?}");
         assert!(err.contains("error: apiVersion: PodDisruptionBudget of policy/v1beta1 is not supported"), "{err}");
     }
@@ -194,7 +194,7 @@ fn client_handles_a_deployment() {
     assert!(agent.husk(&["get", "deploy"]).ok().contains("2/2"));
     assert!(agent.husk(&["describe", "deploy", "web"]).ok().contains("Recreate"));
     agent.husk(&["delete", "deploy", "web"]).ok();
-    crate::agent::until("the pods are gone", || {
+    crate::cli::agent::until("the pods are gone", || {
         agent.husk(&["get", "pods,rs", "-o", "name"]).ok().is_empty().then_some(())
     });
 }
@@ -223,7 +223,7 @@ fn run_reports_that_a_cron_job_needs_an_agent() {
     let pod = "{restartPolicy: Never, containers: [{name: app, image: busybox}]}";
     let spec = format!("{{schedule: '@daily', jobTemplate: {{spec: {{template: {{spec: {pod}}}}}}}}}");
     let manifest = format!("{{apiVersion: batch/v1, kind: CronJob, metadata: {{name: night}}, spec: {spec}}}");
-    let ended = crate::husk::run_text(&manifest, &[]);
+    let ended = husk_test_support::husk::run_text(&manifest, &[]);
     assert_eq!((ended.code, ended.seen.len()), (Some(0), 0), "{}", ended.stderr);
     assert!(ended.stderr.contains("CronJob \"night\" is not run without an agent"), "{}", ended.stderr);
 }
@@ -241,7 +241,7 @@ fn check_warns_about_claims_that_cannot_be_provisioned() {
         let file = directory.path().join("claims.yaml");
         std::fs::write(&file, format!("---\n{claim}\n---\n{pod}\n")).expect("written");
 
-        let output = crate::husk::command().arg("check").arg(file).output().expect("husk starts");
+        let output = husk_test_support::husk::command().arg("check").arg(file).output().expect("husk starts");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     };

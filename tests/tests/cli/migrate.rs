@@ -8,11 +8,11 @@ use std::process::Command;
 
 use flate2::read::GzDecoder;
 use husk_images::internal::digest;
+use husk_test_support::husk::{command, root};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::agent::CommandOutput;
-use crate::husk::{command, root};
+use crate::cli::agent::CommandOutput;
 
 const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {containers: [{name: app, image: app}]}}";
 

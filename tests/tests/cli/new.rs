@@ -3,9 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use crate::agent::CommandOutput;
-use crate::husk::{BAD_INPUT, command, root, run};
-use crate::installation::{cargo, succeed};
+use husk_test_support::husk::{BAD_INPUT, command, root, run};
+use husk_test_support::installation::{cargo, succeed};
+
+use crate::cli::agent::CommandOutput;
 
 #[test]
 fn generated_project_builds_and_runs() {

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use crate::agent::CommandOutput;
-use crate::husk::command;
+use husk_test_support::husk::command;
+
+use crate::cli::agent::CommandOutput;
 
 const POD: &str = "apiVersion: v1
 kind: Pod

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::agent::{CommandOutput, TestAgent, until};
-use crate::husk::command;
+use husk_test_support::husk::command;
+
+use crate::cli::agent::{CommandOutput, TestAgent, until};
 
 /// A pod that prints `it's hi`.
 const POD: &str = r#"apiVersion: v1

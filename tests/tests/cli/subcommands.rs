@@ -2,8 +2,9 @@
 
 use std::process::Stdio;
 
-use crate::agent::{TestAgent, wait_for_lines};
-use crate::husk::BAD_INPUT;
+use husk_test_support::husk::BAD_INPUT;
+
+use crate::cli::agent::{TestAgent, wait_for_lines};
 
 /// A pod with one init container and two long-running containers.
 pub(crate) const WEB: &str = r#"
@@ -242,7 +243,7 @@ fn help_contains_examples() {
     for subcommand in
         ["get", "apply", "create", "describe", "logs", "exec", "attach", "delete", "events", "top", "debug", "wait"]
     {
-        let output = crate::husk::output(&[subcommand, "--help"]);
+        let output = husk_test_support::husk::output(&[subcommand, "--help"]);
         let help = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(
             help.contains(&format!("Examples:\n  husk {subcommand} "))

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::agent::TestAgent;
+use crate::cli::agent::TestAgent;
 
 /// A pod that crashes twice, each time shortly after it has become ready.
 const FLAKY: &str = r#"

@@ -1,10 +1,9 @@
 //! Follows the tutorials that need only a workstation.
 
 use husk_prerequisites::{kubectl, registry};
+use husk_test_support::husk::{command, share_code_cache};
+use husk_test_support::namespace::is_isolated;
 use husk_tests::tutorial::Tutorial;
-
-use crate::husk::{command, share_code_cache};
-use crate::namespace::is_isolated;
 
 #[test]
 fn first_pod() {

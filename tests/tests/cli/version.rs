@@ -3,9 +3,9 @@
 use std::process::Command;
 
 use husk_prerequisites::MOUNT_NAMESPACE;
+use husk_test_support::husk::command;
 
-use crate::agent::{CommandOutput, TestAgent};
-use crate::husk::command;
+use crate::cli::agent::{CommandOutput, TestAgent};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -3,11 +3,11 @@
 use std::fs;
 
 use husk_control_plane::{Options, free_port, wait_for};
+use husk_test_support::hosts::CLUSTER;
+use husk_test_support::world::{restarts, shell};
 use serde_json::{Value, json};
 
-use crate::network::CLUSTER;
-use crate::plant::Plant;
-use crate::world::{restarts, shell};
+use crate::fleet::plant::Plant;
 
 #[track_caller]
 fn assert_fails(plant: &Plant, line: &str, code: i32, expected: &str) {
@@ -149,7 +149,7 @@ fn settings_are_committed_reverted_or_refused() {
 fn bad_descriptions_are_not_signed() {
     let dir = tempfile::tempdir().expect("a directory");
     let husk = |line: &str| {
-        crate::husk::command().current_dir(dir.path()).args(line.split(' ')).output().expect("husk starts")
+        husk_test_support::husk::command().current_dir(dir.path()).args(line.split(' ')).output().expect("husk starts")
     };
     husk("bundle keygen release");
 

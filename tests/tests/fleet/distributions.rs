@@ -11,15 +11,15 @@ use std::sync::{Arc, Mutex};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_control_plane::{Authority, ControlPlane, Options, Proxy, free_port, wait_for};
+use husk_test_support::hosts::CLUSTER;
+use husk_test_support::world::{World, is_ready};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned, crypto};
 
-use crate::fleet::Fleet;
-use crate::network::CLUSTER;
-use crate::world::{World, is_ready};
+use crate::fleet::harness::Fleet;
 
 const NODE: &str = "edge-7";
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
@@ -212,7 +212,7 @@ fn credential_plugin_runs_again_when_its_result_expires() {
     let kubectl = |line: &str| fleet.kubectl().ok(&Vec::from_iter(line.split(' ')));
     kubectl("create clusterrolebinding operator --clusterrole=cluster-admin --serviceaccount=default:default");
     let operator = kubeconfig("operator", json!({"token": kubectl("create token default").trim()}));
-    let status = |file: &str| crate::husk::output(&["fleet", "status", "--kubeconfig", file]);
+    let status = |file: &str| husk_test_support::husk::output(&["fleet", "status", "--kubeconfig", file]);
     assert!(String::from_utf8_lossy(&status(&operator).stdout).contains("edge-7   Ready"));
     assert_eq!(calls("operator").lines().count(), 1);
     assert!(

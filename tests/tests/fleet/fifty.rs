@@ -1,10 +1,10 @@
 //! A fleet on slow links, a fifth of which is offline, through a rollout, a mistake and two rotations.
 
 use husk_control_plane::{Authority, Options, wait_for};
+use husk_test_support::world::restarts;
 use serde_json::{Value, json};
 
-use crate::plant::{Device, Plant, SLOW, report};
-use crate::world::restarts;
+use crate::fleet::plant::{Device, Plant, SLOW, report};
 
 struct Scene {
     plant: Plant,
@@ -115,7 +115,7 @@ fn fleet_is_updated_and_its_keys_are_rotated() {
     wait_for("the pod after a power cut", || device.running().pop());
     plant.downloads.restore();
     let spec = json!({"nodeName": device.name, "runtimeClassName": "husk", "containers": [{"name": "a", "image": plant.image("1")}]});
-    plant.fleet.plane.create(crate::world::PODS, &json!({"metadata": {"name": "revoked"}, "spec": spec}));
+    plant.fleet.plane.create(husk_test_support::world::PODS, &json!({"metadata": {"name": "revoked"}, "spec": spec}));
     let refused = |pod: &Value| {
         pod["status"]["containerStatuses"].to_string().contains("not signed by a key in husk.trustedKeys")
     };

@@ -4,10 +4,10 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use husk_control_plane::{Options, wait_for};
+use husk_test_support::world::{PODS, restarts};
 use serde_json::{Value, json};
 
-use crate::plant::{DAEMON_SETS, Device, Plant, SLOW, report, served_version};
-use crate::world::{PODS, restarts};
+use crate::fleet::plant::{DAEMON_SETS, Device, Plant, SLOW, report, served_version};
 
 const PORT: u16 = 8099;
 const ADC: &str = "adc.husk.dev/light";

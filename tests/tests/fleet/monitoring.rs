@@ -6,12 +6,12 @@ use std::process::Command;
 
 use husk_control_plane::{Link, Options, Process, free_port, wait_for};
 use husk_prerequisites::{PROMETHEUS, ROTEL, find_program, rotel};
+use husk_test_support::hosts::CLUSTER;
+use husk_test_support::husk::root;
+use husk_test_support::world::{World, is_ready, restarts, shell};
 use serde_json::{Value, json};
 
-use crate::husk::root;
-use crate::network::CLUSTER;
-use crate::plant::{Plant, http_get, report};
-use crate::world::{World, is_ready, restarts, shell};
+use crate::fleet::plant::{Plant, http_get, report};
 
 #[test]
 fn prometheus_scrapes_pods_behind_the_relay() {
@@ -27,10 +27,10 @@ fn prometheus_scrapes_pods_behind_the_relay() {
     plant.deploy("3", "true", json!({"ports": [{"name": "metrics", "containerPort": 8080}], "readinessProbe": probe}));
     let annotations = json!({"prometheus.io/scrape": "true", "prometheus.io/port": "9"});
     let spec = json!({"nodeName": "direct", "runtimeClassName": "husk", "containers": [{"name": "a", "image": plant.image("3")}]});
-    plant
-        .fleet
-        .plane
-        .create(crate::world::PODS, &json!({"metadata": {"name": "silent", "annotations": annotations}, "spec": spec}));
+    plant.fleet.plane.create(
+        husk_test_support::world::PODS,
+        &json!({"metadata": {"name": "silent", "annotations": annotations}, "spec": spec}),
+    );
 
     let kubectl = |line: &str| plant.fleet.kubectl().ok(&Vec::from_iter(line.split(' ')));
     kubectl("create serviceaccount prometheus");

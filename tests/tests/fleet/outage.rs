@@ -5,11 +5,11 @@ use std::net::TcpListener;
 use std::thread;
 
 use husk_control_plane::{Options, wait_for};
+use husk_test_support::hosts::{CLUSTER, Host};
+use husk_test_support::world::{PODS, is_ready, restarts, shell};
 use serde_json::{Value, json};
 
-use crate::fleet::{Device, Fleet};
-use crate::network::{CLUSTER, Host};
-use crate::world::{PODS, is_ready, restarts, shell};
+use crate::fleet::harness::{Device, Fleet};
 
 /// Prints one line for each time that the container has started in this pod.
 const SCRIPT: &str =

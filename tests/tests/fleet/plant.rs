@@ -8,13 +8,13 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use husk_control_plane::{Link, Options, free_port, wait_for};
+use husk_test_support::hosts::CLUSTER;
+use husk_test_support::husk::command;
+use husk_test_support::registry::Registry;
+use husk_test_support::world::{PODS, World, is_ready};
 use serde_json::{Value, json};
 
-use crate::fleet::Fleet;
-use crate::husk::command;
-use crate::network::CLUSTER;
-use crate::registry::Registry;
-use crate::world::{PODS, World, is_ready};
+use crate::fleet::harness::Fleet;
 
 pub(crate) const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/default/daemonsets";
 /// The rate of a bad cellular link, in bits per second.

@@ -6,12 +6,12 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use husk_control_plane::{Options, wait_for};
+use husk_test_support::hosts::{CLUSTER, Host, PRIVATE, has_nat, public_address};
+use husk_test_support::world::{PODS, restarts};
 use serde_json::json;
 
-use crate::fleet::Fleet;
-use crate::kubectl::Kubectl;
-use crate::network::{CLUSTER, Host, PRIVATE, has_nat, public_address};
-use crate::world::{PODS, restarts};
+use crate::fleet::harness::Fleet;
+use crate::fleet::kubectl::Kubectl;
 
 /// The directory that the containers of a pod share, and that its web server serves.
 const SHARED: &str = "/usr/share/nginx/html";

@@ -6,11 +6,10 @@ use std::path::Path;
 use std::process::Command;
 
 use husk_prerequisites::{CONTROL_PLANE, SYSTEMD_ANALYZE, built, find_program, registry};
+use husk_test_support::husk::{command, root};
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::world::compiled_shell;
 use husk_tests::tutorial::Tutorial;
-
-use crate::husk::{command, root};
-use crate::namespace::is_isolated;
-use crate::world::compiled_shell;
 
 /// Spares an agent the compilation of the toolbox.
 fn seed_code_cache(data_dir: &Path) {

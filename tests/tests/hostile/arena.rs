@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use husk_test_support::world::{World, shell};
 use serde_json::Value;
 
-use crate::attack::{Attack, Outcome, with_data};
-use crate::world::{World, shell};
+use crate::hostile::attack::{Attack, Outcome, with_data};
 
 /// Maximum number of polls, three minutes in total. A test that waits longer is stuck, even on a loaded machine.
 const MAX_POLLS: u32 = 9000;
@@ -149,7 +149,7 @@ impl Arena {
         let expected = count() + TICKS;
         self.wait(|_| (count() >= expected).then_some(())).ok_or("the neighbour has stopped")?;
         let neighbour = self.world.pod("neighbour").ok_or("the neighbour is gone")?;
-        let restarts = crate::world::restarts(&neighbour);
+        let restarts = husk_test_support::world::restarts(&neighbour);
         if restarts > 0 { Err(format!("the neighbour ended: {}", neighbour["status"])) } else { Ok(()) }
     }
 

@@ -1,11 +1,11 @@
 //! Attacks on host memory: a small guest makes the agent or the kernel hold large buffers on its behalf.
 
+use husk_test_support::wat::{forever, guest, times};
 use serde_json::json;
 
-use crate::arena::assert_contained;
-use crate::attack::Attack;
-use crate::sockets::intruder;
-use crate::wat::{forever, guest, times};
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::Attack;
+use crate::hostile::sockets::intruder;
 
 /// Exit code of a guest that saw its connection closed for lack of memory.
 const EXIT_PEER_CLOSED: i64 = 99;

@@ -1,7 +1,7 @@
 //! Attacks written in C, which has no safety checks of its own.
 
-use crate::arena::assert_contained;
-use crate::attack::{Attack, Guest, with_data};
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::{Attack, Guest, with_data};
 
 /// Error number in the guest's C library.
 const NOT_PERMITTED: i64 = 63;

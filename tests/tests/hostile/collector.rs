@@ -1,8 +1,9 @@
 //! Attacks that use exceptions and garbage-collected objects.
 
-use crate::arena::assert_contained;
-use crate::attack::Attack;
-use crate::wat::{forever, guest_with, module};
+use husk_test_support::wat::{forever, guest_with, module};
+
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::Attack;
 
 const HEAP: &str = "(type $bytes (array (mut i8))) (type $node (struct (field anyref)))
     (global $kept (mut anyref) (ref.null any)) (tag $e (param anyref)) (table $roots 1 anyref)";

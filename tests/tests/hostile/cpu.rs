@@ -1,8 +1,9 @@
 //! Attacks on the CPU. A guest that computes forever shares the CPU with others and can still be stopped.
 
-use crate::arena::assert_contained;
-use crate::attack::Attack;
-use crate::wat::{forever, guest, guest_with, module};
+use husk_test_support::wat::{forever, guest, guest_with, module};
+
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::Attack;
 
 // spec: TERM-04
 #[test]

@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::PathBuf;
 
+use husk_test_support::husk::share_code_cache;
+use husk_test_support::world::World;
 use serde_json::json;
 
-use crate::arena::Arena;
-use crate::attack::Attack;
-use crate::husk::share_code_cache;
-use crate::world::World;
+use crate::hostile::arena::Arena;
+use crate::hostile::attack::Attack;
 
 /// The peripheral that the attacker may claim. The other pod owns the fan.
 const ATTACKER_PERIPHERAL: &str = "pwm.husk.dev/own";

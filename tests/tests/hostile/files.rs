@@ -1,12 +1,12 @@
 //! Attacks on the disk and on file descriptors: excessive file counts, file sizes and directory depths.
 
+use husk_test_support::husk::share_code_cache;
+use husk_test_support::wat::{forever, guest, guest_with, times};
+use husk_test_support::world::World;
 use serde_json::Value;
 
-use crate::arena::{Arena, assert_contained};
-use crate::attack::{Attack, with_data_as_root};
-use crate::husk::share_code_cache;
-use crate::wat::{forever, guest, guest_with, times};
-use crate::world::World;
+use crate::hostile::arena::{Arena, assert_contained};
+use crate::hostile::attack::{Attack, with_data_as_root};
 
 /// WASI error numbers.
 const INVAL: i64 = 28;
@@ -44,7 +44,7 @@ fn file_system_abuse_harms_only_the_guest() {
         Attack::new("8 MB in a 1 MB volume", guest_with(20, "", &fills(8))).with(with_limited_volume).evicted("data"),
     ];
     let with_volume = |attack: Attack| match attack.expected_outcome {
-        crate::attack::Outcome::Evicted(_) => attack,
+        crate::hostile::attack::Outcome::Evicted(_) => attack,
         _ => attack.with(with_data_as_root),
     };
     assert_contained(attacks.into_iter().map(with_volume));

@@ -1,8 +1,9 @@
 //! Attacks on host functions: WASI calls with invalid or extreme arguments.
 
-use crate::arena::assert_contained;
-use crate::attack::Attack;
-use crate::wat::{call, forever, guest, guest_with};
+use husk_test_support::wat::{call, forever, guest, guest_with};
+
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::Attack;
 
 /// WASI error numbers.
 const BADF: i64 = 8;

@@ -1,8 +1,9 @@
 //! Attacks through paths and links that try to escape a guest's directories.
 
-use crate::arena::assert_contained;
-use crate::attack::{Attack, with_data_as_root};
-use crate::wat::{guest, times};
+use husk_test_support::wat::{guest, times};
+
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::{Attack, with_data_as_root};
 
 /// WASI error numbers.
 const BUSY: i64 = 10;

@@ -1,10 +1,10 @@
 //! Attacks on memory. Everything that a guest allocates counts against its limit, wherever it is stored.
 
+use husk_test_support::wat::{forever, guest, guest_with, module};
 use serde_json::json;
 
-use crate::arena::assert_contained;
-use crate::attack::Attack;
-use crate::wat::{forever, guest, guest_with, module};
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::Attack;
 
 // spec: RES-04
 #[test]

@@ -1,9 +1,11 @@
 //! Attacks on the module parser and compiler: invalid files and excessively large modules.
 
-use crate::arena::{Arena, assert_contained};
-use crate::attack::Attack;
-use crate::wasm::{CODE, CUSTOM, EXPORTS, IMPORTS};
-use crate::wasm::{body, export, functions, module, number, one_type, raw_section, section, sized, start, with_code};
+use crate::hostile::arena::{Arena, assert_contained};
+use crate::hostile::attack::Attack;
+use crate::hostile::wasm::{CODE, CUSTOM, EXPORTS, IMPORTS};
+use crate::hostile::wasm::{
+    body, export, functions, module, number, one_type, raw_section, section, sized, start, with_code,
+};
 
 #[test]
 fn invalid_modules_are_rejected() {

@@ -1,8 +1,9 @@
 //! Attacks through a guest's output: its log and its termination message.
 
-use crate::arena::assert_contained;
-use crate::attack::Attack;
-use crate::wat::{forever, guest, guest_with, times};
+use husk_test_support::wat::{forever, guest, guest_with, times};
+
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::Attack;
 
 /// Maximum length of a termination message.
 const MAX_MESSAGE_LEN: usize = 4096;

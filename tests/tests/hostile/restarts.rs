@@ -1,10 +1,10 @@
 //! Attacks by exiting. A container that exits immediately on every start is restarted with increasing back-off.
 
+use husk_test_support::wat::{guest, module};
 use serde_json::Value;
 
-use crate::arena::assert_contained;
-use crate::attack::Attack;
-use crate::wat::{guest, module};
+use crate::hostile::arena::assert_contained;
+use crate::hostile::attack::Attack;
 
 #[test]
 fn containers_that_exit_immediately_back_off() {

@@ -2,10 +2,11 @@
 
 use std::net::{TcpListener, UdpSocket};
 
-use crate::arena::Arena;
-use crate::attack::{Attack, Guest};
-use crate::namespace::is_isolated;
-use crate::world::World;
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::world::World;
+
+use crate::hostile::arena::Arena;
+use crate::hostile::attack::{Attack, Guest};
 
 /// Error numbers in the intruder's C library.
 const ACCES: i64 = 2;

@@ -77,7 +77,10 @@ impl Board {
     pub(crate) fn power_on(&mut self) {
         let mut unshare = Command::new("unshare");
         unshare.args(["--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "sh", "-c", BOOT]);
-        unshare.arg(crate::husk::command().get_program()).current_dir(&self.root).env("PATH", search_path());
+        unshare
+            .arg(husk_test_support::husk::command().get_program())
+            .current_dir(&self.root)
+            .env("PATH", search_path());
         unshare.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&self.console).expect("a file"));
         self.unshare = Some(unshare.spawn().expect("unshare starts"));
 

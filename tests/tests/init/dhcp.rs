@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use husk_prerequisites::{BUSYBOX, find_program};
 
-use crate::board::{ADDRESS, Board, create_link, sh};
-use crate::server::{
+use crate::init::board::{ADDRESS, Board, create_link, sh};
+use crate::init::server::{
     Behaviour, CLIENT_ID, LEASE_TIME, LEASED, MTU, Message, NAK, OVERLOAD, RENEWAL_TIME, ROUTES, SERVER_ID, Server,
     TYPE, leasing,
 };
@@ -64,7 +64,7 @@ fn options_may_be_in_the_header() {
     assert_leases_like_udhcpc(|_, mut reply| {
         let kind = std::mem::take(&mut reply.options)[&TYPE][0];
         reply.header[44..48].copy_from_slice(&[TYPE, 1, kind, 255]);
-        reply.header[108..115].copy_from_slice(&[crate::server::ROUTER, 4, 10, 7, 0, 1, 255]);
+        reply.header[108..115].copy_from_slice(&[crate::init::server::ROUTER, 4, 10, 7, 0, 1, 255]);
         vec![reply.with(OVERLOAD, &[3])]
     });
 }

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use husk_prerequisites::LOOP_DEVICE;
 
-use crate::board::{Board, sh};
-use crate::server::{LEASED, Server, leasing, silent};
+use crate::init::board::{Board, sh};
+use crate::init::server::{LEASED, Server, leasing, silent};
 
 const READY: &str = "the agent is ready";
 

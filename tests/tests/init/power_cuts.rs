@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
-use crate::board::{ADDRESS, Board, sh};
-use crate::server::{Behaviour, LEASE_TIME, LEASED, MTU, RENEWAL_TIME, Server, leasing, silent};
+use crate::init::board::{ADDRESS, Board, sh};
+use crate::init::server::{Behaviour, LEASE_TIME, LEASED, MTU, RENEWAL_TIME, Server, leasing, silent};
 
 const ELSEWHERE: [u8; 4] = [10, 8, 0, 9];
 
@@ -106,7 +106,8 @@ fn renewals_do_not_rewrite_the_file() {
 #[test]
 fn lease_file_of_format_1_is_used() {
     let Some((mut board, _server)) = after_power_cut(leasing(LEASED)) else { return };
-    fs::copy(crate::husk::root().join("tests/fixtures/v2/lease-eth0"), board.path("lease-eth0")).expect("copied");
+    fs::copy(husk_test_support::husk::root().join("tests/fixtures/v2/lease-eth0"), board.path("lease-eth0"))
+        .expect("copied");
     lose_time(&board);
     board.power_on();
     board.wait_for_network("10.8.0.9/24");

@@ -105,7 +105,7 @@ pub(crate) struct Server(Arc<Mutex<Box<dyn Behaviour>>>);
 impl Server {
     /// Starts a server in the test's own network namespace. Returns `None` outside of that.
     pub(crate) fn start(behaviour: impl Behaviour) -> Option<Self> {
-        if !crate::namespace::is_isolated() {
+        if !husk_test_support::namespace::is_isolated() {
             return None;
         }
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 67)).expect("a port");

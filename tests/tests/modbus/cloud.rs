@@ -2,12 +2,12 @@
 
 use std::fs;
 
+use husk_test_support::husk::root;
+use husk_test_support::pki::{Pki, secret};
+use husk_test_support::world::PODS;
 use jiff::Timestamp;
 
-use crate::husk::root;
-use crate::pki::{Pki, secret};
-use crate::site::{PEER, Site, example, example_with, messages};
-use crate::world::PODS;
+use crate::modbus::site::{PEER, Site, example, example_with, messages};
 
 /// Starts a site with the broker `broker`.
 fn start() -> Option<(Site, Pki)> {

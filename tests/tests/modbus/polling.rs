@@ -3,11 +3,11 @@
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
 
+use husk_test_support::world::restarts;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::site::{Site, example, example_with, messages};
-use crate::world::restarts;
+use crate::modbus::site::{Site, example, example_with, messages};
 
 fn meter() -> Value {
     json!({"voltage": 230.1, "power": -1500, "energy": 12345.67})

@@ -9,11 +9,10 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use husk_prerequisites::{MOSQUITTO, find_program, pymodbus};
+use husk_test_support::husk::{root, share_code_cache};
+use husk_test_support::namespace::{NODE, is_isolated};
+use husk_test_support::world::World;
 use serde_json::Value;
-
-use crate::husk::{root, share_code_cache};
-use crate::namespace::{NODE, is_isolated};
-use crate::world::World;
 
 /// The address of the broker and of the TCP device.
 pub(crate) const PEER: &str = "192.0.2.7";

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::site::{Site, example_with};
+use crate::modbus::site::{Site, example_with};
 
 /// Returns the example with timeouts that an overloaded machine does not exceed.
 fn manifest() -> String {

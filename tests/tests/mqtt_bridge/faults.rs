@@ -4,8 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::ops::Range;
 
-use crate::gateway::{BROKER, Gateway, client, publish, reading, readings, run};
-use crate::peers::STUCK;
+use husk_test_support::peers::STUCK;
+
+use crate::mqtt_bridge::gateway::{BROKER, Gateway, client, publish, reading, readings, run};
 
 /// Kills the agent in the middle of a stream of readings, and returns those that the bridge has acknowledged.
 ///

@@ -8,10 +8,9 @@ use std::ops::Range;
 use std::process::Command;
 
 use husk_prerequisites::{MOSQUITTO, built, find_program};
-
-use crate::peers::{Process, STUCK, program};
-use crate::site::{Site, service};
-use crate::world::{PODS, is_ready};
+use husk_test_support::peers::{Process, STUCK, program};
+use husk_test_support::site::{Site, service};
+use husk_test_support::world::{PODS, is_ready};
 
 const EXAMPLE: &str = include_str!("../../../examples/gateway/mqtt-bridge.yaml");
 /// The replacements that make the example use a broker without TLS.
@@ -39,7 +38,7 @@ impl Gateway {
         let mut site = Site::start("")?;
         site.kill();
         fs::remove_dir_all(site.data.join("modules")).expect("removed");
-        crate::husk::share_code_cache(&site.data);
+        husk_test_support::husk::share_code_cache(&site.data);
         site.start();
         site.seed_code_cache();
 

@@ -1,7 +1,8 @@
 //! Ordinary clients, and messages in both directions.
 
-use crate::gateway::{BROKER, Gateway, client, publish, run};
-use crate::peers::Process;
+use husk_test_support::peers::Process;
+
+use crate::mqtt_bridge::gateway::{BROKER, Gateway, client, publish, run};
 
 /// Subscribes, and returns the first message.
 fn first_message(host: &str, filter: &str) -> String {

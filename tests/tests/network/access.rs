@@ -1,8 +1,7 @@
 //! Pods that call the API with the tokens of their ServiceAccounts.
 
+use husk_test_support::site::{Site, pod};
 use serde_json::json;
-
-use crate::site::{Site, pod};
 
 const DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
@@ -63,7 +62,7 @@ fn token_follows_the_account() {
     };
     site.send("POST", ACCOUNTS, &account("quiet", false)).ok();
     for name in ["late", "quiet"] {
-        site.send("POST", crate::world::PODS, &sleeper(name)).ok();
+        site.send("POST", husk_test_support::world::PODS, &sleeper(name)).ok();
         site.wait_until_running(name);
     }
     site.fails("quiet", &format!("ls {DIR}"), "No such file");

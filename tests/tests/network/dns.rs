@@ -3,10 +3,9 @@
 use std::net::UdpSocket;
 
 use husk_prerequisites::DNSMASQ;
-
-use crate::husk::root;
-use crate::peers::{self, Process, program};
-use crate::site::{Site, service};
+use husk_test_support::husk::root;
+use husk_test_support::peers::{self, Process, program};
+use husk_test_support::site::{Site, service};
 
 /// Starts dnsmasq as the authority for `plant.example`. It logs its queries to the file `ADDRESS.log`.
 pub(crate) fn dnsmasq(site: &mut Site, address: &str, records: &[&str]) -> Option<Process> {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::site::Site;
+use husk_test_support::site::Site;
 
 const ADDRESS: &str = "192.0.2.7";
 const FIRST: &str = "192.0.2.53";

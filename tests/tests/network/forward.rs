@@ -5,9 +5,8 @@ use std::process::{Command, Stdio};
 
 use husk_kubectl::Kubectl;
 use husk_prerequisites::{kubectl, python_client};
-
-use crate::peers::{self, Process, curl, has_curl};
-use crate::site::{Site, named_server, policy, service};
+use husk_test_support::peers::{self, Process, curl, has_curl};
+use husk_test_support::site::{Site, named_server, policy, service};
 
 const API: &str = "127.0.0.1:8001";
 

@@ -4,9 +4,9 @@ use std::io::{self, Write as _};
 use std::net::TcpStream;
 use std::sync::mpsc;
 
-use crate::namespace::is_isolated;
-use crate::peers::{self, Certificates, curl, has_curl, read_head};
-use crate::site::{Site, named_server, pod, policy, service};
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::peers::{self, Certificates, curl, has_curl, read_head};
+use husk_test_support::site::{Site, named_server, pod, policy, service};
 
 const ALIASES: &str = "hostAliases: [{ip: 192.0.2.7, hostnames: [api.plant.example, other.plant.example]}]";
 
@@ -100,7 +100,8 @@ fn restricted_pod_with_own_resolver_bypasses_the_node_proxy() {
     let heads = proxy("127.0.0.1:3128");
     peers::serve("192.0.2.8:80", peers::reflect);
     peers::ip("address add 192.0.2.53/32 dev lo");
-    let Some(_server) = crate::dns::dnsmasq(&mut site, "192.0.2.53", &["secret.plant.example,192.0.2.8"]) else {
+    let Some(_server) = crate::network::dns::dnsmasq(&mut site, "192.0.2.53", &["secret.plant.example,192.0.2.8"])
+    else {
         return;
     };
     let allowed = "[{ipBlock: {cidr: 192.0.2.8/32}}, {ipBlock: {cidr: 192.0.2.53/32}}]";

@@ -4,11 +4,10 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::thread;
 
+use husk_test_support::peers::{connect, curl, has_curl, read_head};
+use husk_test_support::site::{Site, pod};
+use husk_test_support::world::restarts;
 use serde_json::Value;
-
-use crate::peers::{connect, curl, has_curl, read_head};
-use crate::site::{Site, pod};
-use crate::world::restarts;
 
 /// Starts the test handler behind the host port 8001, with pod annotations and a memory limit.
 fn serve(annotations: &str, memory: &str) -> Option<Site> {

@@ -3,12 +3,11 @@
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, UdpSocket};
 
+use husk_test_support::namespace::{NODE, NODE_V6};
+use husk_test_support::peers::{STUCK, connect, curl, has_curl};
+use husk_test_support::site::{Site, named_server, pod, service};
+use husk_test_support::world::restarts;
 use serde_json::Value;
-
-use crate::namespace::{NODE, NODE_V6};
-use crate::peers::{STUCK, connect, curl, has_curl};
-use crate::site::{Site, named_server, pod, service};
-use crate::world::restarts;
 
 /// Returns a web server with a host port, given by its fields.
 fn published(name: &str, host: &str) -> String {
@@ -36,7 +35,7 @@ fn host_port_serves_all_or_one_address() {
             site.kill();
             site.start();
             for name in ["all", "one"] {
-                site.pod_until(name, |pod| restarts(pod) == 1 && crate::world::is_ready(pod));
+                site.pod_until(name, |pod| restarts(pod) == 1 && husk_test_support::world::is_ready(pod));
             }
         }
     }
@@ -120,7 +119,7 @@ fn host_network_binds_the_node_addresses() {
     for host in ["127.0.0.1", NODE] {
         assert_eq!(status(&format!("http://{host}:8080/")).as_deref(), Ok("200"));
     }
-    site.apply(&crate::site::service("web", "selector: {app: web}, ports: [{port: 80, targetPort: 8080}]"));
+    site.apply(&husk_test_support::site::service("web", "selector: {app: web}, ports: [{port: 80, targetPort: 8080}]"));
     site.client("client", "");
     site.sh("client", &format!("curl -fsS http://web/ && curl -fsS http://{NODE}:8080/")).expect("reachable");
     site.apply(&published("rival", "hostPort: 8080"));
@@ -144,7 +143,7 @@ fn localhost_listener_is_not_published() {
         "hostNetwork: true",
         "image: busybox, command: [nc, -lkv, -s, 127.0.0.1, -p, '7']",
     ));
-    site.apply(&crate::site::service("private", "selector: {app: private}, ports: [{port: 7}]"));
+    site.apply(&husk_test_support::site::service("private", "selector: {app: private}, ports: [{port: 7}]"));
     site.until_logged("host", "listening");
     site.client("client", "");
     for _ in 0..2 {

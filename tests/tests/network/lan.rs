@@ -6,10 +6,9 @@ use std::os::fd::{AsRawFd as _, FromRawFd as _};
 use std::time::{Duration, Instant};
 
 use husk_prerequisites::built;
-
-use crate::hosts::{Host, check, ip};
-use crate::peers::STUCK;
-use crate::site::pod;
+use husk_test_support::hosts::{Host, check, ip};
+use husk_test_support::peers::STUCK;
+use husk_test_support::site::pod;
 
 /// A pair of veth devices with the subnet 10.N.0.0/24. The node has the address 1 and the other host 2. The node's
 /// interface is `lanN`, and it has no default route.

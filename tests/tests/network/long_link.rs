@@ -5,10 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::hosts::{Host, has_tun, public_address};
-use crate::namespace::is_isolated;
-use crate::peers::STUCK;
-use crate::site::{Site, pod};
+use husk_test_support::hosts::{Host, has_tun, public_address};
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::peers::STUCK;
+use husk_test_support::site::{Site, pod};
 
 const KIB: u64 = 1024;
 const INITIAL: u64 = 32 * KIB;
@@ -88,7 +88,7 @@ fn send_buffers_share_an_eighth_of_the_memory_limit() {
 
     // The first connection is stalled with a full buffer, so a second one of the container cannot grow.
     let mut exec = site.husk(&["exec", "p", "--", "sh", "-c", &format!("{upload} 2> /dev/null")]);
-    let _exec = crate::peers::Process(exec.spawn().expect("husk starts"));
+    let _exec = husk_test_support::peers::Process(exec.spawn().expect("husk starts"));
     let (second, _) = site.until("the second connection", |_| listener.accept().ok());
     second.set_read_timeout(Some(STUCK)).expect("a timeout");
     (0..3).for_each(|_| read(&second));

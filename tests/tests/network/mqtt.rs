@@ -5,9 +5,8 @@ use std::net::TcpStream;
 use std::ops::Range;
 
 use husk_prerequisites::MOSQUITTO;
-
-use crate::peers::{Certificates, Process, program};
-use crate::site::{Site, pod, service};
+use husk_test_support::peers::{Certificates, Process, program};
+use husk_test_support::site::{Site, pod, service};
 
 /// Starts a broker that keeps its sessions in the site's directory.
 fn start_broker(site: &mut Site) -> Option<Process> {

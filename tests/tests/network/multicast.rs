@@ -4,11 +4,12 @@ use std::net::UdpSocket;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::hosts::ip;
-use crate::husk::{self, BAD_INPUT};
-use crate::lan::{Lan, Mode, Peer, udp_peer};
-use crate::namespace::is_isolated;
-use crate::site::{Site, policy};
+use husk_test_support::hosts::ip;
+use husk_test_support::husk::{self, BAD_INPUT};
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::site::{Site, policy};
+
+use crate::network::lan::{Lan, Mode, Peer, udp_peer};
 
 const VERSIONS: [&str; 2] = ["0.2", "0.3"];
 const BACNET: &str = "[{port: 47808, broadcast: true}]";
@@ -71,7 +72,10 @@ fn who_is_reaches_the_subnet_and_gets_replies() {
 
     // The toolbox's `nc` connects its socket.
     let annotations = format!("shell, annotations: {{husk.dev/udp: {BACNET:?}}}");
-    site.run("shell", &crate::site::pod(&annotations, "shell", "", "image: busybox, command: [sleep, '100000']"));
+    site.run(
+        "shell",
+        &husk_test_support::site::pod(&annotations, "shell", "", "image: busybox, command: [sleep, '100000']"),
+    );
     site.sh("shell", "printf connected | nc -u -q 0 10.1.0.255 47808").expect("sent");
     device.expect("connected");
 }
@@ -251,12 +255,14 @@ fn invalid_annotation_prevents_the_start() {
         ("k", "[{port: 1, broadcast: true, hopLimit: 2}]", "applies only to groups"),
     ] {
         let metadata = format!("{name}, annotations: {{husk.dev/udp: {grant:?}}}");
-        site.apply(&crate::site::pod(&metadata, name, "", "image: busybox"));
+        site.apply(&husk_test_support::site::pod(&metadata, name, "", "image: busybox"));
         assert!(site.event(name, "Failed", message).contains("annotation husk.dev/udp"));
     }
 
-    let ended =
-        husk::run_text(&crate::site::pod("p, annotations: {husk.dev/udp: '[]'}", "p", "", "image: busybox"), &[]);
+    let ended = husk::run_text(
+        &husk_test_support::site::pod("p, annotations: {husk.dev/udp: '[]'}", "p", "", "image: busybox"),
+        &[],
+    );
     assert_eq!(ended.code, Some(BAD_INPUT));
     assert!(ended.stderr.contains("metadata.annotations[husk.dev/udp]"), "{}", ended.stderr);
 }

@@ -1,10 +1,9 @@
 //! Traffic from pods to other machines and to the node.
 
+use husk_test_support::namespace::{NODE, NODE_V6};
+use husk_test_support::peers::{self, ip};
+use husk_test_support::site::{Site, pod, policy, service};
 use serde_json::json;
-
-use crate::namespace::{NODE, NODE_V6};
-use crate::peers::{self, ip};
-use crate::site::{Site, pod, policy, service};
 
 // spec: NET-05
 #[test]

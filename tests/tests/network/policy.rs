@@ -1,9 +1,9 @@
 //! NetworkPolicy.
 
-use crate::namespace::NODE;
-use crate::peers::{self, curl, has_curl};
-use crate::site::{Site, named_server, pod, policy, service};
-use crate::world::{is_ready, restarts};
+use husk_test_support::namespace::NODE;
+use husk_test_support::peers::{self, curl, has_curl};
+use husk_test_support::site::{Site, named_server, pod, policy, service};
+use husk_test_support::world::{is_ready, restarts};
 
 // spec: NET-05
 #[test]

@@ -3,10 +3,10 @@
 use std::fs;
 use std::process::Stdio;
 
-use crate::husk::{SUCCEEDED, TIMED_OUT, command, output, root};
-use crate::namespace::is_isolated;
-use crate::peers::{self, Process, curl, has_curl};
-use crate::site::{pod, policy, service};
+use husk_test_support::husk::{SUCCEEDED, TIMED_OUT, command, output, root};
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::peers::{self, Process, curl, has_curl};
+use husk_test_support::site::{pod, policy, service};
 
 /// Runs a manifest to its end. Returns the exit code and all output.
 fn run(manifest: &str, arguments: &[&str]) -> (Option<i32>, String) {

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::{TcpListener, UdpSocket};
 
+use husk_test_support::namespace::NODE;
+use husk_test_support::peers::{self, STUCK, curl, has_curl};
+use husk_test_support::site::{Site, gated_server, named_server, pod, service};
 use serde_json::{Value, json};
-
-use crate::namespace::NODE;
-use crate::peers::{self, STUCK, curl, has_curl};
-use crate::site::{Site, gated_server, named_server, pod, service};
 
 const WEB: &str = "selector: {app: web}, ports: [{port: 80, targetPort: http}]";
 

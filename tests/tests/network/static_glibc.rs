@@ -4,8 +4,8 @@
 use std::fs;
 use std::process::Command;
 
-use crate::husk::root;
-use crate::namespace::is_isolated;
+use husk_test_support::husk::root;
+use husk_test_support::namespace::is_isolated;
 
 const PROGRAM: &str = r#"
 mod static_glibc;

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{OpenOptionsExt as _, symlink};
 use std::path::PathBuf;
 
-use crate::network::check;
+use husk_test_support::hosts::check;
 
 /// An adapter that is plugged in until it is dropped.
 pub(crate) struct Adapter {

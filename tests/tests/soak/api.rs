@@ -4,9 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use husk_control_plane::ControlPlane;
+use husk_test_support::client::send_request;
 use serde_json::Value;
-
-use crate::client::send_request;
 
 #[derive(Clone)]
 pub(crate) enum Server<'a> {

@@ -1,13 +1,13 @@
 //! Checks of a node's health through its API.
 
 use anyhow::{Context as _, Result, ensure};
+use husk_test_support::world::is_ready;
 use serde_json::Value;
 
-use crate::adapter::Adapter;
-use crate::api::{Api, text};
-use crate::node::Node;
-use crate::workloads::{ARCHIVE, CRON, JOB, METER, ONCE, PASSWORD, READING, UPLINK, runs};
-use crate::world::is_ready;
+use crate::soak::adapter::Adapter;
+use crate::soak::api::{Api, text};
+use crate::soak::node::Node;
+use crate::soak::workloads::{ARCHIVE, CRON, JOB, METER, ONCE, PASSWORD, READING, UPLINK, runs};
 
 /// Checks that the node is Ready and runs exactly the desired pods, in its own view and in the cluster's.
 pub(crate) fn health(node: &Node) -> Result<()> {

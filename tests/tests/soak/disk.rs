@@ -9,9 +9,9 @@ use std::process::Command;
 use fastrand::Rng;
 use husk_control_plane::wait_for;
 use husk_prerequisites::find_program;
+use husk_test_support::hosts::check;
 
-use crate::network::check;
-use crate::schedule::Space;
+use crate::soak::schedule::Space;
 
 const SIZE: u64 = 96 << 20;
 const INODES: usize = 1024;

@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use fastrand::Rng;
 
-use crate::adapter::Adapter;
-use crate::api::text;
-use crate::disk::damage_sector;
-use crate::node::Node;
-use crate::schedule::{Condition, END, Incident, Schedule, Step};
-use crate::workloads::{self, UPLINK};
+use crate::soak::adapter::Adapter;
+use crate::soak::api::text;
+use crate::soak::disk::damage_sector;
+use crate::soak::node::Node;
+use crate::soak::schedule::{Condition, END, Incident, Schedule, Step};
+use crate::soak::workloads::{self, UPLINK};
 
 /// Seconds between two refills of a full disk.
 const TICK: u64 = 5;

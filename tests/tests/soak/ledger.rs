@@ -2,12 +2,12 @@
 
 use anyhow::{Result, ensure};
 use fastrand::Rng;
+use husk_test_support::world::shell;
 use serde_json::{Value, json};
 
-use crate::api::{Api, text};
-use crate::node::Node;
-use crate::workloads::deployment;
-use crate::world::shell;
+use crate::soak::api::{Api, text};
+use crate::soak::node::Node;
+use crate::soak::workloads::deployment;
 
 pub(crate) struct Ledger<'a> {
     entries: Vec<Entry<'a>>,

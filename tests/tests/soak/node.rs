@@ -4,16 +4,16 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
+use husk_test_support::husk::command;
+use husk_test_support::world::{World, compiled_shell};
 use serde_json::json;
 
-use crate::adapter::Adapter;
-use crate::api::{Api, Server};
-use crate::clock::Clock;
-use crate::disk::{Disk, output_of};
-use crate::husk::command;
-use crate::schedule::{Mode, Schedule};
-use crate::site::{Cluster, Site};
-use crate::world::{World, compiled_shell};
+use crate::soak::adapter::Adapter;
+use crate::soak::api::{Api, Server};
+use crate::soak::clock::Clock;
+use crate::soak::disk::{Disk, output_of};
+use crate::soak::schedule::{Mode, Schedule};
+use crate::soak::site::{Cluster, Site};
 
 pub(crate) struct Node<'a> {
     /// Declared before `world`, so that it is unmounted before the directory is removed.

@@ -6,12 +6,12 @@ use std::{fmt, thread};
 
 use anyhow::Result;
 
-use crate::checks::{self, Activity};
-use crate::ledger::Ledger;
-use crate::node::Node;
-use crate::schedule::Schedule;
-use crate::site::{Cluster, Site};
-use crate::{faults, workloads};
+use super::{faults, workloads};
+use crate::soak::checks::{self, Activity};
+use crate::soak::ledger::Ledger;
+use crate::soak::node::Node;
+use crate::soak::schedule::Schedule;
+use crate::soak::site::{Cluster, Site};
 
 /// Time between two writes of the client, on the agent's clock.
 const WRITE_INTERVAL: Duration = Duration::from_secs(40);

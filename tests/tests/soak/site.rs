@@ -6,10 +6,10 @@ use std::process::Command;
 
 use husk_control_plane::{ControlPlane, Options};
 use husk_prerequisites::{LOOP_DEVICE, MOUNTS};
+use husk_test_support::hosts::{CLUSTER, Host, Link, has_tun, ip, public_address};
+use husk_test_support::husk::root;
 
-use crate::disk::output_of;
-use crate::husk::root;
-use crate::network::{CLUSTER, Host, Link, has_tun, ip, public_address};
+use crate::soak::disk::output_of;
 
 pub(crate) struct Cluster {
     pub(crate) plane: ControlPlane,

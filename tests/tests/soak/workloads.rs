@@ -3,11 +3,11 @@
 use std::fs;
 
 use anyhow::Result;
+use husk_test_support::world::shell;
 use serde_json::{Value, json};
 
-use crate::api::{Api, Server};
-use crate::node::Node;
-use crate::world::shell;
+use crate::soak::api::{Api, Server};
+use crate::soak::node::Node;
 
 /// The name of the Secret, and of the Deployment that prints it.
 pub(crate) const UPLINK: &str = "uplink";

@@ -2,15 +2,14 @@
 
 use std::fs;
 
-use serde_json::{Value, json};
-
-use crate::namespace::is_isolated;
-use crate::peers::reflect;
-use crate::pki::{Pki, secret};
-use crate::site::Site;
-use crate::support::{
+use husk_test_support::namespace::is_isolated;
+use husk_test_support::peers::reflect;
+use husk_test_support::pki::{Pki, secret};
+use husk_test_support::site::Site;
+use husk_test_support::tls::{
     DECLARATION, HELLO, IDLE, SERVER, echo, mosquitto, serve, set_address, start, start_client, tls_pod,
 };
+use serde_json::{Value, json};
 
 /// Sends an MQTT `CONNECT`, and prints the length of the response. A `CONNACK` has 4 bytes.
 const CONNECT: &str = r"echo got $(printf '\020\015\000\004MQTT\004\002\000\000\000\001a' | nc broker 8883 | wc -c)";

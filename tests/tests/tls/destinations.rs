@@ -4,9 +4,9 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc;
 
-use crate::peers::{self, STUCK, read_head, reflect};
-use crate::site::policy;
-use crate::support::{
+use husk_test_support::peers::{self, STUCK, read_head, reflect};
+use husk_test_support::site::policy;
+use husk_test_support::tls::{
     DECLARATION, HELLO, IDLE, SECRET, SERVER, echo, serve, set_address, start, start_client, tls_pod,
 };
 

@@ -6,12 +6,11 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use husk_prerequisites::built;
-use tokio_rustls::rustls::version::{TLS12, TLS13};
-
-use crate::peers::STUCK;
-use crate::support::{
+use husk_test_support::peers::STUCK;
+use husk_test_support::tls::{
     DECLARATION, HELLO, IDLE, SECRET, SERVER, echo, serve, serve_version, start, start_client, tls_pod,
 };
+use tokio_rustls::rustls::version::{TLS12, TLS13};
 
 #[test]
 fn large_transfer_is_intact() {

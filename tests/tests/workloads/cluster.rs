@@ -3,9 +3,8 @@
 use std::ops::{Deref, DerefMut};
 
 use husk_kubectl::{CommandOutput, Kubectl};
+use husk_test_support::world::World;
 use serde_json::{Value, json};
-
-use crate::world::World;
 
 /// Address of the agent's unauthenticated port in the test's network namespace.
 const API: &str = "127.0.0.1:8001";
@@ -25,7 +24,7 @@ impl Cluster {
     /// Like [`start`](Self::start), with additional lines for the configuration file.
     pub(crate) fn configured(lines: &str) -> Option<Self> {
         let program = husk_prerequisites::kubectl::newest()?;
-        if !crate::namespace::is_isolated() {
+        if !husk_test_support::namespace::is_isolated() {
             return None;
         }
         let world = World::configured(&format!("resolvConf: ''\nhusk: {{listen: '{API}'}}\n{lines}"));
@@ -111,7 +110,7 @@ fn list(world: &World, resource: &str) -> Option<Vec<Value>> {
 
 /// Returns a workload of the group `apps` whose pods have the label `app=NAME` and run a shell script.
 pub(crate) fn workload(kind: &str, name: &str, script: &str) -> Value {
-    let mut template = json!({"metadata": {"labels": {"app": name}}, "spec": crate::world::shell(script)});
+    let mut template = json!({"metadata": {"labels": {"app": name}}, "spec": husk_test_support::world::shell(script)});
     template["spec"]["terminationGracePeriodSeconds"] = 1.into();
     let spec = json!({"selector": {"matchLabels": {"app": name}}, "template": template});
     json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
@@ -126,7 +125,7 @@ pub(crate) fn deployment(name: &str, replicas: u32) -> Value {
 
 /// Returns a Job whose pods run a shell script once. `spec` holds the other fields of its spec.
 pub(crate) fn job(name: &str, script: &str, mut spec: Value) -> Value {
-    spec["template"] = json!({"spec": crate::world::shell(script)});
+    spec["template"] = json!({"spec": husk_test_support::world::shell(script)});
     spec["template"]["spec"]["restartPolicy"] = "Never".into();
     json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": spec})
 }
@@ -145,6 +144,7 @@ pub(crate) fn uids(objects: &[Value]) -> Vec<String> {
 
 /// Returns a predicate that is true for exactly `count` pods that are all ready and not terminating.
 pub(crate) fn all_ready(count: usize) -> impl Fn(&[Value]) -> bool {
-    let is_serving = |pod: &Value| crate::world::is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null();
+    let is_serving =
+        |pod: &Value| husk_test_support::world::is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null();
     move |pods| pods.len() == count && pods.iter().all(is_serving)
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, all_ready, deployment, job, uids};
+use crate::workloads::cluster::{Cluster, all_ready, deployment, job, uids};
 
 #[test]
 fn restart_creates_no_pods() {

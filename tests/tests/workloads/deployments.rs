@@ -1,9 +1,9 @@
 //! Deployments and ReplicationControllers.
 
+use husk_test_support::world::is_ready;
 use serde_json::json;
 
-use crate::cluster::{Cluster, all_ready, deployment, name, uids};
-use crate::world::is_ready;
+use crate::workloads::cluster::{Cluster, all_ready, deployment, name, uids};
 
 // spec: POD-11
 #[test]

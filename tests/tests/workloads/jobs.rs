@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, job, name};
+use crate::workloads::cluster::{Cluster, job, name};
 
 // spec: POD-11
 #[test]
@@ -54,7 +54,7 @@ fn job_replaces_its_pod_after_graceful_shutdown() {
     job["spec"]["template"]["spec"]["restartPolicy"] = "OnFailure".into();
     job["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 1.into();
     cluster.apply(job);
-    let old = cluster.list_until("pods", |pods| pods.iter().any(crate::world::is_ready)).remove(0);
+    let old = cluster.list_until("pods", |pods| pods.iter().any(husk_test_support::world::is_ready)).remove(0);
     cluster.terminate();
     cluster.start();
     cluster.list_until("jobs", |jobs| jobs[0]["status"]["failed"] == 1 && jobs[0]["status"]["ready"] == 1);

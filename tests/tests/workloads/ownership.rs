@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, all_ready, deployment, job, name, uids};
+use crate::workloads::cluster::{Cluster, all_ready, deployment, job, name, uids};
 
 #[test]
 fn foreground_deletion_removes_dependents_first() {

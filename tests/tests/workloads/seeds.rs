@@ -2,13 +2,13 @@
 
 use std::net::Ipv4Addr;
 
+use husk_test_support::husk::seed;
+use husk_test_support::probe_servers::{HealthService, Protocol};
+use husk_test_support::world::restarts;
 use serde_json::{Value, json};
 use tonic_health::ServingStatus;
 
-use crate::cluster::{Cluster, all_ready, name};
-use crate::husk::seed;
-use crate::servers::{HealthService, Protocol};
-use crate::world::restarts;
+use crate::workloads::cluster::{Cluster, all_ready, name};
 
 /// Images of the examples that Husk has no alias for, and the built-in images that stand in for them.
 const STAND_INS: [(&str, &str); 5] = [

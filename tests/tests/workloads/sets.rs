@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, all_ready, name, uids, workload};
+use crate::workloads::cluster::{Cluster, all_ready, name, uids, workload};
 
 // spec: POD-11
 #[test]

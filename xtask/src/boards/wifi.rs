@@ -127,7 +127,7 @@ pub(super) fn prepare_tests(board: &Board) -> Result<()> {
     for program in ["sbin/hostapd", "sbin/iw", "bin/busybox"] {
         packages.add_program(&mut archive, program)?;
     }
-    archive.file("access-point", 0o755, fs::read(root().join("tests/tests/boards/access-point.sh"))?);
+    archive.file("access-point", 0o755, fs::read(root().join("tests/system/tests/boards/access-point.sh"))?);
     let path = board.output().join(TEST_ARCHIVE);
     fs::write(&path, archive.write(BUILD_TIME)?).with_context(|| format!("{}", path.display()))
 }

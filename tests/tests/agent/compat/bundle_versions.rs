@@ -1,7 +1,7 @@
 //! The versions of bundles, in a bundle and in the image index, keep their protection against replay.
 
-use super::fixtures;
-use crate::world::World;
+use husk_test_support::fixtures;
+use husk_test_support::world::World;
 
 #[test]
 fn stored_version_rejects_an_older_bundle() {

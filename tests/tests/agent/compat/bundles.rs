@@ -4,9 +4,10 @@
 use std::fs::{self, File};
 
 use husk_engine::internal::is_release_1_code;
+use husk_test_support::fixtures;
+use husk_test_support::world::{SMALL_ADDRESS_SPACE, World};
 
-use super::{NO_RECLAIM, fixtures, wait_for_log};
-use crate::world::{SMALL_ADDRESS_SPACE, World};
+use super::{NO_RECLAIM, wait_for_log};
 
 /// Whether a bundle gets code for this engine before its import.
 #[derive(Clone, Copy, PartialEq)]

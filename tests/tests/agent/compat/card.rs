@@ -5,9 +5,8 @@ use std::fs::File;
 
 use husk_slots::layout::{PartitionTable, slot_range};
 use husk_slots::{BootState, Disk as _};
+use husk_test_support::fixtures;
 use husk_update::Slot;
-
-use super::fixtures;
 
 #[test]
 fn card_with_slots_keeps_its_layout() {

@@ -2,10 +2,11 @@
 
 use std::fs;
 
+use husk_test_support::fixtures;
+use husk_test_support::world::World;
 use serde_json::json;
 
-use super::{fixtures, wait_for_log};
-use crate::world::World;
+use super::wait_for_log;
 
 #[test]
 fn every_released_field_is_accepted() {
@@ -23,7 +24,7 @@ fn every_released_field_is_accepted() {
     });
 
     // No flags, because they would override the file.
-    let mut agent = crate::husk::command();
+    let mut agent = husk_test_support::husk::command();
     agent.arg("agent").arg("--config").arg(world.path("config.yaml"));
     world.launch_as(agent);
     world.wait_until_serving();

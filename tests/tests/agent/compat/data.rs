@@ -2,12 +2,13 @@
 
 use std::fs;
 
+use husk_test_support::fixtures;
+use husk_test_support::husk::container;
+use husk_test_support::world::{PODS, World, is_ready};
 use serde_json::Value;
 
-use super::{NO_RECLAIM, fixtures, restart_count, wait_for_log};
-use crate::husk::container;
-use crate::secrets::{files_with, has_shared_memory};
-use crate::world::{PODS, World, is_ready};
+use super::{NO_RECLAIM, restart_count, wait_for_log};
+use crate::agent::secrets::{files_with, has_shared_memory};
 
 const IMPORTED: &str = "/api/v1/namespaces/factory/pods/imported";
 const TEN_YEARS_IN_SECONDS: u32 = 10 * 365 * 86_400;
@@ -34,7 +35,7 @@ fn open(fixture: &str, boot: Boot) -> (World, Vec<Value>) {
     fs::write(world.path("boot"), boot_id).expect("the boot ID is written");
     fs::write(world.path("wall"), offset.to_string()).expect("the clock offset is written");
     world.environment = vec![
-        ("LD_PRELOAD", crate::clocks::clock_library()),
+        ("LD_PRELOAD", crate::agent::clocks::clock_library()),
         ("HUSK_TEST_BOOT", world.path("boot")),
         ("HUSK_TEST_WALL", world.path("wall")),
     ];

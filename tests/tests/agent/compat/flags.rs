@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use super::fixtures;
-use crate::world::World;
+use husk_test_support::fixtures;
+use husk_test_support::world::World;
 
 /// Returns whether the argument parser recognizes the subcommand and the flag. Hidden aliases count.
 fn is_recognized(world: &World, command: &[&str], flag: &str) -> bool {

@@ -6,11 +6,11 @@ use std::net::TcpListener;
 
 use husk_mcu_wire::frame::{self, Frame, MAX_FRAME, Reader};
 use husk_mcu_wire::message::{Request, Response};
+use husk_test_support::fixtures::{self, Exchange};
+use husk_test_support::husk::output;
 use serde_json::Value;
 
-use super::fixtures::{self, Exchange};
 use super::restart_count;
-use crate::husk::output;
 
 fn recording(name: &str) -> Vec<Exchange> {
     let directory = tempfile::tempdir().expect("a temporary directory");

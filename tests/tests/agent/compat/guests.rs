@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use husk_test_support::fixtures;
+use husk_test_support::husk::ended;
+use husk_test_support::world::World;
 use serde_json::{Value, json};
 
-use super::{NO_RECLAIM, fixtures, wait_for_log};
-use crate::husk::ended;
-use crate::world::World;
+use super::{NO_RECLAIM, wait_for_log};
 
 /// Starts an agent that has the released guests, and a PWM channel and an ADC that are plain files.
 fn start() -> World {
@@ -42,7 +43,7 @@ fn create(world: &World, module: &str, mut container: Value) {
     world
         .send(
             "POST",
-            crate::world::PODS,
+            husk_test_support::world::PODS,
             &json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}),
         )
         .ok();

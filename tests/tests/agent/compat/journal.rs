@@ -2,11 +2,11 @@
 
 use std::fs;
 
+use husk_test_support::fixtures;
+use husk_test_support::world::World;
 use serde_json::json;
 
-use super::fixtures;
-use crate::workload::claim_dir;
-use crate::world::World;
+use crate::agent::workload::claim_dir;
 
 fn assert_contents(world: &mut World) {
     let secret = world.get("/api/v1/namespaces/default/secrets/db").expect("a response").ok();

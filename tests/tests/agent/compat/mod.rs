@@ -5,17 +5,15 @@ mod bundles;
 mod card;
 mod config;
 mod data;
-pub(crate) mod fixtures;
 mod flags;
 mod frames;
 mod guests;
 mod journal;
 mod saved_logs;
 
+use husk_test_support::husk::container;
+use husk_test_support::world::World;
 use serde_json::Value;
-
-use crate::husk::container;
-use crate::world::World;
 
 /// Configuration that disables image garbage collection and eviction, which depend on the machine that runs the test.
 const NO_RECLAIM: &str = "imageGCHighThresholdPercent: 100\nevictionHard: {memory.available: 0%}\n";

@@ -2,10 +2,11 @@
 
 use std::fs;
 
+use husk_test_support::fixtures;
+use husk_test_support::world::{World, is_ready};
 use serde_json::Value;
 
-use super::{NO_RECLAIM, fixtures};
-use crate::world::{World, is_ready};
+use super::NO_RECLAIM;
 
 const IMPORTED: &str = "/api/v1/namespaces/factory/pods/imported";
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{Project, job, pod, service};
-use crate::agent::{CommandOutput, TestAgent, until};
+use crate::cli::agent::{CommandOutput, TestAgent, until};
 
 fn submit(agent: &TestAgent, verb: &str, manifest: &Path, flags: &[&str]) -> CommandOutput {
     agent.husk(&[&[verb, "-f", &manifest.display().to_string()], flags].concat())

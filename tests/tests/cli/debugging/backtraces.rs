@@ -3,13 +3,13 @@
 use std::fs;
 
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, ImageConfig, Log, PrecompiledCode};
+use husk_test_support::husk::{Ended, command, run, start};
+use husk_test_support::installation::succeed;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::{Project, job, module, pod, service};
-use crate::agent::{TestAgent, until};
-use crate::husk::{Ended, command, run, start};
-use crate::installation::succeed;
+use crate::cli::agent::{TestAgent, until};
 
 const MANGLED: &str = r#"
     (func $rust (@name "_ZN5meter6decode17h0123456789abcdefE") unreachable)

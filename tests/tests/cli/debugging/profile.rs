@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use husk_test_support::husk::{BAD_INPUT, FAILED, TIMED_OUT, run, start};
 use serde_json::Value;
 
 use super::{Project, job, module, pod};
-use crate::husk::{BAD_INPUT, FAILED, TIMED_OUT, run, start};
 
 /// `work` executes 9 times as many instructions in `meter::hot` as in `cold`.
 const WORK: &str = r#"

@@ -2,10 +2,10 @@
 
 use std::fs;
 
+use husk_test_support::husk::{BAD_INPUT, Run, SUCCEEDED, TIMED_OUT, output, run, start};
 use serde_json::json;
 
 use super::{Project, job, pod, service};
-use crate::husk::{BAD_INPUT, Run, SUCCEEDED, TIMED_OUT, output, run, start};
 
 fn wait_for_note(run: &mut Run, part: &str) {
     run.wait_for(|object| object["type"] == "note" && object["text"].as_str().is_some_and(|text| text.contains(part)));

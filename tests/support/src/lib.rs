@@ -1,0 +1,40 @@
+//! Code that the tests of several crates share.
+//!
+//! Modules with large dependencies are behind features, so that the tests of a small crate build quickly.
+
+pub mod ports;
+pub mod wait;
+
+#[cfg(feature = "probe-servers")]
+pub mod probe_servers;
+
+#[cfg(feature = "e2e")]
+pub mod chromium;
+#[cfg(feature = "e2e")]
+pub mod client;
+#[cfg(feature = "e2e")]
+pub mod fixtures;
+#[cfg(feature = "e2e")]
+pub mod hosts;
+#[cfg(feature = "e2e")]
+pub mod husk;
+#[cfg(feature = "e2e")]
+pub mod installation;
+#[cfg(feature = "e2e")]
+pub mod namespace;
+#[cfg(feature = "e2e")]
+pub mod peers;
+#[cfg(feature = "e2e")]
+pub mod pki;
+#[cfg(feature = "e2e")]
+pub mod programs;
+#[cfg(feature = "e2e")]
+pub mod registry;
+#[cfg(feature = "e2e")]
+pub mod site;
+#[cfg(feature = "e2e")]
+pub mod tls;
+#[cfg(feature = "e2e")]
+pub mod wat;
+#[cfg(feature = "e2e")]
+pub mod world;

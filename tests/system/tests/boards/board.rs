@@ -1,0 +1,196 @@
+//! An emulated board: power control and serial console.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::boards::kind::BOARD_SPEC;
+use crate::boards::workstation::{Workstation, stdout_of};
+
+/// Timeout for any wait. It is generous enough for an emulated board on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Message that init prints when the API is serving.
+pub(crate) const READY: &str = "the agent is ready";
+
+/// A board with its own data partition.
+pub(crate) struct Board {
+    /// The host directory with the board's keys, bundles and disk image.
+    pub(crate) workstation: Workstation,
+    /// Host address of the board's API. With `None`, the board has no network.
+    pub(crate) address: Option<SocketAddr>,
+    /// TAP interface to which the board is connected, instead of the emulator's own isolated network.
+    pub(crate) tap: Option<&'static str>,
+    /// Text that is appended to the emulator's options for its own network.
+    pub(crate) network_options: &'static str,
+    /// The image of a whole card, which replaces the workstation's data partition as the disk.
+    pub(crate) card: Option<PathBuf>,
+    /// The emulator's command line, which starts either the kernel or U-Boot.
+    pub(crate) command: &'static [String],
+    pub(crate) memory: &'static str,
+    /// Additional arguments for the emulator.
+    pub(crate) extra_args: Vec<String>,
+    /// Text that is added to the kernel command line.
+    pub(crate) kernel_args: &'static str,
+    /// Text that is appended to the emulator's options for the disk.
+    pub(crate) disk_options: &'static str,
+    /// An existing file in which the emulator records every write to the disk, and every flush.
+    pub(crate) write_log: Option<PathBuf>,
+    emulator: Option<Child>,
+}
+
+impl Board {
+    /// Creates a board that is powered off.
+    pub(crate) fn new(workstation: Workstation) -> Self {
+        // Use a dedicated IP address, so that nothing else binds the port while the board is off.
+        static NEXT: AtomicU8 = AtomicU8::new(2);
+        // Under nextest each test is a process, and those that run at the same time have different slots.
+        let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |slot| slot.parse().expect("a slot below 256"));
+        let ip = Ipv4Addr::new(127, 0, slot, NEXT.fetch_add(1, Ordering::Relaxed));
+        let address = Some(TcpListener::bind((ip, 0)).and_then(|free| free.local_addr()).expect("a port"));
+        Self {
+            workstation,
+            address,
+            tap: None,
+            network_options: "",
+            card: None,
+            command: &BOARD_SPEC.command,
+            memory: &BOARD_SPEC.memory,
+            extra_args: Vec::new(),
+            kernel_args: "",
+            disk_options: "",
+            write_log: None,
+            emulator: None,
+        }
+    }
+
+    /// Adds emulator arguments for subsequent boots. Paths are relative to the workstation's directory.
+    pub(crate) fn add_args(&mut self, args: &str) {
+        self.extra_args.extend(args.split(' ').map(str::to_owned));
+    }
+
+    /// Powers the board on.
+    pub(crate) fn power_on(&mut self) {
+        let image = self.card.clone().unwrap_or_else(|| self.workstation.partition());
+        let disk = match &self.write_log {
+            Some(log) => crate::boards::write_log::drive_options(&image, log),
+            None => format!("file={}{}", image.display(), self.disk_options),
+        };
+        let customize =
+            |arg: &String| arg.replace("file=DISK", &disk).replace(" quiet", &format!(" quiet {}", self.kernel_args));
+        let mut emulator = Command::new(&self.command[0]);
+        emulator.args(self.command[1..].iter().map(customize)).args(["-m", self.memory]).args(&self.extra_args);
+        match self.address {
+            Some(address) => {
+                // Pods may connect to any address, so without `restrict` they would reach the workstation's network.
+                let network = match self.tap {
+                    Some(tap) => format!("tap,id=net,ifname={tap},script=no,downscript=no"),
+                    None => format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443{}", self.network_options),
+                };
+                emulator.args(["-netdev", &network, "-device", &format!("{},netdev=net", BOARD_SPEC.network_device)])
+            }
+            None => emulator.args(["-nic", "none"]),
+        };
+        let console = File::create(self.workstation.path("console")).expect("a file");
+        emulator.current_dir(self.workstation.path("")).stdin(Stdio::piped()).stdout(console);
+        self.emulator = Some(emulator.spawn().expect("the emulator"));
+    }
+
+    /// Returns the console output since the board was powered on.
+    pub(crate) fn console(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.workstation.path("console")).unwrap_or_default()).into_owned()
+    }
+
+    /// Types a line on the console.
+    pub(crate) fn type_line(&self, line: &str) {
+        let mut keys = self.emulator.as_ref().and_then(|emulator| emulator.stdin.as_ref()).expect("it is on");
+        writeln!(keys, "{line}").expect("typed");
+    }
+
+    /// Waits until the console output contains the text, and returns the rest of that line.
+    pub(crate) fn wait_for_console(&self, wanted: &str) -> String {
+        until(wanted, || Some(self.console().split_once(wanted)?.1.split_once('\n')?.0.trim().to_owned()))
+    }
+
+    /// Waits until the agent has become ready `times` times since the board was powered on.
+    pub(crate) fn wait_for_starts(&self, times: usize) {
+        until(READY, || (self.console().matches(READY).count() == times).then_some(()));
+    }
+
+    /// Types a command repeatedly until new console output contains the text.
+    pub(crate) fn query_console(&self, command: &str, wanted: &str) {
+        self.wait_for_console(READY);
+        let (before, mut polls) = (self.console().matches(wanted).count(), 0);
+        until(wanted, || {
+            if polls % 15 == 0 {
+                self.type_line(command);
+            }
+            polls += 1;
+            (self.console().matches(wanted).count() > before).then_some(())
+        });
+    }
+
+    /// Runs a script in the bundled pod `shell` and asserts that it succeeds.
+    pub(crate) fn run(&self, script: &str) {
+        self.wait_until_ready("shell-husk");
+        stdout_of(&mut self.kubectl(&["exec", "shell-husk", "--", "sh", "-c", script]));
+    }
+
+    /// Cuts the power.
+    pub(crate) fn cut(&mut self) {
+        if let Some(mut emulator) = self.emulator.take() {
+            let _ = emulator.kill();
+            let _ = emulator.wait();
+        }
+    }
+
+    /// Shuts the board down gracefully.
+    pub(crate) fn power_off(&mut self) {
+        self.type_line("poweroff");
+        self.wait_for_console("Power down");
+        self.cut();
+    }
+}
+
+/// Polls until the closure returns a value. Panics on timeout.
+pub(crate) fn until<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    until_within(TIMEOUT, what, poll)
+}
+
+/// Like [`until`], with another timeout.
+pub(crate) fn until_within<T>(timeout: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + timeout;
+    while Instant::now() < end {
+        if let Some(value) = poll() {
+            return value;
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    panic!("timed out waiting for: {what}");
+}
+
+impl Drop for Board {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let pods = self
+                .try_request("GET", crate::boards::api::PODS, None)
+                .and_then(|response| response.body.parse::<serde_json::Value>().ok());
+            for pod in pods.unwrap_or_default()["items"].as_array().into_iter().flatten() {
+                let status = &pod["status"];
+                eprintln!(
+                    "{} {} {} {}",
+                    pod["metadata"]["name"],
+                    status["phase"],
+                    status["message"],
+                    crate::boards::api::app(pod)["state"]
+                );
+            }
+            eprintln!("{}", self.console());
+        }
+        self.cut();
+    }
+}

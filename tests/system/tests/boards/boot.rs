@@ -1,0 +1,77 @@
+//! Boot and shutdown: from power-on to running pods, and back.
+
+use std::process::Command;
+
+use crate::boards::api::app;
+use crate::boards::board::Board;
+use crate::boards::kind::BOARD_SPEC;
+use crate::boards::workstation::{Workstation, idle_pod, manifest, script, stdout_of};
+
+// spec: NODE-05
+// spec: TERM-10
+#[test]
+fn board_without_network_or_clock_boots_and_shuts_down() {
+    let graceful = "trap 'echo goodbye > /books/last; exit 0' TERM; date +year=%Y; while true; do sleep 1; done";
+    let mut board = Board::new(Workstation::with(&[script("polite", graceful)]));
+    board.address = None;
+    board.add_args("-rtc base=1970-01-02T00:00:00");
+    board.power_on();
+    board.wait_for_console("/dev/watchdog: timeout 45 s");
+    board.query_console("status", "1/1");
+    // The clock is advanced from 1970 to the date of the image, which is that of the commit.
+    board.query_console("logs polite-husk", "year=20");
+    board.power_off();
+    assert_eq!(board.workstation.debugfs("cat last"), "goodbye\n");
+}
+
+// spec: TERM-10
+#[test]
+fn reboot_is_graceful_while_console_is_busy() {
+    let graceful = "trap 'echo goodbye >> /books/last; exit 0' TERM; echo hello; while true; do sleep 1; done";
+    let mut graceful = script("polite", graceful);
+    graceful["spec"]["restartPolicy"] = "Always".into();
+    let mut board = Board::new(Workstation::with(&[graceful]));
+    board.power_on();
+    board.wait_for_log("polite-husk", "hello");
+    board.query_console("logs -f polite-husk", "hello");
+    board.type_line("reboot");
+    board.wait_for_starts(2);
+    // Until the container runs again, the request returns its saved log.
+    board.wait_for_pod("polite-husk", |pod| app(pod)["restartCount"] == 1 && app(pod)["ready"] == true);
+    board.wait_for_log("polite-husk", "hello");
+    board.power_off();
+    assert_eq!(board.workstation.debugfs("cat last"), "goodbye\ngoodbye\n");
+}
+
+#[test]
+fn usb_drive_imports_only_intact_trusted_bundles_in_2038() {
+    let workstation = Workstation::new();
+    workstation.bundle("husk/whole.tar", &manifest(&[idle_pod("carried")]), &BOARD_SPEC.code);
+    let intact = std::fs::read(workstation.path("husk/whole.tar")).expect("a bundle");
+    workstation.write("husk/cut.tar", &intact[..intact.len() / 2]);
+    workstation.write("stranger.yaml", manifest(&[idle_pod("stranger")]));
+    workstation.husk(&["bundle", "build", "stranger.yaml", "-o", "husk/unsigned.tar"]);
+    stdout_of(
+        Command::new("mformat").args(["-C", "-T", "32768", "-i", "stick", "::"]).current_dir(workstation.path("")),
+    );
+    stdout_of(Command::new("mcopy").args(["-s", "-i", "stick", "husk", "::"]).current_dir(workstation.path("")));
+    // This configuration does not require signatures.
+    workstation.write(
+        "data/config.yaml",
+        "husk: {trustedKeys: [/data/trust.d], secureListen: '0.0.0.0:6443', credentialsPath: /data/credentials}",
+    );
+    let mut board = Board::new(workstation);
+    board.add_args("-rtc base=2038-01-20T00:00:00");
+    board.add_args("-device qemu-xhci -drive file=stick,format=raw,if=none,id=stick -device usb-storage,drive=stick");
+    board.power_on();
+    board.wait_for_console("3 found in directory husk; safe to unplug");
+    board.wait_for_console("/run/stick/husk/cut.tar");
+    assert!(board.wait_for_console("/run/stick/husk/unsigned.tar").contains("signed"));
+    let pod = board.wait_until_ready("carried-husk");
+    assert!(pod["status"]["startTime"].to_string().contains("2038-01-20"), "{pod}");
+    assert!(!board.request("GET", crate::boards::api::PODS, None).body.contains("stranger"));
+    board.cut();
+    board.power_on();
+    board.wait_for_console("safe to unplug");
+    assert!(board.console().contains("whole.tar: seen before") && !board.console().contains("imported bundle"));
+}

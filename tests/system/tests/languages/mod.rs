@@ -1,0 +1,13 @@
+//! Runs the guests in `examples/languages`, which `cargo xtask languages` builds with their own toolchains, and
+//! the templates of `husk new` that use libraries.
+
+mod example;
+mod go;
+mod inference;
+mod javascript;
+mod opcua;
+mod project;
+mod python;
+mod site;
+mod templates;
+mod zig;

@@ -1,0 +1,25 @@
+//! End-to-end tests of the client subcommands: the real binary on both ends of the socket, compared with the real
+//! `kubectl`.
+
+mod agent;
+mod build_script;
+mod builtin;
+mod bundles;
+mod cards;
+mod compile;
+mod consoles;
+mod copy;
+mod debugging;
+mod describe;
+mod drain;
+mod kubectl;
+mod links;
+mod manifests;
+mod migrate;
+mod new;
+mod proposals;
+mod saved_files;
+mod subcommands;
+mod timeline;
+mod tutorials;
+mod version;

@@ -1,0 +1,6 @@
+//! End-to-end tests of the image `modbus`, against pymodbus and mosquitto. Each runs in its own network namespace.
+
+mod cloud;
+mod polling;
+mod site;
+mod writes;

@@ -1,0 +1,23 @@
+//! End-to-end tests with the `husk` binary, the guests and real manifests.
+
+mod bad_input;
+mod board_guests;
+mod containers;
+mod examples;
+mod exec_probes;
+mod guests;
+mod hooks_and_probes;
+mod http_probes;
+mod https;
+mod images;
+mod interrupts;
+mod readers;
+mod rows;
+mod scripts;
+mod seeds;
+mod simulate;
+mod sqlite;
+mod termination_message;
+mod time_zones;
+mod view;
+mod volumes;
