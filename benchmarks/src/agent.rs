@@ -125,7 +125,7 @@ fn under_watches(husk: &Path) -> Result<()> {
 /// Measures disk writes while there are no requests.
 fn writes(husk: &Path) -> Result<()> {
     for (label, command) in [("an idle pod", &["pause"][..]), ("a crash-looping pod", &["crasher", "exit", "1"])] {
-        let mut agent = BenchAgent::new(husk)?;
+        let mut agent = BenchAgent::counting_writes(husk)?;
         agent.start()?;
         agent.request("POST", PODS, Some(&pod("one", command)))?;
         agent.poll_until(Duration::from_millis(100), |agent| {
@@ -134,9 +134,9 @@ fn writes(husk: &Path) -> Result<()> {
             Ok((status["restartCount"].as_u64() > Some(1) || status["ready"] == true).then_some(()))
         })?;
         thread::sleep(SETTLE_TIME);
-        let before = agent.proc_value("io", "write_bytes")?;
+        let before = agent.written()?;
         thread::sleep(WRITE_WINDOW);
-        let written = agent.proc_value("io", "write_bytes")? - before;
+        let written = agent.written()? - before;
         let restarts = agent.request("GET", &format!("{PODS}/one"), None)?;
         let restarts: Value = serde_json::from_str(&restarts)?;
         println!(

@@ -12,8 +12,8 @@ use serde_json::json;
 use xtask::run::target_dir;
 
 use self::peers::{Cloud, Publisher, free_port, mosquitto};
+use super::loop_disk::LoopDisk;
 use super::running_agent::{BenchAgent, PODS, pod};
-use super::wear::LoopDisk;
 
 /// Time for which the publisher sends as fast as it can.
 const LOAD_TIME: Duration = Duration::from_secs(2);

@@ -34,9 +34,9 @@ pub(super) fn measure(husk: &Path) -> Result<()> {
         let agent = start(husk, persist, script)?;
         agent.poll_until(POLL_INTERVAL, |agent| Ok(agent.is_running("one").then_some(())))?;
         sleep(SETTLE_TIME);
-        let before = written(&agent)?;
+        let before = agent.written()?;
         sleep(WINDOW);
-        let bytes = written(&agent)? - before;
+        let bytes = agent.written()? - before;
         let over = format!("{} s", WINDOW.as_secs());
         print_row(label, persist, bytes, &over, bytes * DAY.as_secs() / WINDOW.as_secs());
     }
@@ -44,20 +44,20 @@ pub(super) fn measure(husk: &Path) -> Result<()> {
         let script = format!("i=0; while [ $i -lt {lines} ]; do {LINE}; i=$((i+1)); done; exit 1");
         let agent = start(husk, "Tail", &script)?;
         let first = wait_for_restarts(&agent, 3)?;
-        let before = written(&agent)?;
+        let before = agent.written()?;
         let crashes = wait_for_restarts(&agent, first + CRASHES)? - first;
-        let bytes = written(&agent)? - before;
+        let bytes = agent.written()? - before;
         ensure!(bytes > 0, "no writes were counted; put the target directory on a disk instead of a tmpfs");
         print_row(label, "Tail", bytes, &format!("{crashes} crashes"), bytes * CRASHES_PER_DAY / crashes);
     }
-    println!("\nBytes are the agent's `write_bytes`, with pod records and without the file system's journal.");
+    println!("\nBytes include pod records and, on a loop device, the file system's journal.");
     println!("A day has {CRASHES_PER_DAY} crashes. Beyond husk.logs.writesPerDay, the agent writes less often.");
     Ok(())
 }
 
 /// Starts an agent with one pod that runs a shell script.
 fn start(husk: &Path, persist: &str, script: &str) -> Result<BenchAgent> {
-    let mut agent = BenchAgent::new(husk)?;
+    let mut agent = BenchAgent::counting_writes(husk)?;
     agent.configure("logs", json!({"persist": persist}));
     agent.kubelet_settings = "crashLoopBackOff: {maxContainerRestartPeriod: 2s}\n";
     agent.start()?;
@@ -73,10 +73,6 @@ fn wait_for_restarts(agent: &BenchAgent, count: u64) -> Result<u64> {
         let pod: Value = serde_json::from_str(&agent.request("GET", &format!("{PODS}/one"), None)?)?;
         Ok(pod["status"]["containerStatuses"][0]["restartCount"].as_u64().filter(|restarts| *restarts >= count))
     })
-}
-
-fn written(agent: &BenchAgent) -> Result<u64> {
-    agent.proc_value("io", "write_bytes")
 }
 
 fn print_row(label: &str, persist: &str, bytes: u64, over: &str, per_day: u64) {

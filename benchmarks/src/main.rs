@@ -8,6 +8,7 @@ mod fleet;
 mod jitter;
 mod limits;
 mod logs;
+mod loop_disk;
 mod memory;
 mod network;
 mod peers;

@@ -12,6 +12,8 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use xtask::run::target_dir;
 
+use super::loop_disk::LoopDisk;
+
 /// API path of the pods in the namespace that the benchmarks use.
 pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -25,6 +27,8 @@ pub(super) struct BenchAgent {
     husk: PathBuf,
     dir: PathBuf,
     agent: Option<Child>,
+    /// The device of the data directory, if it has its own.
+    disk: Option<LoopDisk>,
     /// The `husk` section of the configuration.
     settings: Value,
     /// Further top-level lines of the configuration, for the next start.
@@ -47,7 +51,28 @@ impl BenchAgent {
         }
         fs::create_dir_all(dir.join("manifests"))?;
         let settings = json!({"cacheDir": target_dir().join("bench").join("modules").to_string_lossy()});
-        Ok(Self { husk: husk.to_owned(), dir, agent: None, settings, kubelet_settings: "", max_pods: 2000 })
+        Ok(Self { husk: husk.to_owned(), dir, agent: None, disk: None, settings, kubelet_settings: "", max_pods: 2000 })
+    }
+
+    /// Like [`new`](Self::new), with the data directory on a loop device if this user can mount one.
+    pub(super) fn counting_writes(husk: &Path) -> Result<Self> {
+        let mut agent = Self::named(husk, "writes")?;
+
+        match LoopDisk::mount(agent.data_dir()) {
+            Ok(disk) => agent.disk = Some(disk),
+            Err(error) => eprintln!("warning: counting `write_bytes`, which can be ten times too high: {error:#}"),
+        }
+        Ok(agent)
+    }
+
+    /// Returns the bytes that the device of the data directory has received.
+    ///
+    /// Without a loop device, returns the process's `write_bytes`, which charges a whole large folio for a small write.
+    pub(super) fn written(&self) -> Result<u64> {
+        match &self.disk {
+            Some(disk) => disk.written(),
+            None => self.proc_value("io", "write_bytes"),
+        }
     }
 
     /// Sets a field in the `husk` section of the configuration, for the next start.

@@ -2,20 +2,16 @@
 //! device, and all run at the same time.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use xtask::disk;
-use xtask::run::run_quietly;
 
+use super::loop_disk::LoopDisk;
 use super::running_agent::{BenchAgent, PODS};
 
-const DISK_BYTES: u64 = 512 << 20;
 const WAITING_PODS: usize = 1000;
 /// Minutes before the measurement. They fill the history of a CronJob, so that each later run also deletes a Job.
 const WARM_UP: u64 = 4;
@@ -36,38 +32,6 @@ const ROWS: [(&str, Workload, Option<f64>); 4] = [
     ("Minutely CronJob that writes to `/tmp`", Workload::CronJob("date > /tmp/now"), None),
 ];
 
-/// A file system with a board's settings. Dropping it unmounts it.
-pub(super) struct LoopDisk(PathBuf);
-
-impl LoopDisk {
-    pub(super) fn mount(dir: PathBuf) -> Result<Self> {
-        let image = dir.with_extension("img");
-        fs::create_dir_all(&dir)?;
-        fs::File::create(&image)?.set_len(DISK_BYTES)?;
-        disk::make(&image, 0..DISK_BYTES, None)?;
-        run_quietly(Command::new("mount").args(["-o", "loop,noatime"]).args([&image, &dir]))
-            .context("cannot mount a loop device; run the benchmark as root")?;
-        Ok(Self(dir))
-    }
-
-    /// Syncs the file system, and returns the bytes that its device has received.
-    pub(super) fn written(&self) -> Result<u64> {
-        run_quietly(Command::new("sync").arg("-f").arg(&self.0))?;
-        let device = fs::metadata(&self.0)?.dev();
-        let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00));
-        let counters = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat"))?;
-        let sectors: u64 = counters.split_whitespace().nth(6).context("no count of written sectors")?.parse()?;
-        Ok(sectors * 512)
-    }
-}
-
-impl Drop for LoopDisk {
-    fn drop(&mut self) {
-        let _ = run_quietly(Command::new("umount").arg("--lazy").arg(&self.0));
-        let _ = fs::remove_file(self.0.with_extension("img"));
-    }
-}
-
 /// Runs the benchmark and prints its table.
 pub(super) fn measure(husk: &Path, minutes: u16) -> Result<()> {
     ensure!(minutes > 0, "--minutes: must be at least 1");
@@ -75,16 +39,18 @@ pub(super) fn measure(husk: &Path, minutes: u16) -> Result<()> {
     for (n, (_, workload, _)) in ROWS.into_iter().enumerate() {
         let mut agent = BenchAgent::named(husk, &format!("wear-{n}"))?;
         let disk = LoopDisk::mount(agent.data_dir())?;
-        agent.configure("cacheDir", disk.0.join("modules").to_string_lossy());
-        agent.configure("devices", json!({"serial.husk.dev/gone": {"path": disk.0.join("gone")}}));
+        agent.configure("cacheDir", agent.data_dir().join("modules").to_string_lossy());
+        agent.configure("devices", json!({"serial.husk.dev/gone": {"path": agent.data_dir().join("gone")}}));
         agent.start()?;
         workload.apply(&agent)?;
         nodes.push((agent, disk));
     }
 
     // Compiling the image writes its code once, which must precede the window.
-    for (agent, disk) in &nodes {
-        agent.poll_until(Duration::from_secs(1), |_| Ok(fs::read_dir(disk.0.join("modules"))?.next().map(drop)))?;
+    for (agent, _) in &nodes {
+        agent.poll_until(Duration::from_secs(1), |_| {
+            Ok(fs::read_dir(agent.data_dir().join("modules"))?.next().map(drop))
+        })?;
     }
 
     // The window starts and ends between two runs.

@@ -39,7 +39,7 @@ pub(super) fn measure(husk: &Path) -> Result<()> {
 
 /// Starts an agent that has compiled the guests.
 fn start(husk: &Path) -> Result<BenchAgent> {
-    let mut agent = BenchAgent::new(husk)?;
+    let mut agent = BenchAgent::counting_writes(husk)?;
     agent.start()?;
     for guest in ["pause", "crasher"] {
         agent.request("POST", PODS, Some(&pod(guest, &[guest])))?;
@@ -51,11 +51,11 @@ fn start(husk: &Path) -> Result<BenchAgent> {
 
 fn print_row(agent: &BenchAgent, label: &str, count: u32, work: impl FnOnce() -> Result<()>) -> Result<()> {
     std::thread::sleep(SETTLE_TIME);
-    let (before, started) = (agent.proc_value("io", "write_bytes")?, Instant::now());
+    let (before, started) = (agent.written()?, Instant::now());
     work()?;
     let seconds = started.elapsed().as_secs_f64();
     std::thread::sleep(SETTLE_TIME);
-    let kib = (agent.proc_value("io", "write_bytes")? - before) / 1024;
+    let kib = (agent.written()? - before) / 1024;
     let (ms_each, kib_each) = (seconds * 1000.0 / f64::from(count), kib / u64::from(count));
     println!("| {label} | {seconds:.1} | {kib} | {ms_each:.0} | {kib_each} |");
     Ok(())
