@@ -1,11 +1,9 @@
 //! Tests of the applets. Each case is a script, its output and its exit code.
 
-mod common;
-
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-use common::{check, toolbox};
+use crate::common::{check, toolbox};
 
 #[test]
 fn echo_and_printf() {

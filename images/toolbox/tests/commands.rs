@@ -1,10 +1,8 @@
 //! Tests of the applets where Debian's busybox is no reference, because it lacks the feature or WASI differs from Linux.
 
-mod common;
-
 use std::fs;
 
-use common::{check, toolbox};
+use crate::common::{check, toolbox};
 
 #[test]
 fn every_listed_applet_is_found() {

@@ -1,11 +1,9 @@
 //! Compares the native build of the toolbox with busybox and bash, on the scripts in `corpus/`.
 
-mod reference;
-
 use std::path::Path;
 use std::process::Command;
 
-use reference::{Reference, Script};
+use crate::reference::{self, Reference, Script};
 
 /// Number of threads that run scripts. Many scripts spend their time in `sleep`.
 const THREADS: usize = 4;

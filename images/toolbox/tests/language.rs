@@ -1,8 +1,6 @@
 //! Tests of the shell language. Each case is a script, its output and its exit code.
 
-mod common;
-
-use common::{check, toolbox};
+use crate::common::{check, toolbox};
 
 #[test]
 fn words_and_quotes() {

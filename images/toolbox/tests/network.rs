@@ -1,12 +1,10 @@
 //! Tests of `curl`, `nc` and `nslookup` against servers on loopback.
 
-mod common;
-
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::process::{Command, Stdio};
 
-use common::{check, toolbox};
+use crate::common::{check, toolbox};
 
 /// Starts a TCP server that calls `serve` for each connection, and returns its port.
 fn server(serve: fn(TcpStream)) -> u16 {

@@ -1,13 +1,12 @@
 //! Tests of named time zones. The reference is busybox, which uses the C library and the machine's tzdata.
 
-mod common;
-
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use common::{check, toolbox};
 use husk_prerequisites::{BUSYBOX, TZDATA, find_program};
+
+use crate::common::{check, toolbox};
 
 const ZONEINFO: &str = "/usr/share/zoneinfo";
 

@@ -1,14 +1,10 @@
 //! The cost of events in allocations, which is independent of the machine and of the number of other pods. The number
 //! of pods that an event accesses is tested in `src/node/pods.rs`, and `cargo xtask bench core` measures the time.
 
-#[path = "counting/mod.rs"]
-mod counting;
-#[path = "fleet/mod.rs"]
-mod fleet;
-
-use counting::{allocations, live_bytes};
-use fleet::{EVENTS, Fleet};
 use husk_core::Instant;
+
+use crate::counting::{allocations, live_bytes};
+use crate::fleet::{EVENTS, Fleet};
 
 const FEW: usize = 10;
 const MANY: usize = 10_000;

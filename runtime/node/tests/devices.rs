@@ -18,7 +18,7 @@ use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, Peripheral
 use k8s_openapi::api::core::v1::Pod;
 use tempfile::TempDir;
 
-use crate::fakes::{Line, Sensor};
+use crate::devices::fakes::{Line, Sensor};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The sensor's temperature register.

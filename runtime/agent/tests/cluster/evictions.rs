@@ -5,7 +5,9 @@ use husk_apiserver::PODS;
 use husk_control_plane::{ControlPlane, Options};
 use serde_json::{Value, json};
 
-use crate::device::{CLUSTER_PODS, DEFAULT, Device, NODE, has_event, is_ready, mount, observe, pod_path, until};
+use crate::cluster::device::{
+    CLUSTER_PODS, DEFAULT, Device, NODE, has_event, is_ready, mount, observe, pod_path, until,
+};
 
 /// Returns a pod that is ready if its init container has prepared its volume, and overfills that volume on request.
 fn buffer(device: &Device, name: &str) -> Value {

@@ -7,7 +7,7 @@ use husk_control_plane::ControlPlane;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::device::{CLUSTER_PODS, DEFAULT, Device, observe, pod_path};
+use crate::cluster::device::{CLUSTER_PODS, DEFAULT, Device, observe, pod_path};
 
 /// A module whose `_start` returns at once.
 const MODULE: &[u8] = b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x03\x02\x01\0\x05\x03\x01\0\x01\

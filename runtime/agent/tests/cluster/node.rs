@@ -3,7 +3,7 @@
 use husk_control_plane::{ControlPlane, Options};
 use serde_json::{Value, json};
 
-use crate::device::{Device, IDLE, LEASE, NODE, condition, is_gone, is_ready, observe, pod_path};
+use crate::cluster::device::{Device, IDLE, LEASE, NODE, condition, is_gone, is_ready, observe, pod_path};
 
 const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/default/daemonsets";
 

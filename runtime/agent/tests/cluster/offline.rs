@@ -7,7 +7,7 @@ use husk_cluster::CopyKind;
 use husk_control_plane::{ControlPlane, Options};
 use serde_json::{Value, json};
 
-use crate::device::{
+use crate::cluster::device::{
     CLUSTER_PODS, DEFAULT, Device, IDLE, LEASE, NODE, condition, has_event, is_gone, is_ready, mount, observe,
     pod_path, until,
 };

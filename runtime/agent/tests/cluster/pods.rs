@@ -4,11 +4,11 @@ use husk_apiserver::{CONFIG_MAPS, DeleteOptions, ObjectRef, PODS, RESOURCES, SEC
 use husk_control_plane::{ControlPlane, Options};
 use serde_json::{Value, json};
 
-use crate::device::{
+use crate::cluster::device::{
     CLUSTER_PODS, DEFAULT, Device, IDLE, NODE, has_event, is_gone, is_ready, mount, observe, pod_path, until,
 };
-use crate::images::Registry;
-use crate::{images, resources, services};
+use crate::cluster::images::Registry;
+use crate::cluster::{images, resources, services};
 
 #[test]
 fn cluster_pods_get_the_whole_lifecycle() {

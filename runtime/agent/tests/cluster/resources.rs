@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use husk_control_plane::ControlPlane;
 use serde_json::{Value, json};
 
-use crate::device::{CLUSTER_PODS, DEFAULT, Device, IDLE, NODE, is_gone, is_ready, mount, observe, pod_path, until};
+use crate::cluster::device::{
+    CLUSTER_PODS, DEFAULT, Device, IDLE, NODE, is_gone, is_ready, mount, observe, pod_path, until,
+};
 
 const SENSOR: &str = "adc.husk.dev/light";
 

@@ -4,7 +4,7 @@ use husk_apiserver::SERVICES;
 use husk_control_plane::ControlPlane;
 use serde_json::{Value, json};
 
-use crate::device::{CLUSTER_PODS, DEFAULT, Device, IDLE, is_ready, observe, pod_path, until};
+use crate::cluster::device::{CLUSTER_PODS, DEFAULT, Device, IDLE, is_ready, observe, pod_path, until};
 
 /// The address of a pod on another node. It is only resolved, and nothing is sent to it.
 const REMOTE: &str = "192.0.2.7";

@@ -5,7 +5,7 @@ use husk_prerequisites::kubectl;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::fixture::{Fixture, shell_pod, within};
+use crate::containers::fixture::{Fixture, shell_pod, within};
 
 /// Returns a pod that echoes its input.
 fn echo_pod(name: &str, once: bool) -> Value {

@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-use crate::fixture::{Fixture, within};
+use crate::containers::fixture::{Fixture, within};
 
 pub(crate) struct Client<'a>(&'a Fixture);
 

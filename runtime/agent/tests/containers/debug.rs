@@ -6,7 +6,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::ChildStdout;
 
-use crate::fixture::{Fixture, TIMEOUT, shell_pod, within};
+use crate::containers::fixture::{Fixture, TIMEOUT, shell_pod, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debug_container_sees_target_files_and_env() {

@@ -4,7 +4,7 @@ use husk_kubectl::{CommandOutput, Kubectl};
 use husk_prerequisites::kubectl;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::fixture::{Fixture, shell_pod, within};
+use crate::containers::fixture::{Fixture, shell_pod, within};
 
 /// Starts a node with one running pod.
 async fn fixture_with_pod() -> Fixture {

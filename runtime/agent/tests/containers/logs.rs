@@ -5,7 +5,7 @@ use husk_prerequisites::kubectl;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use crate::fixture::{Fixture, shell_pod, within};
+use crate::containers::fixture::{Fixture, shell_pod, within};
 
 /// Returns a shell command that waits for a file in a volume, so that a test controls the script's progress.
 fn wait_for(file: &str) -> String {

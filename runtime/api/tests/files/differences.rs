@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::{HEAD, kubectl, objects, warnings};
+use crate::files::{HEAD, kubectl, objects, warnings};
 
 #[test]
 fn differences_from_kubectl_are_reported() {

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::{HEAD, objects, utf16, warnings};
+use crate::files::{HEAD, objects, utf16, warnings};
 
 const JSON: &str = r#"{"apiVersion": "v1", "kind": "Thing", "metadata": {"name": "a"}"#;
 

@@ -4,7 +4,7 @@ use husk_api::manifest::{Audience, Manifest, Reader};
 use husk_api::{EncodingError, Gates, Settings, decode_text, json_of_yaml_bytes};
 use serde_json::{Value, json};
 
-use crate::{HEAD, utf16};
+use crate::files::{HEAD, utf16};
 
 const POD: &str =
     "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - name: app\n    image: busybox\n";

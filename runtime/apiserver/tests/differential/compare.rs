@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 
-use crate::sequence::Step;
-use crate::servers::Reply;
+use crate::differential::sequence::Step;
+use crate::differential::servers::Reply;
 
 /// The fields in which a server writes the current time.
 const TIMES: [&str; 5] =

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::compare::Difference;
-use crate::run::{Disagreement, Runner};
-use crate::sequence::{Kind, Step, Verb};
-use crate::servers::NO_RESPONSE;
+use crate::differential::compare::Difference;
+use crate::differential::run::{Disagreement, Runner};
+use crate::differential::sequence::{Kind, Step, Verb};
+use crate::differential::servers::NO_RESPONSE;
 
 /// The flags with which kube-apiserver 1.34 resembles Husk.
 pub(crate) const UPSTREAM_FLAGS: [&str; 4] = [

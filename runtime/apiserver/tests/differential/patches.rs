@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::random::Rng;
+use crate::differential::random::Rng;
 
 /// The fields that identify list items. A partial configuration keeps them.
 const KEYS: [&str; 10] =

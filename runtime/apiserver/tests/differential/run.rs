@@ -4,10 +4,10 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use crate::compare::{Chosen, Difference, differences};
-use crate::patches;
-use crate::sequence::{CURRENT, Kind, Step, Verb};
-use crate::servers::{Reply, Servers};
+use crate::differential::compare::{Chosen, Difference, differences};
+use crate::differential::patches;
+use crate::differential::sequence::{CURRENT, Kind, Step, Verb};
+use crate::differential::servers::{Reply, Servers};
 
 /// Maximum number of sequences that are tried to shrink one.
 const MAX_SHRINK_RUNS: usize = 80;
@@ -182,7 +182,7 @@ impl Runner {
         let mut runs = 0..MAX_SHRINK_RUNS;
         let mut attempt = |found: &mut Disagreement, steps: Vec<Step>| {
             let again = runs.next().and_then(|_| self.run(kind, &steps).err());
-            let again = again.filter(|again| crate::known::reason(self, kind, again).is_none());
+            let again = again.filter(|again| crate::differential::known::reason(self, kind, again).is_none());
             again.filter(|again| again.signature() == signature).map(|again| *found = again).is_some()
         };
 

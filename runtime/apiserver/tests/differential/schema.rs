@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::servers::Connection;
+use crate::differential::servers::Connection;
 
 const TABLE: &str = include_str!("../../schema/fields.txt");
 

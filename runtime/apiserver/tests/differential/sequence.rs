@@ -4,9 +4,9 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use crate::patches;
-use crate::random::Rng;
-use crate::template::Draw;
+use crate::differential::patches;
+use crate::differential::random::Rng;
+use crate::differential::template::Draw;
 
 /// Stands for the object's current resource version in a body.
 pub(crate) const CURRENT: &str = "$CURRENT";

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::known::UPSTREAM_FLAGS;
+use crate::differential::known::UPSTREAM_FLAGS;
 
 trait Stream: Read + Write {}
 impl<T: Read + Write> Stream for T {}

@@ -11,7 +11,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::random::Rng;
+use crate::differential::random::Rng;
 
 /// One revision of a manifest. Each revision repeats most choices of the previous one.
 #[derive(Clone, Copy)]

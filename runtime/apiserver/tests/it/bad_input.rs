@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 
 use serde_json::json;
 
-use crate::client::{APPLY, JSON_PATCH, STRATEGIC};
-use crate::server::{Server, pod};
-use crate::until::within;
+use crate::it::client::{APPLY, JSON_PATCH, STRATEGIC};
+use crate::it::server::{Server, pod};
+use crate::it::until::within;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{APPLY, JSON_PATCH, MERGE, STRATEGIC};
-use crate::server::{Server, pod};
-use crate::until::until;
+use crate::it::client::{APPLY, JSON_PATCH, MERGE, STRATEGIC};
+use crate::it::server::{Server, pod};
+use crate::it::until::until;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const WEB: &str = "/api/v1/namespaces/default/pods/web";

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::client::MERGE;
-use crate::server::{NODE, Server, pod};
+use crate::it::client::MERGE;
+use crate::it::server::{NODE, Server, pod};
 
 #[tokio::test]
 async fn field_selectors_match_booleans_and_aliases() {
@@ -81,7 +81,7 @@ async fn review_has_no_table() {
 #[tokio::test]
 async fn host_process_pod_is_accepted_with_a_warning() {
     let server = Server::start().await;
-    let mut pod = crate::server::pod("windows");
+    let mut pod = crate::it::server::pod("windows");
     pod["spec"]["securityContext"] = serde_json::json!({"windowsOptions": {"hostProcess": true}});
     let path = "/api/v1/namespaces/default/pods?dryRun=All";
     assert!(server.client().post(path, &pod).await.error().2.contains("hostNetwork must be true"));

@@ -8,8 +8,8 @@ mod counting;
 use serde_json::{Value, json};
 
 use self::counting::total_bytes;
-use crate::client::{APPLY, Client, JSON_PATCH, MERGE, STRATEGIC};
-use crate::server::Server;
+use crate::it::client::{APPLY, Client, JSON_PATCH, MERGE, STRATEGIC};
+use crate::it::server::Server;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -96,7 +96,7 @@ async fn errors_that_quote_a_long_name() {
 #[tokio::test]
 async fn update_of_a_pod_with_many_tolerations() {
     assert_linear(100, async |client, size| {
-        let mut pod = crate::server::shell_pod("p", "true");
+        let mut pod = crate::it::server::shell_pod("p", "true");
         pod["spec"]["tolerations"] = list(size, |key| json!({"key": key, "operator": "Exists"}));
         client.post(PODS, &pod).await.ok();
         client.patch(&format!("{PODS}/p?dryRun=All"), MERGE, &json!({"spec": {"activeDeadlineSeconds": 9}})).await.ok();
@@ -144,7 +144,7 @@ async fn patches_cannot_outgrow_the_limits() {
 #[tokio::test]
 async fn conditions_of_a_pod_are_limited() {
     let server = Server::start().await;
-    server.client().post(PODS, &crate::server::shell_pod("p", "true")).await.ok();
+    server.client().post(PODS, &crate::it::server::shell_pod("p", "true")).await.ok();
     for (count, code) in [(200, 200), (300, 413)] {
         let patch = json!({"status": {"conditions": list(count, |name| json!({"type": name, "status": "True"}))}});
         assert_eq!(server.client().patch(&format!("{PODS}/p/status"), STRATEGIC, &patch).await.code, code);

@@ -7,14 +7,14 @@ use husk_core::event::{Event, EventKind};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::client::{Client, MERGE};
-use crate::server::{Server, pod, shell_pod};
-use crate::until::until;
+use crate::it::client::{Client, MERGE};
+use crate::it::server::{Server, pod, shell_pod};
+use crate::it::until::until;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const WEB: &str = "/api/v1/namespaces/default/pods/web";
 
-async fn delete_with(client: &Client, path: &str, options: &Value) -> crate::client::Reply {
+async fn delete_with(client: &Client, path: &str, options: &Value) -> crate::it::client::Reply {
     client.send("DELETE", path, &[("content-type", "application/json")], options.to_string()).await
 }
 

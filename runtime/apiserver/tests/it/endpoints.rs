@@ -6,10 +6,10 @@ use std::time::Duration;
 use husk_apiserver::{ENDPOINTS, Memory, NodeReport, Objects, PODS, SERVICES, controllers};
 use serde_json::{Value, json};
 
-use crate::client::{Client, MERGE};
-use crate::server::{NODE, Server};
-use crate::services::{PATH, WEB, api, service};
-use crate::until::until;
+use crate::it::client::{Client, MERGE};
+use crate::it::server::{NODE, Server};
+use crate::it::services::{PATH, WEB, api, service};
+use crate::it::until::until;
 
 const ALL_ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints";
 const WEB_ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/web";

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::client::MERGE;
-use crate::server::Server;
+use crate::it::client::MERGE;
+use crate::it::server::Server;
 
 const CORE: &str = "/api/v1/namespaces/default/events";
 const V1: &str = "/apis/events.k8s.io/v1/namespaces/default/events";

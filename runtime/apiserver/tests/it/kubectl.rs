@@ -3,7 +3,7 @@
 use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
 
-use crate::server::{NODE, Server};
+use crate::it::server::{NODE, Server};
 
 const MAP: &str =
     "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: settings\n  labels:\n    app: web\ndata:\n  a: '1'\n";

@@ -7,8 +7,8 @@ use husk_prerequisites::kubectl;
 use jiff::Timestamp;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, Lines};
 
-use crate::server::{NODE, Server, pod, shell_pod};
-use crate::until::within;
+use crate::it::server::{NODE, Server, pod, shell_pod};
+use crate::it::until::within;
 
 async fn wait_until_ready(kubectl: &Kubectl, name: &str) {
     let out = kubectl.run(&["wait", "--for=condition=Ready", &format!("pod/{name}"), "--timeout=60s"]).await.ok();

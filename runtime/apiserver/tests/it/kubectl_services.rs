@@ -3,9 +3,9 @@
 use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
 
-use crate::endpoints::store_ready_pod;
-use crate::server::Server;
-use crate::until::until;
+use crate::it::endpoints::store_ready_pod;
+use crate::it::server::Server;
+use crate::it::until::until;
 
 const MANIFEST: &str = "\
 apiVersion: v1

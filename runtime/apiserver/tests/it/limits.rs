@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use husk_apiserver::{CONFIG_MAPS, PODS as POD_RESOURCE};
 use serde_json::{Value, json};
 
-use crate::client::{Client, MERGE, Reply, STRATEGIC};
-use crate::server::{Server, pod, shell_pod};
-use crate::until::until;
+use crate::it::client::{Client, MERGE, Reply, STRATEGIC};
+use crate::it::server::{Server, pod, shell_pod};
+use crate::it::until::until;
 
 const CORE: &str = "/api/v1/namespaces/default";
 const PODS: &str = "/api/v1/namespaces/default/pods";

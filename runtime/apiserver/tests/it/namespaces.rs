@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{Client, MERGE};
-use crate::server::{Server, pod};
-use crate::until::until;
+use crate::it::client::{Client, MERGE};
+use crate::it::server::{Server, pod};
+use crate::it::until::until;
 
 const NAMESPACES: &str = "/api/v1/namespaces";
 const PLANT: &str = "/api/v1/namespaces/plant";

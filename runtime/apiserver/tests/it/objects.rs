@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::server::{NODE, Server, pod};
+use crate::it::server::{NODE, Server, pod};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -51,7 +51,7 @@ async fn unix_socket_is_private_and_serves_the_api() {
     let socket = server.socket();
     let mode = std::fs::metadata(&socket).expect("a socket").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    let client = crate::client::Client::Unix(socket.clone());
+    let client = crate::it::client::Client::Unix(socket.clone());
     assert_eq!(client.get("/readyz").await.bytes, "ok");
     assert_eq!(client.post(PODS, &pod("web")).await.code, 201);
     let taken = husk_apiserver::Listener::unix(&socket).expect_err("it is served");

@@ -4,8 +4,8 @@
 use husk_apiserver::{DEPLOYMENTS, Resource, SERVICES};
 use serde_json::{Value, json};
 
-use crate::client::{APPLY, MERGE};
-use crate::server::Server;
+use crate::it::client::{APPLY, MERGE};
+use crate::it::server::Server;
 
 const WEB: &str = "/apis/apps/v1/namespaces/default/deployments/web";
 const SERVICE: &str = "/api/v1/namespaces/default/services/web";

@@ -3,9 +3,9 @@
 use husk_kubectl::Kubectl;
 use serde_json::{Value, json};
 
-use crate::client::{Client, Reply};
-use crate::server::{NODE, Server, pod};
-use crate::until::until;
+use crate::it::client::{Client, Reply};
+use crate::it::server::{NODE, Server, pod};
+use crate::it::until::until;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const PRIORITY_CLASSES: &str = "/apis/scheduling.k8s.io/v1/priorityclasses";

@@ -5,7 +5,7 @@ use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
 use serde_json::{Value, json};
 
-use crate::server::{Server, pod};
+use crate::it::server::{Server, pod};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 

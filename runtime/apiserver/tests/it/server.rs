@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::client::Client;
-use crate::processes::Processes;
-use crate::until::{until, within};
+use crate::it::client::Client;
+use crate::it::processes::Processes;
+use crate::it::until::{until, within};
 
 pub(crate) const NODE: &str = "device";
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use husk_apiserver::{Api, Memory, NodeInfo, Objects, SERVICES, ServiceConfig};
 use serde_json::{Value, json};
 
-use crate::client::{APPLY, MERGE, STRATEGIC};
-use crate::processes::Processes;
-use crate::server::Server;
+use crate::it::client::{APPLY, MERGE, STRATEGIC};
+use crate::it::processes::Processes;
+use crate::it::server::Server;
 
 pub(crate) const PATH: &str = "/api/v1/namespaces/default/services";
 pub(crate) const WEB: &str = "/api/v1/namespaces/default/services/web";
@@ -23,7 +23,7 @@ fn of_type(name: &str, service_type: &str) -> Value {
 
 /// Returns an API without listeners or controllers.
 pub(crate) fn api(objects: &Objects, range: &str, secure_port: Option<u16>) -> Api {
-    let node = NodeInfo { node_name: crate::server::NODE.into(), ..NodeInfo::default() };
+    let node = NodeInfo { node_name: crate::it::server::NODE.into(), ..NodeInfo::default() };
     let config = ServiceConfig { range: range.parse().expect("a CIDR"), secure_port };
     Api::new(objects.clone(), Arc::new(Processes::new(objects.clone())), node).with_services(config)
 }

@@ -4,8 +4,8 @@ use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
 use serde_json::{Value, json};
 
-use crate::client::{Client, MERGE};
-use crate::server::Server;
+use crate::it::client::{Client, MERGE};
+use crate::it::server::Server;
 
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 const DATA: &str = "/api/v1/namespaces/default/persistentvolumeclaims/data";

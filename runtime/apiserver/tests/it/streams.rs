@@ -10,9 +10,9 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::client::Client;
-use crate::server::{Server, shell_pod};
-use crate::until::{until, within};
+use crate::it::client::Client;
+use crate::it::server::{Server, shell_pod};
+use crate::it::until::{until, within};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const WEB: &str = "/api/v1/namespaces/default/pods/web";

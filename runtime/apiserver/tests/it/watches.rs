@@ -3,8 +3,8 @@
 use husk_apiserver::Memory;
 use serde_json::{Value, json};
 
-use crate::client::{Client, MERGE};
-use crate::server::Server;
+use crate::it::client::{Client, MERGE};
+use crate::it::server::Server;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::server::{Server, credentials, soon};
+use crate::client::server::{Server, credentials, soon};
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 

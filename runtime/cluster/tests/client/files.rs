@@ -11,7 +11,7 @@ use husk_cluster::{
 use husk_control_plane::Authority;
 use serde_json::json;
 
-use crate::server::{credentials, soon};
+use crate::client::server::{credentials, soon};
 
 const SERVER: &str = "https://127.0.0.1:1";
 const TOKEN: &str = "k3x9q2.7h1m4t8w0z5b6c2d";

@@ -6,7 +6,7 @@ use husk_cluster::{WatchEvent, Watcher};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::server::{Server, soon};
+use crate::client::server::{Server, soon};
 
 const LIST: &str = "/api/v1/pods?fieldSelector=spec.nodeName%3Dn&limit=250";
 

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use husk_cluster::{Bootstrap, JoinCommand, WatchEvent, Watcher};
 use husk_control_plane::{ControlPlane, Link, wait_for};
 
-use crate::node::{Node, command, control_plane, forget_requests, requests};
+use crate::join::node::{Node, command, control_plane, forget_requests, requests};
 
 const DAY: Duration = Duration::from_secs(86_400);
 

@@ -7,7 +7,7 @@ use husk_control_plane::{Authority, ControlPlane, wait_for};
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::node::{Node, REQUESTS, command, control_plane, decide, forget_requests, requests};
+use crate::join::node::{Node, REQUESTS, command, control_plane, decide, forget_requests, requests};
 
 #[test]
 fn joins_with_the_command_from_kubeadm() {

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::time_provider::TimeProvider;
 use tokio_rustls::rustls::{ServerConfig, crypto};
 
-use crate::schedule::DAY;
+use crate::outages::schedule::DAY;
 
 /// The start of the DER bit string that holds an uncompressed P-256 point.
 const POINT_HEADER: [u8; 3] = [0x03, 0x42, 0x00];

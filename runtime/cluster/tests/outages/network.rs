@@ -11,9 +11,9 @@ use husk_cluster::internal::{Simulation, Transport};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::time::sleep;
 
-use crate::schedule::Fault;
-use crate::server;
-use crate::world::World;
+use crate::outages::schedule::Fault;
+use crate::outages::server;
+use crate::outages::world::World;
 
 const BUFFER_BYTES: usize = 16 << 10;
 const LATENCY: Duration = Duration::from_millis(40);

@@ -14,10 +14,10 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::authority::{node_credentials, token_credentials};
-use crate::cluster::name_of;
-use crate::schedule::Credential;
-use crate::world::World;
+use crate::outages::authority::{node_credentials, token_credentials};
+use crate::outages::cluster::name_of;
+use crate::outages::schedule::Credential;
+use crate::outages::world::World;
 
 /// Lifetime of the first certificate. Depending on the faults, it is rotated in time or expires.
 const FIRST_LIFETIME: Duration = Duration::from_secs(60);

@@ -9,12 +9,12 @@ use husk_cluster::internal::simulate;
 use serde_json::{Value, json};
 use tokio::time::{advance, sleep};
 
-use crate::authority::rotating_authorities;
-use crate::cluster::name_of;
-use crate::network::BLOCKS_UPLINK;
-use crate::node::Node;
-use crate::schedule::{Change, Credential, Schedule};
-use crate::world::World;
+use crate::outages::authority::rotating_authorities;
+use crate::outages::cluster::name_of;
+use crate::outages::network::BLOCKS_UPLINK;
+use crate::outages::node::Node;
+use crate::outages::schedule::{Change, Credential, Schedule};
+use crate::outages::world::World;
 
 /// Seconds that the node gets to converge. The longest back-off, which follows a rejection, is five minutes.
 const RECOVERY_SECONDS: u64 = 600;

@@ -18,10 +18,10 @@ use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::authority::{ACCEPTOR, sign};
-use crate::cluster::Key;
-use crate::schedule::{Change, Fault};
-use crate::world::World;
+use crate::outages::authority::{ACCEPTOR, sign};
+use crate::outages::cluster::Key;
+use crate::outages::schedule::{Change, Fault};
+use crate::outages::world::World;
 
 /// The properties of one connection.
 #[derive(Clone, Copy)]

@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use fastrand::Rng;
 use tokio::time::Instant;
 
-use crate::authority::EPOCH;
-use crate::cluster::Cluster;
-use crate::schedule::{Change, Fault, Schedule};
+use crate::outages::authority::EPOCH;
+use crate::outages::cluster::Cluster;
+use crate::outages::schedule::{Change, Fault, Schedule};
 
 pub(crate) struct World {
     pub(crate) schedule: Schedule,

@@ -7,11 +7,11 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::sign::CertifiedKey;
 
-use crate::caller::{Caller, get};
-use crate::device::{Device, listen_on_loopback};
-use crate::pki::Authority;
-use crate::reviews::{Cluster, TOKEN};
-use crate::{skip, until, within};
+use crate::streams::caller::{Caller, get};
+use crate::streams::device::{Device, listen_on_loopback};
+use crate::streams::pki::Authority;
+use crate::streams::reviews::{Cluster, TOKEN};
+use crate::streams::{skip, until, within};
 
 async fn start() -> (Cluster, Device, u16) {
     let cluster = Cluster::start().await;

@@ -10,9 +10,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 
-use crate::caller::{Caller, get};
-use crate::device::{Device, relay_config, start_relay};
-use crate::{until, within};
+use crate::streams::caller::{Caller, get};
+use crate::streams::device::{Device, relay_config, start_relay};
+use crate::streams::{until, within};
 
 /// `kubectl` with one of its two transports.
 #[derive(Clone, Copy)]

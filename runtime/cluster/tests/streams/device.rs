@@ -12,8 +12,8 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::processes::Processes;
-use crate::{until, within};
+use crate::streams::processes::Processes;
+use crate::streams::{until, within};
 
 /// A running device. Dropping it closes its port or its tunnel.
 pub(crate) struct Device {

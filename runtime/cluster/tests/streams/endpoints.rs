@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
-use crate::caller::{Caller, get};
-use crate::device::{Device, listen_on_loopback};
-use crate::reviews::Cluster;
-use crate::{until, within};
+use crate::streams::caller::{Caller, get};
+use crate::streams::device::{Device, listen_on_loopback};
+use crate::streams::reviews::Cluster;
+use crate::streams::{until, within};
 
 /// Starts a device with the pod `web` and the hidden pod `own`.
 async fn start(backend: Option<Arc<dyn Backend>>) -> (Cluster, Device, u16) {

@@ -18,12 +18,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
-use crate::caller::{Caller, get};
-use crate::device::{Device, relay_config, start_relay};
-use crate::endpoints::{assert_echo, log};
-use crate::pki::Authority;
-use crate::reviews::Cluster;
-use crate::{skip, until, within};
+use crate::streams::caller::{Caller, get};
+use crate::streams::device::{Device, relay_config, start_relay};
+use crate::streams::endpoints::{assert_echo, log};
+use crate::streams::pki::Authority;
+use crate::streams::reviews::Cluster;
+use crate::streams::{skip, until, within};
 
 struct Fleet {
     cluster: Cluster,

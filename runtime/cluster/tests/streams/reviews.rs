@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 
-use crate::pki::Authority;
+use crate::streams::pki::Authority;
 
 /// The token of the user `scraper`, who may read `nodes/metrics`.
 pub(crate) const TOKEN: &str = "scraper-token";

@@ -7,7 +7,7 @@ use husk_controllers::{Failure, Kind, Propagation, ServedKind, Target, Write, me
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::volatile;
+use crate::controllers_sim::volatile;
 
 /// The served kinds, each with its `apiVersion` and resource.
 const KINDS: [(&str, &str, &str); 12] = [

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use husk_controllers::Propagation;
 use serde_json::{Value, json};
 
-use crate::api::{condition, number, text};
-use crate::invariants::{count, is_active, is_ready, pods};
-use crate::kubelet::RELAY;
-use crate::manifests::{set_image, workload};
-use crate::world::World;
+use crate::controllers_sim::api::{condition, number, text};
+use crate::controllers_sim::invariants::{count, is_active, is_ready, pods};
+use crate::controllers_sim::kubelet::RELAY;
+use crate::controllers_sim::manifests::{set_image, workload};
+use crate::controllers_sim::world::World;
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 

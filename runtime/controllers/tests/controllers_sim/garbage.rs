@@ -5,9 +5,9 @@ use std::rc::Rc;
 use husk_controllers::Propagation::{Background, Foreground, Orphan};
 use serde_json::{Value, json};
 
-use crate::api::items;
-use crate::manifests::{job_spec, object, reference, workload};
-use crate::world::World;
+use crate::controllers_sim::api::items;
+use crate::controllers_sim::manifests::{job_spec, object, reference, workload};
+use crate::controllers_sim::world::World;
 
 fn config_map(world: &mut World, name: &str, owners: &[&Value]) -> Rc<Value> {
     let owners: Vec<Value> = owners.iter().map(|owner| reference(owner)).collect();

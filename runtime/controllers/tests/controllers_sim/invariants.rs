@@ -7,7 +7,7 @@ use husk_controllers::Write;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::api::{Api, condition, items, number, text};
+use crate::controllers_sim::api::{Api, condition, items, number, text};
 
 #[derive(Default)]
 pub(crate) struct Invariants {

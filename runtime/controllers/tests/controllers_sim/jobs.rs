@@ -5,10 +5,10 @@ use std::rc::Rc;
 use husk_controllers::Propagation::Background;
 use serde_json::{Value, json};
 
-use crate::api::{condition, text};
-use crate::invariants::{count, is_active};
-use crate::manifests::{job_spec, object, reference, template, workload};
-use crate::world::World;
+use crate::controllers_sim::api::{condition, text};
+use crate::controllers_sim::invariants::{count, is_active};
+use crate::controllers_sim::manifests::{job_spec, object, reference, template, workload};
+use crate::controllers_sim::world::World;
 
 fn create_job(world: &mut World, image: &str, spec: Value) -> Rc<Value> {
     world.create(object("Job", "job", json!({"spec": job_spec(image, spec)})))

@@ -21,7 +21,7 @@ use husk_core::record::Interruption;
 use husk_core::{Action, Input, Instant, Node};
 use serde_json::{Value, json};
 
-use crate::api::{Api, items, target, text};
+use crate::controllers_sim::api::{Api, items, target, text};
 
 /// A peripheral of which the node has one.
 pub(crate) const RELAY: &str = "gpio.husk.dev/relay";

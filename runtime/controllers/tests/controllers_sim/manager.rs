@@ -6,10 +6,10 @@ use std::time::Duration;
 use husk_controllers::{Manager, Now, Propagation, Write};
 use serde_json::{Value, json};
 
-use crate::api::{kind, served};
-use crate::invariants::{count, is_active};
-use crate::manifests::{job_spec, object, reference, template, workload};
-use crate::world::World;
+use crate::controllers_sim::api::{kind, served};
+use crate::controllers_sim::invariants::{count, is_active};
+use crate::controllers_sim::manifests::{job_spec, object, reference, template, workload};
+use crate::controllers_sim::world::World;
 
 #[test]
 fn unrelated_objects_cause_no_work() {

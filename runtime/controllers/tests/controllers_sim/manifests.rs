@@ -3,7 +3,7 @@
 use husk_controllers::merge_patch;
 use serde_json::{Value, json};
 
-use crate::api::kind;
+use crate::controllers_sim::api::kind;
 
 /// Returns an object in the namespace `default`, with the given fields.
 pub(crate) fn object(kind_name: &str, name: &str, fields: Value) -> Value {

@@ -6,10 +6,10 @@ use husk_controllers::Propagation::{Background, Foreground, Orphan};
 use husk_core::pdb::{Budget, BudgetedPod, Share, budget_status};
 use serde_json::{Value, json};
 
-use crate::api::{condition, items, number, target, text};
-use crate::invariants::{count, is_active, is_ready, pods};
-use crate::manifests::{job_spec, object, set_image, workload};
-use crate::world::World;
+use crate::controllers_sim::api::{condition, items, number, target, text};
+use crate::controllers_sim::invariants::{count, is_active, is_ready, pods};
+use crate::controllers_sim::manifests::{job_spec, object, set_image, workload};
+use crate::controllers_sim::world::World;
 
 const ACTIONS_PER_SCENARIO: usize = 25;
 const WORKLOADS: [&str; 7] =

@@ -3,10 +3,10 @@
 use husk_controllers::merge_patch;
 use serde_json::{Value, json};
 
-use crate::api::{condition, text};
-use crate::invariants::{count, is_active, is_finished};
-use crate::manifests::{object, set_image, template, workload};
-use crate::world::World;
+use crate::controllers_sim::api::{condition, text};
+use crate::controllers_sim::invariants::{count, is_active, is_finished};
+use crate::controllers_sim::manifests::{object, set_image, template, workload};
+use crate::controllers_sim::world::World;
 
 #[test]
 fn pods_are_adopted_and_released() {

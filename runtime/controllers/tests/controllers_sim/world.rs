@@ -9,9 +9,9 @@ use husk_core::Instant;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::api::{self, Api, target, text};
-use crate::invariants::Invariants;
-use crate::kubelet::Kubelet;
+use crate::controllers_sim::api::{self, Api, target, text};
+use crate::controllers_sim::invariants::Invariants;
+use crate::controllers_sim::kubelet::Kubelet;
 
 /// Maximum number of steps without progress of time. More indicate a busy loop.
 const MAX_STEPS_PER_INSTANT: usize = 50_000;

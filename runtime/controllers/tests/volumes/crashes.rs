@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::bound;
-use crate::world::{World, claim, volume};
+use crate::volumes::bound;
+use crate::volumes::world::{World, claim, volume};
 
 #[test]
 fn provisioning_survives_every_cut() {

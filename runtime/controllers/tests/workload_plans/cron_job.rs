@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use crate::model::{Model, template, time, with_every_cut, workload};
+use crate::workload_plans::model::{Model, template, time, with_every_cut, workload};
 
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 

@@ -1,7 +1,7 @@
 use husk_controllers::Write;
 use serde_json::{Value, json};
 
-use crate::model::{Model, name, template, with_every_cut, workload};
+use crate::workload_plans::model::{Model, name, template, with_every_cut, workload};
 
 fn daemon_set(spec: Value) -> Value {
     workload(

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
-use crate::job::{assert_finished, job};
-use crate::model::{Model, with_every_cut};
+use crate::workload_plans::job::{assert_finished, job};
+use crate::workload_plans::model::{Model, with_every_cut};
 
 fn indexed(completions: i32, mut spec: Value) -> Value {
     spec["completionMode"] = "Indexed".into();

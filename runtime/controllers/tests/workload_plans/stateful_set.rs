@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use crate::model::{Model, template, with_every_cut, workload};
+use crate::workload_plans::model::{Model, template, with_every_cut, workload};
 
 const CLAIM: &str = "PersistentVolumeClaim";
 

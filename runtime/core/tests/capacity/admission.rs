@@ -7,7 +7,7 @@ use husk_core::spec::{PodMeta, PodSpec, Resources};
 use husk_core::status::Phase;
 use husk_core::{Action, memory};
 
-use crate::support::{
+use crate::capacity::support::{
     amounts, limited, node, pending_message, pod_requesting, requesting, set_node_state, static_meta,
     unscheduled_reason, with_priority, world_with,
 };

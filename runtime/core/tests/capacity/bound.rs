@@ -8,7 +8,7 @@ use husk_core::scheduling::Taint;
 use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
 use husk_core::status::Phase;
 
-use crate::support::{node, pod_requesting, set_node_state, with_priority, world_with};
+use crate::capacity::support::{node, pod_requesting, set_node_state, with_priority, world_with};
 use crate::world::{OnSignal, Script, World};
 
 fn world() -> World {

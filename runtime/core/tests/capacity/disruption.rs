@@ -8,7 +8,7 @@ use husk_core::spec::RestartPolicy::Never;
 use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
 use husk_core::status::{ConditionStatus, Phase};
 
-use crate::support::{
+use crate::capacity::support::{
     node, pending_message, pod_requesting, set_node_state, static_meta, unscheduled_reason, with_priority, world_with,
 };
 use crate::world::{OnSignal, Script, World, exits, secs};

@@ -11,7 +11,7 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec, SYSTEM_CRITICAL_PRIORITY}
 use husk_core::status::Phase;
 use husk_core::time::Instant;
 
-use crate::support::{
+use crate::capacity::support::{
     limited, pending_message, pod_requesting, static_meta, unscheduled_reason, with_priority, world_with,
 };
 use crate::world::{OnSignal, Script, World, container, exits, pod, secs};

@@ -10,7 +10,7 @@ use husk_core::spec::PodSpec;
 use husk_core::status::Phase;
 use husk_core::time::Instant;
 
-use crate::support::{pending_message, pod_requesting, world_with};
+use crate::capacity::support::{pending_message, pod_requesting, world_with};
 use crate::world::{OnSignal, Script, World, secs};
 
 fn amount(text: &str) -> Quantity {

@@ -9,7 +9,7 @@ use husk_core::selector::{Labels, Selector};
 use husk_core::spec::{PodMeta, PodSpec};
 use husk_core::status::Phase;
 
-use crate::support::{
+use crate::capacity::support::{
     node, pending_message, pod_requesting, set_node_state, static_meta, unscheduled_reason, world_with,
 };
 use crate::world::{World, meta};

@@ -17,7 +17,7 @@ use husk_core::status::ConditionStatus;
 use husk_core::time::Instant;
 use proptest::prelude::*;
 
-use crate::support::{amounts, pod_requesting, with_priority};
+use crate::capacity::support::{amounts, pod_requesting, with_priority};
 
 const PODS: usize = 6;
 const CAPACITY_MILLI: i64 = 1000;

@@ -8,8 +8,8 @@ use husk_core::spec::PodSpec;
 use husk_core::spec::RestartPolicy::{Always, Never, OnFailure};
 use husk_core::status::Phase;
 
-use crate::eviction::{pressure_ended, report_pressure};
-use crate::support::{pod_requesting, world_with};
+use crate::capacity::eviction::{pressure_ended, report_pressure};
+use crate::capacity::support::{pod_requesting, world_with};
 use crate::world::{World, container, exits, pod, sidecar};
 
 fn running(spec: PodSpec) -> World {

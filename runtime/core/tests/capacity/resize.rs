@@ -7,7 +7,7 @@ use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox};
 use husk_core::spec::{PodMeta, PodSpec, ResizeRestartPolicy, Resources};
 use husk_core::status::{Condition, Phase};
 
-use crate::support::{
+use crate::capacity::support::{
     amounts, limited, node, pod_requesting, set_node_state, static_meta, unscheduled_reason, with_priority, world_with,
 };
 use crate::world::{World, exits, meta};

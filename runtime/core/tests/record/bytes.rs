@@ -10,9 +10,9 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec};
 use husk_core::{Instant, Node};
 use proptest::prelude::*;
 
-use crate::interrupted::restart_all;
+use crate::record::interrupted::restart_all;
+use crate::record::{app, with_inits};
 use crate::world::{Life, OnSignal, Script, World, container, exits, pod, probe, secs, sidecar};
-use crate::{app, with_inits};
 
 /// Returns pods that together exercise every part of a record.
 fn eventful_pods() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {

@@ -7,8 +7,8 @@ use husk_core::spec::RestartPolicy::{Always, Never};
 use husk_core::spec::{ContainerSpec, Handler, PodSpec, Probe, ProbeKind};
 use husk_core::status::{ConditionStatus, ContainerState, Phase};
 
+use crate::record::*;
 use crate::world::{Script, World, container, exits, instance_runs, pod, probe, secs, sidecar};
-use crate::*;
 
 // spec: NODE-03
 #[test]

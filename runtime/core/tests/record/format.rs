@@ -7,8 +7,8 @@ use husk_core::record::{PodRecord, RecordError};
 use husk_core::spec::RestartPolicy::Always;
 use husk_core::spec::{ContainerSpec, Handler, ProbeKind};
 
+use crate::record::*;
 use crate::world::{Script, World, container, exits, pod, probe, secs, sidecar};
-use crate::*;
 
 #[test]
 fn an_idle_pod_is_not_persisted() {

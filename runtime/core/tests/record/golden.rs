@@ -17,9 +17,9 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec, Probe, ProbeKind, PullPol
 use husk_core::status::{ConditionStatus, Phase};
 use husk_core::{Action, Input, Instant};
 
-use crate::interrupted::restart_all;
+use crate::record::interrupted::restart_all;
+use crate::record::*;
 use crate::world::{Life, OnSignal, Script, World, container, exits, pod, probe, secs, sidecar};
-use crate::*;
 
 const ALL: [Interruption; 3] = [Handover, AgentRestart, Reboot];
 

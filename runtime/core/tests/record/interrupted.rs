@@ -8,8 +8,8 @@ use husk_core::spec::RestartPolicy::{self, Always, Never, OnFailure};
 use husk_core::spec::{ContainerSpec, ExitCodeOperator, Handler, PodSpec, RestartAction, RestartRule};
 use husk_core::status::{Condition, ConditionStatus, Phase};
 
+use crate::record::*;
 use crate::world::{Life, OnSignal, Script, World, container, exits, pod, probe, secs, sidecar};
-use crate::*;
 
 // spec: TERM-11
 #[test]

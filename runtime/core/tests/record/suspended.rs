@@ -9,8 +9,8 @@ use husk_core::spec::RestartPolicy::{Always, Never, OnFailure};
 use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
 use husk_core::status::Phase;
 
+use crate::record::{RESTART_AND_REBOOT, app};
 use crate::world::{OnSignal, Script, World, container, exits, pod, secs, sidecar};
-use crate::{RESTART_AND_REBOOT, app};
 
 fn suspend(world: &mut World) {
     world.without_replica();

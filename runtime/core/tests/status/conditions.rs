@@ -6,7 +6,7 @@ use husk_core::status::{Condition, ConditionStatus, ContainerState, Phase};
 use husk_core::status_manager::merge;
 use husk_core::time::Instant;
 
-use crate::world::{World, container, probe, sidecar};
+use crate::status::world::{World, container, probe, sidecar};
 
 const TRUE: ConditionStatus = ConditionStatus::True;
 const FALSE: ConditionStatus = ConditionStatus::False;

@@ -5,7 +5,7 @@ use husk_core::spec::RestartPolicy::{self, Always, Never, OnFailure};
 use husk_core::status::{ContainerState, ContainerStatus, Phase, Terminated};
 use husk_core::statuses::Statuses;
 
-use crate::world::{World, container, sidecar};
+use crate::status::world::{World, container, sidecar};
 
 const POLICIES: [RestartPolicy; 3] = [Always, OnFailure, Never];
 

@@ -6,7 +6,7 @@ use husk_core::status::{ContainerState, Phase, Terminated};
 use husk_core::status_manager::{check_transition, terminate};
 use husk_core::time::Instant;
 
-use crate::world::{World, container};
+use crate::status::world::{World, container};
 
 // spec: STATE-01
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig, Image, ImageConfig, Log, Mount, ToolboxSource};
 
-use crate::support::{ENGINE, config, guest_path, layered, output, start, tree, words};
+use crate::file_system::support::{ENGINE, config, guest_path, layered, output, start, tree, words};
 
 #[derive(Debug)]
 pub(crate) struct Toolbox(pub(crate) Option<Image>);

@@ -14,7 +14,7 @@ use std::fs;
 use husk_engine::{ContainerConfig, Image, Mount};
 
 use self::scenario::{MOUNTS, Scenario};
-use crate::support::{guest_path, output};
+use crate::file_system::support::{guest_path, output};
 
 #[tokio::test]
 async fn file_system_matches_linux() {

@@ -7,7 +7,7 @@ use husk_engine::{Bounds, ContainerConfig, Engine, EngineConfig, Log, Mount};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::support::{PATH_TOOLS, check, config, layered, output, start_until, tree, words};
+use crate::file_system::support::{PATH_TOOLS, check, config, layered, output, start_until, tree, words};
 
 const DATABASE: &str = "db=SQLite format 3\0";
 const EXISTS: &str = "AlreadyExists";

@@ -7,7 +7,9 @@ use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Log, Mount};
 use tempfile::TempDir;
 
-use crate::support::{ENGINE, PATH_TOOLS, check, config, from_text, layered, read, start, tree, with_path, words};
+use crate::file_system::support::{
+    ENGINE, PATH_TOOLS, check, config, from_text, layered, read, start, tree, with_path, words,
+};
 
 fn fill(dir: &Path, count: usize) {
     (0..count).for_each(|n| fs::write(dir.join(format!("reading-{n:08}.json")), "").expect("written"));

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig, Mount};
 
-use crate::support::{PATH_TOOLS, check, config, layered, output, read, start, tree, words};
+use crate::file_system::support::{PATH_TOOLS, check, config, layered, output, read, start, tree, words};
 
 #[tokio::test]
 async fn file_is_mounted_into_a_volume() {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use husk_engine::{ContainerConfig, internal};
 
-use crate::commands::{Toolbox, exec};
-use crate::released::released;
-use crate::support::{asks_for, from_text, start_annotated, words};
+use crate::file_system::commands::{Toolbox, exec};
+use crate::file_system::released::released;
+use crate::file_system::support::{asks_for, from_text, start_annotated, words};
 
 const OWN_COMMANDS: &str = "husk.dev/own-commands";
 

@@ -8,7 +8,7 @@ use husk_engine::{ContainerConfig, Log, Mount, Owner};
 use husk_prerequisites::ROOT;
 use tempfile::TempDir;
 
-use crate::support::{ENGINE, config, layered, tree, words};
+use crate::file_system::support::{ENGINE, config, layered, tree, words};
 
 const DENIED: &str = "Operation not permitted";
 

@@ -6,8 +6,8 @@ use husk_core::io::Outcome;
 use husk_engine::internal::Conventions;
 use husk_engine::{ContainerConfig, Mount};
 
-use crate::released::released;
-use crate::support::{
+use crate::file_system::released::released;
+use crate::file_system::support::{
     PATH_TOOLS, READS_NAMES, asks_for, config, from_text, start, start_annotated, tree, with_path, words,
 };
 
@@ -131,6 +131,7 @@ async fn precompiled_code_keeps_the_evidence() {
     let module = wat::parse_str(creates("", "4:b 3:a")).expect("valid");
     let metering = husk_engine::EngineConfig::default().metering;
     let code = husk_engine::cross_compile(husk_engine::Target::here(), metering, &module).expect("compiled");
-    let (config, _image) = crate::released::with_code(wat::parse_str("(module $placeholder)").expect("valid"), code);
+    let (config, _image) =
+        crate::file_system::released::with_code(wat::parse_str("(module $placeholder)").expect("valid"), code);
     assert_eq!(run(config, None).await, "one/a two/b !");
 }

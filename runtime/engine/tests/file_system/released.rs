@@ -9,8 +9,8 @@ use husk_engine::{ContainerConfig, Image, ImageConfig, Mount, PrecompiledCode};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-use crate::commands::{Toolbox, exec};
-use crate::support::{READS_NAMES, from_text, read, start, tree, with_path};
+use crate::file_system::commands::{Toolbox, exec};
+use crate::file_system::support::{READS_NAMES, from_text, read, start, tree, with_path};
 
 /// Creates an image of a module that release 1 has precompiled. The engine compiles it without a patch or a marker.
 pub(crate) fn released(text: &str) -> (ContainerConfig, TempDir) {

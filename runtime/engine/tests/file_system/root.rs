@@ -6,7 +6,9 @@ use std::os::fd::AsRawFd as _;
 use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Mount};
 
-use crate::support::{PATH_TOOLS, check, config, from_text, layered, output, read, start, tree, with_path};
+use crate::file_system::support::{
+    PATH_TOOLS, check, config, from_text, layered, output, read, start, tree, with_path,
+};
 
 const FILES: [&str; 7] =
     ["etc/a=old", "etc/b=old", "etc/c=old", "etc/deep/d=old", "empty/", "absolute->/etc/a", "etc/relative->deep"];

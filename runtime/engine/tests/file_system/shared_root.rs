@@ -3,7 +3,9 @@
 use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, internal};
 
-use crate::support::{PATH_TOOLS, READS_NAMES, check, config, from_text, start, start_until, with_path, words};
+use crate::file_system::support::{
+    PATH_TOOLS, READS_NAMES, check, config, from_text, start, start_until, with_path, words,
+};
 
 #[tokio::test]
 async fn root_is_created_by_the_first_change() {

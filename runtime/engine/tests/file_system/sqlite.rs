@@ -8,7 +8,7 @@ use husk_engine::{Container, ContainerConfig, Mount};
 use husk_prerequisites::built::has_c_guests;
 use tempfile::TempDir;
 
-use crate::support::{config, output, start, start_until, tree, words};
+use crate::file_system::support::{config, output, start, start_until, tree, words};
 
 const DATABASE: &str = "/data/a.db";
 const LOCKED: &str = "database is locked";

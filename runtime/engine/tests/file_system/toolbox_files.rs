@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use husk_engine::{ContainerConfig, Mount, Quota};
 
-use crate::support::{ENGINE, config, output, read, tree};
+use crate::file_system::support::{ENGINE, config, output, read, tree};
 
 /// The toolbox as a component and as a core module.
 const TOOLBOXES: [&str; 2] = ["toolbox", "toolbox.p1"];

@@ -4,7 +4,7 @@ use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Mount};
 use tempfile::TempDir;
 
-use crate::support::{
+use crate::file_system::support::{
     PATH_TOOLS, READS_NAMES, check, config, from_text, layered, output, read, start, tree, with_path,
 };
 

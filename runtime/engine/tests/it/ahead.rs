@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_engine::internal::AheadCompiler;
 use husk_engine::{Compiler, Engine, EngineConfig, FuelCounter, Image, ImageError};
 
-use crate::support::{file, module};
+use crate::it::support::{file, module};
 
 fn installed() -> Compiler {
     let program = husk_prerequisites::built::binary("husk-compiler");

@@ -3,7 +3,7 @@
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{ContainerConfig, Engine, EngineConfig, FuelCounter, Image, Log, check_support};
 
-use crate::support::{file, run};
+use crate::it::support::{file, run};
 
 /// Traps unless two atomic additions and an exchange have the right results.
 const CHECK: &str = "(drop (i32.atomic.rmw.add (i32.const 8) (i32.const 40)))

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Engine, EngineConfig, EngineError, Image, Log};
 
-use crate::support::{file, module};
+use crate::it::support::{file, module};
 
 fn with_cache(directory: &Path) -> Engine {
     Engine::new(EngineConfig { cache_dir: Some(directory.into()), workers: 1, ..EngineConfig::default() })

@@ -6,7 +6,7 @@ use std::process::Command;
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{ContainerConfig, Mount};
 
-use crate::support::{image, module, start};
+use crate::it::support::{image, module, start};
 
 /// Environment variable that overrides the number of rounds.
 const ROUNDS: &str = "HUSK_CHURN";
@@ -36,7 +36,7 @@ fn resource_usage() -> ResourceUsage {
 #[test]
 fn ten_thousand_leaky_instances_leave_nothing_behind() {
     // Run in a child process, so that other tests' resources are not counted.
-    let name = "churn::ten_thousand_leaky_instances_leave_nothing_behind";
+    let name = "it::churn::ten_thousand_leaky_instances_leave_nothing_behind";
     if std::env::var_os(ALONE).is_none() {
         let mut command = Command::new(std::env::current_exe().expect("tests have a path"));
         let output = command.args([name, "--exact"]).env(ALONE, "yes").output().expect("it starts");

@@ -8,7 +8,7 @@ use husk_engine::{ContainerConfig, Image, Stream, check_support};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::{file, guest, start, text};
+use crate::it::support::{file, guest, start, text};
 
 /// Number of names under which the guest imports the configuration interface.
 const CONFIG_NAMES: usize = 4;

@@ -7,7 +7,7 @@ use husk_core::cpu::{CpuShare, Usage};
 use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Log, Metering};
 
-use crate::support::{image, module};
+use crate::it::support::{image, module};
 
 const LOOP: &str = "(loop $l (br $l))";
 

@@ -6,8 +6,8 @@ use husk_engine::{
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::fakes::{Fan, Flash, Line, Sensor, adc, missing, serial};
-use crate::support::{engine, guest, next_line, start, text};
+use crate::it::fakes::{Fan, Flash, Line, Sensor, adc, missing, serial};
+use crate::it::support::{engine, guest, next_line, start, text};
 
 /// The test guest, as a component and as a core module.
 pub(crate) const KINDS: [&str; 2] = ["device-tool", "device-tool.p1"];
@@ -465,7 +465,7 @@ async fn invalid_arguments_return_error_or_trap() {
             Outcome::Code(3),
         ),
     ] {
-        let mut config = ContainerConfig::new(crate::support::image(&module(&body)).await);
+        let mut config = ContainerConfig::new(crate::it::support::image(&module(&body)).await);
         config.devices = devices.to_vec();
         assert_eq!(start(config).await.0.wait().await, expected, "{what}");
     }

@@ -5,7 +5,7 @@ use std::fs;
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Container, ContainerConfig, Image};
 
-use crate::support::{engine, module, start};
+use crate::it::support::{engine, module, start};
 
 /// Writes its arguments to stdout, each followed by a NUL byte, and exits with their count.
 const ARGUMENTS: &str = r#"(module
@@ -103,7 +103,7 @@ async fn empty_command_is_an_error() {
 
 #[tokio::test]
 async fn command_and_args_become_argv() {
-    let file = crate::support::file("multi.wat", ARGUMENTS);
+    let file = crate::it::support::file("multi.wat", ARGUMENTS);
     let image = Image::open(&file.path).expect("image");
     let cases: &[(&[&str], &[&str], &[&str])] = &[
         (&[], &[], &["multi"]),
@@ -123,7 +123,7 @@ async fn command_and_args_become_argv() {
 #[tokio::test]
 async fn environment_includes_defaults() {
     let environment = ARGUMENTS.replace("args_", "environ_");
-    let file = crate::support::file("env.wat", environment);
+    let file = crate::it::support::file("env.wat", environment);
     let mut config = ContainerConfig::new(Image::open(&file.path).expect("image"));
     config.env = vec![("PATH".into(), "/opt".into()), ("EMPTY".into(), String::new())];
     config.hostname = "web-0".into();

@@ -11,9 +11,9 @@ use husk_engine::{Peripheral, PeripheralKind};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Notify;
 
-use crate::devices::{KINDS, assert_fails, config, run, wait_until};
-use crate::fakes::serial;
-use crate::support::{start, text};
+use crate::it::devices::{KINDS, assert_fails, config, run, wait_until};
+use crate::it::fakes::serial;
+use crate::it::support::{start, text};
 
 /// The other nodes of a bus. It records the filters without applying them, as if all frames had been queued earlier.
 #[derive(Clone, Default)]

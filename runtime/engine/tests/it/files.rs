@@ -6,7 +6,7 @@ use std::path::Path;
 use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Mount};
 
-use crate::support::{engine, image, start};
+use crate::it::support::{engine, image, start};
 
 /// Creates the file `new` in the working directory, and exits with the resulting errno.
 const CREATES: &str = r#"(module
@@ -57,7 +57,7 @@ async fn missing_mount_source_is_named_in_error() {
 
 #[tokio::test]
 async fn root_is_writable_and_removed_afterwards() {
-    let file = crate::support::file("create.wat", CREATES);
+    let file = crate::it::support::file("create.wat", CREATES);
     let opened = husk_engine::Image::open(&file.path).expect("image");
     let scratch = tempfile::tempdir().expect("directory");
     let config = EngineConfig { scratch_dir: Some(scratch.path().into()), workers: 1, ..EngineConfig::default() };
@@ -109,7 +109,7 @@ async fn working_directory_is_created() {
 #[tokio::test]
 async fn working_directory_is_not_created_in_the_image() {
     let directory = tempfile::tempdir().expect("directory");
-    fs::write(directory.path().join("main.wat"), crate::support::module("")).expect("written");
+    fs::write(directory.path().join("main.wat"), crate::it::support::module("")).expect("written");
     fs::create_dir(directory.path().join("srv")).expect("made");
     let mut config = ContainerConfig::new(husk_engine::Image::open(directory.path()).expect("image"));
     for path in ["/srv", "/tmp/work", "/", "/work"] {

@@ -3,7 +3,7 @@
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Container, ContainerConfig, Log};
 
-use crate::support::{guest, next_line, start, text};
+use crate::it::support::{guest, next_line, start, text};
 
 async fn crasher(kind: &str, args: &[&str]) -> (Container, Log) {
     let mut config = ContainerConfig::new(guest(kind));

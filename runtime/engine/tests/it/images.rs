@@ -7,7 +7,7 @@ use std::path::Path;
 
 use husk_engine::{Image, ImageError};
 
-use crate::support::{engine, file};
+use crate::it::support::{engine, file};
 
 /// Returns the message with which a file is rejected, and asserts that it names the file.
 async fn rejection_message(name: &str, content: impl AsRef<[u8]>) -> String {
@@ -87,7 +87,7 @@ fn special_and_oversized_files_are_not_read() {
 
 #[tokio::test]
 async fn truncated_module_is_rejected() {
-    let whole = wat::parse_str(crate::support::module("(call $exit (i32.const 1))")).expect("valid");
+    let whole = wat::parse_str(crate::it::support::module("(call $exit (i32.const 1))")).expect("valid");
     // The name section comes last and is optional, so a module cut off just before it is complete.
     let names = whole.windows(5).position(|bytes| bytes == b"\x04name").expect("a section of names");
     let names = whole[..names].iter().rposition(|byte| *byte == 0).expect("kind of the section");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Delivery, Engine, EngineConfig, Log, LogConfig, Mount};
 
-use crate::support::{image, module, next_line, start, text};
+use crate::it::support::{image, module, next_line, start, text};
 
 /// Returns a module that prints "up" and then runs `body`.
 fn module_printing_up(body: &str) -> String {

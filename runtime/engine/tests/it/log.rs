@@ -2,7 +2,7 @@
 
 use husk_engine::{ContainerConfig, Log, LogConfig, Stream};
 
-use crate::support::{image, start, text};
+use crate::it::support::{image, start, text};
 
 /// Writes "out" and "err" to their streams and "no end" without a line feed.
 const WRITES: &str = r#"(module

@@ -4,7 +4,7 @@ use husk_core::cpu::CpuShare;
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, Log, Pod};
 
-use crate::support::{image, module, next_line, start};
+use crate::it::support::{image, module, next_line, start};
 
 /// Creates a separate engine for one test.
 fn engine() -> Engine {

@@ -10,7 +10,7 @@ use husk_engine::{
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::support::{File, file};
+use crate::it::support::{File, file};
 
 const COUNTERS: [FuelCounter; 2] = [FuelCounter::Husk, FuelCounter::Wasmtime];
 const BUDGET: u64 = 3_000_000;

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig, Delivery, ExecOutput, Image};
 
-use crate::support::{guest, next_line, start, text};
+use crate::it::support::{guest, next_line, start, text};
 
 /// Starts a web server on port 8080 of a pod.
 async fn web(image: &Image, ip: Ipv4Addr) -> (Container, husk_engine::Log) {

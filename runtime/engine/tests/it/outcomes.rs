@@ -3,7 +3,7 @@
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{ContainerConfig, Log};
 
-use crate::support::{engine, image, module, run, run_text, start};
+use crate::it::support::{engine, image, module, run, run_text, start};
 
 fn component(imports: &str, body: &str) -> String {
     format!(

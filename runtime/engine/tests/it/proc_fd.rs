@@ -3,7 +3,7 @@
 use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Log, Mount, Stream};
 
-use crate::support::{guest, image, start, text};
+use crate::it::support::{guest, image, start, text};
 
 /// The toolbox as a component and as a core module. It opens the two paths like any other file.
 const TOOLBOXES: [&str; 2] = ["toolbox", "toolbox.p1"];

@@ -3,7 +3,7 @@
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, check_support};
 
-use crate::support::{engine, file, image, run_text, start};
+use crate::it::support::{engine, file, image, run_text, start};
 
 /// Returns a module with these fields, whose `_start` exits with the value of `result`.
 fn exits_with(fields: &str, result: &str) -> String {
@@ -116,6 +116,6 @@ async fn imports_of_large_modules_are_checked_before_compiling() {
 #[test]
 fn supported_guests_pass_the_check() {
     for name in ["toolbox", "toolbox.p1", "hello-http", "device-tool"] {
-        check_support(&crate::support::guest(name)).expect(name);
+        check_support(&crate::it::support::guest(name)).expect(name);
     }
 }

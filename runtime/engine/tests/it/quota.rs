@@ -8,7 +8,7 @@ use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Mount, Quota};
 use tempfile::TempDir;
 
-use crate::support::{engine, guest, image, start, text};
+use crate::it::support::{engine, guest, image, start, text};
 
 const TOOLBOXES: [&str; 2] = ["toolbox", "toolbox.p1"];
 const NO_SPACE: &str = "No space left on device";

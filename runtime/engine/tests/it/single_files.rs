@@ -7,7 +7,7 @@ use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Image, Log, Mount};
 use tempfile::TempDir;
 
-use crate::support::{engine, guest, start, text};
+use crate::it::support::{engine, guest, start, text};
 
 fn temp_dir() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir")

@@ -5,7 +5,7 @@ use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig, Detached, Log, Streams};
 use tokio::sync::mpsc;
 
-use crate::support::{guest, image, module, next_line, start, text};
+use crate::it::support::{guest, image, module, next_line, start, text};
 
 /// Starts a container that runs a shell script.
 async fn shell(script: &str) -> (Container, Log) {

@@ -3,7 +3,7 @@
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Engine, EngineConfig, Metering, Target, cross_compile};
 
-use crate::metering::{precompiled, start};
+use crate::it::metering::{precompiled, start};
 
 fn module(body: &str) -> Vec<u8> {
     wat::parse_str(format!(r#"(module (func (export "_start") {body}))"#)).expect("valid")

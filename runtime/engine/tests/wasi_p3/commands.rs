@@ -3,7 +3,7 @@
 use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Log, check_support};
 
-use crate::support::{command, component, engine, engine_config, guest, lines, output, start, tool};
+use crate::wasi_p3::support::{command, component, engine, engine_config, guest, lines, output, start, tool};
 
 #[tokio::test]
 async fn environment_clocks_and_random_work() {

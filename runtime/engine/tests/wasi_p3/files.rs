@@ -8,7 +8,7 @@ use std::{fs, io};
 use husk_engine::internal::{Conventions, create_container, warnings};
 use husk_engine::{ContainerConfig, Log, Mount, Quota};
 
-use crate::support::{engine, output, tool};
+use crate::wasi_p3::support::{engine, output, tool};
 
 /// Performs file operations with `dir` mounted at `/data`.
 fn with_volume(dir: &Path, read_only: bool, operations: &[&str]) -> ContainerConfig {

@@ -6,7 +6,7 @@ use husk_core::cpu::CpuShare;
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Log, Metering};
 
-use crate::support::{command, component, engine_config, output, start, started, tool};
+use crate::wasi_p3::support::{command, component, engine_config, output, start, started, tool};
 
 /// Returns a command that starts a task in each of several nested components. Each task blocks in a synchronous call,
 /// and so keeps its stack.

@@ -8,7 +8,7 @@ use husk_engine::{Container, ContainerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::{guest, lines, output, start, started, tool};
+use crate::wasi_p3::support::{guest, lines, output, start, started, tool};
 
 /// Returns the address of a pod. Each test has its own numbers.
 fn pod(number: u8) -> Ipv4Addr {

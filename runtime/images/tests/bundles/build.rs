@@ -6,7 +6,7 @@ use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, Bundle, BundleError, Plan, Trust, sign};
 
-use crate::support::{Fixture, fake_compile, file, key, pod};
+use crate::bundles::support::{Fixture, fake_compile, file, key, pod};
 
 #[test]
 fn build_is_reproducible_as_tar_and_directory() {

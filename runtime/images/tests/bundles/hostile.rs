@@ -9,7 +9,7 @@ use husk_images::bundle::{Bundle, BundleError, Trust, sign};
 use serde_json::{Value, json};
 use tar::{EntryType, Header};
 
-use crate::support::{BundleDir, Fixture, blob_path, key, open_error};
+use crate::bundles::support::{BundleDir, Fixture, blob_path, key, open_error};
 
 /// A tar member: name, type, declared size and content.
 type Member<'a> = (&'a str, EntryType, u64, &'a [u8]);

@@ -6,7 +6,7 @@ use husk_engine::{ENGINE_VERSION, Metering, Target};
 use husk_images::bundle::{ForNode, Signed, Trust, installed, remove, sign, take};
 use serde_json::json;
 
-use crate::support::{BundleDir, Fixture, blob_path, key};
+use crate::bundles::support::{BundleDir, Fixture, blob_path, key};
 
 /// Returns the names of the pods in the node's bundle pods file.
 fn pods(fixture: &Fixture) -> Vec<String> {
@@ -22,7 +22,7 @@ fn images(fixture: &Fixture) -> Vec<String> {
 #[test]
 fn trust_settings_decide_whether_bundle_is_imported() {
     let (key, trusted) = key();
-    let (other, _) = crate::support::key();
+    let (other, _) = crate::bundles::support::key();
     let id = key.public().id();
     let no_keys = Trust::default();
     for (signers, trust, signed_only, wanted) in [

@@ -6,7 +6,7 @@ use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, Plan, Trust};
 
-use crate::support::{Fixture, fake_compile, file};
+use crate::bundles::support::{Fixture, fake_compile, file};
 
 #[test]
 fn toolbox_is_included_when_needed() {

@@ -7,7 +7,7 @@ use husk_engine::Metering;
 use husk_images::{ImageSource, ImageTable, Images, ImagesConfig, Keyring, PullContext};
 use serde_json::{Value, json};
 
-use crate::support::{Image, Node, digest, gzip, module, tar, zstd};
+use crate::interop::support::{Image, Node, digest, gzip, module, tar, zstd};
 
 /// Returns an archive as `docker save` writes it, with a repeated layer as a link. `pack` encodes the layer.
 fn docker_archive(tags: &Value, pack: fn(&[u8]) -> Vec<u8>, more: &[(&str, &[u8])]) -> Vec<u8> {

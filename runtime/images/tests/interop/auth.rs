@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use husk_images::{Imported, PullErrorKind, PullFailure, Registries};
 use serde_json::json;
 
-use crate::server::{Request, Response, Server};
-use crate::support::{Image, Node, insecure};
+use crate::interop::server::{Request, Response, Server};
+use crate::interop::support::{Image, Node, insecure};
 
 /// The `Authorization` header for the user `ada` with the password `secret`.
 const BASIC: &str = "Basic YWRhOnNlY3JldA==";

@@ -11,8 +11,8 @@ use husk_engine::Metering;
 use husk_images::bundle::{self, BundleError, ForNode, Plan, PodFile, PrivateKey, Trust};
 use husk_images::{ImageSource, ImageTable, Images, ImagesConfig, Keyring, PullContext};
 
-use crate::server::{Response, Server};
-use crate::support::{Image, Node, TAR, module};
+use crate::interop::server::{Response, Server};
+use crate::interop::support::{Image, Node, TAR, module};
 
 fn pinned(image: &Image) -> String {
     format!("ex.test/a@{}", image.digest())

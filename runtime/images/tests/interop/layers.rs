@@ -6,7 +6,7 @@ use husk_images::ImageTable;
 use husk_images::bundle::{self, Plan, PodFile};
 use serde_json::json;
 
-use crate::support::{CONFIG, Image, Node, TAR, gzip, module, tar, zstd};
+use crate::interop::support::{CONFIG, Image, Node, TAR, gzip, module, tar, zstd};
 
 const ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
 const GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";

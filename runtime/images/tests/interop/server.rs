@@ -7,7 +7,7 @@ use std::thread;
 
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::support::{Image, digest};
+use crate::interop::support::{Image, digest};
 
 /// The request line and the headers of a request.
 #[derive(Clone, Debug)]

@@ -8,8 +8,8 @@ use husk_core::spec::PullPolicy;
 use husk_engine::Metering;
 use husk_images::{ImageTable, Images, ImagesConfig, Keyring, PullContext, PullErrorKind};
 
-use crate::server::{Response, Server};
-use crate::support::{Image, Node, TAR, digest, insecure, module, tar};
+use crate::interop::server::{Response, Server};
+use crate::interop::support::{Image, Node, TAR, digest, insecure, module, tar};
 
 /// Returns an image and its only layer, a module of about 100 kB.
 fn big_image() -> (Image, Vec<u8>) {

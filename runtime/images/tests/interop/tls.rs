@@ -11,8 +11,8 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
-use crate::server::{Response, Server};
-use crate::support::{Image, Node};
+use crate::interop::server::{Response, Server};
+use crate::interop::support::{Image, Node};
 
 /// A certificate with its key.
 struct Identity {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use husk_images::{ImageStore, ImagesConfig, Registries, RegistryConfig};
 use husk_node::NodeUpdate;
 
-use crate::layout::{Layer, Layout};
-use crate::support::{self, Observed, TestNode, exits, module};
+use crate::images::layout::{Layer, Layout};
+use crate::images::support::{self, Observed, TestNode, exits, module};
 
 fn import(test_node: &TestNode, name: &str, code: u32) {
     let file = test_node.path("app.wasm");

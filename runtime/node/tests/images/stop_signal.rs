@@ -2,8 +2,8 @@
 
 use husk_images::ImagesConfig;
 
-use crate::layout::{Layer, Layout};
-use crate::support::{Observed, TestNode, module};
+use crate::images::layout::{Layer, Layout};
+use crate::images::support::{Observed, TestNode, module};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn image_selects_the_stop_signal() {

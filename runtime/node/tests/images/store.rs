@@ -10,8 +10,8 @@ use serde_json::json;
 use tar::EntryType;
 use tempfile::TempDir;
 
-use crate::layout::{Layer, Layout, tar_with_link};
-use crate::support::{exits, module};
+use crate::images::layout::{Layer, Layout, tar_with_link};
+use crate::images::support::{exits, module};
 
 struct Fixture(TempDir);
 
@@ -200,8 +200,8 @@ fn layers_cannot_escape_the_image_root() {
     let dir = fixture.0.path().to_string_lossy().into_owned();
     let up = format!("{}victim", "../".repeat(12));
     let layers: [(&str, Vec<u8>); 6] = [
-        ("parent", crate::layout::tar_of(&[good, (&up, b"bad")])),
-        ("whiteout", crate::layout::tar_of(&[good, ("a/.wh...", b"")])),
+        ("parent", crate::images::layout::tar_of(&[good, (&up, b"bad")])),
+        ("whiteout", crate::images::layout::tar_of(&[good, ("a/.wh...", b"")])),
         ("folder-link", tar_with_link(EntryType::Symlink, "d", &dir, &[good, ("d/victim", b"bad")])),
         ("whiteout-link", tar_with_link(EntryType::Symlink, "d", &dir, &[good, ("d/.wh.victim", b"")])),
         ("hard-link", tar_with_link(EntryType::Link, "l", &outside, &[good])),

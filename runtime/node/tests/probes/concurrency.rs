@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::node::Node;
+use crate::probes::node::Node;
 
 /// A probe count above the concurrency limit.
 const MANY: usize = 100;

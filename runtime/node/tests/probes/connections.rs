@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use crate::node::Node;
-use crate::servers::{HealthService, Protocol, Server};
+use crate::probes::node::Node;
+use crate::probes::servers::{HealthService, Protocol, Server};
 
 /// Process resources that grow if something leaks.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ impl ResourceCounts {
 #[test]
 fn nothing_is_left_of_hundreds_of_probes() {
     // Other tests in this process would affect the counts, so rerun this test alone in a child process.
-    let this = "connections::nothing_is_left_of_hundreds_of_probes";
+    let this = "probes::connections::nothing_is_left_of_hundreds_of_probes";
     if std::env::var_os("ALONE").is_none() {
         let alone = std::process::Command::new(std::env::current_exe().expect("tests have a path"))
             .args([this, "--exact"])
@@ -59,7 +59,7 @@ async fn probe_and_count() {
         secure.get("/200", ", scheme: HTTPS"),
         plain.get("/200", ", scheme: HTTPS"),
         format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", plain.address.port()),
-        format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", crate::tcp::closed_port().await.port()),
+        format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", crate::probes::tcp::closed_port().await.port()),
         "httpGet: {host: localhost, port: 1}".into(),
         "grpc: {port: 50061}".into(),
         "grpc: {port: 50061, service: missing}".into(),

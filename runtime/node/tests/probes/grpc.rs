@@ -6,8 +6,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tonic_health::ServingStatus;
 
-use crate::node::Node;
-use crate::servers::{HealthService, Protocol};
+use crate::probes::node::Node;
+use crate::probes::servers::{HealthService, Protocol};
 
 const HEALTHY: u16 = 50_051;
 const TLS: u16 = 50_052;
@@ -89,7 +89,7 @@ async fn non_grpc_server_fails_the_probe() {
     answers(SILENT, b"").await;
     // An empty SETTINGS frame and nothing else.
     answers(SLOW, &[0, 0, 0, 4, 0, 0, 0, 0, 0]).await;
-    let other = crate::servers::Server::start_at((ip, HEALTHY).into(), Protocol::Http2).await;
+    let other = crate::probes::servers::Server::start_at((ip, HEALTHY).into(), Protocol::Http2).await;
     let cant_connect = |port: u16| {
         let at = SocketAddr::from((ip, port));
         format!(

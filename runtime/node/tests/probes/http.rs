@@ -2,8 +2,8 @@
 
 use hyper::Version;
 
-use crate::node::Node;
-use crate::servers::{Protocol, Server};
+use crate::probes::node::Node;
+use crate::probes::servers::{Protocol, Server};
 
 /// Returns a readiness probe with a period of one second.
 fn probe(action: &str) -> String {
@@ -113,7 +113,7 @@ async fn redirects_are_followed_only_on_the_same_host() {
     let there = format!("/to/307/https://{}/200", secure.address);
     let ill = format!("/to/308/https://{}/500", secure.address);
     let by_name = format!("/to/301/http://localhost:{}/200", plain.address.port());
-    let nowhere = format!("/to/301/http://{}/200", crate::tcp::closed_port().await);
+    let nowhere = format!("/to/301/http://{}/200", crate::probes::tcp::closed_port().await);
     let containers = [
         ("there", probe(&plain.get(&there, ""))),
         ("ill", probe(&plain.get(&ill, ""))),

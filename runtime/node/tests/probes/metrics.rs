@@ -1,7 +1,7 @@
 //! Tests for the Prometheus metrics of pods and their probes.
 
-use crate::node::Node;
-use crate::servers::{Protocol, Server};
+use crate::probes::node::Node;
+use crate::probes::servers::{Protocol, Server};
 
 /// Returns the value of a series in the text exposition format.
 fn value(text: &str, series: &str) -> Option<f64> {

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use tokio::net::TcpListener;
 
-use crate::node::Node;
+use crate::probes::node::Node;
 
 /// Returns an address on which nothing listens.
 pub(crate) async fn closed_port() -> SocketAddr {

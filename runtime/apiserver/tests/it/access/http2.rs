@@ -16,8 +16,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring};
 
 use super::DEFAULT;
-use crate::server::Server;
-use crate::until::{until, within};
+use crate::it::server::Server;
+use crate::it::until::{until, within};
 
 const WATCH: &str = "/api/v1/namespaces/default/configmaps?watch=1";
 

@@ -13,9 +13,9 @@ use husk_apiserver::{Authority, Listener, serve_connections};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::client::{Client, Reply};
-use crate::server::Server;
-use crate::until::until;
+use crate::it::client::{Client, Reply};
+use crate::it::server::Server;
+use crate::it::until::until;
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 const DEFAULT: &str = "/api/v1/namespaces/default";

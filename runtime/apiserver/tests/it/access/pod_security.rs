@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::DEFAULT;
-use crate::client::{Client, MERGE, Reply};
-use crate::server::{Server, pod};
+use crate::it::client::{Client, MERGE, Reply};
+use crate::it::server::{Server, pod};
 
 async fn label(client: &Client, mode: &str, value: &str) -> Reply {
     let labels = json!({format!("pod-security.kubernetes.io/{mode}"): value});

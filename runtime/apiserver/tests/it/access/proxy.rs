@@ -6,8 +6,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{DEFAULT, Secured};
-use crate::server::shell_pod;
-use crate::until::{until, within};
+use crate::it::server::shell_pod;
+use crate::it::until::{until, within};
 
 /// The address in the status of the pod `web`.
 const POD_IP: &str = "127.40.0.1";

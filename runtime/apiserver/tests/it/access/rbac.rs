@@ -6,9 +6,9 @@ use husk_prerequisites::kubectl;
 use serde_json::{Value, json};
 
 use super::{DEFAULT, RBAC, Secured, binding, role, words};
-use crate::client::{APPLY, Client, MERGE};
-use crate::server::pod;
-use crate::until::until;
+use crate::it::client::{APPLY, Client, MERGE};
+use crate::it::server::pod;
+use crate::it::until::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubectl_manages_and_obeys_roles() {

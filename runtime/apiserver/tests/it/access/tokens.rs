@@ -6,9 +6,9 @@ use husk_prerequisites::kubectl;
 use serde_json::{Value, json};
 
 use super::{DEFAULT, Secured, words};
-use crate::client::{MERGE, Reply};
-use crate::server::pod;
-use crate::until::until;
+use crate::it::client::{MERGE, Reply};
+use crate::it::server::pod;
+use crate::it::until::until;
 
 impl Secured {
     async fn request_token(&self, spec: Value) -> Reply {
@@ -151,7 +151,7 @@ async fn pod_spec_is_stored_as_written() {
 
 #[tokio::test]
 async fn token_without_expiry_has_a_credential_id() {
-    let server = crate::server::Server::start().await;
+    let server = crate::it::server::Server::start().await;
     let authority = std::sync::Arc::new(husk_apiserver::Authority::generate().expect("an authority"));
     let _ = server.api.clone().with_authority(authority.clone());
     let account = json!({"metadata": {"name": "robot"}});

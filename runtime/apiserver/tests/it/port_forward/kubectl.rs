@@ -11,8 +11,8 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
 use super::{accept, echo_server, listen, pattern, refusing_port, server_with_pod};
-use crate::server::Server;
-use crate::until::within;
+use crate::it::server::Server;
+use crate::it::until::within;
 
 /// Values of `KUBECTL_PORT_FORWARD_WEBSOCKETS`, which selects the tunnel or plain SPDY.
 const TRANSPORTS: [&str; 2] = ["true", "false"];

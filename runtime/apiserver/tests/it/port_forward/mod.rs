@@ -8,8 +8,8 @@ mod spdy;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::server::{Server, shell_pod};
-use crate::until::{until, within};
+use crate::it::server::{Server, shell_pod};
+use crate::it::until::{until, within};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
 use super::{echo_server, listen, pattern, refusing_port, server_with_pod};
-use crate::until::within;
+use crate::it::until::within;
 
 const SIZE: usize = 4 << 20;
 

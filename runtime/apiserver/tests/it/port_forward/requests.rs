@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{PODS, create_pod, server_with_pod};
-use crate::server::{Server, pod};
+use crate::it::server::{Server, pod};
 
 const SPDY: &[(&str, &str)] =
     &[("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), ("x-stream-protocol-version", "portforward.k8s.io")];

@@ -9,8 +9,8 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{PODS, accept, create_pod, listen, server_with_pod};
-use crate::server::Server;
-use crate::until::{until, within};
+use crate::it::server::Server;
+use crate::it::until::{until, within};
 
 struct Session {
     connection: TokioIo<Upgraded>,

@@ -4,9 +4,9 @@ use husk_apiserver::PODS;
 use serde_json::{Value, json};
 
 use super::{collection, create, web, yaml};
-use crate::client::{Client, MERGE};
-use crate::server::Server;
-use crate::until::until;
+use crate::it::client::{Client, MERGE};
+use crate::it::server::Server;
+use crate::it::until::until;
 
 fn owned_by(owner: &Value) -> Value {
     let (name, uid) = (&owner["metadata"]["name"], &owner["metadata"]["uid"]);

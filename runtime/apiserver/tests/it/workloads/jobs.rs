@@ -12,8 +12,8 @@ use husk_apiserver::{
 use serde_json::{Value, json};
 
 use super::{create, web, workload, yaml};
-use crate::client::{MERGE, STRATEGIC};
-use crate::server::Server;
+use crate::it::client::{MERGE, STRATEGIC};
+use crate::it::server::Server;
 
 #[track_caller]
 fn assert_generated(job: &Value) {

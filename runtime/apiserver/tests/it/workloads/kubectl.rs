@@ -5,8 +5,8 @@ use husk_prerequisites::kubectl;
 use serde_json::json;
 
 use super::{KINDS, create, web, workload, yaml};
-use crate::client::MERGE;
-use crate::server::Server;
+use crate::it::client::MERGE;
+use crate::it::server::Server;
 
 /// Runs a command without quoted arguments. Returns its output with each run of whitespace as one space.
 async fn run(kubectl: &Kubectl, command: &str) -> String {

@@ -11,7 +11,7 @@ mod validation;
 use husk_apiserver::{RESOURCES, Resource};
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::it::client::Client;
 
 /// The kinds that have a pod template.
 const KINDS: [&str; 8] =

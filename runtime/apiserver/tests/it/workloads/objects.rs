@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{KINDS, collection, create, web, workload, yaml};
-use crate::client::{APPLY, MERGE, STRATEGIC};
-use crate::server::Server;
+use crate::it::client::{APPLY, MERGE, STRATEGIC};
+use crate::it::server::Server;
 
 /// Returns the field path of a kind's pod template.
 fn template_path(kind: &str) -> &'static str {

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{KINDS, collection, create, web, workload, yaml};
-use crate::client::{Client, MERGE, Reply};
-use crate::server::{Server, pod};
-use crate::until::until;
+use crate::it::client::{Client, MERGE, Reply};
+use crate::it::server::{Server, pod};
+use crate::it::until::until;
 
 async fn delete_with(client: &Client, path: &str, options: &str) -> Reply {
     client.send("DELETE", path, &[("content-type", "application/json")], yaml(options).to_string()).await

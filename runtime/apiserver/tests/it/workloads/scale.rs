@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::{create, web, workload, yaml};
-use crate::client::{APPLY, JSON_PATCH, MERGE, STRATEGIC};
-use crate::server::Server;
+use crate::it::client::{APPLY, JSON_PATCH, MERGE, STRATEGIC};
+use crate::it::server::Server;
 
 #[tokio::test]
 async fn every_write_changes_only_the_replicas() {

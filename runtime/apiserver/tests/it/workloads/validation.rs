@@ -1,8 +1,8 @@
 //! Field paths and messages for invalid workloads.
 
 use super::{collection, create, web, workload, yaml};
-use crate::client::{MERGE, Reply};
-use crate::server::Server;
+use crate::it::client::{MERGE, Reply};
+use crate::it::server::Server;
 
 #[track_caller]
 fn assert_invalid(reply: &Reply, input: &str, expected: &str) {

@@ -17,9 +17,9 @@ use husk_apiserver::RESOURCES;
 use husk_prerequisites::CONTROL_PLANE;
 use serde_json::Value;
 
-use crate::run::Runner;
-use crate::sequence::Kind;
-use crate::servers::Servers;
+use crate::differential::run::Runner;
+use crate::differential::sequence::Kind;
+use crate::differential::servers::Servers;
 
 /// Maximum number of different disagreements that are shrunk and printed.
 const MAX_REPORTS: usize = 50;

@@ -10,5 +10,3 @@ mod property;
 mod readmission;
 mod resize;
 mod support;
-#[path = "../world/mod.rs"]
-mod world;

@@ -11,8 +11,8 @@ mod schedule;
 mod server;
 mod world;
 
-use crate::play::play;
-use crate::schedule::{Change, Credential, DAY, Fault, Schedule};
+use crate::outages::play::play;
+use crate::outages::schedule::{Change, Credential, DAY, Fault, Schedule};
 
 #[test]
 fn node_converges_after_random_faults() {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::world::{World, claim, volume};
+use crate::volumes::world::{World, claim, volume};
 
 /// Returns a world in which the claim `data` is bound to the provisioned volume `pvc-u1`.
 fn bound() -> World {

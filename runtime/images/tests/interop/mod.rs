@@ -1,5 +1,4 @@
 //! Tests with images, archives and registry behaviour as other tools produce them.
-#![cfg(feature = "pull")]
 
 mod archives;
 mod auth;

@@ -9,7 +9,7 @@ use husk_api::{FieldError, Gates, default_pod, drop_disabled_fields, k8s, pod_fr
 use serde_json::{Value, json};
 
 /// Returns a valid, defaulted pod with `patch` merged into it.
-pub fn pod(patch: &Value) -> k8s::Pod {
+pub(crate) fn pod(patch: &Value) -> k8s::Pod {
     let mut pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -40,7 +40,7 @@ fn merge(onto: &mut Value, patch: &Value) {
 }
 
 /// Formats errors as `TYPE FIELD: DETAIL`, sorted.
-pub fn lines(errors: &[FieldError]) -> Vec<String> {
+pub(crate) fn lines(errors: &[FieldError]) -> Vec<String> {
     let mut lines: Vec<String> =
         errors.iter().map(|error| format!("{} {}: {}", error.kind.as_str(), error.field, error.detail)).collect();
     lines.sort();
@@ -48,7 +48,7 @@ pub fn lines(errors: &[FieldError]) -> Vec<String> {
 }
 
 /// Checks rows of upstream function name, patch and expected error prefixes.
-pub fn check(rows: &[(&str, Value, &[&str])], gates: &Gates) {
+pub(crate) fn check(rows: &[(&str, Value, &[&str])], gates: &Gates) {
     for (function, patch, expected) in rows {
         let mut pod = pod(patch);
         drop_disabled_fields(&mut pod, gates);
@@ -57,7 +57,7 @@ pub fn check(rows: &[(&str, Value, &[&str])], gates: &Gates) {
 }
 
 /// Asserts that the errors correspond one to one with the expected prefixes.
-pub fn assert_prefixes(function: &str, patch: &Value, found: &[String], expected: &[&str]) {
+pub(crate) fn assert_prefixes(function: &str, patch: &Value, found: &[String], expected: &[&str]) {
     let mut expected: Vec<&str> = expected.to_vec();
     expected.sort_unstable();
     let fits =
@@ -66,11 +66,11 @@ pub fn assert_prefixes(function: &str, patch: &Value, found: &[String], expected
 }
 
 /// Returns a patch of the pod spec.
-pub fn spec(spec: Value) -> Value {
+pub(crate) fn spec(spec: Value) -> Value {
     json!({"spec": spec})
 }
 
 /// Returns a patch of the pod's only container.
-pub fn container(container: Value) -> Value {
+pub(crate) fn container(container: Value) -> Value {
     spec(json!({"containers": [container]}))
 }

@@ -1,5 +1,4 @@
 //! Tests of an agent that is a node of a real control plane.
-#![cfg(feature = "cluster")]
 
 mod device;
 mod evictions;

@@ -20,5 +20,3 @@ mod state;
 mod termination;
 mod update;
 mod wake;
-#[path = "../world/mod.rs"]
-mod world;

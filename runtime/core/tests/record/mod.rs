@@ -6,14 +6,13 @@ mod format;
 mod golden;
 mod interrupted;
 mod suspended;
-#[path = "../world/mod.rs"]
-mod world;
 
 use husk_core::record::Interruption::{self, AgentRestart, Reboot};
 use husk_core::spec::RestartPolicy::Always;
 use husk_core::spec::{ContainerSpec, Handler, PodSpec, Probe, RestartPolicy};
 use husk_core::status::ConditionStatus;
-use world::{Script, World, container, exits, pod, probe};
+
+use crate::world::{Script, World, container, exits, pod, probe};
 
 pub(crate) const RESTART_AND_REBOOT: [Interruption; 2] = [AgentRestart, Reboot];
 

@@ -1,0 +1,10 @@
+//! The integration tests of `toolbox`.
+
+mod applets;
+mod commands;
+mod common;
+mod differential;
+mod language;
+mod network;
+mod reference;
+mod time_zones;

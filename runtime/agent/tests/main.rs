@@ -1,0 +1,7 @@
+//! The integration tests of `husk-agent`.
+
+#[cfg(feature = "cluster")]
+mod cluster;
+mod config_files;
+mod containers;
+mod static_pods;

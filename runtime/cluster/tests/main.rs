@@ -1,0 +1,6 @@
+//! The integration tests of `husk-cluster`.
+
+mod client;
+mod join;
+mod outages;
+mod streams;

@@ -1,0 +1,5 @@
+//! The integration tests of `husk-controllers`.
+
+mod controllers_sim;
+mod volumes;
+mod workload_plans;

@@ -1,0 +1,7 @@
+//! The integration tests of `husk-node`.
+
+mod devices;
+mod images;
+mod local_node;
+mod probes;
+mod volumes;

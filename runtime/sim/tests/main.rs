@@ -1,0 +1,6 @@
+//! The integration tests of `husk-sim`.
+
+mod deletion;
+mod scenario_files;
+mod signals;
+mod simulator;

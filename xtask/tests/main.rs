@@ -1,0 +1,6 @@
+//! The integration tests of `xtask`.
+
+mod layers;
+mod mirror;
+mod profiles;
+mod unsafe_code;
