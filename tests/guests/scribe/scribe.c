@@ -1,8 +1,8 @@
 // Test guest for power failures. Writes a journal, and exits with 1 if the journal is inconsistent after a restart.
 //
-//   scribe boot         records the current boot; runs as an init container
-//   scribe count        verifies the journal, then appends consecutive numbers and prints each after syncing it
-//   scribe show S FILE  waits for S seconds and prints a file
+//   scribe boot            records the current boot; runs as an init container
+//   scribe count           verifies the journal, then appends consecutive numbers and prints each after syncing it
+//   scribe show S FILE...  waits for S seconds and prints files
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -50,9 +50,13 @@ static void count(const char *boot) {
 int main(int argc, char **argv) {
     char text[4096] = {0};
     setvbuf(stdout, NULL, _IOLBF, 0);
-    if (argc == 4) {
+    if (argc >= 4) {
         sleep(atoi(argv[2]));
-        must(read(open(argv[3], O_RDONLY), text, sizeof text - 1) > 0, argv[3]);
+        // Printing makes the agent allocate memory, so all files are read first.
+        for (int index = 3; index < argc; index++) {
+            size_t used = strlen(text);
+            must(read(open(argv[index], O_RDONLY), text + used, sizeof text - 1 - used) > 0, argv[index]);
+        }
         return puts(text) < 0;
     }
     must(argc == 2 && read(open("/proc/sys/kernel/random/boot_id", O_RDONLY), text, ID) == ID, "the boot has a name");

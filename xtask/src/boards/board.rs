@@ -126,7 +126,9 @@ pub(super) struct Budget {
 pub(super) struct Running {
     /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     memory: String,
-    /// Maximum proportional set size of an idle agent, in bytes.
+    /// Maximum size of `husk` plus the anonymous memory of all processes of an idle board, in bytes.
+    footprint: Option<u64>,
+    /// Maximum proportional set size of an idle agent, in bytes. It omits the unmapped pages of the executable.
     idle: Option<u64>,
     /// Maximum time from the start of PID 1 to the first pod, in seconds.
     boot: Option<f64>,

@@ -127,6 +127,7 @@ fn describe(board: &Board, image: &Image) -> Result<Value> {
         "modules": ([&board.kernel.modules[..], &board.kernel.own].concat()),
         "has_simulated_radios": super::wifi::is_simulated(board),
         "budget": board.budget.running,
+        "executable": super::husk::Program::Husk.path(board),
         "network_device": NETWORK_DEVICE,
         "kit": kit::directory(board),
     }))

@@ -100,5 +100,6 @@ pub(super) fn describe(board: &Board, image: &Image) -> Result<Value> {
         "modules": [],
         "has_simulated_radios": false,
         "budget": board.budget.running,
+        "executable": super::husk::Program::Husk.path(board),
     }))
 }

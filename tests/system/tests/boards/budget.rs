@@ -24,31 +24,57 @@ fn applicable<T>(budget: Option<T>, key: &str) -> Option<T> {
     budget
 }
 
-/// Returns a pod that idles for 12 s and then prints the agent's memory statistics. Guests run inside the agent's process.
+/// The last field of the log of [`scales`] that the tests read.
+const ALL_ANONYMOUS: &str = "AnonPages:";
+
+/// Returns a pod that idles for 12 s and then prints the memory statistics of the agent and of the board. Guests run
+/// inside the agent's process.
 fn scales() -> Value {
-    job("scales", "scribe", &["show", "12", "/proc/self/smaps_rollup"])
+    job("scales", "scribe", &["show", "12", "/proc/self/smaps_rollup", "/proc/meminfo"])
 }
 
-fn assert_idle_memory(log: &str, budget: u64) {
-    let bytes = numbers(log.split_once("Pss:").expect("it was waited for").1)[0] as u64 * 1024;
-    println!("the agent idles with {bytes} bytes\n{log}");
-    assert!(bytes <= budget);
+fn has_memory_budget() -> bool {
+    applicable(BOARD_SPEC.budget.footprint.or(BOARD_SPEC.budget.idle), "footprint").is_some()
+}
+
+fn assert_idle_memory(log: &str) {
+    let bytes = |field: &str| numbers(log.split_once(field).expect(field).1)[0] as u64 * 1024;
+
+    // The initramfs keeps the whole executable in RAM, and every process of these boards is one of Husk's.
+    let executable = BOARD_SPEC.executable.metadata().expect("the board is built").len();
+    let anonymous = bytes(ALL_ANONYMOUS);
+    let footprint = executable + anonymous;
+    let in_agent = bytes("Anonymous:");
+    println!("{log}\nexecutable {executable} + anonymous {anonymous} ({in_agent} in the agent) = {footprint} bytes");
+
+    if let Some(budget) = BOARD_SPEC.budget.footprint {
+        assert!(footprint <= budget, "the footprint of {footprint} bytes exceeds the budget of {budget}");
+    }
+    if let Some(budget) = BOARD_SPEC.budget.idle {
+        assert!(bytes("Pss:") <= budget, "the agent's PSS exceeds the budget of {budget} bytes");
+    }
 }
 
 #[test]
 fn idle_memory_is_within_budget() {
-    let Some(budget) = applicable(BOARD_SPEC.budget.idle, "idle") else { return };
+    if !has_memory_budget() {
+        return;
+    }
+
     let mut board = Board::new(Workstation::with(&[scales()]));
     board.power_on();
     // Send no requests, because they would keep the agent from idling.
     board.wait_for_console("1 image, 1 pod");
     std::thread::sleep(Duration::from_secs(14));
-    assert_idle_memory(&board.wait_for_log("scales-husk", "Pss:"), budget);
+    assert_idle_memory(&board.wait_for_log("scales-husk", ALL_ANONYMOUS));
 }
 
 #[test]
 fn joined_idle_memory_is_within_budget() {
-    let Some(budget) = applicable(BOARD_SPEC.budget.idle, "idle") else { return };
+    if !has_memory_budget() {
+        return;
+    }
+
     let Some(site) = Site::enter() else { return };
     let workstation = Workstation::new();
     workstation.image_bundle("data/bundles/images.tar", "key.pem", &["--add", "scribe", "--image=scribe=scribe.wasm"]);
@@ -60,7 +86,7 @@ fn joined_idle_memory_is_within_budget() {
     // The pod comes from the cluster, so the node has joined before it starts. Only the API server is polled.
     site.create(scales());
     let pod = site.wait_for_pod("scales", |pod| pod["status"]["phase"] == "Succeeded");
-    assert_idle_memory(&site.wait_for_log(&pod, "app", "Pss:"), budget);
+    assert_idle_memory(&site.wait_for_log(&pod, "app", ALL_ANONYMOUS));
 }
 
 /// With `-icount`, the board's clock counts instructions, so the result does not depend on the speed or load of the

@@ -26,6 +26,8 @@ pub(crate) struct BoardSpec {
     modules: Vec<String>,
     pub(crate) has_simulated_radios: bool,
     pub(crate) budget: Budget,
+    /// The `husk` in the board's initramfs.
+    pub(crate) executable: PathBuf,
     pub(crate) u_boot: UBoot,
     /// The emulator's model of a network interface.
     pub(crate) network_device: String,
@@ -63,6 +65,8 @@ pub(crate) struct UBoot {
 pub(crate) struct Budget {
     /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     pub(crate) memory: String,
+    /// Maximum size of `husk` plus the anonymous memory of all processes of an idle board, in bytes.
+    pub(crate) footprint: Option<u64>,
     /// Maximum proportional set size of an idle agent, in bytes.
     pub(crate) idle: Option<u64>,
     /// Maximum time from the start of PID 1 to the first pod, in seconds.
