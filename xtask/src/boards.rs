@@ -31,8 +31,10 @@ mod uefi;
 mod update_file;
 mod wifi;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use anyhow::{Result, bail};
 use pico_args::Arguments;
@@ -43,7 +45,8 @@ use self::husk::Flavour;
 use self::machine::Start;
 use self::mcu::Mcu;
 use self::tier::Selection;
-use crate::run::{build_tested_binaries, cargo, run};
+use crate::nextest::SYSTEM_TARGET;
+use crate::run::{build_tested_binaries, cargo, output, run};
 use crate::{Task, guests, reject_extra_args, setup};
 
 pub(crate) const TASK: Task = Task {
@@ -109,7 +112,7 @@ The Rust standard library sources come from rustup or Debian; cross compilers an
 const BUILD_TIME: u64 = crate::source_date::EARLIEST;
 
 /// The test that needs the image of release 2, which takes long to build.
-const RELEASED_TEST: &str = "engine_update::board_of_release_2_updates_and_rolls_back";
+const RELEASED_TEST: &str = "boards::engine_update::board_of_release_2_updates_and_rolls_back";
 
 fn boards(mut arguments: Arguments) -> Result<()> {
     let Some(subcommand) = arguments.subcommand()? else {
@@ -216,7 +219,9 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             if board.uefi().is_none() && (!has_filter || names.iter().any(is_selected)) {
                 released::prepare(&board)?;
             }
-            let is_gateway = |name: &OsString| name.to_str().is_some_and(|name| name.starts_with("microcontrollers"));
+            let is_gateway = |name: &OsString| {
+                name.to_str().is_some_and(|name| name.trim_start_matches("boards::").starts_with("microcontrollers"))
+            };
             if board.uefi().is_none() && (!has_filter || names.iter().any(is_gateway)) {
                 mcu::prepare_for_gateway()?;
             }
@@ -260,12 +265,19 @@ fn data_dir_from_args(board: &Board, mut arguments: Arguments) -> Result<Option<
     }
 }
 
-/// Runs the tests of a board with `cargo test`, passing `arguments` to the test binary.
-fn run_tests(board: &str, target: &str, arguments: &[OsString]) -> Result<()> {
+/// Runs one module of the system tests on a board with `cargo test`, passing `arguments` to the test binary.
+fn run_tests(board: &str, module: &str, arguments: &[OsString]) -> Result<()> {
     build_tested_binaries()?;
+
+    // A test binary runs the union of its filters, so only `--skip` can keep the user's filters within the module.
+    let command = ["test", "--workspace", "--test", SYSTEM_TARGET, "--"];
+    let listed = output(cargo().args(command).arg("--list").stderr(Stdio::inherit()))?;
+    let modules = listed.lines().filter_map(|line| Some(line.split_once("::")?.0));
+    let others: BTreeSet<_> = modules.filter(|name| *name != module).collect();
+
     let mut tests = cargo();
-    tests.args(["test", "--workspace", "--test", target, "--"]).args(arguments);
-    if target == "boards" {
+    tests.args(command).args(others.iter().map(|name| format!("--skip={name}::"))).args(arguments);
+    if module == "boards" {
         tests.envs(crate::browser::install()?.map(|path| ("PATH", path)));
     }
     run(tests.env("HUSK_BOARD", tier::description(board)))

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 use crate::Task;
+use crate::nextest::SYSTEM_SOURCES;
 use crate::run::root;
 use crate::test::{INSTALL, Progress};
 use crate::tests_run::TestsRun;
@@ -73,8 +74,7 @@ struct Test {
 impl Test {
     /// Returns whether only `cargo xtask test --all` runs the test.
     fn needs_all(&self) -> bool {
-        let target = self.file.strip_prefix("tests/tests/").and_then(|rest| rest.split(['/', '.']).next());
-        target == Some(INSTALL)
+        self.file.starts_with(&format!("{SYSTEM_SOURCES}/{INSTALL}/"))
     }
 }
 

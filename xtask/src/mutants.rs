@@ -77,10 +77,13 @@ fn mutants(mut arguments: Arguments) -> Result<()> {
     eprintln!("mutants: {} of {}, sampled with seed {seed}", sampled.len(), all.len());
 
     let mut outcomes = tool.run("fast", &tool::FAST, &all, &sampled)?;
-    let alive: Vec<Mutant> = sampled.iter().filter(|mutant| outcomes.missed.contains(&mutant.name)).cloned().collect();
-    if !alive.is_empty() {
-        eprintln!("mutants: {} survived; retrying with every test", alive.len());
-        outcomes.replace(tool.run("all", &tool::ALL, &all, &alive)?);
+    for (name, tests) in [("all", &tool::ALL), ("vectors", &tool::VECTORS)] {
+        let alive: Vec<Mutant> =
+            sampled.iter().filter(|mutant| outcomes.missed.contains(&mutant.name)).cloned().collect();
+        if !alive.is_empty() {
+            eprintln!("mutants: {} survived; retrying with the tests `{name}`", alive.len());
+            outcomes.replace(tool.run(name, tests, &all, &alive)?);
+        }
     }
     report(&sampled, &outcomes, &listed)
 }

@@ -15,13 +15,21 @@ use serde_json::{Value, json};
 use crate::run::{cargo, line, output, root, target_dir, tool};
 use crate::setup;
 
+/// The test target with the tests that xtask must prepare. Each of its top-level modules is a suite.
+pub(crate) const SYSTEM_TARGET: &str = "system";
+/// The directory with the modules of [`SYSTEM_TARGET`], relative to the repository.
+pub(crate) const SYSTEM_SOURCES: &str = "tests/system/tests";
+
 /// A selection of tests from one Cargo workspace.
 pub(crate) struct Suite {
     /// Name under which the results are recorded.
     pub(crate) name: String,
     manifest: PathBuf,
     target_dir: PathBuf,
-    arguments: Vec<OsString>,
+    /// The prefix of the tests' names in [`SYSTEM_TARGET`], or `None` for the ordinary tests.
+    prefix: Option<String>,
+    /// A nextest filter expression.
+    filter: String,
     /// Description of the board under test, passed as `HUSK_BOARD`.
     board: Option<PathBuf>,
     /// The value of `PATH` for the tests, if it differs from that of this process.
@@ -58,7 +66,8 @@ pub(crate) struct Report {
 impl Suite {
     /// Selects the ordinary tests of the workspace with this manifest.
     pub(crate) fn new(name: &str, manifest: PathBuf, target_dir: PathBuf) -> Self {
-        Self { name: name.to_owned(), manifest, target_dir, arguments: Vec::new(), board: None, path: None }
+        let filter = "all()".to_owned();
+        Self { name: name.to_owned(), manifest, target_dir, prefix: None, filter, board: None, path: None }
     }
 
     /// Selects the ordinary tests of the main workspace.
@@ -66,14 +75,18 @@ impl Suite {
         Self::new("workspace", root().join("Cargo.toml"), target_dir())
     }
 
-    /// Selects one test target of the main workspace.
-    pub(crate) fn target(target: &str) -> Self {
-        Self { name: target.to_owned(), arguments: vec!["--test".into(), target.into()], ..Self::workspace() }
+    /// Selects one top-level module of [`SYSTEM_TARGET`].
+    pub(crate) fn target(module: &str) -> Self {
+        Self::workspace().named(module).within(module)
     }
 
-    /// Selects the test target of a board.
-    pub(crate) fn board(name: &str, target: &str, description: PathBuf) -> Self {
-        Self { name: name.to_owned(), board: Some(description), ..Self::target(target) }
+    fn within(self, module: &str) -> Self {
+        Self { prefix: Some(format!("{module}::")), ..self.filtered(&format!("test(/^{module}::/)")) }
+    }
+
+    /// Selects the module with the tests of a board.
+    pub(crate) fn board(name: &str, module: &str, description: PathBuf) -> Self {
+        Self { name: name.to_owned(), board: Some(description), ..Self::target(module) }
     }
 
     /// Sets the name under which the results are recorded.
@@ -82,9 +95,8 @@ impl Suite {
     }
 
     /// Restricts the selection with a nextest filter expression.
-    pub(crate) fn filtered(mut self, expression: &str) -> Self {
-        self.arguments.extend(["--filterset".into(), expression.into()]);
-        self
+    pub(crate) fn filtered(self, expression: &str) -> Self {
+        Self { filter: format!("{} & ({expression})", self.filter), ..self }
     }
 
     /// Sets the `PATH` of the tests.
@@ -108,7 +120,8 @@ impl Suite {
 
         nextest.args(["nextest", "run", "--workspace", "--profile", "default", "--no-fail-fast", "--retries", "0"]);
         nextest.arg("--manifest-path").arg(&self.manifest).arg("--target-dir").arg(&self.target_dir);
-        nextest.arg("--tool-config-file").arg(format!("xtask:{}", config.display())).args(&self.arguments);
+        nextest.arg("--tool-config-file").arg(format!("xtask:{}", config.display()));
+        nextest.args(self.prefix.iter().flat_map(|_| ["--test", SYSTEM_TARGET])).args(["--filterset", &self.filter]);
         nextest.env(FROZEN_VARIABLE, "1");
         nextest.envs(self.board.iter().map(|description| ("HUSK_BOARD", description)));
         nextest.envs(self.path.iter().map(|path| ("PATH", path)));
@@ -119,7 +132,11 @@ impl Suite {
             return Ok(Report { cases: Vec::new(), status });
         }
         let text = fs::read_to_string(&junit).with_context(|| format!("could not read {}", junit.display()))?;
-        let cases = parse(&text, &self.sources()?).with_context(|| format!("could not parse {}", junit.display()))?;
+        let mut cases =
+            parse(&text, &self.sources()?).with_context(|| format!("could not parse {}", junit.display()))?;
+
+        // As deselected cases, the other modules' tests would be excused when they fail in their own suites.
+        cases.retain(|case| self.prefix.as_ref().is_none_or(|prefix| case.name.starts_with(prefix)));
         Ok(Report { cases, status })
     }
 
@@ -236,5 +253,21 @@ mod tests {
         // The report of the previous run must not stand in for a build that fails.
         fs::write(dir.path().join("tests/it.rs"), "not Rust").expect("written");
         assert_eq!(outcomes(""), []);
+    }
+
+    #[test]
+    fn suite_of_a_module_ignores_other_modules() {
+        let Some(nextest) = NEXTEST.check_some(setup::find_nextest()) else { return };
+        let dir = tempfile::tempdir().expect("a directory");
+        let suite = sample(dir.path()).within("own").filtered("test(first) | test(third)");
+        let tests = "mod own { #[test] fn first() {} #[test] fn second() { panic!(); } }
+                     mod other { #[test] fn third() { panic!(); } }";
+        fs::write(dir.path().join(format!("tests/{SYSTEM_TARGET}.rs")), tests).expect("written");
+
+        let report = suite.run_with(tool(&nextest)).expect("a report");
+        report.status.expect("only the selected test runs");
+
+        let outcomes: BTreeMap<_, _> = report.cases.iter().map(|case| (&*case.name, &case.outcome)).collect();
+        assert_eq!(outcomes, [("own::first", &Outcome::Passed), ("own::second", &Outcome::Deselected)].into());
     }
 }

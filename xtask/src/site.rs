@@ -41,7 +41,7 @@ pub(crate) fn soak(seeds: Range<u64>) -> Result<()> {
     let machine = prepare()?;
 
     let mut test = cargo();
-    test.args(["test", "--workspace", "--test", "boards", "--", "--nocapture", "demo_site_soak::"]);
+    test.args(["test", "--workspace", "--test", "system", "--", "--nocapture", "boards::demo_site_soak::"]);
     test.env("HUSK_BOARD", machine).env("HUSK_SEEDS", format!("{seeds:?}"));
     // A missing prerequisite must fail the run instead of skipping it.
     run(test.env("CI", "true"))

@@ -59,7 +59,7 @@ fn soak(mut arguments: Arguments) -> Result<()> {
     build("husk")?;
 
     let mut test = cargo();
-    test.args(["test", "--workspace", "--test", "soak", "--", "--nocapture"]);
+    test.args(["test", "--workspace", "--test", "e2e", "--", "--nocapture", "soak::"]);
     test.env("HUSK_SEEDS", format!("{:?}", seeds.clone().unwrap_or(AGENT_SEEDS)));
     test.env("HUSK_SOAK_JOBS", jobs.to_string()).env("HUSK_SOAK_SPEED", speed.to_string());
     // A missing prerequisite must fail the run instead of skipping it.

@@ -20,7 +20,7 @@ const START_TIME_MARKER: &str = "begun";
 /// Value of the reason field for a test that the suite's filter leaves out.
 const DESELECTED: &str = "deselected";
 
-/// Name of the case that stands for all tests of a binary that could not run.
+/// Name of the case that stands for all tests of a suite that could not run.
 pub(crate) const EVERY_TEST: &str = "*";
 
 /// The tests that passed or were skipped in the last run of each suite.
@@ -62,7 +62,7 @@ impl TestsRun {
         Ok(report)
     }
 
-    /// Records that a suite was skipped. `source` is the root source file of its test binary.
+    /// Records that a suite was skipped. `source` is the root source file of its tests.
     pub(crate) fn record_skip(suite: &str, source: &str, reason: &str) -> Result<()> {
         let outcome = Outcome::Skipped(reason.replace('\n', " "));
         Self::load().with(suite, 0, vec![Case { source: source.into(), name: EVERY_TEST.into(), outcome }]).store()

@@ -318,8 +318,8 @@ impl Mcu {
     /// Returns the nextest filter expression for the tests that apply to the board.
     pub(super) fn test_filter(&self) -> String {
         match self.runs_under_renode() {
-            true => format!("test(/^{RENODE_TESTS}/)"),
-            false => format!("not test(/^({})/)", self.skipped_tests().join("|")),
+            true => format!("test(/^mcu::{RENODE_TESTS}/)"),
+            false => format!("not test(/^mcu::({})/)", self.skipped_tests().join("|")),
         }
     }
 

@@ -18,7 +18,7 @@ use super::husk::Flavour;
 use super::mcu::Mcu;
 use super::{image, machine};
 use crate::missing::{self, Missing, Policy};
-use crate::nextest::Suite;
+use crate::nextest::{SYSTEM_SOURCES, Suite};
 use crate::run::{build_tested_binaries, target_dir};
 use crate::test::Tier;
 use crate::{debian, guests, packages, setup, small};
@@ -190,7 +190,7 @@ pub(crate) struct BoardSuite {
 impl BoardSuite {
     /// Returns the root source file of the tests, relative to the repository.
     pub(crate) fn source(&self) -> String {
-        format!("tests/tests/{}/main.rs", self.board.test_target())
+        format!("{SYSTEM_SOURCES}/{}/mod.rs", self.board.test_target())
     }
 
     /// Builds the programs that the tests start, and returns the tests of the image that a [`Preparation`] has built.

@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn claim_by_a_slow_test_fails_only_the_tier_that_runs_it() {
-        let claims = BTreeMap::from([(ROW.to_owned(), vec![test("tests/tests/install/main.rs", "a")])]);
+        let claims = BTreeMap::from([(ROW.to_owned(), vec![test("tests/system/tests/install/mod.rs", "a")])]);
         let default_tier = check(&root(), &claims, &run(u64::MAX, &[]), true);
         assert_eq!((&*default_tier.unearned[ROW], default_tier.errors.len()), ("a runs only with --all", 0));
         let failed = run(u64::MAX, &[]).with(INSTALL, u64::MAX, Vec::new());

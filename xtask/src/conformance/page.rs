@@ -121,7 +121,11 @@ fn links(table: &Table, row: &str) -> String {
 fn short(file: &str) -> String {
     let plain = file.trim_end_matches(".rs").trim_start_matches("runtime/").trim_start_matches("examples/");
     let (package, path) = plain.split_once('/').unwrap_or(("", plain));
-    let path = path.trim_start_matches("tests/").trim_start_matches("src/").trim_end_matches("/mod");
+    let path = path
+        .trim_start_matches("system/tests/")
+        .trim_start_matches("tests/")
+        .trim_start_matches("src/")
+        .trim_end_matches("/mod");
     format!("{package} {path}").trim().to_owned()
 }
 

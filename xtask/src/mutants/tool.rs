@@ -25,31 +25,24 @@ const OPTIMISED: &str = "profile.dev.package.husk-core.opt-level=1";
 pub(super) struct Tests {
     packages: &'static [&'static str],
     targets: &'static [&'static str],
-    skipped: &'static [&'static str],
+    /// Arguments of the test binaries.
+    filters: &'static [&'static str],
 }
 
-/// The most cost-effective tests: few binaries to build, and no test that takes seconds.
+/// The most cost-effective tests: one binary to build, and no test that takes seconds.
 pub(super) const FAST: Tests = Tests {
     packages: &["husk-core"],
-    targets: &["--test=node", "--test=status", "--test=tables"],
-    skipped: &["it_never_gives_up"],
+    targets: &["--test=core"],
+    filters: &["node::", "status::", "tables::", "--skip=it_never_gives_up"],
 };
 
-/// All tests of husk-core alone, plus the upstream test vectors.
-pub(super) const ALL: Tests = Tests {
-    packages: &["husk-core", "husk-tests"],
-    targets: &[
-        "--lib",
-        "--test=capacity",
-        "--test=node",
-        "--test=property",
-        "--test=record",
-        "--test=status",
-        "--test=tables",
-        "--test=vectors",
-    ],
-    skipped: &[],
-};
+/// All tests of husk-core, except those that count allocations.
+pub(super) const ALL: Tests =
+    Tests { packages: &["husk-core"], targets: &["--lib", "--test=core"], filters: &["--skip=scale::"] };
+
+/// The upstream test vectors, whose binary takes the longest to build.
+pub(super) const VECTORS: Tests =
+    Tests { packages: &["husk-core", "husk-tests"], targets: &["--test=e2e"], filters: &["vectors::"] };
 
 /// Names of mutants, by outcome.
 #[derive(Default)]
@@ -124,7 +117,7 @@ impl Tool {
             .arg(format!("--cargo-arg=--config={OPTIMISED}"))
             .args(tests.targets.iter().map(|target| format!("--cargo-arg={target}")))
             .args(["--", "--"])
-            .args(tests.skipped.iter().flat_map(|test| ["--skip", test]))
+            .args(tests.filters)
             // Use a separate target directory and no debug information.
             .env("CARGO_TARGET_DIR", output_dir().join("target"))
             .env("CARGO_PROFILE_DEV_DEBUG", "false")

@@ -2,19 +2,21 @@
 //!
 //! They wait for long timers, start a control plane, or run thousands of pods. Every other test is in the default tier.
 
-/// nextest's ID of a test binary, and the prefixes of the names of its slow tests.
-const SLOW: &[(&str, &[&str])] = &[
-    ("husk-agent::cluster", &["evictions::", "node::", "offline::"]),
-    ("husk-agent::containers", &["exec::exec_streams_fifty_megabytes"]),
+/// A package, a top-level module of its integration tests, and the prefixes of the slow tests in that module.
+const SLOW: &[(&str, &str, &[&str])] = &[
+    ("husk-agent", "cluster", &["evictions::", "node::", "offline::"]),
+    ("husk-agent", "containers", &["exec::exec_streams_fifty_megabytes"]),
     (
-        "husk-apiserver::it",
+        "husk-apiserver",
+        "it",
         &["kubectl::", "kubectl_pods::pod_lifecycle_", "port_forward::kubectl::session_survives_a_pod"],
     ),
-    ("husk-cluster::join", &["recovery::", "requests::requests_await_"]),
-    ("husk-engine::it", &["churn::"]),
-    ("husk-engine::toolbox_corpus", &["corpus_matches_reference"]),
+    ("husk-cluster", "join", &["recovery::", "requests::requests_await_"]),
+    ("husk-engine", "it", &["churn::"]),
+    ("husk-engine", "toolbox_corpus", &["corpus_matches_reference"]),
     (
-        "husk-tests::agent",
+        "husk-tests",
+        "agent",
         &[
             "adapters::",
             "bad_pods::",
@@ -44,18 +46,19 @@ const SLOW: &[(&str, &[&str])] = &[
             "wear::",
         ],
     ),
-    ("husk-tests::cli", &["builtin::concurrent_runs_"]),
-    ("husk-tests::fleet", &[""]),
-    ("husk-tests::hostile", &["devices::", "files::file_system_abuse_", "modules::"]),
-    ("husk-tests::init", &["dhcp::slow_server_", "power_cuts::"]),
-    ("husk-tests::modbus", &["polling::readings_are_buffered_"]),
-    ("husk-tests::network", &["dns_faults::broken_search_domain_", "long_link::"]),
-    ("husk-tests::workloads", &["seeds::grpc_liveness_", "seeds::restart_policies_"]),
+    ("husk-tests", "cli", &["builtin::concurrent_runs_"]),
+    ("husk-tests", "fleet", &[""]),
+    ("husk-tests", "hostile", &["devices::", "files::file_system_abuse_", "modules::"]),
+    ("husk-tests", "init", &["dhcp::slow_server_", "power_cuts::"]),
+    ("husk-tests", "modbus", &["polling::readings_are_buffered_"]),
+    ("husk-tests", "network", &["dns_faults::broken_search_domain_", "long_link::"]),
+    ("husk-tests", "workloads", &["seeds::grpc_liveness_", "seeds::restart_policies_"]),
 ];
 
 /// Returns the nextest filter expression that selects the slow tests.
 pub(super) fn filter() -> String {
-    let binaries =
-        SLOW.iter().map(|(binary, prefixes)| format!("(binary_id({binary}) & test(/^({})/))", prefixes.join("|")));
-    binaries.collect::<Vec<_>>().join(" | ")
+    let modules = SLOW.iter().map(|(package, module, prefixes)| {
+        format!("(package({package}) & kind(test) & test(/^{module}::({})/))", prefixes.join("|"))
+    });
+    modules.collect::<Vec<_>>().join(" | ")
 }

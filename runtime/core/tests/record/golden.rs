@@ -2,7 +2,7 @@
 //!
 //! **Never regenerate the files in `version-1`**, even if a change breaks these tests: deployed nodes store exactly
 //! such bytes. A change to a pod's serialised fields needs a new format version (`src/record.rs`) that still reads this
-//! one, and new sample records in a sibling directory. `HUSK_NEW_RECORDS=DIR cargo test -p husk-core --test record
+//! one, and new sample records in a sibling directory. `HUSK_NEW_RECORDS=DIR cargo test -p husk-core --test core
 //! golden` writes them.
 
 use husk_core::io::{Hook, Outcome, ProbeOutcome};

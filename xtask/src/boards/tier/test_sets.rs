@@ -1,18 +1,19 @@
 //! Divides the tests of a Linux board among the default tier and the shards.
 
-const NETWORK: &str = "test(/^(cluster::|outage::|budget::joined_|uplink::|wifi::|time::(cron|future|saved)_)/)";
-const GATEWAY: &str = "test(/^microcontrollers::/)";
-const POWER_CUTS: &str = "test(/^update_cuts::/)";
-const UEFI: &str = "test(/^uefi::/)";
-const UEFI_POWER_CUTS: &str = "test(/^uefi::power_cuts::/)";
-const SITE: &str = "test(/^demo_site_soak::/)";
-const UPGRADE: &str = "test(/^engine_update::/)";
+const NETWORK: &str =
+    "test(/^boards::(cluster::|outage::|budget::joined_|uplink::|wifi::|time::(cron|future|saved)_)/)";
+const GATEWAY: &str = "test(/^boards::microcontrollers::/)";
+const POWER_CUTS: &str = "test(/^boards::update_cuts::/)";
+const UEFI: &str = "test(/^boards::uefi::/)";
+const UEFI_POWER_CUTS: &str = "test(/^boards::uefi::power_cuts::/)";
+const SITE: &str = "test(/^boards::demo_site_soak::/)";
+const UPGRADE: &str = "test(/^boards::engine_update::/)";
 /// Tests of system updates and recovery, including [`POWER_CUTS`] and [`ONE_UPDATE`].
-const UPDATES: &str = "test(/^(update|unattended::|storage::recurring_)/)";
+const UPDATES: &str = "test(/^boards::(update|unattended::|storage::recurring_)/)";
 /// The update that every board performs.
-const ONE_UPDATE: &str = "test(/^update::delta_/)";
+const ONE_UPDATE: &str = "test(/^boards::update::delta_/)";
 /// One standard test of each main function. None checks a budget, which applies only to a fully optimised image.
-const QUICK: &str = "test(/^(boot::board_without_|compiler::plain_module|demo_site::|devices::examples_|\
+const QUICK: &str = "test(/^boards::(boot::board_without_|compiler::plain_module|demo_site::|devices::examples_|\
                      power_loss::log_|remote::|update::delta_)/)";
 
 /// A part of the tests of a Linux board.
@@ -105,7 +106,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let modules = SAMPLES.iter().map(|(module, test, _)| format!("mod {module} {{ #[test] fn {test}() {{}} }}"));
         let manifest = "[workspace]\n[package]\nname = 'sample'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n";
-        fs::write(dir.path().join("lib.rs"), modules.collect::<String>()).expect("written");
+        let source = format!("mod boards {{ {} }}", modules.collect::<String>());
+        fs::write(dir.path().join("lib.rs"), source).expect("written");
         fs::write(dir.path().join("Cargo.toml"), manifest).expect("written");
 
         for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Site, Gateway, Every, Uefi, UefiPowerCuts] {
@@ -114,7 +116,7 @@ mod tests {
             let listed = output(list.args(["--filterset", &set.filter()]).current_dir(&dir)).expect("a list");
 
             for (module, test, sets) in SAMPLES {
-                let is_listed = listed.split_whitespace().any(|name| name == format!("{module}::{test}"));
+                let is_listed = listed.split_whitespace().any(|name| name == format!("boards::{module}::{test}"));
                 assert_eq!(
                     is_listed,
                     (set == Every && *module != "uefi") || sets.contains(&set),
