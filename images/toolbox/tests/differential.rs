@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::reference::{self, Reference, Script};
+use husk_test_support::shell_corpus::{self, Reference, Script};
 
 /// Number of threads that run scripts. Many scripts spend their time in `sleep`.
 const THREADS: usize = 4;
@@ -11,13 +11,13 @@ const THREADS: usize = 4;
 #[test]
 fn corpus_matches_reference() {
     let Some(reference) = Reference::find() else { return };
-    let scripts = reference::scripts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus"));
+    let scripts = shell_corpus::scripts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus"));
     let compare = |script: &Script| {
         let mut toolbox = Command::new(env!("CARGO_BIN_EXE_toolbox"));
         // A container has no programs in `PATH`, unlike the machine that runs this test.
         toolbox.arg(script.shell).env_clear().env("PATH", "/nonexistent");
-        let (actual, stderr) = reference::run(&mut toolbox, script);
-        reference::difference(script, &reference.run(script), &actual, &stderr)
+        let (actual, stderr) = shell_corpus::run(&mut toolbox, script);
+        shell_corpus::difference(script, &reference.run(script), &actual, &stderr)
     };
     let differences: String = std::thread::scope(|scope| {
         let chunks = scripts.chunks(scripts.len().div_ceil(THREADS));

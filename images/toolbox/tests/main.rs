@@ -6,5 +6,4 @@ mod common;
 mod differential;
 mod language;
 mod network;
-mod reference;
 mod time_zones;

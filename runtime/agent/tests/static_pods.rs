@@ -13,7 +13,14 @@ use husk_images::{ImageTable, ImagesConfig};
 use husk_node::{KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
 use tokio::sync::broadcast::Receiver;
 
-const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;
+/// Sleeps forever. Busy guests would delay the tests' file operations beyond the debounce time.
+const GUEST: &str = r#"(module
+  (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") 1)
+  (func (export "_start")
+    (i32.store (i32.const 16) (i32.const 1))
+    (i64.store (i32.const 24) (i64.const 3600000000000))
+    (loop (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 1) (i32.const 192))) (br 0))))"#;
 
 /// Timeout after which a test is considered stuck.
 const TIMEOUT: Duration = Duration::from_secs(60);

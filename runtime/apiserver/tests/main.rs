@@ -3,3 +3,8 @@
 mod differential;
 mod it;
 mod manifest_reader;
+
+use husk_test_support::counting::Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;

@@ -1,14 +1,15 @@
 //! Measures the cost of an event and of an idle pod on nodes with few and with many pods: `cargo xtask bench core`.
 
-#[path = "../tests/counting/mod.rs"]
-mod counting;
 #[path = "../tests/fleet/mod.rs"]
 mod fleet;
 
 use std::time::{Duration, Instant};
 
-use counting::{allocations, live_bytes};
 use fleet::{EVENTS, Event, Fleet};
+use husk_test_support::counting::{Counting, allocations, live_bytes};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 /// Numbers of idle pods in addition to the busy one.
 const SIZES: [usize; 3] = [10, 1000, 10_000];

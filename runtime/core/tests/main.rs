@@ -1,7 +1,6 @@
 //! The integration tests of `husk-core`.
 
 mod capacity;
-mod counting;
 mod cpu;
 mod fleet;
 mod node;
@@ -11,3 +10,8 @@ mod scale;
 mod status;
 mod tables;
 mod world;
+
+use husk_test_support::counting::Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;

@@ -2,8 +2,8 @@
 //! of pods that an event accesses is tested in `src/node/pods.rs`, and `cargo xtask bench core` measures the time.
 
 use husk_core::Instant;
+use husk_test_support::counting::{allocations, live_bytes};
 
-use crate::counting::{allocations, live_bytes};
 use crate::fleet::{EVENTS, Fleet};
 
 const FEW: usize = 10;

@@ -1,15 +1,12 @@
 //! Compares the toolbox's Wasm build with busybox and bash, on the toolbox's script corpus.
 
-#[path = "../../../images/toolbox/tests/reference/mod.rs"]
-mod reference;
-
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use husk_core::io::Outcome as Exit;
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, Log, Mount};
-use reference::{ENVIRONMENT, Outcome, Reference, Script};
+use husk_test_support::shell_corpus::{self, ENVIRONMENT, Outcome, Reference, Script};
 
 /// Time after which a script is considered stuck.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,9 +20,9 @@ async fn corpus_matches_reference() {
     let (engine, image) = load();
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../images/toolbox/tests/corpus");
     let mut differences = String::new();
-    for script in reference::scripts(&corpus) {
+    for script in shell_corpus::scripts(&corpus) {
         let (actual, stderr) = run(&engine, &image, &script).await;
-        differences += &reference::difference(&script, &reference.run(&script), &actual, &stderr);
+        differences += &shell_corpus::difference(&script, &reference.run(&script), &actual, &stderr);
     }
     assert!(differences.is_empty(), "{differences}");
 }

@@ -8,19 +8,18 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use husk_core::io::PodUid;
 use husk_core::status::ConditionStatus;
 use husk_engine::OutputWiring;
 use husk_images::{ImageTable, ImagesConfig};
 use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, Peripherals, PodHandle};
+use husk_test_support::async_wait::until_true;
 use k8s_openapi::api::core::v1::Pod;
 use tempfile::TempDir;
 
 use crate::devices::fakes::{Line, Sensor};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// The sensor's temperature register.
 const TEMPERATURE: u8 = 0;
 
@@ -110,15 +109,6 @@ fn guest(name: &str) -> PathBuf {
     husk_prerequisites::built::guest(&format!("{name}.wasm"))
 }
 
-async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
-}
-
 fn get(ip: &str, path: &str) -> String {
     let mut answer = String::new();
     let asked = TcpStream::connect((ip, 8080)).and_then(|mut stream| {
@@ -135,13 +125,13 @@ async fn gateway_switches_relay_by_temperature() {
     let board = Board::new().await;
     board.set_temperature(20.5);
     let pod = board.apply("edge-gateway.yaml").uid;
-    until("it is ready", async || board.is_ready(&pod).await).await;
+    until_true("it is ready", async || board.is_ready(&pod).await).await;
     assert!(!board.is_relay_on());
     for (celsius, is_on) in [(27.0, true), (25.0, true), (23.0, false), (26.5, true)] {
         board.set_temperature(celsius);
-        until(&format!("{celsius} degrees"), async || board.is_relay_on() == is_on).await;
+        until_true(&format!("{celsius} degrees"), async || board.is_relay_on() == is_on).await;
         let line = format!("\"celsius\":{celsius:.2},\"relay\":\"{}\"", if is_on { "on" } else { "off" });
-        until(&line, async || board.readings().contains(&line)).await;
+        until_true(&line, async || board.readings().contains(&line)).await;
     }
     let ip = board.ip(&pod).await;
     let metrics = tokio::task::spawn_blocking({
@@ -156,7 +146,7 @@ async fn gateway_switches_relay_by_temperature() {
     );
     assert!(board.is_relay_on());
     board.node.delete(&pod, None);
-    until("it is gone", async || board.node.pods().await.expect("agent runs").is_empty()).await;
+    until_true("it is gone", async || board.node.pods().await.expect("agent runs").is_empty()).await;
     assert!(!board.is_relay_on(), "the relay returns to its safe state");
     board.node.shutdown().await.expect("clean shutdown");
 }
@@ -167,11 +157,11 @@ async fn led_blinks_and_is_off_after_deletion() {
     let board = Board::new().await;
     let pod = board.apply("blinky.yaml").uid;
     for is_on in [true, false, true] {
-        until("it changes", async || board.light.is_high() == is_on).await;
+        until_true("it changes", async || board.light.is_high() == is_on).await;
     }
     board.node.delete(&pod, Some(0));
-    until("it is gone", async || board.node.pods().await.expect("agent runs").is_empty()).await;
-    until("it is off", async || !board.light.is_high()).await;
+    until_true("it is gone", async || board.node.pods().await.expect("agent runs").is_empty()).await;
+    until_true("it is off", async || !board.light.is_high()).await;
     board.node.shutdown().await.expect("clean shutdown");
     assert!(!board.light.is_high());
 }
@@ -182,7 +172,7 @@ async fn shutdown_releases_peripherals() {
     let board = Board::new().await;
     board.set_temperature(30.0);
     board.apply("edge-gateway.yaml");
-    until("it is on", async || board.is_relay_on()).await;
+    until_true("it is on", async || board.is_relay_on()).await;
     let Board { node, relay, .. } = board;
     node.shutdown().await.expect("clean shutdown");
     assert!(relay.is_high(), "the active-low relay is off");

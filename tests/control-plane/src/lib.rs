@@ -9,16 +9,18 @@ mod pki;
 mod process;
 mod proxy;
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::time::Duration;
 
 use husk_prerequisites::{CONTROL_PLANE, find_program};
+use husk_test_support::ports;
+use husk_test_support::wait::Wait;
 pub use link::Link;
 pub use pki::{Authority, Issued};
-pub use process::{Process, free_port};
+pub use process::Process;
 pub use proxy::Proxy;
 use tempfile::TempDir;
 use tokio_rustls::rustls::ClientConfig;
@@ -101,8 +103,8 @@ impl ControlPlane {
         let dir = options.dir.clone().or(temporary.as_ref().map(|dir| dir.path().to_owned())).expect("a directory");
         let authority = Authority::generate();
         let admin = authority.issue("admin", &["system:masters"], None);
-        let (tls, etcd_url) = (api::tls_config(&authority, &admin), format!("http://127.0.0.1:{}", free_port()));
-        let (processes, port) = (Mutex::default(), free_port());
+        let (tls, etcd_url) = (api::tls_config(&authority, &admin), format!("http://127.0.0.1:{}", ports::reserve()));
+        let (processes, port) = (Mutex::default(), ports::reserve());
         let plane = Self { processes, options, authority, tls, port, etcd_url, dir, _temporary: temporary };
         let Issued { certificate, key } = plane.issue("service-accounts", &[]);
         plane.write("service-accounts.crt", &certificate);
@@ -238,7 +240,7 @@ impl ControlPlane {
     }
 
     fn start_etcd(&self) {
-        let (client, peer) = (&self.etcd_url, format!("http://127.0.0.1:{}", free_port()));
+        let (client, peer) = (&self.etcd_url, format!("http://127.0.0.1:{}", ports::reserve()));
         let args = format!(
             "--data-dir=etcd --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \
              --initial-advertise-peer-urls={peer} --initial-cluster=default={peer} --unsafe-no-fsync"
@@ -304,13 +306,6 @@ fn command(name: &str) -> Command {
 
 /// Polls until `check` returns a value, and panics if that takes more than three minutes.
 #[track_caller]
-pub fn wait_for<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match check() {
-            Some(value) => return value,
-            None if Instant::now() > deadline => panic!("timed out waiting for {what}"),
-            None => thread::sleep(Duration::from_millis(200)),
-        }
-    }
+pub fn wait_for<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
+    Wait::DEFAULT.timeout(TIMEOUT).interval(Duration::from_millis(200)).until(what, check)
 }

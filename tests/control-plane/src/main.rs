@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, io, thread};
 
-use husk_control_plane::{ControlPlane, Link, Options, Process, free_port, wait_for};
+use husk_control_plane::{ControlPlane, Link, Options, Process, wait_for};
+use husk_test_support::ports;
 
 const COMMANDS: &str = "\
 Commands, for example `cut edge-1`:
@@ -31,7 +32,7 @@ impl Agent {
         let mut join = Command::new(husk);
         join.args(["join", &link.server(), "--token", token, "--discovery-token-ca-cert-hash", &plane.ca_hash()]);
         run(join.env_remove("HUSK_CONFIG").arg("--data-dir").arg(&dir));
-        Self { name, dir, port: free_port(), link, process: None }
+        Self { name, dir, port: ports::reserve(), link, process: None }
     }
 
     fn start(&mut self, husk: &str) {

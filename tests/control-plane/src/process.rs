@@ -1,7 +1,6 @@
 //! Child processes that never outlive their owner.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -9,8 +8,6 @@ use std::sync::mpsc;
 use std::thread;
 
 use rustix::process::{Signal, set_parent_process_death_signal};
-
-use crate::pki::random_hex;
 
 /// A running program. It is killed when this value is dropped, or when the current process dies.
 pub struct Process {
@@ -57,10 +54,4 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// Returns an unused loopback port below the ephemeral range, which outgoing connections cannot occupy in the meantime.
-pub fn free_port() -> u16 {
-    let mut candidates = (0..1000).map(|_| 20_000 + u16::from_str_radix(&random_hex(4), 16).expect("hex") % 9_000);
-    candidates.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a free port")
 }

@@ -4,9 +4,10 @@ use std::fs;
 use std::process::Command;
 
 use husk_prerequisites::{TINYPROXY, find_program};
+use husk_test_support::ports;
 use tempfile::TempDir;
 
-use crate::{Process, free_port, wait_for};
+use crate::{Process, wait_for};
 
 /// A running tinyproxy.
 pub struct Proxy {
@@ -26,7 +27,7 @@ impl Proxy {
         let mut command = Command::new(program?);
 
         let dir = tempfile::tempdir().expect("a directory");
-        let port = free_port();
+        let port = ports::reserve();
         let config = dir.path().join("config");
         fs::write(&config, format!("Listen {ip}\nPort {port}\nBasicAuth plant {}\n", Self::PASSWORD)).expect("written");
         command.arg("-d").arg("-c").arg(config);

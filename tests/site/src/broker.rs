@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use husk_control_plane::{Authority, Issued, Process, free_port};
+use husk_control_plane::{Authority, Issued, Process};
+use husk_test_support::ports;
 use serde_json::json;
 
 use crate::program;
@@ -28,7 +29,7 @@ impl Broker {
         let authority = Authority::generate();
         let mut broker = Self {
             dir: dir.to_owned(),
-            port: free_port(),
+            port: ports::reserve(),
             ca: authority.own().certificate,
             gateway: authority.issue("gateway", &[], None),
             _processes: Vec::new(),

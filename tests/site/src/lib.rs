@@ -22,7 +22,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use husk_control_plane::{Link, Process, free_port};
+use husk_control_plane::{Link, Process};
+use husk_test_support::ports;
 
 pub use self::board::{Board, Forward, Machine};
 pub use self::broker::Broker;
@@ -64,7 +65,7 @@ impl Site {
     /// Starts the meter and the broker, and prepares a board that is powered off.
     pub fn new(options: Options) -> Result<Self> {
         let machine = Machine::read(&options.machine)?;
-        let api_port = free_port();
+        let api_port = ports::reserve();
         let disk = card::make(&options, &machine, api_port)?;
 
         let broker = Broker::start(&options.dir)?;

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use husk_control_plane::{Process, free_port};
+use husk_control_plane::Process;
+use husk_test_support::ports;
 
 use crate::example;
 use crate::wait::wait_for_log;
@@ -13,7 +14,7 @@ use crate::wait::wait_for_log;
 pub fn start(dir: &Path) -> Result<(Process, u16)> {
     let python = husk_prerequisites::pymodbus::installed();
     let mut command = Command::new(python.context("pymodbus is not installed; run `cargo xtask setup`")?);
-    let port = free_port();
+    let port = ports::reserve();
     command.arg(example("meter.py")).arg(port.to_string());
 
     let log = dir.join("meter.log");

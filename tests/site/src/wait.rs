@@ -1,10 +1,11 @@
 //! Waits with a deadline.
 
+use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result};
+use husk_test_support::wait::Wait;
 
 /// Timeout for any wait. It is generous enough for an emulated board on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -12,12 +13,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Polls until the condition holds or fails. `what` names the awaited thing in the error after a timeout.
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition()? {
-        ensure!(Instant::now() < deadline, "timed out waiting for {what}");
-        thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
+    let poll = || condition().map(|holds| holds.then_some(())).transpose();
+    let result = Wait::DEFAULT.timeout(TIMEOUT).interval(POLL_INTERVAL).try_until(poll);
+    result.with_context(|| format!("timed out waiting for {what}"))?
 }
 
 /// Waits until a log contains the text.

@@ -2,11 +2,17 @@
 //!
 //! Modules with large dependencies are behind features, so that the tests of a small crate build quickly.
 
+pub mod counting;
 pub mod ports;
+pub mod random;
 pub mod wait;
 
+#[cfg(feature = "async-wait")]
+pub mod async_wait;
 #[cfg(feature = "probe-servers")]
 pub mod probe_servers;
+#[cfg(feature = "shell-corpus")]
+pub mod shell_corpus;
 
 #[cfg(feature = "e2e")]
 pub mod chromium;

@@ -5,7 +5,7 @@
 //! users and checkouts, and leaves nothing behind.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::{mem, process};
 
 /// The ports that can be reserved. Their guards follow them, and end where node ports start.
@@ -18,11 +18,18 @@ const GUARD_OFFSET: u16 = PORTS.end - PORTS.start;
 ///
 /// Panics if all ports are in use.
 pub fn reserve() -> u16 {
+    *reserve_range(1).start()
+}
+
+/// Like [`reserve`], for `count` consecutive ports.
+pub fn reserve_range(count: u16) -> RangeInclusive<u16> {
     // Processes start at different ports, so that a port is rarely reused while the children of its last test exit.
     let first = process::id() as usize % PORTS.len();
-    let mut candidates = PORTS.cycle().skip(first).take(PORTS.len());
+    let mut candidates = PORTS.cycle().skip(first).take(PORTS.len()).map(|start| start..=start + count - 1);
 
-    candidates.find(|&port| try_reserve(port)).unwrap_or_else(|| panic!("all loopback ports in {PORTS:?} are in use"))
+    candidates
+        .find(|range| PORTS.contains(range.end()) && range.clone().all(try_reserve))
+        .unwrap_or_else(|| panic!("all loopback ports in {PORTS:?} are in use"))
 }
 
 /// Returns the loopback address with a [reserved](reserve) port.

@@ -53,11 +53,11 @@ while kill -0 $child 2>/dev/null; do wait $child; done
 echo end
 
 ### signal-interrupts-wait
-trap 'echo reload' HUP
-sleep 5 & sleeper=$!
-(sleep 0.3; kill -HUP $$) &
-wait $sleeper; echo $?
-kill $sleeper
+trap 'action=reload' HUP
+sleep 300 & sleeper=$!
+(until [ -e woken ]; do sleep 0.1; kill -HUP $$; done) &
+wait $sleeper; echo $? $action
+trap '' HUP; touch woken; kill $sleeper; wait
 
 ### trap-waits-for-foreground
 trap 'echo trapped' USR1
@@ -70,7 +70,7 @@ kill $p; sleep 0.05; kill -0 $p && echo survived
 kill -9 $p; wait $p; echo $?
 
 ### watchdog
-sleep 5 & task=$!
+sleep 300 & task=$!
 (sleep 0.05; kill $task) & dog=$!
 wait $task; echo "task $?"; wait $dog; echo "dog $?"
 
@@ -80,8 +80,8 @@ jobs -p > pids; wc -l < pids
 kill $(cat pids); wait; echo done
 
 ### job-in-substitution
-out=$( (sleep 0.05; echo late) & echo early ); echo $out
-pid=$(sleep 5 > /dev/null & echo $!); kill $pid && echo killed
+out=$( (until [ -e go ]; do sleep 0.01; done; sleep 0.05; echo late) & echo early; touch go ); echo $out
+pid=$(sleep 300 > /dev/null & echo $!); kill $pid && echo killed
 
 ### list-in-background
 false && echo no || echo yes > f & wait $!; echo $?; cat f
@@ -147,7 +147,7 @@ echo 'a 1' > table
 
 ### timeout-stops-loop
 timeout 1 sh -c 'while :; do sleep 0.05; done'; echo $?
-timeout 5 sh -c 'exit 3'; echo $?
+timeout 60 sh -c 'exit 3'; echo $?
 
 ### timeouts-in-parallel
 timeout 20 sh -c 'touch a; until [ -e b ]; do sleep 0.02; done' & first=$!

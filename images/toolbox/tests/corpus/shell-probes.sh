@@ -3,15 +3,15 @@
 ### file-probe
 touch healthy; test -f healthy && cat healthy && rm healthy; cat healthy
 
-### ping-response
-response=$(echo PONG)
-if [ "$response" != "PONG" ] && [ "${response:0:7}" != "LOADING" ]; then echo "$response"; exit 1; fi
+### modem-response
+reply=$(echo CONNECT 9600)
+if [ "${reply:0:7}" != "CONNECT" ] && [ "$reply" != "OK" ]; then exit 1; fi; echo "$reply"
 
 ### first-word-of-response
-response='LOADING Redis is loading'
-first=$(echo $response | head -n1 | cut -d' ' -f1)
-[[ "$first" != PONG && "$first" != LOADING ]] && exit 1
-echo "$first"
+reply='WARMUP 40 seconds left'
+state=$(echo $reply | cut -d' ' -f1 | head -n1)
+[[ "$state" != MEASURING && "$state" != WARMUP ]] && exit 1
+echo "$state"
 
 ### status-code-class
 for code in 200 301 404 503; do
@@ -46,7 +46,7 @@ date +%s > beat
 [ $(( $(date +%s) - $(cat beat) )) -lt 60 ] && echo alive
 
 ### pid-file
-sleep 5 & echo $! > app.pid
+sleep 300 & echo $! > app.pid
 kill -0 "$(cat app.pid)" && echo running
 kill "$(cat app.pid)"; wait
 kill -0 "$(cat app.pid)" 2>/dev/null || echo stopped

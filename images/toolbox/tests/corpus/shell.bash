@@ -1,26 +1,23 @@
 # Scripts that need bash, in the style of Helm charts.
 
-### mysql-ordinal
+### bus-address
 set -ex
-[[ $HOSTNAME =~ -([0-9]+)$ ]] || exit 1
-ordinal=${BASH_REMATCH[1]}
-echo [mysqld] > server-id.cnf
-echo server-id=$((100 + $ordinal)) >> server-id.cnf
-if [[ $ordinal -eq 0 ]]; then echo primary; else echo replica; fi
-cat server-id.cnf
+[[ $HOSTNAME =~ ^[a-z]+-([0-9]+)$ ]] && slot=${BASH_REMATCH[1]} || exit 4
+echo [rs485] unit=$((16 * $slot + 1)) > bus.ini
+if [[ $slot -eq 7 ]]; then echo terminator=on; else echo terminator=off; fi >> bus.ini
+cat bus.ini
 
-### binlog-position
-printf 'mysql-bin.000003\t154\n' > xtrabackup_binlog_info
-if [[ -f xtrabackup_slave_info && "x$(<xtrabackup_slave_info)" != "x" ]]; then echo no; fi
-[[ `cat xtrabackup_binlog_info` =~ ^([^[:space:]]*)[[:space:]]+(.*)$ ]] || exit 1
-echo "CHANGE MASTER TO MASTER_LOG_FILE='${BASH_REMATCH[1]}',\
-      MASTER_LOG_POS=${BASH_REMATCH[2]}" > change.sql
-echo "$(<change.sql)"
+### last-reading
+printf '18204.6\tkWh at night\n' > register
+[[ `cat register` =~ ^([^[:space:]]*)[[:space:]]+(.*)$ ]] && echo "unit '${BASH_REMATCH[2]}',\
+  value ${BASH_REMATCH[1]}" > report
+for file in correction report; do
+  if [[ -f $file && "<$(<$file)>" != "<>" ]]; then echo "$(<$file)"; fi
+done
 
-### zookeeper-id
-if [[ $HOSTNAME =~ (.*)-([0-9]+)$ ]]; then NAME=${BASH_REMATCH[1]}; ORD=${BASH_REMATCH[2]}; fi
-for (( i=1; i<=3; i++ )); do echo "server.$i=$NAME-$((i-1)):2888:3888"; done
-echo "$((ORD+1)) ${#BASH_REMATCH[@]}"
+### phase-registers
+[[ feeder-north-9 =~ (.*)-([0-9]+)$ ]] && echo "${#BASH_REMATCH[@]} parts"; base=${BASH_REMATCH[2]}
+for (( phase=1; phase<=3; phase++ )); do echo "${BASH_REMATCH[1]}.L$phase=$((base+phase-1))"; done
 
 ### regex-forms
 [[ yes =~ ^(yes|true|1)$ ]] && echo alternative
@@ -36,13 +33,10 @@ v='a*'
    ! ( a > b ) ]] && echo grouped
 [[ -v v && ! -v nothing && 1+1 -eq 2 ]] && echo set
 
-### boolean-helper
-is_yes() {
-  local -r bool="${1:-}"
-  shopt -s nocasematch
-  if [[ "$bool" = 1 || "$bool" =~ ^(yes|true)$ ]]; then true; else false; fi
-}
-for v in TRUE no 1 ''; do is_yes "$v" && echo "$v on" || echo "$v off"; done
+### contact-states
+ignore_case() { shopt -s nocasematch; }; ignore_case
+conducts() { local -r state="${1:-}"; [[ "$state" =~ ^(closed|high)$ || "$state" = 24V ]]; }
+for state in Closed open 24v ''; do conducts "$state" && echo "$state: 1" || echo "$state: 0"; done
 
 ### argument-array
 args=("--port" "6379")
@@ -146,7 +140,7 @@ until [[ -e flushed ]]; do sleep 0.01; done
 echo one &> log; echo two &>> log; cat log
 
 ### first-job-to-end
-sleep 5 & slow=$!
+sleep 300 & slow=$!
 (sleep 0.05; exit 3) &
 wait -n; echo $?
 kill %1; wait $slow; echo $?

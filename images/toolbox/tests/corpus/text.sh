@@ -89,7 +89,7 @@ TZ=JST-9 date -d @0 '+%H %Z %z'; TZ=UTC+24 date -d @86400 +%F; TZ=JST-9 date -u 
 ### env-forms
 env -i A=1 B=2 env | sort; env -u HOME sh -c 'echo "[$HOME]"'; env -i A=1 env -0 | tr '\0' ';'; env -Z; echo $?
 ### timeout-expires
-timeout 1 sleep 10; echo $?; timeout 5 echo fast; timeout 5 sh -c 'exit 3'; echo $?; timeout 5 nosuch; echo $?
+timeout 1 sleep 300; echo $?; timeout 60 echo fast; timeout 60 sh -c 'exit 3'; echo $?; timeout 60 nosuch; echo $?
 ### timeout-wait-loop
 timeout -s KILL 1 sh -c 'until [ -e ready ]; do sleep 0.1; done'; echo $?
 ### timeout-busy-awk

@@ -14,6 +14,7 @@ use husk_images::ImageTable;
 use husk_node::net::NetworkConfig;
 use husk_node::{KubeletConfig, MemoryReferences, NodeLimits};
 use husk_store::Store;
+use husk_test_support::ports;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -47,7 +48,7 @@ impl Device {
         let mut join = JoinConfig::new("device", &dir.path().join("data"));
         join.bootstrap_kubeconfig = Some(plane.bootstrap_kubeconfig_via(&link.server()));
         let mut settings = ClusterSettings::default();
-        (settings.address, settings.port) = ("127.0.0.1".parse().ok(), Some(husk_control_plane::free_port()));
+        (settings.address, settings.port) = ("127.0.0.1".parse().ok(), Some(ports::reserve()));
         Self { running: None, link, cluster: ClusterConfig::new(join, settings), husk: json!({}), dir }
     }
 

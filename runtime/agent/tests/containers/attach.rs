@@ -2,10 +2,11 @@
 
 use husk_kubectl::{CommandOutput, Kubectl};
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::within;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::containers::fixture::{Fixture, shell_pod, within};
+use crate::containers::fixture::{Fixture, shell_pod};
 
 /// Returns a pod that echoes its input.
 fn echo_pod(name: &str, once: bool) -> Value {

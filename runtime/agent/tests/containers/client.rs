@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use husk_test_support::async_wait::within;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::handshake;
 use hyper::{Request, Response};
@@ -9,7 +10,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-use crate::containers::fixture::{Fixture, within};
+use crate::containers::fixture::Fixture;
 
 pub(crate) struct Client<'a>(&'a Fixture);
 

@@ -2,11 +2,12 @@
 
 use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::{TIMEOUT, within};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::ChildStdout;
 
-use crate::containers::fixture::{Fixture, TIMEOUT, shell_pod, within};
+use crate::containers::fixture::{Fixture, shell_pod};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debug_container_sees_target_files_and_env() {

@@ -2,9 +2,10 @@
 
 use husk_kubectl::{CommandOutput, Kubectl};
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::{until, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::containers::fixture::{Fixture, shell_pod, within};
+use crate::containers::fixture::{Fixture, shell_pod};
 
 /// Starts a node with one running pod.
 async fn fixture_with_pod() -> Fixture {
@@ -63,12 +64,11 @@ async fn exec_process_ends_with_its_client() {
     within("the process starts", stdout.read_u8()).await.expect("read");
     child.kill().await.expect("killed");
     let mut previous_count = String::new();
-    fixture
-        .until("the process exits", async || {
-            let count = kubectl.run(&["exec", "web", "--", "sh", "-c", "wc -l < /tmp/signs; sleep 0.2"]).await.ok();
-            let is_dead = count == previous_count;
-            previous_count = count;
-            is_dead.then_some(())
-        })
-        .await;
+    until("the process exits", async || {
+        let count = kubectl.run(&["exec", "web", "--", "sh", "-c", "wc -l < /tmp/signs; sleep 0.2"]).await.ok();
+        let is_dead = count == previous_count;
+        previous_count = count;
+        is_dead.then_some(())
+    })
+    .await;
 }

@@ -15,13 +15,12 @@ use husk_core::backoff::BackoffConfig;
 use husk_core::io::PodUid;
 use husk_images::{ImageTable, ImagesConfig};
 use husk_node::{KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
+use husk_test_support::async_wait::{TIMEOUT, until};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-/// Timeout that far exceeds any step's duration on the slowest machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Object keys of the pods, by UID.
@@ -70,7 +69,7 @@ impl Fixture {
         let statuses = tokio::spawn(report(node.clone(), objects.clone(), keys.clone()));
         let pods = tokio::spawn(apply(node, objects, keys, dir.path().to_owned()));
         let fixture = Self { address, dir, api, tasks: vec![serving, statuses, pods] };
-        fixture.until("there are namespaces", async || fixture.object("Namespace", "", "kube-system").await).await;
+        until("there are namespaces", async || fixture.object("Namespace", "", "kube-system").await).await;
         fixture
     }
 
@@ -118,19 +117,6 @@ impl Fixture {
     pub(crate) async fn wait_until_running(&self, pod: &str) {
         self.wait_for_container(pod, "main", "runs", |status| !status["state"]["running"].is_null()).await;
     }
-
-    /// Polls until the closure returns a value.
-    pub(crate) async fn until<T>(&self, what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
-        let answered = async {
-            loop {
-                if let Some(answer) = poll().await {
-                    return answer;
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        within(what, answered).await
-    }
 }
 
 impl Drop for Fixture {
@@ -138,12 +124,6 @@ impl Drop for Fixture {
         self.api.end();
         self.tasks.iter().for_each(JoinHandle::abort);
     }
-}
-
-/// Awaits a future, and panics on timeout.
-pub(crate) async fn within<T>(what: &str, happens: impl Future<Output = T>) -> T {
-    let happened = tokio::time::timeout(TIMEOUT, happens).await;
-    happened.unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?}: {what}"))
 }
 
 /// Returns a pod whose `main` container runs a script in the toolbox image.

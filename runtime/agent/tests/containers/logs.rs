@@ -2,10 +2,11 @@
 
 use husk_kubectl::{CommandOutput, Kubectl};
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::{until, within};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use crate::containers::fixture::{Fixture, shell_pod, within};
+use crate::containers::fixture::{Fixture, shell_pod};
 
 /// Returns a shell command that waits for a file in a volume, so that a test controls the script's progress.
 fn wait_for(file: &str) -> String {
@@ -43,7 +44,7 @@ async fn log_covers_one_instance() {
         .await;
     for program in kubectl::oldest_and_newest() {
         let kubectl = Kubectl::new(&program, fixture.address);
-        let text = fixture.until("the log has output", async || {
+        let text = until("the log has output", async || {
             Some(kubectl.run(&["logs", "web"]).await.ok()).filter(|text| text.contains("again"))
         });
         assert_eq!(text.await, "two\nagain\n", "{program:?}");

@@ -2,11 +2,11 @@
 
 use std::io::{Read, Write};
 
+use husk_test_support::async_wait::within;
 use serde_json::json;
 
 use crate::it::client::{APPLY, JSON_PATCH, STRATEGIC};
 use crate::it::server::{Server, pod};
-use crate::it::until::within;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 

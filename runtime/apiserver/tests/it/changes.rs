@@ -1,10 +1,10 @@
 //! Updates of objects and subresources: replace, patch and server-side apply.
 
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use crate::it::client::{APPLY, JSON_PATCH, MERGE, STRATEGIC};
 use crate::it::server::{Server, pod};
-use crate::it::until::until;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const WEB: &str = "/api/v1/namespaces/default/pods/web";

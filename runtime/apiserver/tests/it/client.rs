@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use husk_test_support::async_wait::within;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::handshake;
 use hyper::header::{HeaderMap, HeaderValue};
@@ -12,8 +13,6 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::{TcpStream, UnixStream};
-
-use crate::it::until::within;
 
 pub(crate) const MERGE: &str = "application/merge-patch+json";
 pub(crate) const STRATEGIC: &str = "application/strategic-merge-patch+json";

@@ -1,13 +1,9 @@
 //! The cost of a request grows in proportion to its size. The measure is the total of the allocated bytes. It includes
 //! the server's, which runs on the test's thread.
 
-#[allow(dead_code, reason = "this target needs only the total")]
-#[path = "../../../core/tests/counting/mod.rs"]
-mod counting;
-
+use husk_test_support::counting::total_bytes;
 use serde_json::{Value, json};
 
-use self::counting::total_bytes;
 use crate::it::client::{APPLY, Client, JSON_PATCH, MERGE, STRATEGIC};
 use crate::it::server::Server;
 

@@ -4,12 +4,12 @@
 
 use husk_apiserver::{EventTimes, RESOURCES, Resource};
 use husk_core::event::{Event, EventKind};
+use husk_test_support::async_wait::until;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::it::client::{Client, MERGE};
 use crate::it::server::{Server, pod, shell_pod};
-use crate::it::until::until;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const WEB: &str = "/api/v1/namespaces/default/pods/web";

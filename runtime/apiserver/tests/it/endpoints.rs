@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::{ENDPOINTS, Memory, NodeReport, Objects, PODS, SERVICES, controllers};
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use crate::it::client::{Client, MERGE};
 use crate::it::server::{NODE, Server};
 use crate::it::services::{PATH, WEB, api, service};
-use crate::it::until::until;
 
 const ALL_ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints";
 const WEB_ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/web";

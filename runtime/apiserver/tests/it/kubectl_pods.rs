@@ -4,11 +4,11 @@ use husk_apiserver::{EventTimes, RESOURCES};
 use husk_core::event::{Event, EventKind};
 use husk_kubectl::{CommandOutput, Kubectl};
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::within;
 use jiff::Timestamp;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, Lines};
 
 use crate::it::server::{NODE, Server, pod, shell_pod};
-use crate::it::until::within;
 
 async fn wait_until_ready(kubectl: &Kubectl, name: &str) {
     let out = kubectl.run(&["wait", "--for=condition=Ready", &format!("pod/{name}"), "--timeout=60s"]).await.ok();

@@ -2,10 +2,10 @@
 
 use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::until;
 
 use crate::it::endpoints::store_ready_pod;
 use crate::it::server::Server;
-use crate::it::until::until;
 
 const MANIFEST: &str = "\
 apiVersion: v1

@@ -2,11 +2,11 @@
 
 use futures_util::future::join_all;
 use husk_apiserver::{CONFIG_MAPS, PODS as POD_RESOURCE};
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use crate::it::client::{Client, MERGE, Reply, STRATEGIC};
 use crate::it::server::{Server, pod, shell_pod};
-use crate::it::until::until;
 
 const CORE: &str = "/api/v1/namespaces/default";
 const PODS: &str = "/api/v1/namespaces/default/pods";

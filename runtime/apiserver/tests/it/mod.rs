@@ -26,6 +26,5 @@ mod server;
 mod services;
 mod storage;
 mod streams;
-mod until;
 mod watches;
 mod workloads;

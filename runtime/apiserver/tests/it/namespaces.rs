@@ -1,10 +1,10 @@
 //! The order, the conditions and the `finalize` subresource of a namespace's deletion.
 
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use crate::it::client::{Client, MERGE};
 use crate::it::server::{Server, pod};
-use crate::it::until::until;
 
 const NAMESPACES: &str = "/api/v1/namespaces";
 const PLANT: &str = "/api/v1/namespaces/plant";

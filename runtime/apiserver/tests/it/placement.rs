@@ -1,11 +1,11 @@
 //! PriorityClasses, RuntimeClasses, pod groups and writes to a pod's status.
 
 use husk_kubectl::Kubectl;
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use crate::it::client::{Client, Reply};
 use crate::it::server::{NODE, Server, pod};
-use crate::it::until::until;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const PRIORITY_CLASSES: &str = "/apis/scheduling.k8s.io/v1/priorityclasses";

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use husk_apiserver::{Api, Listener, Memory, NodeInfo, NodeReport, Objects, controllers, serve_connections};
+use husk_test_support::async_wait::{until, within};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
 use crate::it::client::Client;
 use crate::it::processes::Processes;
-use crate::it::until::{until, within};
 
 pub(crate) const NODE: &str = "device";
 

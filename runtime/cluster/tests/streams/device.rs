@@ -1,12 +1,12 @@
 //! A device whose pods are local processes, and a relay.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
 use husk_apiserver::{Api, Backend, Memory, NAMESPACES, NodeInfo, Objects, PODS};
 use husk_cluster::{Client, Identity, KubeletApiConfig, KubeletEndpoint, Relay, RelayConfig, serve_kubelet_api};
+use husk_test_support::ports;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -91,10 +91,9 @@ pub(crate) fn listen_on_loopback(config: &mut KubeletApiConfig) {
 /// Writes the files of a relay on loopback to `dir`, and returns its settings.
 pub(crate) fn relay_config(dir: &Path, identity: &Identity, authority: &str) -> RelayConfig {
     let mut config = RelayConfig::new(Ipv4Addr::LOCALHOST.into(), dir.into());
-    config.listen = (Ipv4Addr::LOCALHOST, 0).into();
-    // Concurrent tests use the same node names. In the same range, they would compete for the same ports.
-    let first = 20_000 + (RandomState::new().hash_one(dir) % 10_000) as u16;
-    config.ports = first..=first + 999;
+    // A restarted relay listens on the same ports again.
+    config.listen = ports::reserve_address();
+    config.ports = ports::reserve_range(8);
     std::fs::write(&config.tls_cert_file, identity.to_pem()).expect("a file");
     std::fs::write(&config.tls_private_key_file, identity.to_pem()).expect("a file");
     std::fs::write(&config.client_ca_file, authority).expect("a file");

@@ -3,8 +3,6 @@
 //!
 //! The clock starts at 1000 s. Times given as `f64` are seconds since then.
 
-#![allow(dead_code, reason = "each test file uses its part")]
-
 mod records;
 mod specs;
 
@@ -18,7 +16,6 @@ use husk_core::record::Interruption;
 use husk_core::spec::{PodMeta, PodSpec, ProbeKind};
 use husk_core::status::{Condition, ContainerState, ContainerStatus, Phase, PodStatus, Terminated};
 use husk_core::time::Instant;
-#[allow(unused_imports, reason = "each test file uses its part")]
 pub(crate) use specs::*;
 
 /// How long an instance runs and how it exits.

@@ -1,10 +1,10 @@
 //! The interfaces `wasi:config` and `wasi:logging`.
 
 use std::net::Ipv4Addr;
-use std::time::Duration;
 
 use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Image, Stream, check_support};
+use husk_test_support::async_wait::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -68,16 +68,11 @@ async fn long_text_is_truncated() {
 async fn http_handler_reads_configuration_and_logs() {
     let ip = Ipv4Addr::new(127, 83, 44, 1);
     let (container, log) = start(ContainerConfig { ip, ..config("config-logger", &[]) }).await;
-    let connect = async {
-        loop {
-            match TcpStream::connect((ip, 8080)).await {
-                Ok(stream) => break stream,
-                Err(_) => assert_eq!(container.outcome(), None, "{:?}", container.detail()),
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let mut stream = tokio::time::timeout(Duration::from_secs(120), connect).await.expect("the server listens");
+    let mut stream = until("the server listens", async || {
+        assert_eq!(container.outcome(), None, "{:?}", container.detail());
+        TcpStream::connect((ip, 8080)).await.ok()
+    })
+    .await;
 
     let mut response = String::new();
     stream.write_all(b"GET /hello HTTP/1.0\r\n\r\n").await.expect("sent");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use husk_core::cpu::{CpuShare, Usage};
 use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Log, Metering};
+use husk_test_support::async_wait::{until, until_true};
 
 use crate::it::support::{image, module};
 
@@ -30,14 +31,21 @@ async fn start(engine: &Engine, config: ContainerConfig) -> Container {
 /// Waits until the containers have together consumed `used` more CPU time, and returns each one's part.
 async fn wait_for_cpu_time<const N: usize>(containers: [&Container; N], used: Duration) -> [Duration; N] {
     let before = containers.map(|container| container.cpu().cpu);
-    loop {
+    until("the CPU time is consumed", async || {
         let mut before = before.into_iter();
         let since = containers.map(|container| container.cpu().cpu - before.next().expect("as many"));
-        if since.iter().sum::<Duration>() >= used {
-            return since;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+        (since.iter().sum::<Duration>() >= used).then_some(since)
+    })
+    .await
+}
+
+/// Waits for a throttled period. On a busy machine, a guest may get less than its limit in many periods.
+async fn wait_for_throttling(usage: impl Fn() -> Usage) {
+    until_true("the limit throttles the guest", async || {
+        let Usage { quota, .. } = usage();
+        quota.throttled_periods > 0 && quota.throttled > Duration::ZERO
+    })
+    .await;
 }
 
 fn ms(millis: u64) -> Duration {
@@ -66,8 +74,8 @@ async fn container_at_limit_is_throttled() {
     wait_for_cpu_time([&limited], ms(200)).await;
     // Each period allows 10 ms. An overrun of one slice is deducted from the next period.
     let Usage { quota, .. } = limited.cpu();
-    assert!(quota.periods >= 18 && quota.throttled_periods > 0, "{quota:?}");
-    assert!(quota.throttled > Duration::ZERO);
+    assert!(quota.periods >= 18, "{quota:?}");
+    wait_for_throttling(|| limited.cpu()).await;
     assert_eq!(other.cpu().quota, Default::default());
     // Throttling does not terminate the container, and it can still be killed.
     assert_eq!(limited.outcome(), None);
@@ -85,15 +93,9 @@ async fn epoch_metering_shares_throttles_and_kills() {
     let limited = start(&engine, config(LOOP, 100, Some(100)).await).await;
     let free = start(&engine, config(LOOP, 100, None).await).await;
     wait_for_cpu_time([&limited], ms(100)).await;
-    // On a busy machine, the guest may get less than its limit in many periods.
-    for _ in 0..500 {
-        if limited.cpu().quota.throttled_periods > 0 {
-            break;
-        }
-        wait_for_cpu_time([&limited], ms(10)).await;
-    }
     let Usage { quota, .. } = limited.cpu();
-    assert!(quota.periods >= 9 && quota.throttled_periods > 0, "{quota:?}");
+    assert!(quota.periods >= 9, "{quota:?}");
+    wait_for_throttling(|| limited.cpu()).await;
     let four = start(&engine, config(LOOP, 400, None).await).await;
     limited.kill();
     assert_eq!(limited.wait().await, Outcome::Signal(9));
@@ -120,7 +122,8 @@ async fn removing_limit_takes_effect_immediately() {
     limited.change_cpu(CpuShare { request: 10, limit: Some(50) });
     wait_for_cpu_time([&limited], ms(50)).await;
     let Usage { quota, .. } = limited.cpu();
-    assert!(quota.periods >= 14 && quota.throttled_periods > 0, "{quota:?}");
+    assert!(quota.periods >= 14, "{quota:?}");
+    wait_for_throttling(|| limited.cpu()).await;
 }
 
 // spec: RES-12
@@ -138,7 +141,8 @@ async fn containers_of_a_pod_share_its_limit() {
     let [first, second] = wait_for_cpu_time(all, ms(400)).await;
     assert!(first > ms(20) && second > ms(20), "{first:?} {second:?}");
     let usage = pod.cpu();
-    assert!(usage.quota.periods >= 17 && usage.quota.throttled_periods > 0, "{usage:?}");
+    assert!(usage.quota.periods >= 17, "{usage:?}");
+    wait_for_throttling(|| pod.cpu()).await;
     assert!(usage.cpu >= first + second);
     // The pod's usage includes containers that have exited.
     containers.clear();
@@ -161,16 +165,11 @@ async fn exec_counts_against_container_limit() {
     config.cpu = CpuShare { request: 100, limit: Some(100) };
     let container = start(&engine, config).await;
     let mut exec = container.exec(&["app".into(), "compute".into()]).await.expect("started");
-    // On a busy machine, the command may not get enough CPU time to reach its quota in every period.
-    for _ in 0..50 {
-        wait_for_cpu_time([&container], ms(60)).await;
-        if container.cpu().quota.throttled_periods > 0 {
-            break;
-        }
-    }
+    wait_for_cpu_time([&container], ms(60)).await;
 
     let Usage { quota, .. } = container.cpu();
-    assert!(quota.periods >= 4 && quota.throttled_periods > 0, "{quota:?}");
+    assert!(quota.periods >= 4, "{quota:?}");
+    wait_for_throttling(|| container.cpu()).await;
     exec.kill();
     assert_eq!(exec.wait().await.outcome, Outcome::Signal(9));
 }

@@ -4,6 +4,7 @@ use husk_core::io::{Outcome, Trap};
 use husk_engine::{
     Container, ContainerConfig, Hardware, Log, OutputWiring, Peripheral, PeripheralKind, Sample, StartError,
 };
+use husk_test_support::async_wait::{until, until_true};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::it::fakes::{Fan, Flash, Line, Sensor, adc, missing, serial};
@@ -43,12 +44,7 @@ pub(crate) async fn assert_fails(devices: &[Peripheral], args: &[&str], expected
 
 /// Waits for a condition that another thread makes true.
 pub(crate) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(60), wait).await.unwrap_or_else(|_| panic!("never: {what}"));
+    until_true(what, async || condition()).await;
 }
 
 // spec: RES-14
@@ -351,13 +347,9 @@ async fn hung_open_times_out_and_is_released() {
     assert_eq!(expect_start_error(started.expect("start returns")).message, "device pwm.husk.dev/fan: open timed out");
     drop(free);
     // The release is asynchronous.
-    for _ in 0..1000 {
-        if let Ok(container) = engine.start(config(KINDS[0], &devices, &["names"]), Log::default()).await {
-            return assert_eq!(container.wait().await, Outcome::Code(0));
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-    panic!("the failed container's claim was never released");
+    let start = async || engine.start(config(KINDS[0], &devices, &["names"]), Log::default()).await.ok();
+    let container = until("the failed container's claim is released", start).await;
+    assert_eq!(container.wait().await, Outcome::Code(0));
 }
 
 // spec: RES-14

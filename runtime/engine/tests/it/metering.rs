@@ -1,13 +1,13 @@
 //! Both fuel counters stop every guest, and code without metering never runs.
 
 use std::fs;
-use std::time::Duration;
 
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{
     Container, ContainerConfig, Engine, EngineConfig, FuelCounter, Image, ImageConfig, Log, Metering, PrecompiledCode,
     Target, cross_compile, cross_compile_with_husk_fuel,
 };
+use husk_test_support::async_wait::until_true;
 use sha2::{Digest as _, Sha256};
 
 use crate::it::support::{File, file};
@@ -81,9 +81,7 @@ async fn budgets_and_kill_stop_every_endless_guest() {
             assert!(limited.fuel().abs_diff(BUDGET) < BUDGET / 10, "{name}, {counter:?}: {}", limited.fuel());
 
             let unlimited = start(&engine, image, None).await;
-            for _ in (0..6000).take_while(|_| unlimited.fuel() < BUDGET) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+            until_true("the guest exceeds the budget", async || unlimited.fuel() >= BUDGET).await;
             unlimited.kill();
             assert_eq!(unlimited.wait().await, Outcome::Signal(9), "{name}, {counter:?}");
         }

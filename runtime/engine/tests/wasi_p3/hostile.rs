@@ -1,10 +1,9 @@
 //! Guests that try to escape their limits or to survive SIGKILL.
 
-use std::time::Duration;
-
 use husk_core::cpu::CpuShare;
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Log, Metering};
+use husk_test_support::async_wait::until_true;
 
 use crate::wasi_p3::support::{command, component, engine_config, output, start, started, tool};
 
@@ -46,14 +45,11 @@ fn attack(name: &str) -> ContainerConfig {
 
 /// Waits until the CPU limit has throttled a container.
 async fn wait_for_throttling(container: &Container) {
-    for _ in 0..6000 {
-        if container.cpu().quota.throttled_periods > 0 {
-            return;
-        }
+    until_true("the container is throttled", async || {
         assert_eq!(container.outcome(), None, "{:?}", container.detail());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("the container was never throttled");
+        container.cpu().quota.throttled_periods > 0
+    })
+    .await;
 }
 
 #[tokio::test]

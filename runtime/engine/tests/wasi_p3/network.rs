@@ -1,10 +1,10 @@
 //! Sockets, outgoing HTTP requests and the HTTP handler.
 
 use std::net::Ipv4Addr;
-use std::time::Duration;
 
 use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig};
+use husk_test_support::async_wait::until_true;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -93,14 +93,12 @@ async fn container_without_network_is_denied() {
 /// Starts the HTTP handler and waits until it listens.
 async fn server(ip: Ipv4Addr) -> Container {
     let (container, _) = start(ContainerConfig { ip, ..ContainerConfig::new(guest("p3-http")) }).await;
-    for _ in 0..6000 {
-        if TcpStream::connect((ip, 8080)).await.is_ok() {
-            return container;
-        }
+    until_true("the server listens", async || {
         assert_eq!(container.outcome(), None, "{:?}", container.detail());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("the server does not listen");
+        TcpStream::connect((ip, 8080)).await.is_ok()
+    })
+    .await;
+    container
 }
 
 async fn post(ip: Ipv4Addr, path: &str, body: &str) -> String {
@@ -135,9 +133,7 @@ async fn failed_request_does_not_end_the_server() {
 async fn kill_ends_a_spinning_handler() {
     let server = server(pod(12)).await;
     let request = tokio::spawn(post(pod(12), "/spin", ""));
-    while lines(&server).is_empty() && !request.is_finished() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until_true("the handler starts", async || !lines(&server).is_empty() || request.is_finished()).await;
     server.kill();
     assert_eq!((server.wait().await, server.memory().used), (Outcome::Signal(9), 0));
     assert_eq!(lines(&server)[0], "spinning");

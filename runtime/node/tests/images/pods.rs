@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use husk_images::{ImageStore, ImagesConfig, Registries, RegistryConfig};
 use husk_node::NodeUpdate;
+use husk_test_support::async_wait::until_true;
 
 use crate::images::layout::{Layer, Layout};
 use crate::images::support::{self, Observed, TestNode, exits, module};
@@ -203,7 +204,10 @@ async fn gc_keeps_images_that_pods_need() {
     Observed::new(notices, running).until(Observed::is_running).await;
     import(&test_node, "used:1", 2);
     import(&test_node, "unused:1", 1);
-    support::until(|| !names(&test_node.store()).contains(&"docker.io/library/unused:1".into())).await;
+    until_true("the unused image is removed", async || {
+        !names(&test_node.store()).contains(&"docker.io/library/unused:1".into())
+    })
+    .await;
     assert_eq!(names(&test_node.store()), ["docker.io/library/forever:latest", "docker.io/library/used:1"]);
     let refused = test_node.store().remove("forever").expect_err("in use");
     assert!(refused.to_string().contains("in use"), "{refused}");
@@ -256,11 +260,11 @@ async fn image_of_pending_pod_cannot_be_removed() {
     import(&test_node, "late:1", 1);
     let node = test_node.start_kubelet(ImagesConfig::default());
     let pod = test_node.apply_with_init(&node, "missing:1", "late:1");
-    support::until(|| test_node.store().list().is_ok_and(|images| images[0].in_use)).await;
+    until_true("the image is in use", async || test_node.store().list().is_ok_and(|images| images[0].in_use)).await;
     assert!(test_node.store().remove("late:1").is_err());
     assert_eq!(test_node.store().prune().expect("collected").removed, []);
     node.delete(&pod.uid, Some(0));
-    support::until(|| test_node.store().list().is_ok_and(|images| !images[0].in_use)).await;
+    until_true("the image is released", async || test_node.store().list().is_ok_and(|images| !images[0].in_use)).await;
     assert_eq!(test_node.store().prune().expect("collected").removed.len(), 1);
     node.shutdown().await.expect("clean shutdown");
 }

@@ -216,13 +216,3 @@ impl Observed {
         self.events.iter().filter(|(known, _)| known == reason).map(|(_, message)| message.as_str()).collect()
     }
 }
-
-/// Polls until a condition holds for which there is no notification.
-pub(crate) async fn until(is_done: impl Fn() -> bool) {
-    let wait = async {
-        while !is_done() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, wait).await.expect("in time");
-}

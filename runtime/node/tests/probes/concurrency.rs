@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::probes::node::Node;
+use crate::probes::node::{EVERY_SECOND, Node};
 
 /// A probe count above the concurrency limit.
 const MANY: usize = 100;
@@ -27,7 +27,7 @@ async fn hanging_probes_block_no_others_and_end_with_container() {
     while connections.len() < MANY {
         connections.push(black_hole.accept().await.expect("a probe").0);
     }
-    let probe = format!("{{periodSeconds: 1, tcpSocket: {{host: 127.0.0.1, port: {}}}}}", port(&healthy));
+    let probe = format!("{{{EVERY_SECOND}, tcpSocket: {{host: 127.0.0.1, port: {}}}}}", port(&healthy));
     let served = node.apply("served", &[("app", format!("readinessProbe: {probe}, livenessProbe: {probe}"))]);
     tokio::spawn(async move { while healthy.accept().await.is_ok() {} });
     node.wait_until_ready(&served, "app").await;

@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use husk_test_support::async_wait::until_true;
+use husk_test_support::ports;
+use husk_test_support::probe_servers::{HealthService, Protocol, Server};
 use tokio::runtime::Handle;
 
 use crate::probes::node::Node;
-use crate::probes::servers::{HealthService, Protocol, Server};
 
 /// Process resources that grow if something leaks.
 #[derive(Clone, Copy, Debug)]
@@ -59,11 +61,11 @@ async fn probe_and_count() {
         secure.get("/200", ", scheme: HTTPS"),
         plain.get("/200", ", scheme: HTTPS"),
         format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", plain.address.port()),
-        format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", crate::probes::tcp::closed_port().await.port()),
-        "httpGet: {host: localhost, port: 1}".into(),
-        "grpc: {port: 50061}".into(),
-        "grpc: {port: 50061, service: missing}".into(),
-        "grpc: {port: 50062}".into(),
+        format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", ports::reserve()),
+        format!("httpGet: {{host: localhost, port: {}}}", ports::reserve()),
+        "grpc: {port: 15061}".into(),
+        "grpc: {port: 15061, service: missing}".into(),
+        "grpc: {port: 15062}".into(),
         "exec: {command: [sleeper]}".into(),
         "exec: {command: [sleeper, again]}".into(),
     ];
@@ -75,20 +77,20 @@ async fn probe_and_count() {
     let containers: Vec<_> = names.iter().map(|name| &**name).zip(actions.iter().map(probed)).collect();
     let pod = node.apply("probed", &containers);
     let (_server, _) =
-        HealthService::start(SocketAddr::from((node.wait_for_address(&pod).await, 50_061)), Protocol::Http2).await;
-    wait_for_rounds(&mut node, &plain, 3).await;
+        HealthService::start(SocketAddr::from((node.wait_for_address(&pod).await, 15_061)), Protocol::Http2).await;
+    wait_for_rounds(&mut node, &plain, 3, || ()).await;
     // Take the peak usage during steady operation as the baseline.
     let mut before = ResourceCounts::now();
-    for _ in 0..20 {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    wait_for_rounds(&mut node, &plain, 1, || {
         let now = ResourceCounts::now();
         before = ResourceCounts {
             files: before.files.max(now.files),
             tasks: before.tasks.max(now.tasks),
             threads: before.threads.max(now.threads),
         };
-    }
-    wait_for_rounds(&mut node, &plain, 10).await;
+    })
+    .await;
+    wait_for_rounds(&mut node, &plain, 10, || ()).await;
     // Usage returns to the baseline at some point unless there is a leak.
     let quiet = async {
         while !ResourceCounts::now().fits_in(before) {
@@ -100,12 +102,14 @@ async fn probe_and_count() {
     node.shutdown().await;
 }
 
-/// Waits for `more` further rounds of probes.
-async fn wait_for_rounds(node: &mut Node, server: &Server, more: usize) {
+/// Waits for `more` further rounds of probes, and calls `sample` at each poll.
+async fn wait_for_rounds(node: &mut Node, server: &Server, more: usize, mut sample: impl FnMut()) {
     let probe_count = |server: &Server| server.seen().iter().filter(|request| request.path == "/500").count();
     let wanted = probe_count(server) + 2 * more;
-    while probe_count(server) < wanted {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    until_true("further probes", async || {
         node.drain();
-    }
+        sample();
+        probe_count(server) >= wanted
+    })
+    .await;
 }

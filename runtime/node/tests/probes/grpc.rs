@@ -2,21 +2,22 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use husk_test_support::probe_servers::{HealthService, Protocol, Server};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tonic_health::ServingStatus;
 
 use crate::probes::node::Node;
-use crate::probes::servers::{HealthService, Protocol};
 
-const HEALTHY: u16 = 50_051;
-const TLS: u16 = 50_052;
-const HTTP1: u16 = 50_053;
-const SILENT: u16 = 50_054;
-const SLOW: u16 = 50_055;
-const CLOSED: u16 = 50_056;
-const NO_ALPN: u16 = 50_057;
-const LATE: u16 = 50_058;
+// Below the ephemeral range, in which another test may listen on all addresses.
+const HEALTHY: u16 = 15_051;
+const TLS: u16 = 15_052;
+const HTTP1: u16 = 15_053;
+const SILENT: u16 = 15_054;
+const SLOW: u16 = 15_055;
+const CLOSED: u16 = 15_056;
+const NO_ALPN: u16 = 15_057;
+const LATE: u16 = 15_058;
 
 fn probe(action: &str) -> String {
     format!("readinessProbe: {{periodSeconds: 1, grpc: {{{action}}}}}")
@@ -89,7 +90,7 @@ async fn non_grpc_server_fails_the_probe() {
     answers(SILENT, b"").await;
     // An empty SETTINGS frame and nothing else.
     answers(SLOW, &[0, 0, 0, 4, 0, 0, 0, 0, 0]).await;
-    let other = crate::probes::servers::Server::start_at((ip, HEALTHY).into(), Protocol::Http2).await;
+    let other = Server::start_at((ip, HEALTHY).into(), Protocol::Http2).await;
     let cant_connect = |port: u16| {
         let at = SocketAddr::from((ip, port));
         format!(

@@ -1,13 +1,14 @@
 //! Tests for HTTP probes and hooks: protocol versions, TLS, redirects, and named hosts and ports.
 
+use husk_test_support::ports;
+use husk_test_support::probe_servers::{Protocol, Server};
 use hyper::Version;
 
-use crate::probes::node::Node;
-use crate::probes::servers::{Protocol, Server};
+use crate::probes::node::{EVERY_SECOND, Node};
 
 /// Returns a readiness probe with a period of one second.
 fn probe(action: &str) -> String {
-    format!("readinessProbe: {{periodSeconds: 1, {action}}}")
+    format!("readinessProbe: {{{EVERY_SECOND}, {action}}}")
 }
 
 const HTTP2: &str = ", protocol: HTTP2";
@@ -113,7 +114,7 @@ async fn redirects_are_followed_only_on_the_same_host() {
     let there = format!("/to/307/https://{}/200", secure.address);
     let ill = format!("/to/308/https://{}/500", secure.address);
     let by_name = format!("/to/301/http://localhost:{}/200", plain.address.port());
-    let nowhere = format!("/to/301/http://{}/200", crate::probes::tcp::closed_port().await);
+    let nowhere = format!("/to/301/http://{}/200", ports::reserve_address());
     let containers = [
         ("there", probe(&plain.get(&there, ""))),
         ("ill", probe(&plain.get(&ill, ""))),

@@ -1,7 +1,8 @@
 //! Tests for the Prometheus metrics of pods and their probes.
 
-use crate::probes::node::Node;
-use crate::probes::servers::{Protocol, Server};
+use husk_test_support::probe_servers::{Protocol, Server};
+
+use crate::probes::node::{EVERY_SECOND, Node};
 
 /// Returns the value of a series in the text exposition format.
 fn value(text: &str, series: &str) -> Option<f64> {
@@ -27,7 +28,7 @@ async fn until(node: &Node, series: &str, least: f64) -> f64 {
 async fn metrics_use_the_kubelet_names() {
     let server = Server::start(Protocol::Http1).await;
     let mut node = Node::start();
-    let probe = |kind: &str, path: &str| format!("{kind}: {{periodSeconds: 1, {}}}", server.get(path, ""));
+    let probe = |kind: &str, path: &str| format!("{kind}: {{{EVERY_SECOND}, {}}}", server.get(path, ""));
     let containers = [
         ("well", format!("{}, {}", probe("readinessProbe", "/200"), probe("startupProbe", "/200"))),
         ("ill", probe("readinessProbe", "/500")),

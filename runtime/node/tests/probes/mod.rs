@@ -6,5 +6,4 @@ mod grpc;
 mod http;
 mod metrics;
 mod node;
-mod servers;
 mod tcp;

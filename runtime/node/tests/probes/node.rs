@@ -23,6 +23,9 @@ const GUEST: &str = r#"(module
 /// Timeout after which a test is considered stuck.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Fields of a probe that must not time out. A busy machine can exceed the default timeout of one second.
+pub(crate) const EVERY_SECOND: &str = "periodSeconds: 1, timeoutSeconds: 100";
+
 /// An agent with its own temporary directory.
 pub(crate) struct Node {
     node: Kubelet,

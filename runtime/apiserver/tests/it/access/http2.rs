@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use husk_apiserver::{Credentials, Listener, TokenFile, serve_connections};
+use husk_test_support::async_wait::{until, within};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper::{Request, Response};
@@ -17,7 +18,6 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring};
 
 use super::DEFAULT;
 use crate::it::server::Server;
-use crate::it::until::{until, within};
 
 const WATCH: &str = "/api/v1/namespaces/default/configmaps?watch=1";
 

@@ -10,12 +10,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use husk_apiserver::{Authority, Listener, serve_connections};
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::it::client::{Client, Reply};
 use crate::it::server::Server;
-use crate::it::until::until;
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 const DEFAULT: &str = "/api/v1/namespaces/default";

@@ -1,13 +1,13 @@
 //! The `proxy` subresource. The pod's port is a loopback server that each test starts.
 
 use husk_apiserver::PODS;
+use husk_test_support::async_wait::{until, within};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{DEFAULT, Secured};
 use crate::it::server::shell_pod;
-use crate::it::until::{until, within};
 
 /// The address in the status of the pod `web`.
 const POD_IP: &str = "127.40.0.1";

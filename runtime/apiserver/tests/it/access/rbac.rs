@@ -3,12 +3,12 @@
 use husk_apiserver::RESOURCES;
 use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use super::{DEFAULT, RBAC, Secured, binding, role, words};
 use crate::it::client::{APPLY, Client, MERGE};
 use crate::it::server::pod;
-use crate::it::until::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubectl_manages_and_obeys_roles() {

@@ -3,12 +3,12 @@
 use husk_apiserver::{Authority, TokenClaims};
 use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use super::{DEFAULT, Secured, words};
 use crate::it::client::{MERGE, Reply};
 use crate::it::server::pod;
-use crate::it::until::until;
 
 impl Secured {
     async fn request_token(&self, spec: Value) -> Reply {

@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
+use husk_test_support::async_wait::within;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
@@ -12,7 +13,6 @@ use tokio::task::JoinSet;
 
 use super::{accept, echo_server, listen, pattern, refusing_port, server_with_pod};
 use crate::it::server::Server;
-use crate::it::until::within;
 
 /// Values of `KUBECTL_PORT_FORWARD_WEBSOCKETS`, which selects the tunnel or plain SPDY.
 const TRANSPORTS: [&str; 2] = ["true", "false"];

@@ -5,11 +5,11 @@ mod python;
 mod requests;
 mod spdy;
 
+use husk_test_support::async_wait::{until, within};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::it::server::{Server, shell_pod};
-use crate::it::until::{until, within};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 

@@ -1,11 +1,11 @@
 //! Port forwarding with the Kubernetes client for Python.
 
 use husk_prerequisites::python_client;
+use husk_test_support::async_wait::within;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
 use super::{echo_server, listen, pattern, refusing_port, server_with_pod};
-use crate::it::until::within;
 
 const SIZE: usize = 4 << 20;
 

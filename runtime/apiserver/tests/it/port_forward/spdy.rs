@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use http_body_util::Full;
 use husk_spdy::{Decoder, Encoder, Frame, ResetStatus, StreamId};
+use husk_test_support::async_wait::{until, within};
 use hyper::Request;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -10,7 +11,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{PODS, accept, create_pod, listen, server_with_pod};
 use crate::it::server::Server;
-use crate::it::until::{until, within};
 
 struct Session {
     connection: TokioIo<Upgraded>,

@@ -1,12 +1,12 @@
 //! Disruption budgets that depend on the scale of their pods' controllers.
 
 use husk_apiserver::PODS;
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use super::{collection, create, web, yaml};
 use crate::it::client::{Client, MERGE};
 use crate::it::server::Server;
-use crate::it::until::until;
 
 fn owned_by(owner: &Value) -> Value {
     let (name, uid) = (&owner["metadata"]["name"], &owner["metadata"]["uid"]);

@@ -1,11 +1,11 @@
 //! The finalizers that the propagation policy of a deletion adds and removes.
 
+use husk_test_support::async_wait::until;
 use serde_json::{Value, json};
 
 use super::{KINDS, collection, create, web, workload, yaml};
 use crate::it::client::{Client, MERGE, Reply};
 use crate::it::server::{Server, pod};
-use crate::it::until::until;
 
 async fn delete_with(client: &Client, path: &str, options: &str) -> Reply {
     client.send("DELETE", path, &[("content-type", "application/json")], yaml(options).to_string()).await

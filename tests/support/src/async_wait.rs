@@ -1,13 +1,13 @@
-//! Waiting with a timeout, so that a test fails instead of hanging.
+//! The counterpart of [`wait`](crate::wait) for tests that run on tokio. It follows the runtime's clock.
 
 use std::time::Duration;
 
 /// Timeout for every wait. It is far longer than any step takes on the slowest machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+pub const TIMEOUT: Duration = Duration::from_secs(240);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Polls until the closure returns a value.
-pub(crate) async fn until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+pub async fn until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let answered = async {
         loop {
             if let Some(answer) = poll().await {
@@ -19,8 +19,13 @@ pub(crate) async fn until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T
     within(what, answered).await
 }
 
+/// Like [`until`], for a condition without a value.
+pub async fn until_true(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    until(what, async || condition().await.then_some(())).await;
+}
+
 /// Awaits a future and panics on timeout.
-pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     let happened = tokio::time::timeout(TIMEOUT, future).await;
     happened.unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?}: {what}"))
 }

@@ -1,4 +1,4 @@
-//! Reads the script corpus and runs its scripts under the reference shells.
+//! Reads the toolbox's script corpus and runs its scripts under the reference shells.
 //!
 //! A corpus file holds several scripts, each after a line `### NAME`. The reference for a `.sh` file is the busybox
 //! shell, and for a `.bash` file it is bash. Both find only busybox's commands in `PATH`. A script starts in an empty
@@ -13,34 +13,35 @@ use std::time::Duration;
 use husk_prerequisites::{BASH, BUSYBOX, find_program};
 use tempfile::TempDir;
 
+use crate::wait::Wait;
+
 /// The environment of every script, apart from `PATH`.
-pub(crate) const ENVIRONMENT: [(&str, &str); 2] = [("HOSTNAME", "store-2"), ("HOME", "/root")];
+pub const ENVIRONMENT: [(&str, &str); 2] = [("HOSTNAME", "store-2"), ("HOME", "/root")];
 
 /// Interval at which a running script is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Number of polls after which a script is considered stuck.
-const MAX_POLLS: u32 = 30_000;
 
 /// A script of the corpus.
-pub(crate) struct Script {
+pub struct Script {
     /// `FILE/NAME`.
-    pub(crate) name: String,
+    pub name: String,
     /// `sh` or `bash`.
-    pub(crate) shell: &'static str,
-    pub(crate) text: String,
+    pub shell: &'static str,
+    /// The source of the script.
+    pub text: String,
 }
 
 /// The result of a script.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     /// The standard output, with bytes other than printable ASCII escaped.
-    pub(crate) stdout: String,
+    pub stdout: String,
     /// The exit code, or `None` if the script was stuck.
-    pub(crate) code: Option<i32>,
+    pub code: Option<i32>,
 }
 
 /// Returns the scripts in a directory. If the variable `CORPUS` is set, returns only those whose name contains it.
-pub(crate) fn scripts(corpus: &Path) -> Vec<Script> {
+pub fn scripts(corpus: &Path) -> Vec<Script> {
     let entries = fs::read_dir(corpus).expect("the corpus is a directory");
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("the corpus is readable").path()).collect();
     files.sort();
@@ -66,11 +67,11 @@ pub(crate) fn scripts(corpus: &Path) -> Vec<Script> {
 }
 
 /// A directory with symlinks to bash and to all of busybox's commands.
-pub(crate) struct Reference(TempDir);
+pub struct Reference(TempDir);
 
 impl Reference {
     /// Creates the symlinks, or reports the current test as skipped.
-    pub(crate) fn find() -> Option<Reference> {
+    pub fn find() -> Option<Reference> {
         let busybox = BUSYBOX.check_some(find_program("busybox"))?;
         let bash = BASH.check_some(find_program("bash"))?;
         let bin = tempfile::tempdir().expect("a temporary directory");
@@ -83,7 +84,7 @@ impl Reference {
     }
 
     /// Runs a script under its reference shell.
-    pub(crate) fn run(&self, script: &Script) -> Outcome {
+    pub fn run(&self, script: &Script) -> Outcome {
         let mut command = Command::new(self.0.path().join(script.shell));
         command.arg0(script.shell).env_clear().env("PATH", self.0.path());
         let (outcome, stderr) = run(&mut command, script);
@@ -93,7 +94,7 @@ impl Reference {
 }
 
 /// Runs a script with a shell's command line, and returns its outcome and its standard error.
-pub(crate) fn run(shell: &mut Command, script: &Script) -> (Outcome, String) {
+pub fn run(shell: &mut Command, script: &Script) -> (Outcome, String) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let [work, stdout, stderr] = ["work", "stdout", "stderr"].map(|name| dir.path().join(name));
     fs::create_dir(&work).expect("a working directory");
@@ -102,10 +103,7 @@ pub(crate) fn run(shell: &mut Command, script: &Script) -> (Outcome, String) {
     shell.args(["-c", &script.text]).current_dir(&work).envs(ENVIRONMENT).process_group(0);
     let shell = shell.stdin(Stdio::null()).stdout(output(&stdout)).stderr(output(&stderr));
     let mut child = shell.spawn().expect("the shell starts");
-    let status = (0..MAX_POLLS).find_map(|_| {
-        std::thread::sleep(POLL_INTERVAL);
-        child.try_wait().expect("the shell is a child")
-    });
+    let status = Wait::DEFAULT.interval(POLL_INTERVAL).try_until(|| child.try_wait().expect("the shell is a child"));
     if status.is_none() {
         child.kill().and_then(|()| child.wait()).expect("the shell can be killed");
     }
@@ -116,7 +114,7 @@ pub(crate) fn run(shell: &mut Command, script: &Script) -> (Outcome, String) {
 }
 
 /// Describes a difference from the reference. Returns an empty string if there is none.
-pub(crate) fn difference(script: &Script, expected: &Outcome, actual: &Outcome, stderr: &str) -> String {
+pub fn difference(script: &Script, expected: &Outcome, actual: &Outcome, stderr: &str) -> String {
     if expected == actual {
         return String::new();
     }

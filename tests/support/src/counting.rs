@@ -9,10 +9,8 @@ thread_local! {
     static LIVE_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
-struct Counting;
-
-#[global_allocator]
-static COUNTING: Counting = Counting;
+/// The system allocator with counters. A binary must declare it as its `#[global_allocator]`.
+pub struct Counting;
 
 fn count(allocations: u64, bytes: i64) {
     ALLOCATIONS.set(ALLOCATIONS.get() + allocations);
@@ -46,20 +44,30 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 /// Runs a closure and returns the number of allocations it made, and its result.
-pub(crate) fn allocations<T>(run: impl FnOnce() -> T) -> (u64, T) {
+pub fn allocations<T>(run: impl FnOnce() -> T) -> (u64, T) {
+    assert_installed();
+
     let before = ALLOCATIONS.get();
     let result = run();
     (ALLOCATIONS.get() - before, result)
 }
 
-#[allow(dead_code, reason = "each target uses only part of this module")]
 /// Returns the number of bytes currently allocated.
-pub(crate) fn live_bytes() -> i64 {
+pub fn live_bytes() -> i64 {
+    assert_installed();
     LIVE_BYTES.get()
 }
 
-#[allow(dead_code, reason = "each target uses only part of this module")]
 /// Returns the number of bytes allocated so far, including those that have been freed.
-pub(crate) fn total_bytes() -> i64 {
+pub fn total_bytes() -> i64 {
+    assert_installed();
     TOTAL_BYTES.get()
+}
+
+/// Panics under another allocator, where every count would be zero and within every limit.
+fn assert_installed() {
+    if ALLOCATIONS.get() == 0 {
+        drop(std::hint::black_box(Box::new(0)));
+    }
+    assert_ne!(ALLOCATIONS.get(), 0, "allocations are not counted; declare `Counting` as the `#[global_allocator]`");
 }
