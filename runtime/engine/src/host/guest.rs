@@ -1,7 +1,10 @@
 //! Per-instance state: the data of its wasmtime store, and the part of it that each interface can reach.
 
+use std::any::Any;
 use std::sync::Arc;
 
+pub(crate) use husk_wasi::internal::Guest;
+use husk_wasi::internal::Host;
 use tokio::sync::watch;
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::sockets::WasiSocketsCtxView;
@@ -27,10 +30,8 @@ use crate::limits::timers::Timers;
 /// The functions with which [`Buffers`] recognises the entries of a [`Guest`]'s resource table.
 pub(crate) const ENTRY_KINDS: EntryKinds = EntryKinds { socket_use, http_bytes: http::held_bytes };
 
-/// The store data of one instance.
-pub(crate) struct Guest {
-    /// WASI context. The preview 1 context wraps the preview 2 one, so it serves both modules and components.
-    pub(crate) wasi: WasiP1Ctx,
+/// The engine's part of a [`Guest`].
+pub(crate) struct State {
     /// Charge for the instance's linear memories and tables.
     pub(crate) meter: MemoryLimiter,
     /// Charges for host buffers, on the same memory account.
@@ -71,22 +72,49 @@ pub(crate) struct Portable {
     pub(crate) dialer: Dialer,
 }
 
+impl Host for State {
+    #[cfg(feature = "network")]
+    fn http<'a>(
+        &'a mut self,
+        table: &'a mut wasmtime::component::ResourceTable,
+    ) -> wasmtime_wasi_http::WasiHttpCtxView<'a> {
+        self.http.view(table)
+    }
+}
+
+/// Access to the [`State`] of a [`Guest`], whose crate does not know that type.
+pub(crate) trait StateView {
+    fn state(&self) -> &State;
+
+    fn parts(&mut self) -> (&mut WasiP1Ctx, &mut State);
+
+    fn state_mut(&mut self) -> &mut State {
+        self.parts().1
+    }
+}
+
+impl StateView for Guest {
+    fn state(&self) -> &State {
+        <dyn Any>::downcast_ref(&*self.host).expect("only `State` implements `Host`")
+    }
+
+    fn parts(&mut self) -> (&mut WasiP1Ctx, &mut State) {
+        (&mut self.wasi, <dyn Any>::downcast_mut(&mut *self.host).expect("only `State` implements `Host`"))
+    }
+}
+
 impl MailboxView for Guest {
     fn mailbox(&self) -> (Option<&Mailbox>, &Arc<Pending>) {
-        (self.portable.as_ref().and_then(|portable| portable.mailbox.as_ref()), &self.signals)
+        let state = self.state();
+        (state.portable.as_ref().and_then(|portable| portable.mailbox.as_ref()), &state.signals)
     }
 }
 
 impl DialerView for Guest {
     fn dialer(&mut self) -> wasmtime::Result<&mut Dialer> {
-        let portable = self.portable.as_mut().ok_or_else(|| wasmtime::Error::msg("the instance has no sockets"))?;
+        let portable =
+            self.state_mut().portable.as_mut().ok_or_else(|| wasmtime::Error::msg("the instance has no sockets"))?;
         Ok(&mut portable.dialer)
-    }
-}
-
-impl WasiView for Guest {
-    fn ctx(&mut self) -> WasiCtxView<'_> {
-        self.wasi.ctx()
     }
 }
 
@@ -98,62 +126,61 @@ impl WasiState for Guest {
 
 impl ClocksView for Guest {
     fn wasi_and_timers(&mut self) -> (&mut WasiP1Ctx, &Timers) {
-        (&mut self.wasi, &self.timers)
+        let (wasi, state) = self.parts();
+        (wasi, &state.timers)
     }
 }
 
 impl FsView for Guest {
     fn fs(&mut self) -> FsState<'_> {
+        let (wasi, state) = self.parts();
         FsState {
-            wasi: &mut self.wasi,
-            files: &mut self.files,
-            quotas: &mut self.quotas,
-            buffers: &mut self.buffers,
-            devices: &self.devices,
-            threads: &self.threads,
+            wasi,
+            files: &mut state.files,
+            quotas: &mut state.quotas,
+            buffers: &mut state.buffers,
+            devices: &state.devices,
+            threads: &state.threads,
             #[cfg(feature = "wasi-p3")]
-            p3: &mut self.p3,
+            p3: &mut state.p3,
         }
     }
 }
 
 impl LifecycleView for Guest {
     fn lifecycle(&mut self) -> Lifecycle<'_> {
-        Lifecycle { table: self.wasi.ctx().table, signals: &self.signals, ready: &self.ready }
+        let (wasi, state) = self.parts();
+        Lifecycle { table: wasi.ctx().table, signals: &state.signals, ready: &state.ready }
     }
 }
 
 impl PeripheralsView for Guest {
     fn peripherals(&mut self) -> Peripherals<'_> {
-        Peripherals { table: self.wasi.ctx().table, devices: &self.devices }
+        let (wasi, state) = self.parts();
+        Peripherals { table: wasi.ctx().table, devices: &state.devices }
     }
 }
 
 impl SocketsView for Guest {
     fn socket_state(&mut self) -> Sockets<'_> {
-        let WasiCtxView { ctx, table } = self.wasi.ctx();
+        let (wasi, state) = self.parts();
+        let WasiCtxView { ctx, table } = wasi.ctx();
         Sockets {
             inner: WasiSocketsCtxView { ctx: ctx.sockets(), table },
-            interface: &self.interface,
-            buffers: &mut self.buffers,
-            handles: &mut self.handles,
-            threads: &self.threads,
+            interface: &state.interface,
+            buffers: &mut state.buffers,
+            handles: &mut state.handles,
+            threads: &state.threads,
             #[cfg(feature = "wasi-p3")]
-            p3: &mut self.p3,
+            p3: &mut state.p3,
         }
-    }
-}
-
-#[cfg(feature = "network")]
-impl wasmtime_wasi_http::WasiHttpView for Guest {
-    fn http(&mut self) -> wasmtime_wasi_http::WasiHttpCtxView<'_> {
-        self.http.view(self.wasi.ctx().table)
     }
 }
 
 #[cfg(feature = "wasi-p3")]
 impl super::p3::P3View for Guest {
     fn p3(&mut self) -> (&mut super::p3::State, &mut wasmtime::component::ResourceTable) {
-        (&mut self.p3, self.wasi.ctx().table)
+        let (wasi, state) = self.parts();
+        (&mut state.p3, wasi.ctx().table)
     }
 }

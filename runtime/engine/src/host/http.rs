@@ -11,14 +11,14 @@ use std::any::Any;
 use std::pin::Pin;
 
 use hyper::HeaderMap;
-use wasmtime::component::{Linker, ResourceTable};
+use wasmtime::component::ResourceTable;
 use wasmtime_wasi::runtime::poll_noop;
 use wasmtime_wasi_http::p2::bindings::http::types::Method;
 use wasmtime_wasi_http::p2::body::HostOutgoingBody;
 use wasmtime_wasi_http::p2::types::{
     HostFutureIncomingResponse, HostIncomingResponse, HostOutgoingRequest, HostOutgoingResponse,
 };
-use wasmtime_wasi_http::{FieldMap, WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
+use wasmtime_wasi_http::{FieldMap, WasiHttpCtx, WasiHttpCtxView};
 
 pub(crate) use self::client::Outbound;
 
@@ -46,11 +46,6 @@ impl State {
     pub(crate) fn view<'a>(&'a mut self, table: &'a mut ResourceTable) -> WasiHttpCtxView<'a> {
         WasiHttpCtxView { ctx: &mut self.context, hooks: &mut self.outbound, table }
     }
-}
-
-/// Adds the interfaces to the component linker.
-pub(crate) fn add_to_linker<G: WasiHttpView + 'static>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
-    wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)
 }
 
 /// Returns the host memory behind an entry of a resource table, or 0 if it does not belong to `wasi:http`.

@@ -1,20 +1,18 @@
 //! The complete list of what a guest can import. A later entry replaces wasmtime-wasi's function of the same name.
 
+use husk_wasi::internal as bindings;
 use wasmtime::component;
-use wasmtime_wasi::{I32Exit, p1, p2};
+use wasmtime_wasi::I32Exit;
 
 use super::guest::Guest;
-use super::{
-    buffers, clocks, config_store, dialer, fs, http, lifecycle, logging, mailbox, peripherals, random, sockets,
-};
+use super::{buffers, clocks, config_store, dialer, fs, lifecycle, logging, mailbox, peripherals, random, sockets};
 
 /// Creates the linker for components.
 pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<component::Linker<Guest>> {
     let mut linker = component::Linker::<Guest>::new(engine);
-    p2::add_to_linker_async(&mut linker)?;
+    bindings::add_p2(&mut linker)?;
     linker.allow_shadowing(true);
     sockets::add_to_linker(&mut linker)?;
-    http::add_to_linker(&mut linker)?;
     buffers::add_to_components(&mut linker)?;
     clocks::add_to_components(&mut linker)?;
     fs::add_to_components(&mut linker)?;
@@ -33,7 +31,7 @@ pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<co
 /// Creates the linker for core modules.
 pub(crate) fn core_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::Linker<Guest>> {
     let mut linker = wasmtime::Linker::<Guest>::new(engine);
-    p1::add_to_linker_async(&mut linker, |guest: &mut Guest| &mut guest.wasi)?;
+    bindings::add_p1(&mut linker)?;
     linker.allow_shadowing(true);
     // wasmtime-wasi's `proc_exit` rejects codes from 126 up, but exit codes must be preserved exactly.
     linker.func_wrap("wasi_snapshot_preview1", "proc_exit", |code: i32| -> wasmtime::Result<()> {
@@ -53,11 +51,8 @@ pub(crate) fn core_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtim
 /// Adds WASI 0.3 to a linker that has the imports of ordinary components.
 #[cfg(feature = "wasi-p3")]
 fn add_p3(linker: &mut component::Linker<Guest>) -> wasmtime::Result<()> {
-    wasmtime_wasi::p3::cli::add_to_linker(linker)?;
-    wasmtime_wasi::p3::clocks::add_to_linker(linker)?;
-    wasmtime_wasi::p3::random::add_to_linker(linker)?;
-    wasmtime_wasi_http::p3::add_to_linker(linker)?;
-    http::body_result::add_to_linker(linker)?;
+    bindings::add_p3(linker)?;
+    super::http::body_result::add_to_linker(linker)?;
     super::stdio::p3::add_to_linker(linker)?;
     clocks::add_to_p3(linker)?;
     fs::p3::add_to_linker(linker)?;

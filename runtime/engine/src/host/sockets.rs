@@ -50,7 +50,7 @@ impl HasData for HasSockets {
     type Data<'a> = Sockets<'a>;
 }
 
-/// Overrides wasmtime-wasi's socket interfaces.
+/// Adds the interfaces for TCP, UDP and name lookups.
 pub(crate) fn add_to_linker<G: SocketsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
     wit::tcp::add_to_linker::<G, HasSockets>(linker, G::socket_state)?;
     wit::udp::add_to_linker::<G, HasSockets>(linker, G::socket_state)?;

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use wasmtime::{CallHook, CallHookHandler, StoreContextMut};
 use wasmtime_wasi::WasiView as _;
 
-use crate::host::guest::Guest;
+use crate::host::guest::{Guest, State, StateView as _};
 use crate::host::signal;
 use crate::instance::debugging::Sampler;
 use crate::instance::outcome::{Ended, Stopped};
@@ -98,7 +98,7 @@ impl HostCallHook {
             let consumed = self.fuel_left.swap(left, Ordering::Relaxed).saturating_sub(left);
             self.fuel_consumed.fetch_add(consumed, Ordering::Relaxed);
         }
-        let Guest { handles, wasi, buffers, meter, .. } = store.data_mut();
+        let (wasi, State { handles, buffers, meter, .. }) = store.data_mut().parts();
         if handles.check(wasi.ctx().table)? {
             buffers.update_charges(wasi.ctx().table)?;
         }

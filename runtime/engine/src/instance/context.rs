@@ -12,7 +12,7 @@ use crate::host::buffers::Buffers;
 use crate::host::dialer::Dialer;
 use crate::host::fs::preopens::Layout;
 use crate::host::fs::{Files, Namespace, Streams};
-use crate::host::guest::{ENTRY_KINDS, Guest, Portable};
+use crate::host::guest::{ENTRY_KINDS, Guest, Portable, State, StateView as _};
 use crate::host::http::{self, Outbound};
 use crate::host::mailbox::Mailbox;
 use crate::host::net::{Interface, ServerConfig};
@@ -155,7 +155,9 @@ impl ExecContext {
             let dialer = Dialer::new(self.interface.clone(), self.memory.clone(), self.engine.threads().clone(), 0);
             Box::new(Portable { function: function.to_owned(), mailbox: self.mailbox.clone(), dialer })
         });
-        Ok(Guest { portable, ..self.guest(parts)? })
+        let mut guest = self.guest(parts)?;
+        guest.state_mut().portable = portable;
+        Ok(guest)
     }
 
     /// Gives the container its own root if a program could change a shared one without naming a path.
@@ -199,8 +201,7 @@ impl ExecContext {
         })?;
         let files = Files::new(self.namespace.clone(), preopens, &mut wasi, streams)
             .map_err(|error| StartError { reason: "CreateContainerError", message: format!("{error:#}") })?;
-        Ok(Guest {
-            wasi,
+        let host = Box::new(State {
             buffers,
             meter: MemoryLimiter::new(self.memory.clone()),
             handles: Lease::new(self.engine.handles.clone()),
@@ -216,7 +217,8 @@ impl ExecContext {
             portable: None,
             #[cfg(feature = "wasi-p3")]
             p3: crate::host::p3::State::new(&self.memory),
-        })
+        });
+        Ok(Guest { wasi, host })
     }
 
     /// Waits for the start signal, then runs an instance until it exits or is stopped. All its resources are released
@@ -275,7 +277,7 @@ impl ExecContext {
         stop: watch::Receiver<Option<i32>>,
     ) -> wasmtime::Result<wasmtime::Store<Guest>> {
         let mut store = wasmtime::Store::new(engine, guest);
-        store.limiter_async(|guest| &mut guest.meter);
+        store.limiter_async(|guest| &mut guest.state_mut().meter);
         let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
         let (ended, fuel_consumed) = (self.ended.subscribe(), self.fuel.clone());
         let sampler = self.profile.get().cloned().map(Sampler::new);
@@ -292,7 +294,7 @@ impl ExecContext {
         match Preemption::from_engine(store.engine()) {
             Preemption::HuskFuel => {
                 let account = FuelAccount::new(self.config.fuel_budget, self.engine.slice, self.fuel.clone());
-                store.data_mut().meter.fuel = Some(account);
+                store.data_mut().state_mut().meter.fuel = Some(account);
                 Ok(())
             }
             Preemption::WasmtimeFuel => {

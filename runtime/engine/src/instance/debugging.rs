@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use wasmtime::{CallHook, StoreContextMut, WasmBacktrace};
 
-use crate::host::guest::Guest;
+use crate::host::guest::{Guest, StateView as _};
 use crate::instance::backtrace::function_name;
 use crate::instance::container::Container;
 use crate::limits::scheduler::thread_cpu_time;
@@ -84,7 +84,7 @@ impl Sampler {
 
     fn sample_if_due(&self, store: &StoreContextMut<'_, Guest>) {
         // With wasmtime's counter, a report cannot be told from other host calls.
-        let reported = store.data().meter.fuel.as_ref().map(|account| account.reported());
+        let reported = store.data().state().meter.fuel.as_ref().map(|account| account.reported());
         if reported.is_some_and(|fuel| self.fuel.swap(fuel, Ordering::Relaxed) == fuel) {
             return;
         }

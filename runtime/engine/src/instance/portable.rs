@@ -3,7 +3,7 @@
 
 use wasmtime::{ExternType, FuncType, Module, Store, Val};
 
-use crate::host::guest::Guest;
+use crate::host::guest::{Guest, StateView as _};
 use crate::host::{dialer, mailbox};
 
 pub(crate) const START: &str = "_start";
@@ -31,7 +31,7 @@ pub(crate) fn has_command(module: &Module, name: &str) -> bool {
 
 /// Calls the instance's command, and returns its exit code.
 pub(crate) async fn run(instance: wasmtime::Instance, store: &mut Store<Guest>) -> wasmtime::Result<i32> {
-    let name = store.data().portable.as_ref().map_or(START, |portable| &portable.function).to_owned();
+    let name = store.data().state().portable.as_ref().map_or(START, |portable| &portable.function).to_owned();
     let function = instance.get_func(&mut *store, &name).ok_or_else(|| wasmtime::Error::msg("no such command"))?;
 
     let mut code = [Val::I32(0)];

@@ -3,8 +3,6 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use wasmtime::component::Linker;
-
 use crate::host::net::{HttpClient, Interface};
 use crate::limits::account::Account;
 use crate::limits::scheduler::SchedEntity;
@@ -31,10 +29,6 @@ impl State {
     pub(crate) fn new(_: Outbound) -> Self {
         Self
     }
-}
-
-pub(crate) fn add_to_linker<G: 'static>(_: &mut Linker<G>) -> wasmtime::Result<()> {
-    Ok(())
 }
 
 pub(crate) fn held_bytes(_: &mut dyn Any) -> u64 {

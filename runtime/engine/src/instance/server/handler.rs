@@ -20,7 +20,7 @@ use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 use super::connection::Shared;
 use super::export::{Exports, Handler};
 use super::pool::PooledHandler;
-use crate::host::guest::Guest;
+use crate::host::guest::{Guest, StateView as _};
 use crate::host::http::io::IdleTimeout;
 use crate::host::stdio::{Sink as _, Stdio};
 use crate::instance::context::{ExecContext, GuestParts, ServerParts};
@@ -291,8 +291,10 @@ impl Instances {
     /// Updates the footprint, which follows an increase at once and a decrease slowly.
     fn record_footprint(&self, instance: &Instance) {
         let previous = self.footprint.load(Ordering::Relaxed);
-        self.footprint
-            .store(instance.store.data().meter.charged_bytes().max(previous - previous / 16), Ordering::Relaxed);
+        self.footprint.store(
+            instance.store.data().state().meter.charged_bytes().max(previous - previous / 16),
+            Ordering::Relaxed,
+        );
     }
 
     fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Instance>> {
