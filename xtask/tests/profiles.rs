@@ -1,4 +1,4 @@
-//! The Cargo profiles of releases and boards must not inherit the shortcuts of `release`.
+//! The Cargo profiles of `cargo install`, of releases and of boards optimise every crate.
 
 use toml::{Table, Value};
 
@@ -16,13 +16,15 @@ fn setting(profiles: &Value, profile: &str, package: &str, key: &str) -> String 
 fn shipped_binaries_are_fully_optimised() {
     let manifest: Table = toml::from_str(MANIFEST).expect("valid TOML");
     let profiles = &manifest["profile"];
-    let unoptimised = profiles["release"]["package"].as_table().expect("a table");
+    assert_eq!(profiles["release"].get("package"), None, "every other profile would inherit the exceptions");
 
-    for (profile, level) in [("dist", r#""s""#), ("board", r#""z""#)] {
-        for package in unoptimised.keys().map(String::as_str).chain(["tokio"]) {
+    for (profile, level, lto) in
+        [("release", r#""s""#, r#""off""#), ("dist", r#""s""#, r#""fat""#), ("board", r#""z""#, r#""fat""#)]
+    {
+        for package in ["husk", "husk-apiserver", "tokio"] {
             assert_eq!(setting(profiles, profile, package, "opt-level"), level, "{package} in {profile}");
         }
-        for (key, value) in [("lto", r#""fat""#), ("codegen-units", "1"), ("panic", r#""abort""#), ("strip", "true")] {
+        for (key, value) in [("lto", lto), ("codegen-units", "1"), ("panic", r#""abort""#), ("strip", "true")] {
             assert_eq!(setting(profiles, profile, "husk", key), value, "{key} in {profile}");
         }
     }
@@ -33,7 +35,7 @@ fn engine_is_optimised_for_speed_except_on_boards() {
     let manifest: Table = toml::from_str(MANIFEST).expect("valid TOML");
     let profiles = &manifest["profile"];
 
-    for package in ["husk-engine", "wasmtime", "wasmtime-wasi-http", "wasmtime-wasi-io"] {
+    for package in ["husk-engine", "husk-wasi", "wasmtime", "wasmtime-wasi-http", "wasmtime-wasi-io"] {
         assert_eq!(setting(profiles, "dist", package, "opt-level"), "3", "{package}");
         assert_eq!(setting(profiles, "board", package, "opt-level"), r#""z""#, "{package}");
     }

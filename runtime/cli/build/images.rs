@@ -10,7 +10,7 @@ use std::{env, fs, io};
 
 /// Packages to embed: the images in `images`, and the guests in `examples/guests` that `examples/pods` and the
 /// documentation use. Each line has one name.
-const GUESTS: &str = include_str!("../../images/built-in.txt");
+const GUESTS: &str = include_str!("../../../images/built-in.txt");
 
 const WASM_TARGET: &str = "wasm32-wasip2";
 
@@ -34,18 +34,8 @@ const OUTER_VARIABLES: &[&str] = &[
     "RUSTFLAGS",
 ];
 
-fn main() {
-    println!("cargo::rerun-if-changed=build.rs");
-    if env::var_os("CARGO_FEATURE_BUILTIN_IMAGES").is_some()
-        && let Err(message) = embed()
-    {
-        // Cargo fails the build and prints this line alone, without the script's output or a backtrace.
-        println!("cargo::error={message}");
-    }
-}
-
 /// Copies the modules to `OUT_DIR` and writes the table that includes them.
-fn embed() -> Result<(), String> {
+pub(crate) fn embed() -> Result<(), String> {
     let out = PathBuf::from(variable("OUT_DIR")?);
     let modules = modules(&out)?;
     let mut table = String::from("[\n");
