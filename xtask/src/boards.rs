@@ -12,6 +12,7 @@ mod data;
 pub mod disk;
 mod dynamic;
 mod fat;
+mod host;
 mod husk;
 mod image;
 mod kernel;
@@ -46,7 +47,7 @@ use self::machine::Start;
 use self::mcu::Mcu;
 use self::tier::Selection;
 use crate::nextest::SYSTEM_TARGET;
-use crate::run::{build_tested_binaries, cargo, output, run};
+use crate::run::{build_tested_binaries, cargo, output, run, workspace};
 use crate::{Task, guests, reject_extra_args, setup};
 
 pub(crate) const TASK: Task = Task {
@@ -270,8 +271,8 @@ fn run_tests(board: &str, module: &str, arguments: &[OsString]) -> Result<()> {
     build_tested_binaries()?;
 
     // A test binary runs the union of its filters, so only `--skip` can keep the user's filters within the module.
-    let command = ["test", "--workspace", "--test", SYSTEM_TARGET, "--"];
-    let listed = output(cargo().args(command).arg("--list").stderr(Stdio::inherit()))?;
+    let command = ["--test", SYSTEM_TARGET, "--"];
+    let listed = output(workspace("test").args(command).arg("--list").stderr(Stdio::inherit()))?;
     let modules = listed.lines().filter_map(|line| Some(line.split_once("::")?.0));
     let others: BTreeSet<_> = modules.filter(|name| *name != module).collect();
 

@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: builds everything from a fresh checkout and runs a pod.
+//! `cargo xtask demo`: builds `husk` in a fresh checkout and runs a pod.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use pico_args::Arguments;
 
 use crate::run::{build, line, root, run};
-use crate::toolchain::{WASIP1, WASIP2};
+use crate::toolchain::{Toolchain, WASIP2};
 use crate::{Task, guests, setup};
 
 pub(crate) const TASK: Task = Task {
@@ -15,7 +15,7 @@ pub(crate) const TASK: Task = Task {
     help: "\
 Usage: cargo xtask demo [OPTIONS OF husk run]
 
-Sets up what is missing, compiles the guests and husk, and runs
+Sets up what is missing, compiles husk with its built-in images, and runs
 examples/pods/demo.yaml in the foreground. Ctrl-C stops the pod as `kubectl delete`
 would. A second Ctrl-C shortens the grace period, and a third kills the containers.",
     run: demo,
@@ -25,8 +25,12 @@ would. A second Ctrl-C shortens the grace period, and a third kills the containe
 const POD: &str = "examples/pods/demo.yaml";
 
 fn demo(arguments: Arguments) -> Result<()> {
-    setup::targets(&[WASIP2, WASIP1])?;
-    guests::build_all_rust()?;
+    setup::targets(&[WASIP2])?;
+    // The build script of husk compiles the built-in images beside the other crates, but only with Cargo's own compiler.
+    if !matches!(Toolchain::require(WASIP2)?, Toolchain::InUse) {
+        guests::build_named(&guests::BUILT_IN.lines().collect::<Vec<_>>())?;
+    }
+
     eprintln!("demo: building husk (several minutes the first time, because it includes a compiler)");
     let mut husk = Command::new(build("husk")?);
     husk.current_dir(root()).arg("run").args(arguments.finish()).arg(POD);

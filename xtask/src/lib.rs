@@ -7,6 +7,7 @@
 mod bench;
 mod boards;
 mod browser;
+mod clippy;
 mod cluster;
 mod compat;
 pub mod compute;

@@ -50,19 +50,32 @@ pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// Returns a Cargo command that compiles in a whole workspace, with Clippy.
+pub(crate) fn workspace(subcommand: &str) -> Command {
+    let mut command = cargo();
+    command.args([subcommand, "--workspace"]);
+    crate::clippy::use_as_compiler(&mut command);
+    command
+}
+
 /// Builds a binary of the workspace and returns its path.
 ///
 /// Builds with `--workspace`, because for a single package cargo would select other features for shared dependencies,
 /// including wasmtime, and compile them again. An example is included so that cargo selects the same features as for
 /// tests.
 pub fn build(binary: &str) -> Result<PathBuf> {
-    run_quietly(cargo().args(["build", "--workspace", "--bin", binary, "--example", "clock"]))?;
+    build_binaries(&[binary])?;
     Ok(target_dir().join("debug").join(binary))
 }
 
 /// Builds the [`TESTED_BINARIES`].
 pub(crate) fn build_tested_binaries() -> Result<()> {
-    TESTED_BINARIES.iter().try_for_each(|binary| build(binary).map(drop))
+    build_binaries(TESTED_BINARIES)
+}
+
+fn build_binaries(binaries: &[&str]) -> Result<()> {
+    let selection = binaries.iter().flat_map(|binary| ["--bin", binary]);
+    run_with_progress(workspace("build").args(selection).args(["--example", "clock"]))
 }
 
 /// Builds a binary for long runs: optimised, with all assertions enabled.
@@ -117,6 +130,11 @@ pub fn run_quietly(command: &mut Command) -> Result<()> {
         bail!("`{}` failed ({status})", line(command));
     }
     Ok(())
+}
+
+/// Runs a cargo command with its progress bar, or like [`run_quietly`] if there is no terminal.
+fn run_with_progress(command: &mut Command) -> Result<()> {
+    if std::io::stderr().is_terminal() { run(command) } else { run_quietly(command) }
 }
 
 /// Formats a command line for messages.

@@ -43,7 +43,7 @@ or else placed in ~/.cache/husk. pip installs the Kubernetes client for Python a
 into virtual environments there. etcd and the Kubernetes servers come from the PATH, or from
 micromamba, mamba or conda.
 
-System packages, including the emulators and the cross compiler of the default tier, are
+System packages, including the emulators of the default tier, are
 installed with apt or dnf if you are root. Otherwise one command for all of them is printed.
 Tests that need a program which cannot be obtained are skipped; under CI=true that is an error.",
     run: |arguments| {

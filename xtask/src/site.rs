@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use pico_args::Arguments;
 
-use crate::run::{build, cargo, run, target_dir};
+use crate::run::{build, run, target_dir, workspace};
 use crate::{Task, boards, guests, packages, reject_extra_args, setup};
 
 pub(crate) const TASK: Task = Task {
@@ -40,8 +40,8 @@ fn site(arguments: Arguments) -> Result<()> {
 pub(crate) fn soak(seeds: Range<u64>) -> Result<()> {
     let machine = prepare()?;
 
-    let mut test = cargo();
-    test.args(["test", "--workspace", "--test", "system", "--", "--nocapture", "boards::demo_site_soak::"]);
+    let mut test = workspace("test");
+    test.args(["--test", "system", "--", "--nocapture", "boards::demo_site_soak::"]);
     test.env("HUSK_BOARD", machine).env("HUSK_SEEDS", format!("{seeds:?}"));
     // A missing prerequisite must fail the run instead of skipping it.
     run(test.env("CI", "true"))

@@ -5,7 +5,7 @@ use std::ops::Range;
 use anyhow::{Context, Result, ensure};
 use pico_args::Arguments;
 
-use crate::run::{build, cargo, run};
+use crate::run::{build, run, workspace};
 use crate::{Task, guests, reject_extra_args, setup, site};
 
 pub(crate) const TASK: Task = Task {
@@ -58,8 +58,8 @@ fn soak(mut arguments: Arguments) -> Result<()> {
     guests::build_all()?;
     build("husk")?;
 
-    let mut test = cargo();
-    test.args(["test", "--workspace", "--test", "e2e", "--", "--nocapture", "soak::"]);
+    let mut test = workspace("test");
+    test.args(["--test", "e2e", "--", "--nocapture", "soak::"]);
     test.env("HUSK_SEEDS", format!("{:?}", seeds.clone().unwrap_or(AGENT_SEEDS)));
     test.env("HUSK_SOAK_JOBS", jobs.to_string()).env("HUSK_SOAK_SPEED", speed.to_string());
     // A missing prerequisite must fail the run instead of skipping it.

@@ -37,7 +37,8 @@ the checkout. docs/dev/building.md describes the shards. The steps, in order:
   no-std       clippy for the firmware of one microcontroller (--all: each emulated one)
   guests       compile the example guests to WebAssembly
   images       start building the images for `boards` in the background
-  clippy       clippy for the workspace and the guests (--all: and the benchmark programs)
+  clippy       build the tests of the workspace and the guests with Clippy, without warnings
+               (--all: and lint the benchmark programs)
   docs         (--all) rustdoc without warnings
   husk         build the programs that tests start
   tests        the workspace's tests and doc tests, without the slow ones
@@ -52,7 +53,7 @@ the checkout. docs/dev/building.md describes the shards. The steps, in order:
   browser      (--all) test the status page in Chromium
   languages    (--all) lint, build and run the guests in other languages, and the templates
   compat       (--all) compile the released examples, guests and board crates
-  semver       (--all) compare the public signatures with those of release 2
+  semver       (--all) compare the public signatures with those of releases 2 and 3
   sdk          (--all) package husk-guest
   macos        (--all) clippy for the workstation commands on macOS
   deny         (--all) check the licences and sources of dependencies with cargo-deny

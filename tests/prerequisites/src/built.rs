@@ -32,7 +32,7 @@ pub fn binary(name: &str) -> PathBuf {
     cargo_output(name, &["--bin", name])
 }
 
-/// Returns the path of the library that overrides a process's clock, built from `tests/examples/clock.rs`.
+/// Returns the path of the library that overrides a process's clock, built from `tests/prerequisites/examples/clock.rs`.
 ///
 /// # Panics
 ///

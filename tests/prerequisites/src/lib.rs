@@ -90,6 +90,8 @@ pub const MOSQUITTO: Prerequisite = Prerequisite { name: "mosquitto", remedy: RU
 pub const SYSTEMD_ANALYZE: Prerequisite = Prerequisite { name: "systemd-analyze", remedy: RUN_SETUP };
 /// The test runner that `cargo xtask test` uses.
 pub const NEXTEST: Prerequisite = Prerequisite { name: "cargo-nextest", remedy: RUN_SETUP };
+/// The linter with which `cargo xtask` compiles.
+pub const CLIPPY: Prerequisite = Prerequisite { name: "Clippy", remedy: "run `rustup component add clippy`" };
 /// The privilege to change the owner of a file and to act as another user.
 pub const ROOT: Prerequisite = Prerequisite { name: "root", remedy: "run the tests as root" };
 /// The privilege to mount a tmpfs.

@@ -20,7 +20,7 @@ use super::peers::{self, Counts};
 use super::{Board, data};
 use crate::compute::{programs, results};
 use crate::guests;
-use crate::run::{build, cargo, run, run_quietly, target_dir};
+use crate::run::{build, run, run_quietly, target_dir, workspace};
 
 /// Interval between questions to the console. It is long because the instructions of an answer may be counted.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ impl Bench<'_> {
 
     fn metering(&self) -> Result<()> {
         let modules = Vec::from_iter(programs::build()?.into_iter().map(|suite| suite.module));
-        run_quietly(cargo().args(["build", "--workspace", "--example", "unmetered"]))?;
+        run_quietly(workspace("build").args(["--example", "unmetered"]))?;
         let mut unmetered = Command::new(target_dir().join("debug/examples/unmetered"));
         unmetered.arg(&self.board.code).arg(self.bundle());
 

@@ -44,7 +44,7 @@ pub(crate) enum Optimization {
     /// As released. The budgets apply to this build.
     #[default]
     Full,
-    /// Without link-time optimisation, for the default tier of the tests.
+    /// Without link-time optimisation.
     Quick,
 }
 

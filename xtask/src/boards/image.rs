@@ -77,17 +77,7 @@ fn build_with_date(board: &Board, flavour: Flavour, version: Version, date: u64)
     let modules = if board.uefi().is_some() { Archive::default() } else { boot_modules(board, &kernel)? };
 
     flavour.programs().iter().try_for_each(|program| program.build(board))?;
-    let image = Image {
-        kernel: boot.join("kernel"),
-        initramfs: boot.join("initramfs.cpio.gz"),
-        run_only_initramfs: board.output().join("run-only.cpio.gz"),
-        disk: board.output().join(if board.card.is_some() { "card.img" } else { "data.ext4" }),
-        programs: flavour.programs().iter().map(|program| program.path(board)).collect(),
-        flavour,
-        release: Release::new(&board.name, version, flavour == Flavour::WithCompiler),
-        slot: board.output().join("slot.img"),
-        system: board.output().join("system.img"),
-    };
+    let image = Image::new(board, flavour, version);
     fs::write(&image.kernel, kernel_image(board, &kernel)?).with_context(|| format!("{}", image.kernel.display()))?;
     let programs: Vec<_> = flavour.programs().iter().map(|program| program.for_sbom()).collect();
     super::contents::write_for_image(board, &image.release.version, &programs, &boot)?;
@@ -165,7 +155,7 @@ fn on_demand_modules(board: &Board, kernel: &Unpacked) -> Result<Files> {
 }
 
 /// Returns the initramfs contents, except for the husk binary and the modules that every boot loads.
-fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
+pub(super) fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     let mut archive = Archive::default();
     for dir in ["proc", "sys", "dev", "run", "tmp", "data"] {
         archive.directory(dir);
@@ -190,7 +180,7 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
 }
 
 /// Returns the modules that init loads from the initramfs, with their order files.
-fn boot_modules(board: &Board, kernel: &Unpacked) -> Result<Archive> {
+pub(super) fn boot_modules(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     let mut archive = Archive::default();
     let names: Vec<&str> = board
         .kernel
@@ -212,6 +202,22 @@ fn boot_modules(board: &Board, kernel: &Unpacked) -> Result<Archive> {
 }
 
 impl Image {
+    /// Returns the description of an image whose files are yet to be written.
+    pub(super) fn new(board: &Board, flavour: Flavour, version: Version) -> Self {
+        let boot = board.output().join("boot");
+        Self {
+            kernel: boot.join("kernel"),
+            initramfs: boot.join("initramfs.cpio.gz"),
+            run_only_initramfs: board.output().join("run-only.cpio.gz"),
+            disk: board.output().join(if board.card.is_some() { "card.img" } else { "data.ext4" }),
+            programs: flavour.programs().iter().map(|program| program.path(board)).collect(),
+            flavour,
+            release: Release::new(&board.name, version, flavour == Flavour::WithCompiler),
+            slot: board.output().join("slot.img"),
+            system: board.output().join("system.img"),
+        }
+    }
+
     /// Recreates the disk image, with the contents of a directory on the data partition.
     pub(super) fn make_disk(&self, board: &Board, content: Option<&Path>) -> Result<()> {
         if board.card.is_some() {

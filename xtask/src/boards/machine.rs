@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::husk::Flavour;
 use super::image::Image;
-use super::{Board, kit, uefi};
+use super::{Board, host, kit, uefi};
 use crate::debian;
 use crate::run::run as run_command;
 
@@ -128,7 +128,7 @@ fn describe(board: &Board, image: &Image) -> Result<Value> {
         "has_simulated_radios": super::wifi::is_simulated(board),
         "budget": board.budget.running,
         "executable": super::husk::Program::Husk.path(board),
-        "network_device": NETWORK_DEVICE,
+        "network_device": if board.name == host::NAME { uefi::NETWORK_DEVICE } else { NETWORK_DEVICE },
         "kit": kit::directory(board),
     }))
 }

@@ -11,21 +11,21 @@ use std::{fs, thread};
 use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::selection::Selection;
-use self::selection::{DEFAULT_BOARDS, MAIN_BOARD, linux_packages};
+use self::selection::{DEFAULT_MCU, MAIN_BOARD, linux_packages};
 use self::test_sets::TestSet;
-use super::board::Board;
+use super::board::{Board, Optimization};
 use super::husk::Flavour;
 use super::mcu::Mcu;
-use super::{image, machine};
+use super::{host, image, machine};
 use crate::missing::{self, Missing, Policy};
 use crate::nextest::{SYSTEM_SOURCES, Suite};
 use crate::run::{build_tested_binaries, target_dir};
 use crate::test::Tier;
 use crate::{debian, guests, packages, setup, small};
 
-/// Returns whether the tier includes the board.
+/// Returns whether the tier includes the microcontroller.
 pub(super) fn includes(tier: Tier, board: &str) -> bool {
-    tier == Tier::All || DEFAULT_BOARDS.contains(&board)
+    tier == Tier::All || board == DEFAULT_MCU
 }
 
 /// Returns the path of the file that tells the tests how to start a board.
@@ -125,12 +125,13 @@ pub(super) fn prepare(selection: &Selection) -> Result<()> {
     Ok(())
 }
 
-/// Builds the Linux board of the default tier, and returns the path of its description.
+/// Builds the [`MAIN_BOARD`] without LTO, and returns the path of its description.
 pub(crate) fn prepare_main_board() -> Result<PathBuf> {
-    for board in Selection::Default.linux()? {
-        check_linux(&board)?;
-        prepare_linux(&board)?;
-    }
+    let mut board = Board::find(MAIN_BOARD)?;
+    board.set_optimization(Optimization::Quick);
+
+    check_linux(&board)?;
+    prepare_linux(&board)?;
     Ok(description(MAIN_BOARD))
 }
 
@@ -149,7 +150,10 @@ fn prepare_fixtures(board: &Board, tests: TestSet) -> Result<()> {
 }
 
 fn prepare_linux(board: &Board) -> Result<()> {
-    let image = image::build_for_tests(board, Flavour::WithCompiler)?;
+    let image = match board.name.as_str() {
+        host::NAME => host::build(board)?,
+        _ => image::build_for_tests(board, Flavour::WithCompiler)?,
+    };
     if board.is_testable() { machine::prepare(board, &image) } else { image.make_disk(board, None) }
 }
 
@@ -244,7 +248,7 @@ mod tests {
     fn default_tier_has_one_board_of_each_kind() {
         let suites = testable(&Selection::Default).expect("the boards");
         let boards: Vec<_> = suites.iter().map(|suite| (suite.board.name(), suite.board.test_target())).collect();
-        assert_eq!(boards, [("virt-aarch64", "boards"), ("netduinoplus2", "mcu")]);
+        assert_eq!(boards, [(host::NAME, "boards"), ("netduinoplus2", "mcu")]);
         assert!(suites.iter().all(|suite| crate::run::root().join(suite.source()).is_file()));
     }
 

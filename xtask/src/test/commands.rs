@@ -6,7 +6,9 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::Tier;
-use crate::run::{cargo, run};
+use crate::clippy::deny_warnings;
+use crate::nextest::SYSTEM_TARGET;
+use crate::run::{cargo, run, workspace};
 use crate::sim::sim;
 use crate::{boards, compute, fuzz, guests};
 
@@ -24,14 +26,16 @@ pub(super) fn format() -> Result<()> {
 }
 
 pub(super) fn clippy(tier: Tier) -> Result<()> {
-    run(workspace("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
-    run(native_guests("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
+    deny_warnings(workspace("build").arg("--all-targets"))?;
+    // `--all-targets` omits a target with `test = false`.
+    deny_warnings(workspace("build").args(["--test", SYSTEM_TARGET]))?;
+    deny_warnings(native_guests("build").arg("--all-targets"))?;
     if tier == Tier::All { compute::programs::lint() } else { Ok(()) }
 }
 
 pub(super) fn docs() -> Result<()> {
     const STRICT: (&str, &str) = ("RUSTDOCFLAGS", "-D warnings");
-    // With `--examples`, cargo selects the same features as for clippy and checks no dependency again.
+    // With `--examples`, cargo selects the same features as for `compat`, so the dependencies are checked once.
     run(workspace("doc").args(["--no-deps", "--lib", "--bins", "--examples"]).env(STRICT.0, STRICT.1))?;
     run(native_guests("doc").arg("--no-deps").env(STRICT.0, STRICT.1))
 }
@@ -49,12 +53,5 @@ pub(super) fn guests_target_dir() -> PathBuf {
 pub(super) fn native_guests(subcommand: &str) -> Command {
     let mut command = workspace(subcommand);
     command.arg("--manifest-path").arg(guests_manifest()).arg("--target-dir").arg(guests_target_dir());
-    command
-}
-
-/// Returns a cargo command for the whole workspace.
-pub(super) fn workspace(subcommand: &str) -> Command {
-    let mut command = cargo();
-    command.args([subcommand, "--workspace"]);
     command
 }

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-use super::commands::{guests_manifest, guests_target_dir, native_guests, workspace};
+use super::commands::{guests_manifest, guests_target_dir, native_guests};
 use super::plan::Plan;
 use super::report::{Status, StepResult, Summary, Times};
 use super::slow;
@@ -12,7 +12,7 @@ use super::steps::{BOARDS, IMAGES};
 use crate::boards::tier::{self, BoardSuite, Preparation};
 use crate::missing::Policy;
 use crate::nextest::Suite;
-use crate::run::line;
+use crate::run::{line, workspace};
 use crate::tests_run::TestsRun;
 use crate::{languages, setup};
 

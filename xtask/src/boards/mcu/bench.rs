@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use super::Mcu;
 use crate::boards::peers;
-use crate::run::{cargo, run, run_quietly, target_dir};
+use crate::run::{run, run_quietly, target_dir, workspace};
 use crate::{debian, guests};
 
 /// Feature of the firmware that accepts unmetered code and never preempts a guest.
@@ -29,7 +29,7 @@ pub(super) fn measure(board: &Mcu) -> Result<()> {
     board.build()?;
     guests::build_for_mcu()?;
     // With `--workspace`, wasmtime has the same features as in the tests and is compiled only once.
-    run_quietly(cargo().args(["build", "--workspace", "--example", "metering"]))?;
+    run_quietly(workspace("build").args(["--example", "metering"]))?;
     run(Command::new(target_dir().join("debug/examples/metering"))
         .arg(&board.board)
         .args([board.output().join("firmware.bin"), unmetered, guests::dir()])

@@ -7,13 +7,13 @@ use super::test_sets::TestSet;
 use crate::boards::board::{Board, Optimization};
 use crate::boards::cross::Cross;
 use crate::boards::mcu::Mcu;
-use crate::boards::uefi;
+use crate::boards::{host, uefi};
 
-/// The Linux board of the default tier, which also runs the long tests.
+/// The Linux board of the long tests and of the demo site.
 pub(super) const MAIN_BOARD: &str = "virt-aarch64";
 
-/// The Linux board and the microcontroller of the default tier.
-pub(super) const DEFAULT_BOARDS: [&str; 2] = [MAIN_BOARD, "netduinoplus2"];
+/// The microcontroller of the default tier.
+pub(super) const DEFAULT_MCU: &str = "netduinoplus2";
 
 /// The shards with the long tests of the [`MAIN_BOARD`].
 const LONG_SHARDS: [(&str, TestSet); 6] = [
@@ -33,7 +33,7 @@ const IMAGE_PACKAGES: [&str; 5] = ["e2fsprogs", "kmod", "make", "mtools", "u-boo
 pub(crate) enum Selection {
     /// No board.
     Empty,
-    /// One Linux board, built quickly, and one microcontroller. Firmware needs LTO to fit its flash.
+    /// The [`host`] board, or else the [`MAIN_BOARD`] without LTO, and one microcontroller.
     Default,
     /// Every board with all of its tests.
     All,
@@ -108,10 +108,16 @@ impl Selection {
     }
 
     pub(super) fn linux(&self) -> Result<Vec<Board>> {
+        if *self == Self::Default
+            && let Some(board) = host::board()?
+        {
+            return Ok(vec![board]);
+        }
+
         let mut boards = Board::all()?;
         boards.retain(|board| match self {
             Self::Empty | Self::Mcus | Self::Renode => false,
-            Self::Default => DEFAULT_BOARDS.contains(&board.name.as_str()),
+            Self::Default => board.name == MAIN_BOARD,
             Self::All => true,
             Self::Cards => !board.is_testable(),
             Self::Linux { board: name, .. } => board.name == *name,
@@ -129,7 +135,7 @@ impl Selection {
         let mut mcus = Mcu::all()?;
         mcus.retain(|mcu| match self {
             Self::Empty | Self::Cards | Self::Linux { .. } => false,
-            Self::Default => DEFAULT_BOARDS.contains(&mcu.name.as_str()),
+            Self::Default => mcu.name == DEFAULT_MCU,
             Self::All => true,
             Self::Mcus => !mcu.runs_under_renode(),
             Self::Renode => mcu.runs_under_renode(),
@@ -203,7 +209,7 @@ mod tests {
 
     #[test]
     fn default_tier_builds_quickly() {
-        assert_eq!(boards(&Selection::Default)[0], (MAIN_BOARD.to_owned(), Optimization::Quick));
+        assert_eq!(boards(&Selection::Default)[0], (host::NAME.to_owned(), Optimization::Quick));
     }
 
     #[test]

@@ -12,9 +12,8 @@ const UPGRADE: &str = "test(/^boards::engine_update::/)";
 const UPDATES: &str = "test(/^boards::(update|unattended::|storage::recurring_)/)";
 /// The update that every board performs.
 const ONE_UPDATE: &str = "test(/^boards::update::delta_/)";
-/// One standard test of each main function. None checks a budget, which applies only to a fully optimised image.
-const QUICK: &str = "test(/^boards::(boot::board_without_|compiler::plain_module|demo_site::|devices::examples_|\
-                     power_loss::log_|remote::|update::delta_)/)";
+/// Standard tests that need no slots, peripherals or optimised binary: a boot, a shutdown, a power cut and kubectl.
+const QUICK: &str = "test(/^boards::(boot::board_without_|power_loss::log_|remote::)/)";
 
 /// A part of the tests of a Linux board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,15 +86,15 @@ mod tests {
         ("faults", "watchdog", &[Standard]),
         ("budget", "idle_memory", &[Standard]),
         ("cluster", "daemon_set", &[Network]),
-        ("compiler", "plain_module", &[Quick, Standard]),
-        ("demo_site", "tutorial", &[Quick, Standard]),
+        ("compiler", "plain_module", &[Standard]),
+        ("demo_site", "tutorial", &[Standard]),
         ("demo_site_soak", "power_cuts", &[Site]),
         ("engine_update", "rollback", &[Upgrade]),
         ("microcontrollers", "readings", &[Gateway]),
         ("storage", "recurring_damage", &[Update]),
         ("time", "cron_job", &[Network]),
         ("uefi", "card_boots", &[Uefi]),
-        ("update", "delta_is_staged", &[Quick, Standard]),
+        ("update", "delta_is_staged", &[Standard]),
         ("update_cuts", "hundred_cuts", &[PowerCuts]),
         ("update_faults", "hang", &[Update]),
     ];
