@@ -1,14 +1,14 @@
 # Uses of awk.
 
 ### ordinal
-H=store-2; N=${H##*-}; echo "server-id=$((100 + N))" > id.cnf; cat id.cnf; echo $H | awk -F- '{print $NF}'
+H=meter-2; N=${H##*-}; echo "unit=$((16 + N))" > bus.ini; cat bus.ini; echo $H | awk -F- '{print $NF}'
 ### meminfo
 printf 'MemTotal:        8029436 kB\nMemFree:  123456 kB\n' > meminfo
 awk '/^MemTotal/ { printf "%d\n", $2 / 1024 * 0.75 }' meminfo
 awk '$1 == "MemFree:" { print int($2/1024) "M" }' meminfo
-### resolv-conf
-printf 'search a.svc svc\nnameserver 10.0.0.10\nnameserver fd00::a\n' > r
-awk 'BEGIN{ORS=" "} $1=="nameserver" {if ($2 ~ ":") {print "["$2"]"} else {print $2}}' r
+### schedule-on-one-line
+printf 'at 06:30\nzone UTC\nat 22\n' > r
+awk 'BEGIN{ORS=","} $1=="at" {if ($2 ~ ":") {print $2} else {print "~"$2":00"}}' r
 ### disk-threshold-probe
 printf 'Filesystem 1K Used Avail Use%% On\n/dev/a 100 91 9 91%% /data\n' | awk 'NR==2 { sub(/%/, "", $5); exit ($5+0 > 90) }'
 ### sum-and-average

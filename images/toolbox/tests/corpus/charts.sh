@@ -1,37 +1,30 @@
-### volume-permissions
-mkdir -p data/db data/lost+found data/.snapshot; touch data/db/f data/.hidden
-chown "$(id -u):$(id -g)" data
-find data -mindepth 1 -maxdepth 1 -not -name ".snapshot" -not -name "lost+found" | sort | xargs -r -t chown -R "$(id -u)" 2>&1 | sed 's/-R [0-9]*/-R N/'
-chmod -Rc u+r data && chown -Rv "$(id -u)" data > /dev/null && echo done
-### redis-sentinel-master
-reply() { printf '# Replication\r\nrole:slave\r\nmaster_host:10.0.0.7\r\nmaster_link_status:up\r\nslave_repl_offset:4411\r\n'; }
-role=$(reply | grep role | sed 's/role://' | sed 's/\r//')
-master=$(reply | awk -F: '/^master_host/ { gsub(/\r/, ""); print $2 }')
-echo "$master" | grep -E '^[0-9]{1,3}(\.[0-9]{1,3}){3}$' > /dev/null && echo "$role of $master"
-ESCAPED=$(echo 'p/a&ss\w*rd' | sed -e 's/[\/&]/\\&/g')
-echo 'requirepass replace-default-auth' | sed "s/replace-default-auth/${ESCAPED}/"
-### sentinel-id
-printf 'port 26379\ndir /data\n' > sentinel.conf
-id=$(echo "release-store-$((${HOSTNAME##*-} + 1))" | sha1sum | head -c 40)
-sed -i "1s/^/sentinel myid $id\\n/" sentinel.conf
-sed -i "2s/^/sentinel monitor mymaster 10.0.0.1 6379 2 \\n/" sentinel.conf
-cat sentinel.conf
-### etcd-initial-cluster
-peers() {
-  P=""; for i in $(seq 0 $((3 - 1))); do P="${P}${P:+,}etcd-${i}=http://etcd-${i}.etcd:2380"; done; echo ${P}
-}
-list() { echo '8e9e05c52164694d, started, etcd-0, http://etcd-0.etcd:2380'; echo '91bc3c398fb3c146[unstarted]: peerURLs=http://etcd-2.etcd:2380'; }
-peers; peers | tr ',' '\n' | awk -F= '{ print $2 }' | awk -F'[/:]' '{ print $4 }' | paste -sd' '
-list | grep "etcd-${HOSTNAME##*[^0-9]}" | cut -d':' -f1 | cut -d'[' -f1
+### spool-ownership
+mkdir -p spool/inlet spool/a+b spool/.lock; touch spool/inlet/f spool/.cursor; me=$(id -u)
+find spool -maxdepth 1 -mindepth 1 -not -name "a+b" -not -name ".l*" | sort | xargs -t -r chown -R "$me" 2>&1 | sed 's/-R [0-9]*/-R N/'
+chown "$me:$(id -g)" spool && chmod -Rc u+r spool && chown -Rv "$me" spool > /dev/null && echo done
+### modem-status
+status() { printf 'bearer:lte\r\naddress:10.64.3.9\r\nOK\r\n'; }
+status | awk -F: '/^address/ { gsub(/\r/, ""); print $2 }' | grep -E '^[0-9]{1,3}(\.[0-9]{1,3}){3}$' > /dev/null &&
+  echo "online by $(status | sed 's/\r//' | grep bearer | sed 's/.*://')."
+apn=$(echo 'm2m/r&d\w*' | sed -e 's/[\/&]/\\&/g'); echo 'dial <apn> now' | sed "s/<apn>/${apn}/"
+### csv-header
+printf '06:00,412\n14:00,388\n' > shifts.csv
+sed -i "1s/^/# meter $((${HOSTNAME##*-} + 1)), digest $(sha1sum < shifts.csv | head -c 40)\\n/" shifts.csv
+sed -i "2s/^/start,energy \\n/" shifts.csv
+cat shifts.csv
+### meter-endpoints
+for unit in $(seq 1 $((6 / 2))); do urls="${urls}${urls:+;}m${unit}=tcp://meter-${unit}.hall:502"; done; echo ${urls}
+echo "$urls" | tr ';' '\n' | awk -F= '{ print $2 }' | awk -F'[/:]' '{ print $4 }' | paste -sd' '
+printf 'm1:flow[l/s]\nm2:heat[kWh]\n' | grep "^m${HOSTNAME##*[^0-9]}" | cut -d'[' -f1 | cut -d':' -f2
 ### elasticsearch-health
 body='{"cluster_name":"es","status":"yellow","number_of_nodes":3,"active_shards_percent_as_number":87.5}'
 echo "$body" | grep -o '"status":"[^"]*"' | cut -d'"' -f4
 echo "$body" | sed -n 's/.*"number_of_nodes":\([0-9]\+\).*/\1/p'
 echo "$body" | tr -d '{}"' | tr , '\n' | awk -F: '$1 ~ /percent/ { exit !($2 >= 90) }' || echo degraded
-### keystore-from-secrets
-mkdir -p s/a/..data s/b; echo one > s/a/..data/s3.key; ln -s ..data/s3.key s/a/s3.key; echo two > s/b/gcs.json
-for i in s/*/*; do key=$(basename $i); echo "Adding file $i to keystore key $key: $(wc -c < "$i")"; done
-[ ! -z ${PASSWORD+x} ] || echo no password
+### meter-keys
+mkdir -p keys/gas/..data keys/heat; echo 00ff > keys/gas/..data/7731; ln -s ..data/7731 keys/gas/7731; echo a1 > keys/heat/204
+for path in keys/*/*; do echo "meter $(basename $path) has $(wc -c < "$path") bytes in $path"; done
+[ ! -z ${FALLBACK+set} ] || echo no fallback
 ### rabbitmq-cookie
 mkdir -p mnesia; umask 077; echo -n "c2VjcmV0Y29va2ll" | base64 -d > mnesia/.erlang.cookie
 { echo '['; echo 'rabbitmq_management rabbitmq_peer_discovery_k8s' | xargs -n1 | sed '$!s/$/,/'; echo '].'; } | tr -d '\n'; echo
@@ -46,42 +39,39 @@ printf '"%s" "md5%s"\n' app "$(printf '%s%s' secret app | md5sum | cut -f 1 -d '
 url='postgres://app:p%40ss@db.local:5432/main?sslmode=require'
 echo "$url" | sed -E 's#^([a-z]+)://([^:]+):([^@]+)@([^:/]+):?([0-9]*)/([^?]+).*#\1 \2 \3 \4 \5 \6#'
 printf '%b\n' "$(echo p%40ss | sed 's/%/\\x/g')"
-### vault-config
-printf 'api_addr = "http://POD_IP:8200"\nnode = "HOSTNAME"\n' > in.hcl; POD_IP=10.1.2.3
-cp in.hcl out.hcl;
-[ -n "${HOST_IP}" ] && sed -Ei "s|HOST_IP|${HOST_IP?}|g" out.hcl;
-[ -n "${POD_IP}" ] && sed -Ei "s|POD_IP|${POD_IP?}|g" out.hcl;
-[ -n "${HOSTNAME}" ] && sed -Ei "s|HOSTNAME|${HOSTNAME?}|g" out.hcl;
-cat out.hcl
+### display-template
+echo '<line> of <node>, <shift>' > template; cp template screen; line=bottling;
+sed -Ei "s|<line>|${line?}|g; s|<(node)+>|${HOSTNAME?}|g" screen;
+[ -n "${shift}" ] && echo "${shift?}" >> screen;
+cat screen
 ### consul-leader
 echo '"10.0.0.4:8300"' | grep -E '".+"'; echo '""' 2>/dev/null | grep -E '".+"' || echo none
 printf 'Node Address Status\nc-0 10.0.0.4:8301 alive\nc-1 10.0.0.5:8301 failed\n' | tail -n +2 | awk '$3 != "alive" { n++ } END { print n + 0 }'
-### minio-buckets
+### channel-table
 set -e
-createBucket() { BUCKET=$1; POLICY=${2:-none}; shift; printf '%-10s|%6s|%d\n' "$BUCKET" "$POLICY" $#; }
-echo 'logs:public, data ;tmp:download' | tr ',;' '\n\n' | while IFS=': ' read -r name policy; do createBucket $name $policy; done
-printf 'access\nsecret' > cred; [ $(cat cred | wc -l) -ne 2 ] && echo "credentials file is invalid"; head -1 cred; tail -n1 cred
-### grafana-dashboards
-mkdir -p dash/default
-printf '{\n  "datasource": "${DS_PROM}",\n  "x": "-- Grafana --",\n  "datasource": "-- Grafana --",\n}\n' \
-  | sed '/-- .* --/! s/"datasource":.*,/"datasource": "Prometheus",/g' > "dash/default/node.json"
-cat dash/default/node.json; find dash -name '*.json' -type f -exec basename {} .json \;
-### jenkins-plugins
-mkdir -p ref/plugins home; echo new > ref/plugins/git.jpi; echo new > ref/plugins/job.jpi; echo old > home/git.jpi
-yes n | cp -i ref/plugins/* home/ 2> /dev/null; cat home/*
-printf 'git:5.2.0\n# pinned\n\nworkflow:596.v8c\n' | grep -v -e '^#' -e '^$' | sort -t: -k1,1 -u | xargs echo --plugins
-### nginx-resolvers
-printf 'search a.svc svc\nnameserver 10.96.0.10\nnameserver fd00::a\n' > resolv.conf
-awk 'BEGIN{ORS=" "} $1=="nameserver" {if ($2 ~ ":") {print "["$2"]"} else {print $2}}' resolv.conf; echo
-export NGINX_A=1 NGINX_B=2
-printf '${%s} ' $(awk "END { for (name in ENVIRON) { print ( name ~ /^NGINX_/ ) ? name : \"\" } }" < /dev/null | sort); echo
-### nginx-entrypoint
-mkdir d; for n in 10-a.sh 9-b.envsh 20-c.txt; do echo "echo run $n" > d/$n; done; exec 3>&1
-if find d/ -mindepth 1 -maxdepth 1 -type f -print -quit 2>/dev/null | read v; then
-  find d/ -follow -type f -print | sort -V | while read -r f; do
-    case "$f" in *.envsh) . "./$f";; *.sh) sh "$f";; *) echo >&3 "Ignoring $f";; esac
-  done
-fi
+row() { channel=$1; unit=${2:-raw}; shift; printf '%-10s|%6s|%d\n' "$channel" "$unit" $#; }
+echo 'flow:l/s, door ;level:cm' | tr ',;' '\n\n' | while IFS=': ' read -r name unit; do row $name $unit; done
+printf '4\n20' > range; head -1 range; tail -n1 range; [ $(cat range | wc -l) -ne 2 ] && echo " has no final newline"
+### poll-intervals
+mkdir -p maps/hall
+printf '"every": "${PERIOD}",\n"every": "1s", "note": "-- fixed --",\n' \
+  | sed '/"-- .*"/! s/: ".*",/: "15m",/g' > "maps/hall/inlet.json"
+find maps -type f -name '*.json' -exec basename {} .json \; ; cat maps/hall/*
+### factory-profiles
+mkdir factory site; for m in gas heat; do echo default > factory/$m.map; done; echo tuned > site/gas.map
+yes n | cp -i factory/* site/ 2> /dev/null; cat site/*
+printf 'heat:204\n\n# spare\ngas:7731\n' | grep -v -e '^#' -e '^$' | sort -t: -k1,1 -u | xargs echo --meters
+### sensor-summary
+printf 'probe 28:ff:04\nrelay 1\nprobe 7\n' | awk '$1=="probe" {if ($2 ~ ":") {print "rom<"$2">"} else {print "pin"$2}} BEGIN{ORS=";"}'; echo
+export LIMIT_LOW=4 LIMIT_HIGH=20
+awk "END { for (key in ENVIRON) print ( key ~ /^LIMIT_/ ) ? ENVIRON[key] : \"\" }" < /dev/null | sort > limits
+printf '${%s}' $(cat limits); echo
+### commissioning-steps
+mkdir steps; echo 'export gain=3' > steps/2.vars; echo 'echo "gain $gain"' > steps/10.run; touch steps/11.note; exec 3>&1
+find steps/ -maxdepth 1 -mindepth 1 -name '*.run' -print -quit | read first || exit 4
+find steps/ -follow -type f -print | sort -V | while read -r step; do
+  case "$step" in *.run) sh "$step";; *.vars) . "./$step";; *) echo >&3 "manual: $step";; esac
+done
 ### cgroup-cpu-count
 echo '150000 100000' > cpu.max; echo '0-3,8,10-11' > cpuset
 read quota period < cpu.max; echo $(( (quota + period - 1) / period ))
@@ -100,16 +90,18 @@ grep -c -- '-BEGIN' bundle; awk 'NF {sub(/\r/, ""); printf "%s\\n",$0;}' certs/a
 mkdir conf; echo a > conf/x; sum() { find conf -type f -exec md5sum {} + | sort -k 2 | md5sum | cut -c1-8; }
 old=$(sum); (sleep 0.05; echo b > conf/y; ) &
 while [ "$(sum)" = "$old" ]; do sleep 0.02; done; wait; echo "reload $old $(sum)"
-### airflow-log-groomer
-mkdir -p logs/dag/run logs/lost+found; touch -d '2020-01-01 00:00' logs/dag/run/1.log logs/lost+found/2.log; touch logs/dag/3.log
-find logs -type d -name 'lost+found' -prune -o -type f -mtime +15 -name '*.log' -print0 | xargs -0 rm -f
-find logs -depth -mindepth 1 -type d -exec rmdir {} \; 2> /dev/null || true; find logs | sort
+### reading-retention
+mkdir -p days/old/hall days/billing; touch -d '2020-01-01 00:00' days/old/hall/a.csv days/billing/b.csv; touch days/old/c.csv
+find days -name billing -type d -prune -o -name '*.csv' -type f -mtime +90 -print0 | xargs -0 rm -f
+find days -depth -mindepth 1 -type d -exec rmdir {} \; 2> /dev/null || true; find days | sort
 echo $(( 900 - 1700000123 % 900 ))
-### fluentd-buffer-probe
-mkdir -p buffers/a; touch -d "@$(( $(date +%s) - 600 ))" buffers/a buffers
-touch -d "@$(( $(date +%s) - 900 ))" stuck; touch -d "@$(( $(date +%s) - 300 ))" live
-[ -n "$(find buffers -type d -newer stuck -print -quit)" ] && echo not stuck
-[ -z "$(find buffers -type d -newer live -print -quit)" ] && exit 1
+### readings-since-upload
+aged() { minutes=$1; shift; touch -d "@$(( $(date +%s) - minutes * 60 ))" "$@"; }
+mkdir -p queue/inlet; aged 40 queue/inlet queue; aged 70 boot; aged 10 upload
+for mark in boot upload; do
+  first=$(find queue -newer $mark -type d -print -quit); [ -n "$first" ] && echo "$first changed since $mark"
+done
+[ -z "$first" ] && exit 1
 ### cni-install
 mkdir -p bin host/bin host/net.d; echo elf > bin/plugin; echo '{"name": "__NAME__", "mtu": __MTU__}' > t.json
 cp -f bin/plugin host/bin/.plugin.new && mv -f host/bin/.plugin.new host/bin/plugin
@@ -148,12 +140,13 @@ echo "$(sed "/$HOSTNAME/s/\$/ alias/" hosts)" > hosts; cat hosts; expr "$HOSTNAM
 printf 'server:\n  port: 80\n  tls: false\nlog:\n  port: 1\n' > c.yaml
 sed -i '/^server:/,/^[a-z]/{/port:/s/: .*/: 8080/}' c.yaml; sed -i '/^log:/a\  level: debug' c.yaml
 sed -i -e '/tls:/{s/false/true/;a\' -e '  cert: /tls/crt' -e '}' c.yaml; cat c.yaml; grep -A2 '^log' c.yaml | tail -1 | tr -s ' ' | cut -d' ' -f3
-### wait-for-arguments
-set -- db:5432 --timeout=15 -q -- echo started now
-while [ $# -gt 0 ]; do case "$1" in
-  *:* ) HOST=$(printf "%s\n" "$1"| cut -d : -f 1); PORT=${1#*:}; shift 1;;
-  -q | --quiet) QUIET=1; shift;; --timeout=*) T="${1#*=}"; shift;; --) shift; break;; esac; done
-if ! [ "$T" -ge 0 ] 2>/dev/null; then exit 3; fi; [ "$HOST" = "" -o "$PORT" = "" ] && exit 2; echo $HOST $PORT $T; exec "$@"
+### serial-arguments
+set -- -e rs485:17 --baud=9600 -- echo polling now
+while [ $# -gt 0 ]; do word=$1; shift 1; case "$word" in
+  --) break;; --baud=*) baud="${word#*=}";; -e | --even) parity=E;;
+  *:* ) unit=${word#*:}; bus=$(printf "%s\n" "$word"| cut -d : -f 1);; esac; done
+[ "$unit" = "" -o "$bus" = "" ] && exit 64; if ! [ "$baud" -ge 300 ] 2>/dev/null; then exit 65; fi
+exec "$@" $bus $unit "$baud,8${parity}1"
 ### mosquitto-passwords
 printf 'alice:pw1\r\nbob:p:w2\r\n' > users; dos2unix users
 while IFS=: read -r u p || [ -n "$u" ]; do printf 'user %s\ntopic readwrite %s/#\n' "$u" "$(echo $u | tr '[:lower:]' '[:upper:]')"; echo ${#p}; done < users

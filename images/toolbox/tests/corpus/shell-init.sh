@@ -1,10 +1,10 @@
 # Scripts of init containers.
 
 ### ordinal-from-hostname
-ordinal=${HOSTNAME##*-}
-echo "[mysqld]" > server-id.cnf
-echo "server-id=$((100 + ordinal))" >> server-id.cnf
-cat server-id.cnf
+slot=${HOSTNAME##*-}
+echo "[radio]" > radio.ini
+echo "khz=$((868100 + slot * 200))" >> radio.ini
+cat radio.ini
 
 ### ordinal-by-regex
 [[ $HOSTNAME =~ -[0-9]+$ ]] || exit 1
@@ -187,16 +187,14 @@ retry() {
 retry 3 test -e missing || exit 7
 
 ### secret-from-file
-file_env() {
-  local var="$1" file_var="${1}_FILE" value
-  eval "value=\${$var:-} file=\${$file_var:-}"
-  [ -n "$file" ] && value=$(cat "$file")
-  export "$var"="$value"
-  unset "$file_var"
+unlock() {
+  local pointer="${1}_PATH" path
+  eval "path=\${$pointer:-} fallback=\${$1:-}"; unset "$pointer"
+  [ -n "$path" ] && export "$1"="$(cat "$path")$fallback"
 }
-echo s3cret > pw; PASSWORD_FILE=pw
-file_env PASSWORD
-sh -c 'echo "$PASSWORD ${PASSWORD_FILE-gone}"'
+echo 4071 > pin; export SIM_PATH=pin
+unlock SIM
+sh -c 'echo "$SIM ${SIM_PATH-gone}"'
 
 ### properties-from-environment
 export KAFKA_LOG_DIRS=/data KAFKA_NUM_PARTITIONS=3 KAFKA_OPTS='a=b c'
