@@ -1,9 +1,9 @@
 # A sidecar is an init container with `restartPolicy: Always`. It starts in init order, runs alongside the apps, and is
-# stopped when they have completed. Adapted from the Job example in the Kubernetes documentation.
+# stopped when they have completed.
 #
 #   husk run examples/pods/log-shipper.yaml
 #
-# The app writes to a file. The sidecar copies the lines of that file to its own log.
+# The app puts each record into an outbox. The sidecar moves it from there to its own log.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -13,14 +13,20 @@ spec:
     spec:
       restartPolicy: Never
       volumes:
-      - name: logs
+      - name: outbox
         emptyDir: {}
       initContainers:
       - name: shipper
         image: alpine
         restartPolicy: Always
-        command: ["sh", "-c", "tail -F /opt/logs.txt"]
-        volumeMounts: [{name: logs, mountPath: /opt}]
+        command:
+        - sh
+        - -c
+        - |
+          while sleep 0.2; do
+            if [ -e /outbox/record ]; then cat /outbox/record; rm /outbox/record; fi
+          done
+        volumeMounts: [{name: outbox, mountPath: /outbox}]
       containers:
       - name: app
         image: alpine
@@ -29,7 +35,8 @@ spec:
         - -c
         - |
           for n in 1 2 3; do
-            echo "order $n is packed" >> /opt/logs.txt
-            sleep 1
+            echo "order $n is packed" > /outbox/draft
+            mv /outbox/draft /outbox/record
+            while [ -e /outbox/record ]; do sleep 0.2; done
           done
-        volumeMounts: [{name: logs, mountPath: /opt}]
+        volumeMounts: [{name: outbox, mountPath: /outbox}]

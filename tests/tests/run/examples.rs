@@ -54,9 +54,7 @@ fn init_containers_run_in_order_before_the_app() {
 fn sidecar_ships_log_without_keeping_job_alive() {
     let ended = run(&example("log-shipper.yaml"), &[]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
-    // `tail` prints a notice if it starts before the file exists.
-    let shipped: Vec<_> = ended.log("shipper").into_iter().filter(|line| !line.starts_with("tail: ")).collect();
-    assert_eq!(shipped, ["order 1 is packed", "order 2 is packed", "order 3 is packed"]);
+    assert_eq!(ended.log("shipper"), ["order 1 is packed", "order 2 is packed", "order 3 is packed"]);
     assert!(ended.event("shipper", "Started") < ended.event("app", "Started"));
     assert!(ended.end("app") < ended.end("shipper"));
 }
