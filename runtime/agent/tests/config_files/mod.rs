@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use husk_agent::Configuration;
 
+/// The kubelet configuration in the form that kubeadm generates. kubeadm is under the Apache License 2.0.
 const KUBEADM: &str = include_str!("kubeadm.yaml");
 
 fn read(bytes: &[u8]) -> Result<(Configuration, Vec<String>), String> {
