@@ -40,7 +40,7 @@ as well: with cargo-fuzz installed, `RUSTC_BOOTSTRAP=1 cargo fuzz run --fuzz-dir
 };
 
 /// Additional seed directories of each target, besides its own corpus.
-const SEEDS: &[(&str, &[&str])] = &[("manifest", &["examples/pods", "tests/manifests", "runtime/api/tests/seeds"])];
+const SEEDS: &[(&str, &[&str])] = &[("manifest", &["examples/pods", "tests/manifests"])];
 
 /// The flags that cargo-fuzz compiles with.
 const COVERAGE: &[&str] = &[

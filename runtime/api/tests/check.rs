@@ -2,6 +2,8 @@
 
 use husk_api::{Problem, check, default_pod, pod_of, validate_pod};
 
+use crate::seeds;
+
 fn errors(text: &str) -> Vec<String> {
     check(text, "pod.yaml").errors.iter().map(Problem::to_string).collect()
 }
@@ -15,9 +17,8 @@ fn pod(container: &str, spec: &str) -> String {
 
 #[test]
 fn seed_manifests_are_valid() {
-    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds")).unwrap() {
-        let path = entry.unwrap().path();
-        assert_eq!(check(&std::fs::read_to_string(&path).unwrap(), "seed").errors, [], "{}", path.display());
+    for name in seeds::names() {
+        assert_eq!(check(&seeds::text(&name), &name).errors, []);
     }
 }
 
@@ -124,7 +125,7 @@ fn generate_name_is_accepted() {
 
 #[test]
 fn defaulting_is_idempotent_and_valid() {
-    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds/sidecar-job.yaml")).unwrap();
+    let text = seeds::text("meter-readout.yaml");
     let mut pod = pod_of(&check(&text, "seed").documents[0].object).unwrap();
     default_pod(&mut pod);
     let once = pod.clone();

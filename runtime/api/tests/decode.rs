@@ -1,6 +1,8 @@
-//! Tests for the decoding of manifests and for its error messages. The "seeds" in `tests/seeds` are sample manifests.
+//! Tests for the decoding of manifests and for its error messages.
 
 use husk_api::{Decoded, Object, Problem, decode, pod_of};
+
+use crate::seeds;
 
 fn read(text: &str) -> Decoded {
     decode(text, "pod.yaml")
@@ -16,33 +18,35 @@ fn pod(spec: &str) -> String {
 
 #[test]
 fn seed_manifests_decode_without_a_problem() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds");
-    let mut names = Vec::new();
-    for entry in std::fs::read_dir(directory).expect("the seeds are part of the repository") {
-        let path = entry.expect("readable").path();
-        let text = std::fs::read_to_string(&path).expect("readable");
-        let decoded = decode(&text, "seed");
-        assert_eq!(decoded.errors, [], "{}", path.display());
-        assert_eq!(decoded.documents.len(), 1, "{}", path.display());
-        let pod = pod_of(&decoded.documents[0].object).expect("every seed has a pod");
-        assert!(!pod.spec.expect("every seed has a spec").containers.is_empty());
-        let name = path.file_stem().expect("a file").to_string_lossy().into_owned();
-        assert_eq!(!decoded.warnings.is_empty(), name == "ml-worker", "{:?}", decoded.warnings);
-        names.push(name);
+    let without_pod = ["alarm-priority.yaml", "gateway-services.yaml"];
+    // One has a draft restart rule. The others refer to classes, which exist only in an agent.
+    let with_warning = ["bus-poller.yaml", "smoke-alarm.yaml", "vendor-driver.yaml"];
+
+    for name in seeds::names().into_iter().filter(|name| !without_pod.contains(&name.as_str())) {
+        let decoded = decode(&seeds::text(&name), &name);
+        assert_eq!(decoded.errors, []);
+        assert_eq!(decoded.documents.len(), 1, "{name}");
+        assert_eq!(
+            !decoded.warnings.is_empty(),
+            with_warning.contains(&name.as_str()),
+            "{name}: {:?}",
+            decoded.warnings
+        );
+
+        let pod = pod_of(&decoded.documents[0].object).expect(&name);
+        assert!(!pod.spec.expect(&name).containers.is_empty());
     }
-    assert_eq!(names.len(), 12);
 }
 
 #[test]
 fn draft_restart_rule_is_accepted_with_warning() {
-    let decoded =
-        read(&std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds/ml-worker.yaml")).unwrap());
+    let decoded = read(&seeds::text("bus-poller.yaml"));
     let Object::Pod(pod) = &decoded.documents[0].object else { panic!("not a pod") };
     let sidecar = &pod.spec.as_ref().unwrap().init_containers.as_ref().unwrap()[1];
     let rule = &sidecar.restart_policy_rules.as_ref().unwrap()[0];
-    assert_eq!(rule.exit_codes.as_ref().unwrap().values, Some(vec![88]));
+    assert_eq!(rule.exit_codes.as_ref().unwrap().values, Some(vec![74]));
     assert_eq!(decoded.warnings[0].path, "spec.initContainers[1].restartPolicyRules[0].onExit");
-    assert_eq!(decoded.warnings[0].line, Some(21));
+    assert_eq!(decoded.warnings[0].line, Some(16));
 }
 
 #[test]

@@ -14,3 +14,4 @@ mod random_pods;
 mod rows;
 mod rules;
 mod schedule;
+mod seeds;

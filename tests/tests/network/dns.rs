@@ -3,9 +3,10 @@
 use std::net::UdpSocket;
 
 use husk_prerequisites::DNSMASQ;
-use husk_test_support::husk::root;
+use husk_test_support::husk::seed;
 use husk_test_support::peers::{self, Process, program};
 use husk_test_support::site::{Site, service};
+use husk_test_support::wait;
 
 /// Starts dnsmasq as the authority for `plant.example`. It logs its queries to the file `ADDRESS.log`.
 pub(crate) fn dnsmasq(site: &mut Site, address: &str, records: &[&str]) -> Option<Process> {
@@ -104,27 +105,26 @@ fn failing_name_servers_are_bounded_and_reported() {
     set_resolv_conf(&site, "nameserver 192.0.2.51\nnameserver 127.0.0.53\noptions timeout:1\n");
     site.client("patient", "");
     // The agent may use the previous file for another second.
-    assert!((0..20).any(|_| {
-        std::thread::sleep(std::time::Duration::from_millis(100));
+    wait::until_true("the second server responds", || {
         site.sh("patient", "nslookup db.plant.example").is_ok_and(|found| found.contains("192.0.2.1"))
-    }));
+    });
 }
 
 // spec: INIT-09
 #[test]
 fn init_containers_wait_for_their_services() {
     let Some(mut site) = Site::start("") else { return };
-    site.apply(&std::fs::read_to_string(root().join("runtime/api/tests/seeds/myapp-pod.yaml")).expect("the example"));
-    for name in ["myservice", "mydb"] {
-        let waiting = format!("waiting for {name}");
+    site.apply(&std::fs::read_to_string(seed("gateway.yaml")).expect("the example"));
+    for name in ["broker", "historian"] {
+        let waiting = format!("{name} has no address");
         site.until(&waiting, |world| {
-            world.container_log("myapp-pod", &format!("init-{name}")).filter(|log| log.contains(&waiting))
+            world.container_log("gateway", &format!("find-{name}")).filter(|log| log.contains(&waiting))
         });
-        assert_eq!(site.pod("myapp-pod").expect("it exists")["status"]["phase"], "Pending");
-        site.apply(&service(name, "ports: [{protocol: TCP, port: 80, targetPort: 9376}]"));
+        assert_eq!(site.pod("gateway").expect("it exists")["status"]["phase"], "Pending");
+        site.apply(&service(name, "ports: [{port: 1883, targetPort: 11883}]"));
     }
     site.until("the app", |world| {
-        world.container_log("myapp-pod", "myapp-container").filter(|log| log == "The app is running!\n")
+        world.container_log("gateway", "forwarder").filter(|log| log == "forwarding readings\n")
     });
 }
 

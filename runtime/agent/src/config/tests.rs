@@ -28,12 +28,12 @@ husk:
 }
 
 #[test]
-fn accepts_upstream_sample_configurations() {
+fn accepts_sample_configurations() {
     for text in [
-        include_str!("../../tests/seeds/ids-per-pod.yaml"),
-        include_str!("../../tests/seeds/memory-qos.yaml"),
-        include_str!("../../tests/seeds/restart-delay-100s.yaml"),
-        include_str!("../../tests/seeds/restart-delay-2s.yaml"),
+        include_str!("../../../../tests/manifests/kubelet/shared-gateway.yaml"),
+        include_str!("../../../../tests/manifests/kubelet/small-memory.yaml"),
+        include_str!("../../../../tests/manifests/kubelet/solar-powered.yaml"),
+        include_str!("../../../../tests/manifests/kubelet/control-loop.yaml"),
     ] {
         let read = Configuration::from_yaml(text).expect(text);
         assert_ne!(read, Configuration::from_yaml("kind: KubeletConfiguration").expect("valid"), "{text}");
@@ -43,8 +43,8 @@ fn accepts_upstream_sample_configurations() {
 #[test]
 fn memory_qos_needs_configuration_and_feature_gate() {
     let parse = |text: &str| Configuration::from_yaml(text).expect("valid").limits().memory_qos;
-    let yaml = include_str!("../../tests/seeds/memory-qos.yaml");
-    let expected = MemoryQos { throttling_factor: Some(0.9), reservation: ReservationPolicy::TieredReservation };
+    let yaml = include_str!("../../../../tests/manifests/kubelet/small-memory.yaml");
+    let expected = MemoryQos { throttling_factor: Some(0.75), reservation: ReservationPolicy::TieredReservation };
     assert_eq!(parse(yaml), expected);
     assert_eq!(parse("maxPods: 5"), MemoryQos::default());
     assert_eq!(parse(&format!("{yaml}\nfeatureGates: {{MemoryQoS: false}}")), MemoryQos::default());

@@ -1,0 +1,3 @@
+# Infrequent restarts spare the battery. The file has no apiVersion.
+crashLoopBackOff: {maxContainerRestartPeriod: 4m}
+kind: KubeletConfiguration
