@@ -18,11 +18,13 @@ pub(crate) const TASK: Task = Task {
 
 /// The name of the package and of its binary.
 const PACKAGE: &str = "husk-benchmarks";
+/// The profile of `cargo xtask`, in which the dependencies are already compiled.
+const PROFILE: &str = "xtask";
 
 fn bench(arguments: Arguments) -> Result<()> {
-    run_quietly(cargo().args(["build", "--package", PACKAGE]))?;
+    run_quietly(cargo().args(["build", "--profile", PROFILE, "--package", PACKAGE]))?;
 
-    let program = target_dir().join("debug").join(PACKAGE);
+    let program = target_dir().join(PROFILE).join(PACKAGE);
     let error = Command::new(&program).args(arguments.finish()).exec();
     Err(error).with_context(|| format!("could not start {}", program.display()))
 }
