@@ -178,7 +178,10 @@ impl Libraries {
 
 fn check_manifests(sources: &Path) -> Result<()> {
     let husk = build("husk")?;
-    for directory in ["examples/pods", "examples/mcu"] {
+    // Releases 1 and 2 have no gateway examples.
+    let gateway = Some("examples/gateway").filter(|directory| sources.join(directory).is_dir());
+
+    for directory in ["examples/pods", "examples/mcu"].into_iter().chain(gateway) {
         for file in find(&sources.join(directory), |path| has_extension(path, "yaml"))? {
             let mut command = Command::new(&husk);
             match file_name(&file).strip_suffix(".scenario.yaml") {

@@ -1,12 +1,22 @@
-//! Tests that a file with every field of release 2 is still accepted. The end-to-end tests cover that of release 1.
+//! Tests that a file with every field of a release is still accepted. The end-to-end tests cover that of release 1.
 
 use super::Configuration;
 
 const RELEASE_2: &str = include_str!("../../../../tests/fixtures/v2/config.yaml");
+const RELEASE_3: &str = include_str!("../../../../tests/fixtures/v3/config.yaml");
 
 #[test]
 fn every_field_of_release_2_is_known() {
-    let text = RELEASE_2.replace("@DIR@", "/srv/husk");
+    assert_every_field_is_known(RELEASE_2);
+}
+
+#[test]
+fn every_field_of_release_3_is_known() {
+    assert_every_field_is_known(RELEASE_3);
+}
+
+fn assert_every_field_is_known(template: &str) {
+    let text = template.replace("@DIR@", "/srv/husk");
 
     let configuration = Configuration::from_yaml(&text).expect("a valid configuration");
     let warnings = configuration.warnings();

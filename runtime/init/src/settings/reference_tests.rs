@@ -61,3 +61,11 @@ fn reference_lists_the_board_fields() {
     let decode = |text: &str| husk_api::parse_settings::<Board>(text).err().map(|error| error.to_string());
     assert_eq!(listed(&["board.yaml"]), accepted("", &str::to_owned, decode));
 }
+
+#[test]
+fn every_field_of_release_3_is_known() {
+    let text = include_bytes!("../../../../tests/fixtures/v3/board.yaml");
+
+    let board = Board::decode(text, "board.yaml".as_ref()).expect("valid settings");
+    assert_eq!(board.hostname.as_deref(), Some("gateway-1"));
+}

@@ -2,24 +2,23 @@
 
 use std::fs::{self, File};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::image::{Artifact, Image, digest};
 use super::web;
+use crate::{ports, wait};
 
+/// User name for a registry that requires authentication.
 pub const USER: &str = "fisher";
+/// Password of [`USER`].
 pub const PASSWORD: &str = "swordfish";
 /// User and password in `htpasswd` format.
 const HTPASSWD: &str = "fisher:$2b$04$RLueLke.2ghVS7JmKvcVUOe9qI6q7A/sK2RVG8gTOc5WW7vpj4RM.\n";
 /// User and password as an `Authorization` header value.
 pub(super) const BASIC: &str = "Basic ZmlzaGVyOnN3b3JkZmlzaA==";
-
-const MAX_POLLS: u32 = 2000;
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Authentication and TLS settings of a registry.
 #[derive(Clone, Debug, Default)]
@@ -50,11 +49,12 @@ impl Registry {
         Self::start_with(Settings::default())
     }
 
+    /// Starts a registry with these settings, or reports the test as skipped.
     pub fn start_with(setting: Settings) -> Option<Self> {
         let program = husk_prerequisites::registry()?;
         let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("htpasswd"), HTPASSWD).expect("written");
-        let mut registry = Self { program, dir, process: None, setting, host: "127.0.0.1:0".into() };
+        let mut registry = Self { program, dir, process: None, setting, host: ports::reserve_address().to_string() };
         registry.launch();
         Some(registry)
     }
@@ -76,7 +76,6 @@ impl Registry {
 
     fn launch(&mut self) {
         let log = self.dir.path().join("log");
-        let before = fs::read_to_string(&log).unwrap_or_default().len();
         let config = self.dir.path().join("config.yml");
         fs::write(&config, self.configuration()).expect("written");
         let mut command = Command::new(&self.program);
@@ -84,19 +83,9 @@ impl Registry {
         command.arg("serve").arg(&config).env_clear().stdin(Stdio::null());
         command.stdout(output.try_clone().expect("a log")).stderr(output);
         self.process = Some(command.spawn().expect("docker-registry starts"));
-        for _ in 0..MAX_POLLS {
-            let text = fs::read_to_string(&log).unwrap_or_default();
-            // The line is `level=info msg="listening on 127.0.0.1:40123"`, with `, tls` after the address if TLS is
-            // enabled.
-            let text = text.get(before..).unwrap_or_default().split("listening on ").nth(1);
-            let location = text.and_then(|rest| rest.split(['"', ',']).next());
-            if let Some(location) = location.filter(|location| TcpStream::connect(location).is_ok()) {
-                self.host = location.to_owned();
-                return;
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        panic!("the registry did not start:\n{}", self.log());
+
+        let connection = wait::try_until(|| TcpStream::connect(&self.host).ok());
+        assert!(connection.is_some(), "the registry did not start:\n{}", self.log());
     }
 
     fn configuration(&self) -> String {
@@ -132,6 +121,11 @@ impl Registry {
                 Command::new("cp").arg("-r").arg(from.join(source)).arg(target).status().expect("cp starts").success()
             );
         }
+    }
+
+    /// Returns the registry's directory, whose subdirectory `storage` holds the images.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Returns the registry's log.

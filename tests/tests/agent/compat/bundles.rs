@@ -1,5 +1,5 @@
-//! Released bundles (archives of images and pod manifests) still verify and run. Their native code is for another
-//! engine, so the agent compiles their modules unless they have been migrated.
+//! Released bundles (archives of images and pod manifests) still verify and run. Those of releases 1 and 2 have
+//! code for another engine, so the agent compiles their modules unless they have been migrated.
 
 use std::fs::{self, File};
 
@@ -91,4 +91,14 @@ fn bundle_with_husk_fuel_runs() {
         assert_eq!(pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 152);
         assert_eq!(compiled(&world), expected);
     }
+}
+
+#[test]
+fn bundle_of_release_3_runs_without_compilation() {
+    let mut world = World::without_agent(&[]);
+    start(&mut world, "../v3/bundle", "exit.tar", Form::Released, "");
+
+    let pod = world.pod_until("exit-edge-7", |pod| pod["status"]["phase"] == "Failed");
+    assert_eq!(pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 3);
+    assert_eq!(compiled(&world), [false; 0], "release 3 has the current engine");
 }

@@ -214,6 +214,17 @@ fn encrypted_store_opens() {
     assert_objects_are_kept(&world, &objects, &[]);
 }
 
+#[test]
+fn data_of_release_3_opens() {
+    let (mut world, objects) = open("../v3/data-killed", Boot::TenYearsLater);
+    world.pod_until("web", |pod| is_ready(pod) && restart_count(pod, "app") == 3);
+
+    assert_pods_run(&mut world);
+    assert_objects_are_kept(&world, &objects, &[]);
+    assert_finished_pods_are_kept(&world, &objects);
+    assert_migration_is_not_rerun(&mut world);
+}
+
 /// On SIGTERM, the released agent marked its running pods as Failed and deleted their emptyDir volumes.
 #[test]
 fn pods_return_after_clean_stop() {

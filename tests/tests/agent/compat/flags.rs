@@ -23,7 +23,7 @@ fn every_released_flag_is_recognized() {
     assert!(!is_recognized(&world, &["bundle", "no-such-subcommand"], "--help"));
 
     let mut missing = Vec::new();
-    let lists = ["flags.txt", "../v2/flags.txt"]
+    let lists = ["flags.txt", "../v2/flags.txt", "../v3/flags.txt"]
         .map(|list| fs::read_to_string(fixtures::path(list)).expect("the fixture exists"));
     let lines: BTreeSet<_> = lists.iter().flat_map(|list| list.lines()).collect();
     for line in lines {

@@ -1,14 +1,17 @@
-//! Compatibility with the released version, tested on the fixtures in `tests/fixtures/v1`. See `docs/reference/compatibility.md`.
+//! Compatibility with the releases, tested on `tests/fixtures`. See `docs/reference/compatibility.md`.
 
 mod bundle_versions;
 mod bundles;
 mod card;
+mod cluster;
 mod config;
 mod data;
 mod flags;
 mod frames;
 mod guests;
 mod journal;
+mod otlp;
+mod packed;
 mod saved_logs;
 
 use husk_test_support::husk::container;

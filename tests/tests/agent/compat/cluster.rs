@@ -1,0 +1,53 @@
+//! A cluster's node that release 3 left in the middle of two hand-overs and of a rotation of the CA.
+
+use std::fs;
+
+use husk_cluster::JoinConfig;
+use husk_test_support::world::{World, is_ready, restarts};
+use husk_test_support::{fixtures, ports};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+
+use super::NO_RECLAIM;
+
+/// Unpacks the node, with an API server that refuses connections.
+fn offline_node() -> World {
+    let world = World::without_agent(&[]);
+    fixtures::unpack("../v3/cluster", &world.path(""));
+
+    let template = fs::read_to_string(world.path("kubeconfig")).expect("the fixture has a kubeconfig");
+    let server = format!("https://{}", ports::reserve_address());
+    fs::write(world.path("kubeconfig"), template.replace("@SERVER@", &server)).expect("written");
+    world
+}
+
+#[test]
+fn hand_overs_of_version_1_resume() {
+    let mut world = offline_node();
+    let kubeconfig = world.path("kubeconfig");
+    let port = ports::reserve();
+    world.configure(&format!(
+        "{NO_RECLAIM}address: 127.0.0.1\nport: {port}\nhusk: {{cluster: {{kubeconfig: {kubeconfig:?}}}}}\n"
+    ));
+    world.start();
+
+    // This pod exists only in the record of the exchange.
+    world.wait_until_running("meter-2");
+    assert!(world.pod("meter-1").is_none_or(|pod| !is_ready(&pod)));
+
+    let held = world.pod_until("pump-1", |pod| is_ready(pod) && restarts(pod) == 1);
+    assert_eq!(held["metadata"]["annotations"]["husk.dev/held"], "86400");
+}
+
+#[test]
+fn authorities_of_version_1_are_trusted() {
+    let world = offline_node();
+    let mut config = JoinConfig::new("edge-7", &world.data);
+    config.kubeconfig = Some(world.path("kubeconfig"));
+
+    // The kubeconfig has only the first of them.
+    let published = CertificateDer::pem_file_iter(world.path("ca.crt")).expect("the fixture has the CAs");
+    let published = Vec::from_iter(published.flatten());
+    assert_eq!(published.len(), 2);
+    assert_eq!(config.credentials().expect("usable credentials").authorities, published);
+}
