@@ -5,14 +5,14 @@ use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use husk_test_support::wait::Wait;
 
 /// Timeout for one wait. It suffices for an emulated board on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(400);
 /// Timeout for a stage of a program's start, which can be a build that takes minutes of CPU time.
 const STAGE_TIMEOUT: Duration = Duration::from_secs(900);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running program. Dropping it kills the program and its children.
 pub(super) struct Terminal {
@@ -74,13 +74,6 @@ impl Drop for Terminal {
     }
 }
 
-fn wait<T>(timeout: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + timeout;
-    loop {
-        if let Some(value) = poll() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what:?}");
-        sleep(POLL_INTERVAL);
-    }
+fn wait<T>(timeout: Duration, what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    Wait::DEFAULT.timeout(timeout).until(what, poll)
 }

@@ -10,9 +10,11 @@ use serde_json::Value;
 /// An HTTP response.
 #[derive(Debug)]
 pub struct Response {
+    /// Status code.
     pub code: u16,
     /// Status line and headers.
     pub head: String,
+    /// Body, without any chunked encoding.
     pub body: String,
 }
 

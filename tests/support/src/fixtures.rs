@@ -20,7 +20,9 @@ pub fn unpack(name: &str, directory: &Path) {
 
 /// A request of the released `husk` and the response of the released firmware, as bytes on the serial line.
 pub struct Exchange {
+    /// The frame that `husk` sent.
     pub request: Vec<u8>,
+    /// The frame that the firmware returned.
     pub response: Vec<u8>,
 }
 

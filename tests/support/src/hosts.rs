@@ -27,7 +27,7 @@ pub fn has_tun() -> bool {
 
 /// Returns whether routers can be created, or reports the current test as skipped.
 pub fn has_nat() -> bool {
-    NAT.check(Host::new().enter(masquerade))
+    NAT.check(Host::isolated().enter(masquerade))
 }
 
 /// Returns the public address of the site with this number.
@@ -41,7 +41,7 @@ pub struct Host(File);
 impl Host {
     /// Creates a host with a public address, and returns it with its link to the cluster.
     pub fn public(site: u8) -> (Self, Link) {
-        let (host, address, name) = (Self::new(), public_address(site), format!("site{site}"));
+        let (host, address, name) = (Self::isolated(), public_address(site), format!("site{site}"));
         let link = Link::between(tun(&name), host.enter(|| tun("wan")));
         ip(&format!("route add {address} dev {name} src {CLUSTER}"));
         host.connect("wan", &address);
@@ -50,7 +50,7 @@ impl Host {
 
     /// Creates a host with the address [`PRIVATE`] behind a router, and returns it with the router's link to the cluster.
     pub fn behind_nat(site: u8) -> (Self, Link) {
-        let (host, (router, link)) = (Self::new(), Self::public(site));
+        let (host, (router, link)) = (Self::isolated(), Self::public(site));
         // The router's namespace lasts as long as its TUN devices are open.
         Link::between(router.enter(|| tun("lan")), host.enter(|| tun("lan")));
         router.enter(|| {
@@ -72,7 +72,7 @@ impl Host {
     }
 
     /// Creates a host that has only a loopback interface.
-    pub fn new() -> Self {
+    pub fn isolated() -> Self {
         let create = || {
             // SAFETY: The call takes no pointers, and affects only this thread.
             check(unsafe { libc::unshare(libc::CLONE_NEWNET) });
@@ -125,6 +125,7 @@ impl Link {
         self.impair(Duration::ZERO, 100);
     }
 
+    /// Delivers all packets again, without delay.
     pub fn restore(&self) {
         self.impair(Duration::ZERO, 0);
     }

@@ -7,17 +7,19 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 
-/// Timeout for a whole run. A test that waits longer is stuck.
-const TIMEOUT: Duration = Duration::from_secs(180);
+use crate::wait::TIMEOUT;
 
-/// Exit codes of `husk`.
+/// Exit code of `husk` on success.
 pub const SUCCEEDED: i32 = 0;
+/// Exit code of `husk` after a pod or a request has failed.
 pub const FAILED: i32 = 1;
+/// Exit code of `husk` for invalid arguments or manifests.
 pub const BAD_INPUT: i32 = 2;
+/// Exit code of `husk run` after its `--timeout`.
 pub const TIMED_OUT: i32 = 124;
 
 /// Returns the root of the repository.
@@ -40,8 +42,7 @@ pub fn example(name: &str) -> PathBuf {
     root().join("examples/pods").join(name)
 }
 
-/// Returns the path of a manifest in `tests/manifests`, which holds the example manifests from the project's
-/// requirements.
+/// Returns the path of a manifest in `tests/manifests`.
 pub fn seed(name: &str) -> PathBuf {
     root().join("tests/manifests").join(name)
 }
@@ -76,9 +77,11 @@ pub struct Run {
 
 /// Result of a completed `husk run`.
 pub struct Ended {
+    /// Exit code, unless a signal ended the process.
     pub code: Option<i32>,
     /// All output objects, in order.
     pub seen: Vec<Value>,
+    /// Standard error of the process.
     pub stderr: String,
 }
 

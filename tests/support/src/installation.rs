@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
-use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::wait;
 
 /// A pod with an init container, a sidecar and an app.
 const POD: &str = include_str!("installation/pod.yaml");
@@ -36,6 +36,7 @@ impl Installation {
         Self { binary: directory.path().join(binary), directory }
     }
 
+    /// Returns a path in the temporary directory.
     pub fn path(&self, relative: &str) -> PathBuf {
         self.directory.path().join(relative)
     }
@@ -59,14 +60,12 @@ impl Installation {
         fs::create_dir_all(self.path("static")).expect("created");
         let mut command = self.husk(&["agent", "--node-name", "node", "--static-pods", "static", "--config"]);
         let mut agent = Agent(command.arg(config).env("HUSK_LOG", "warn").spawn().expect("husk starts"));
-        for _ in 0..1200 {
-            if self.husk(&["get", "nodes"]).output().expect("husk starts").status.success() {
-                return agent;
-            }
+
+        wait::until_true("the agent responds", || {
             assert_eq!(agent.0.try_wait().expect("a child"), None, "the agent exited");
-            sleep(Duration::from_millis(100));
-        }
-        panic!("the agent does not respond");
+            self.husk(&["get", "nodes"]).output().expect("husk starts").status.success()
+        });
+        agent
     }
 
     /// Checks that the running agent takes the pod to completion.

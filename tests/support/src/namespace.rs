@@ -6,8 +6,9 @@ use std::process::Command;
 
 use husk_prerequisites::NETWORK_NAMESPACE;
 
-/// The addresses of the node.
+/// The IPv4 address of the node.
 pub const NODE: &str = "198.51.100.10";
+/// The IPv6 address of the node.
 pub const NODE_V6: &str = "2001:db8:1::10";
 
 /// Runs the current test again in a new namespace, unless this process is that run. Returns whether it is.

@@ -109,12 +109,16 @@ pub fn reflect(mut stream: impl Read + Write) {
 
 /// A certificate authority, and a server certificate that it has issued.
 pub struct Certificates {
+    /// The authority's certificate, in DER.
     pub ca: Vec<u8>,
+    /// The server's certificate, in DER.
     pub server: Vec<u8>,
+    /// The server's private key, in DER.
     pub key: Vec<u8>,
 }
 
 impl Certificates {
+    /// Creates an authority, and a certificate for the host `name`.
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

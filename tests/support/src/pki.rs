@@ -9,12 +9,15 @@ use crate::peers::Certificates;
 
 /// A certificate for the server `broker` and one for a client, each from its own CA.
 pub struct Pki {
+    /// The certificate for `broker`, with its CA.
     pub server: Certificates,
+    /// The certificate for `gateway`, with its CA.
     pub client: Certificates,
     directory: PathBuf,
 }
 
 impl Pki {
+    /// Creates the certificates and writes them to `server/` and `client/` in the directory.
     pub fn new(directory: &Path) -> Self {
         let pki = Self {
             server: Certificates::new("broker"),

@@ -1,6 +1,6 @@
 //! Test servers on real sockets.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http_body_util::Full;
@@ -19,10 +19,14 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::server::HealthReporter;
 
+use crate::ports;
+
 /// Protocol of a test server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
+    /// HTTP/1.1 without TLS.
     Http1,
+    /// HTTP/2 without TLS.
     Http2,
     /// TLS with these ALPN protocols. Uses HTTP/2 if it was negotiated, and HTTP/1.1 otherwise.
     Tls(&'static [&'static str]),
@@ -31,25 +35,31 @@ pub enum Protocol {
 /// The relevant parts of a received request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedRequest {
+    /// HTTP version.
     pub version: Version,
     /// The `Host` header or the `:authority`.
     pub host: String,
+    /// Path, without the query.
     pub path: String,
+    /// Names and values of the headers.
     pub headers: Vec<(String, String)>,
 }
 
 /// An HTTP server that responds with the status code in the path, or redirects for `/to/STATUS/URL-OR-PATH`.
 pub struct Server {
+    /// Address on which the server listens.
     pub address: SocketAddr,
     seen: Arc<Mutex<Vec<RecordedRequest>>>,
     _task: JoinSet<()>,
 }
 
 impl Server {
+    /// Starts a server on a reserved port, which stays free after the server is dropped.
     pub async fn start(protocol: Protocol) -> Self {
-        Self::start_at((Ipv4Addr::LOCALHOST, 0).into(), protocol).await
+        Self::start_at(ports::reserve_address(), protocol).await
     }
 
+    /// Starts a server at the given address.
     pub async fn start_at(at: SocketAddr, protocol: Protocol) -> Self {
         let listener = TcpListener::bind(at).await.expect("a free port");
         let address = listener.local_addr().expect("bound");
@@ -66,6 +76,7 @@ impl Server {
         Self { address, seen, _task: task }
     }
 
+    /// Returns the requests received so far.
     pub fn seen(&self) -> Vec<RecordedRequest> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -3,10 +3,12 @@
 use std::io::Write as _;
 use std::ops::{Deref, DerefMut};
 use std::process::Stdio;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::namespace::is_isolated;
+use crate::wait::Wait;
 use crate::world::{PODS, World};
 
 /// A running agent. Its `resolvConf` is the file `resolv.conf` in its directory, which does not exist at first.
@@ -68,14 +70,11 @@ impl Site {
     /// Repeats a script until it succeeds or fails with this text in its output.
     pub fn until_output(&mut self, pod: &str, script: &str, text: &str) {
         let mut last = Err(String::new());
-        for _ in 0..200 {
+        let found = Wait::DEFAULT.interval(Duration::from_millis(100)).try_until(|| {
             last = self.sh(pod, script);
-            if last.as_ref().unwrap_or_else(|output| output).contains(text) {
-                return;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(100));
-        }
-        panic!("{script}: expected {text:?}, got {last:?}\n{}", self.log());
+            last.as_ref().unwrap_or_else(|output| output).contains(text).then_some(())
+        });
+        assert!(found.is_some(), "{script}: expected {text:?}, got {last:?}\n{}", self.log());
     }
 
     /// Waits until a container's log contains the text.
@@ -101,6 +100,7 @@ impl Site {
         value.unwrap_or_else(|| panic!("no {series} in {text}"))
     }
 
+    /// Returns the object at an API path, which must exist.
     pub fn object(&self, path: &str) -> Value {
         self.get(path).expect("a response").ok()
     }
@@ -137,7 +137,7 @@ pub fn named_server(name: &str, app: &str, spec: &str, port: u16) -> String {
     let container = format!(
         "image: nginx, args: ['--port={port}'], ports: [{{name: http, containerPort: {port}}}], \
          volumeMounts: [{{name: page, mountPath: /usr/share/nginx/html}}], \
-         readinessProbe: {{tcpSocket: {{port: http}}, periodSeconds: 1}}, lifecycle: {{preStop: {{sleep: {{seconds: 600}}}}}}"
+         readinessProbe: {{tcpSocket: {{port: http}}, periodSeconds: 1, timeoutSeconds: 60}}, lifecycle: {{preStop: {{sleep: {{seconds: 600}}}}}}"
     );
     let spec = [spec, "terminationGracePeriodSeconds: 600", &volume].join(", ");
     page + &pod(name, app, spec.trim_start_matches(", "), &container)

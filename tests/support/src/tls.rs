@@ -16,12 +16,18 @@ use crate::peers::{self, Process, program};
 use crate::pki::{Pki, secret};
 use crate::site::{Site, pod, service};
 
+/// Address of the server `broker`.
 pub const SERVER: &str = "192.0.2.7:8883";
+/// Value of `husk.dev/tls` that enables TLS for connections to [`SERVER`].
 pub const DECLARATION: &str = "[{host: broker, port: 8883, volume: tls}]";
+/// Volume source with the client's credentials.
 pub const SECRET: &str = "secret: {secretName: tls}";
+/// Fields of a container that only sleeps.
 pub const IDLE: &str = "image: busybox, command: [sleep, '100000']";
+/// Script that sends a line to [`SERVER`] and prints the response.
 pub const HELLO: &str = "echo hello | nc broker 8883";
 
+/// The server's end of a TLS connection.
 pub type Stream = StreamOwned<ServerConnection, TcpStream>;
 
 /// Starts an agent with the Secret `tls` and the name `broker`. Returns `None` in the process that is not isolated.
@@ -33,6 +39,7 @@ pub fn start() -> Option<(Site, Pki)> {
     Some((site, pki))
 }
 
+/// Makes a name resolve to an address in pods.
 pub fn set_address(site: &Site, name: &str, address: &str) {
     site.apply(&service(name, &format!("type: ExternalName, externalName: {address}")));
 }
@@ -48,6 +55,7 @@ pub fn start_client(site: &mut Site, declaration: &str) {
     site.run("client", &tls_pod("client", declaration, SECRET, IDLE));
 }
 
+/// Starts a broker at [`SERVER`], or reports the test as skipped.
 pub fn mosquitto(site: &mut Site, pki: &Pki) -> Option<Process> {
     let config = site.path("mosquitto.conf");
     fs::write(&config, format!("user root\nallow_anonymous true\nlog_dest none\n{}", pki.listener("192.0.2.7")))
@@ -63,6 +71,7 @@ pub fn serve(pki: &Pki, address: &str, handle: impl Fn(Stream) + Send + Sync + '
     serve_version(pki, address, &version::TLS13, handle);
 }
 
+/// Like [`serve`], with another version of TLS.
 pub fn serve_version(
     pki: &Pki,
     address: &str,

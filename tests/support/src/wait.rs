@@ -71,6 +71,16 @@ pub fn until_true(what: &str, mut condition: impl FnMut() -> bool) {
     until(what, || condition().then_some(()));
 }
 
+/// Runs a scenario in which a timer of the product, such as `--timeout`, has to expire after some other event.
+///
+/// The closure gets the timer's length in seconds, and returns `None` if the timer expired before the event that `what`
+/// names. The scenario then runs again with a longer timer.
+#[track_caller]
+pub fn with_growing_timer<T>(what: &str, scenario: impl FnMut(u64) -> Option<T>) -> T {
+    let Some(value) = [4, 16, 64].into_iter().find_map(scenario) else { panic!("every timer expired before: {what}") };
+    value
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

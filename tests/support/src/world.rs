@@ -8,17 +8,15 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::client::{Response, send_request};
 use crate::husk::{command, target_tmp};
+use crate::wait;
 
-/// Maximum number of polls, two minutes in total. A test that waits longer is stuck.
-const MAX_POLLS: u32 = 4000;
-const POLL_INTERVAL: Duration = Duration::from_millis(30);
+/// API path of the pods in the `default` namespace.
 pub const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Wrapper that runs a command in a network namespace with only a loopback interface.
 pub const LOOPBACK_ONLY: &[&str] =
@@ -185,15 +183,12 @@ impl World {
 
     /// Waits for the agent to exit, with a timeout, and returns its exit code.
     pub fn wait_for_exit(&mut self) -> Option<i32> {
-        let mut agent = self.agent.take().expect("the agent was started");
-        for _ in 0..MAX_POLLS {
-            if let Some(status) = agent.try_wait().expect("the agent is a child process") {
-                return status.code();
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        self.agent = Some(agent);
-        panic!("the agent did not exit:\n{}", self.log());
+        let agent = self.agent.as_mut().expect("the agent was started");
+        let status = wait::try_until(|| agent.try_wait().expect("the agent is a child process"));
+        let status = status.unwrap_or_else(|| panic!("the agent did not exit:\n{}", self.log()));
+
+        self.agent = None;
+        status.code()
     }
 
     /// Returns the agent's peak resident memory in bytes.
@@ -210,10 +205,12 @@ impl World {
         }
     }
 
+    /// Sends a GET request. Returns `None` if the agent does not respond.
     pub fn get(&self, path: &str) -> Option<Response> {
         send_request(&self.path("husk.sock"), "GET", path, None)
     }
 
+    /// Sends a request with a body. Panics if the agent does not respond.
     pub fn send(&self, method: &str, path: &str, body: &Value) -> Response {
         send_request(&self.path("husk.sock"), method, path, Some(body)).expect("a response")
     }
@@ -252,6 +249,7 @@ impl World {
         (response.code != 404).then(|| response.ok())
     }
 
+    /// Requests the graceful deletion of a pod.
     pub fn delete(&self, name: &str) {
         self.send("DELETE", &format!("{PODS}/{name}"), &json!({})).ok();
     }
@@ -293,18 +291,19 @@ impl World {
 
     /// Polls until the closure returns a value. Panics on timeout or if the agent exits.
     pub fn until<T>(&mut self, what: &str, mut poll: impl FnMut(&Self) -> Option<T>) -> T {
-        for _ in 0..MAX_POLLS {
+        let value = wait::try_until(|| {
             if let Some(value) = poll(self) {
-                return value;
+                return Some(value);
             }
             if let Some(agent) = &mut self.agent
                 && let Ok(Some(status)) = agent.try_wait()
             {
                 panic!("the agent exited ({status}) while waiting for: {what}:\n{}", self.log());
             }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        panic!("timed out waiting for: {what}:\n{}", self.log());
+            None
+        });
+
+        value.unwrap_or_else(|| panic!("timed out waiting for: {what}:\n{}", self.log()))
     }
 }
 
@@ -354,6 +353,7 @@ fn wrap_in_launcher_command(first: &[&str], command: Command) -> Command {
     outer
 }
 
+/// Returns whether a pod's `Ready` condition is true.
 pub fn is_ready(pod: &Value) -> bool {
     let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
     conditions.into_iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "True")

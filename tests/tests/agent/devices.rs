@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, FromRawFd as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use husk_test_support::husk::share_code_cache;
@@ -221,10 +222,15 @@ fn peripheral_passes_from_init_to_app_containers() {
 fn peripheral_is_safe_after_any_container_exit() {
     let mut world = world_with_peripherals("");
     let raw = world.path("iio/in_voltage0_raw");
+    // The value is overwritten in place, because a guest that reads a truncated file fails.
+    fs::write(&raw, "0\n").expect("written");
+    let raw = fs::File::options().write(true).open(raw).expect("the channel exists");
+    let set_adc_high = |on: bool| raw.write_all_at(if on { b"1" } else { b"0" }, 0).expect("written");
+
     world.start();
     let fan_pod = |args: &[&str]| {
-        let args = [&["pwm", "fan", "75", "say", "blows", "sleep", "300ms"], args].concat();
-        let mut spec = pod(vec![tool("app", &[FAN], &args)]);
+        let args = [&["pwm", "fan", "75", "say", "blows"], args].concat();
+        let mut spec = pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &args)]);
         spec["containers"][0]["resources"]["limits"]["memory"] = "32Mi".into();
         spec
     };
@@ -236,8 +242,12 @@ fn peripheral_is_safe_after_any_container_exit() {
         ("trapped", &["panic"], 134),
         ("hungry", &["out-of-memory"], 137),
     ] {
-        world.create(name, &fan_pod(args));
+        // The container exits only after the test has observed the running fan.
+        set_adc_high(false);
+        world.create(name, &fan_pod(&[&["await", "light", "1"], args].concat()));
         wait_for_fan(&mut world);
+        set_adc_high(true);
+
         let ended =
             world.pod_until(name, |pod| !pod["status"]["containerStatuses"][0]["state"]["terminated"].is_null());
         assert_eq!(ended["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], code, "{name}");
@@ -261,7 +271,6 @@ fn peripheral_is_safe_after_any_container_exit() {
     assert_eq!(duty_cycle_ns(&world), SAFE_DUTY);
     // The agent is killed. The next agent restores the safe state before anything else uses the fan.
     world.start();
-    let set_adc_high = |on: bool| fs::write(&raw, if on { "1\n" } else { "0\n" }).expect("written");
     set_adc_high(true);
     let args = ["await", "light", "1", "pwm", "fan", "75", "forever"];
     let mut crashed = pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &args)]);

@@ -104,6 +104,6 @@ fn unused_images_are_collected_above_threshold() {
     world.configure("{imageGCHighThresholdPercent: 1, imageGCLowThresholdPercent: 0, imageMinimumGCAge: 0s}\n");
     world.signal("HUP");
     world.until("only the used image remains", |world| (names(world) == [&*app]).then_some(()));
-    assert!(world.log().contains("removed unused images"), "{}", world.log());
+    world.until("the log entry", |world| world.log().contains("removed unused images").then_some(()));
     assert_eq!(world.wait_until_running("web")["status"]["containerStatuses"], before["status"]["containerStatuses"]);
 }

@@ -3,7 +3,8 @@
 use std::process::Output;
 use std::time::{Duration, SystemTime};
 
-use husk_control_plane::{Authority, ControlPlane, Link, Options, free_port, wait_for};
+use husk_control_plane::{Authority, ControlPlane, Link, Options, wait_for};
+use husk_test_support::ports;
 use husk_test_support::world::{World, restarts, shell};
 use serde_json::json;
 
@@ -19,7 +20,7 @@ fn control_plane() -> Option<ControlPlane> {
 
 /// Returns a world whose agent serves the kubelet API on a free port of loopback.
 fn world(flags: &[&str]) -> World {
-    World::without_agent(&[&["--address", "127.0.0.1", "--port", &free_port().to_string()], flags].concat())
+    World::without_agent(&[&["--address", "127.0.0.1", "--port", &ports::reserve().to_string()], flags].concat())
 }
 
 fn run(world: &World, arguments: &[&str]) -> Output {
@@ -137,7 +138,7 @@ fn agent_survives_1970_and_a_silent_connection() {
 #[test]
 fn bad_join_arguments_change_nothing() {
     let (world, token, hash) = (world(&[]), "abcdef.0123456789abcdef", Authority::generate().hash());
-    let (pin, closed) = ("--discovery-token-ca-cert-hash", format!("127.0.0.1:{}", free_port()));
+    let (pin, closed) = ("--discovery-token-ca-cert-hash", format!("127.0.0.1:{}", ports::reserve()));
     assert_fails(&run(&world, &["join", &closed, "--token", "abc", pin, &hash]), "expected a bootstrap token");
     assert_fails(&run(&world, &["join", &closed, "--token", token]), "cannot be verified");
     assert_fails(&run(&world, &["join", &closed, "--token", token, pin, &hash, "--timeout", "0s"]), "cannot connect");

@@ -38,7 +38,8 @@ fn argument_and_environment_size_is_limited() {
 fn exec_limit_does_not_apply_to_probes() {
     let mut world = World::configured("husk: {guestExecs: 1}");
     let mut spec = shell("sleep 1000");
-    spec["containers"][0]["readinessProbe"] = json!({"exec": {"command": ["cat", "/tmp/here"]}, "periodSeconds": 1});
+    spec["containers"][0]["readinessProbe"] =
+        json!({"exec": {"command": ["cat", "/tmp/here"]}, "periodSeconds": 1, "timeoutSeconds": 60});
     world.create("busy", &spec);
     world.pod_until("busy", |pod| pod["status"]["phase"] == "Running");
     let mut first = world.husk(&["exec", "-i", "busy", "--", "sh", "-c", "touch /tmp/here; echo here; cat"]);

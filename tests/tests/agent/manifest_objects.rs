@@ -63,7 +63,7 @@ fn objects_are_applied_updated_recreated_and_pruned() {
     let first = wait_for_map(&mut world, "first", "a");
     wait_for_map(&mut world, "second", "a");
     assert_eq!(first["metadata"]["annotations"]["husk.dev/manifest"], "a.yaml");
-    assert!(world.log().contains("is skipped, because it is invalid"), "{}", world.log());
+    world.until("the log entry", |world| world.log().contains("is skipped, because it is invalid").then_some(()));
 
     write_manifest(&world, "a.yaml", &[map("first", "b"), secret("{p: a}")].join("---\n"));
     assert_eq!(wait_for_map(&mut world, "first", "b")["metadata"]["uid"], first["metadata"]["uid"]);

@@ -1,13 +1,14 @@
 //! Sends SIGKILL at random times while clients read and write. Every response that a client received must remain true.
 //!
-//! `HUSK_KILLS` sets the number of kills (default 20). `HUSK_SEED` reproduces the requests and the delays.
+//! `HUSK_KILLS` sets the number of kills (default 20). `HUSK_SEED` selects other requests and delays.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use husk_test_support::client::send_request;
+use husk_test_support::random;
 use husk_test_support::world::{LOOPBACK_ONLY, World, is_ready, shell};
 use serde_json::{Value, json};
 
@@ -279,10 +280,8 @@ fn from_environment(name: &str) -> Option<u64> {
 // spec: TERM-11, NODE-04
 #[test]
 fn kills_at_random_moments_lose_nothing() {
-    let now = || u64::from(SystemTime::now().duration_since(UNIX_EPOCH).expect("now").subsec_nanos());
-    let seed = from_environment("HUSK_SEED").unwrap_or_else(now);
+    let seed = random::seed();
     let kills = from_environment("HUSK_KILLS").map_or(DEFAULT_KILLS, |kills| usize::try_from(kills).expect("it fits"));
-    println!("HUSK_SEED={seed}");
     let mut rng = Rng(seed);
     let Some(mut world) = World::isolated(LOOPBACK_ONLY) else { return };
     world.configure("crashLoopBackOff: {maxContainerRestartPeriod: 1s}\n");

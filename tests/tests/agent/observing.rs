@@ -194,7 +194,8 @@ const PROBE_TIMES: (&str, &str, &[&str]) =
 fn metrics_parse_strictly_and_match_the_kubelet() {
     let mut world = World::new(&[]);
     let mut spec = shell("sleep 100000");
-    spec["containers"][0]["readinessProbe"] = json!({"exec": {"command": ["true"]}, "periodSeconds": 1});
+    spec["containers"][0]["readinessProbe"] =
+        json!({"exec": {"command": ["true"]}, "periodSeconds": 1, "timeoutSeconds": 60});
     world.create("web", &spec);
     world.wait_until_running("web");
     let lost = json!({"containers": [{"name": "app", "image": "busybox", "env": [

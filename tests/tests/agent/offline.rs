@@ -18,7 +18,7 @@ spec:
   - name: server
     image: nginx
     args: [--port, '8080']
-    readinessProbe: {periodSeconds: 1, httpGet: {path: /healthz, port: 8080}}
+    readinessProbe: {periodSeconds: 1, timeoutSeconds: 60, httpGet: {path: /healthz, port: 8080}}
   - name: own
     image: registry.example/sensor:1
     imagePullPolicy: Always

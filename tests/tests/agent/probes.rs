@@ -1,18 +1,14 @@
 //! Probes over every protocol, against servers in the test process instead of the agent.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use husk_test_support::husk::container;
+use husk_test_support::ports;
 use husk_test_support::probe_servers::{HealthService, Protocol, Server};
 use husk_test_support::world::World;
 use hyper::Version;
 use serde_json::{Value, json};
 use tonic_health::ServingStatus;
-
-/// Returns a port on which nothing listens.
-fn closed_port() -> u16 {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr()).expect("a port").port()
-}
 
 fn get(server: SocketAddr, path: &str, more: &[(&str, &str)]) -> Value {
     let mut get = json!({"host": "127.0.0.1", "port": server.port(), "path": path});
@@ -28,6 +24,9 @@ fn tcp(port: u16) -> Value {
 /// (NODE-02) and a probe that runs every second emits many.
 fn create(world: &World, name: &str, mut action: Value) {
     action["periodSeconds"] = 1.into();
+    // A gRPC probe that cannot connect fails only at its timeout.
+    action["timeoutSeconds"] = if action["grpc"].is_null() { 60 } else { 5 }.into();
+
     let container = json!({
         "name": "app", "image": "busybox", "imagePullPolicy": "IfNotPresent", "command": ["sleep", "1h"], "readinessProbe": action,
     });
@@ -47,7 +46,7 @@ async fn http_https_and_tcp_probes() {
     let (http1, http2) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Http2).await);
     let http1_tls = Server::start(Protocol::Tls(&["http/1.1"])).await;
     let http2_tls = Server::start(Protocol::Tls(&["h2"])).await;
-    let closed = closed_port();
+    let closed = ports::reserve();
     // The test server responds with the status code in the path. `/to/CODE/URL` redirects to the URL.
     let hop = format!("/to/307/https://{}/202", http2_tls.address);
     let mut world = World::new(&[]);
@@ -104,8 +103,8 @@ async fn http_https_and_tcp_probes() {
 // spec: PROBE-12
 #[tokio::test(flavor = "multi_thread")]
 async fn grpc_with_and_without_tls() {
-    const PLAIN: u16 = 50_071;
-    const TLS: u16 = 50_072;
+    let plain = ports::reserve();
+    let tls = ports::reserve();
     let mut world = World::new(&[]);
     let grpc = |port: u16, more: &[(&str, &str)]| {
         let mut grpc = json!({"port": port});
@@ -114,11 +113,11 @@ async fn grpc_with_and_without_tls() {
     };
     let mut servers = Vec::new();
     for (name, action, port, protocol) in [
-        ("whole", grpc(PLAIN, &[]), PLAIN, Protocol::Http2),
-        ("part", grpc(PLAIN, &[("service", "part")]), PLAIN, Protocol::Http2),
-        ("ill", grpc(PLAIN, &[("service", "ill")]), PLAIN, Protocol::Http2),
-        ("tls", grpc(TLS, &[("mode", "TLS")]), TLS, Protocol::Tls(&["h2"])),
-        ("needs-tls", grpc(TLS, &[]), TLS, Protocol::Tls(&["h2"])),
+        ("whole", grpc(plain, &[]), plain, Protocol::Http2),
+        ("part", grpc(plain, &[("service", "part")]), plain, Protocol::Http2),
+        ("ill", grpc(plain, &[("service", "ill")]), plain, Protocol::Http2),
+        ("tls", grpc(tls, &[("mode", "TLS")]), tls, Protocol::Tls(&["h2"])),
+        ("needs-tls", grpc(tls, &[]), tls, Protocol::Tls(&["h2"])),
     ] {
         create(&world, name, action);
         // A gRPC probe always connects to the pod's IP, so the server listens there.

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use husk_prerequisites::{SYSTEMD_ANALYZE, find_program};
 use husk_test_support::husk::{BAD_INPUT, command, output};
+use husk_test_support::wait::TIMEOUT;
 use husk_test_support::world::{World, shell_with_trap};
-
-/// Timeout for a notification.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use serde_json::json;
 
 /// A mock of systemd's notification socket. It reads continuously, because senders block otherwise.
 pub(crate) struct MockSystemd(Receiver<String>);
@@ -51,8 +50,11 @@ fn systemd_gets_ready_watchdog_and_stopping() {
     for _ in 0..5 {
         assert_eq!(systemd.receive(), "WATCHDOG=1");
     }
-    let mut slow = shell_with_trap("sleep 2; exit 0");
-    slow["terminationGracePeriodSeconds"] = 20.into();
+
+    let mut slow = shell_with_trap("until [ -e /gate/open ]; do sleep 0.1; done; exit 0");
+    slow["terminationGracePeriodSeconds"] = 120.into();
+    slow["volumes"] = json!([{"name": "gate", "hostPath": {"path": world.path("gate"), "type": "DirectoryOrCreate"}}]);
+    slow["containers"][0]["volumeMounts"] = json!([{"name": "gate", "mountPath": "/gate"}]);
     world.create("slow", &slow);
     world.wait_for_trap("slow");
     // A reload does not stop the agent, so systemd is not notified.
@@ -68,6 +70,8 @@ fn systemd_gets_ready_watchdog_and_stopping() {
     );
     // The watchdog is still fed while the pods terminate.
     assert_eq!(systemd.receive(), "WATCHDOG=1");
+
+    std::fs::write(world.path("gate/open"), "").expect("written");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 

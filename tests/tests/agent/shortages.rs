@@ -132,16 +132,21 @@ fn descriptor_shortage_fails_no_pod() {
     world.create("probed", &probed);
     world.wait_until_running("probed");
 
-    // Its app container is due to start during the shortage.
+    // The init container exits when it can no longer open a file, so the app container is due during the shortage.
+    let script = "touch /tmp/file; echo waiting; while cat /tmp/file; do sleep 0.1; done; exit 0";
     let mut late = shell("true");
     late["restartPolicy"] = "Never".into();
-    late["initContainers"] = json!([{"name": "init", "image": "busybox", "command": ["sleep", "3"]}]);
+    late["initContainers"] = json!([{"name": "init", "image": "busybox", "command": ["sh", "-c", script]}]);
     world.create("late", &late);
-    world.pod_until("late", |pod| pod["status"]["initContainerStatuses"][0]["containerID"].is_string());
+    world
+        .until("the init container runs", |world| world.container_log("late", "init").filter(|log| log == "waiting\n"));
 
     let pid = world.pid().to_string();
     assert!(succeeds(Command::new("prlimit").args(["--pid", &pid, "--nofile=3:"])));
-    // The disks of volumes are checked every 5 s, and two failures in a row count.
+    let is_failed_start = |line: &str| line.contains("pod=\"late\"") && line.contains("(os error 24)");
+    world.until("a start fails with EMFILE", |world| world.log().lines().any(is_failed_start).then_some(()));
+
+    // The disks of volumes are checked every 5 s, and two failures in a row count. A check that passes leaves no trace.
     std::thread::sleep(Duration::from_secs(12));
     assert!(succeeds(Command::new("prlimit").args(["--pid", &pid, "--nofile=1024:"])));
 

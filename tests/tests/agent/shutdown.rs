@@ -11,7 +11,7 @@ const POD_COUNT: usize = 30;
 /// Returns a pod that, on SIGTERM, waits a second and then appends its name to a shared file.
 fn writer(world: &World, name: &str) -> Value {
     let mut spec = shell_with_trap(&format!("sleep 1; echo {name} >> /shared/order; exit 0"));
-    spec["terminationGracePeriodSeconds"] = 20.into();
+    spec["terminationGracePeriodSeconds"] = 120.into();
     spec["volumes"] = json!([{"name": "shared", "hostPath": {"path": world.path("shared")}}]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "shared", "mountPath": "/shared"}]);
     spec

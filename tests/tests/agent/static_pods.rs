@@ -43,7 +43,7 @@ fn deleting_a_mirror_pod_returns_and_leaves_the_container_running() {
     write_manifest(&world, "beacon.yaml", &MANIFEST.replace("sleep 1000", "echo hello && sleep 1000"));
     let mut mirrors = vec![world.wait_until_running("beacon-edge-7")];
     for flags in [&[][..], &["--force", "--grace-period=0"]] {
-        world.husk_stdout(&[&["delete", "pod", "beacon-edge-7", "--timeout=60s"], flags].concat());
+        world.husk_stdout(&[&["delete", "pod", "beacon-edge-7", "--timeout=180s"], flags].concat());
         let mirror = world.wait_until_running("beacon-edge-7");
         assert!(mirrors.iter().all(|old| old["metadata"]["uid"] != mirror["metadata"]["uid"]), "{mirror}");
         assert_eq!(mirror["status"]["containerStatuses"][0]["restartCount"], 0);

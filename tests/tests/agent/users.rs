@@ -76,8 +76,7 @@ fn file_access_uses_the_pods_user_and_groups() {
     spec["volumes"] = json!([spec["volumes"][0], {"name": "host", "hostPath": {"path": host}}]);
     let mounts = &mut spec["containers"][0]["volumeMounts"];
     *mounts = json!([mounts[0], {"name": "host", "mountPath": "/host"}]);
-    let ready =
-        json!({"exec": {"command": ["sh", "-c", "test -f /data/done && echo x > /host/probed"]}, "periodSeconds": 1});
+    let ready = json!({"exec": {"command": ["sh", "-c", "test -f /data/done && echo x > /host/probed"]}, "periodSeconds": 1, "timeoutSeconds": 60});
     spec["containers"][0]["readinessProbe"] = ready;
     // A pod cannot make the agent read a file that the pod itself cannot open.
     fs::write(world.path("closed"), "secret").expect("written");

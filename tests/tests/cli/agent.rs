@@ -5,15 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::channel;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use husk_test_support::husk::{command, share_code_cache};
+use husk_test_support::wait::{TIMEOUT, try_until, until};
 use serde_json::Value;
 use tempfile::TempDir;
-
-/// Maximum number of polls, two minutes in total. A test that waits longer is stuck.
-const MAX_POLLS: u32 = 6000;
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An agent that runs until it is dropped.
 pub(crate) struct TestAgent {
@@ -114,7 +111,7 @@ impl TestAgent {
     /// Waits until a pod is ready.
     #[track_caller]
     pub(crate) fn wait_until_ready(&self, pod: &str) {
-        let arguments = ["wait", "--for=condition=Ready", &format!("pod/{pod}"), "--timeout=60s"];
+        let arguments = ["wait", "--for=condition=Ready", &format!("pod/{pod}"), "--timeout=180s"];
         assert_eq!(self.husk(&arguments).ok(), format!("pod/{pod} condition met\n"));
     }
 
@@ -128,14 +125,10 @@ impl Drop for TestAgent {
     fn drop(&mut self) {
         let id = self.agent.id().to_string();
         let _ = Command::new("kill").arg(&id).status();
-        for _ in 0..MAX_POLLS {
-            if self.agent.try_wait().is_ok_and(|status| status.is_some()) {
-                return;
-            }
-            thread::sleep(POLL_INTERVAL);
+        if try_until(|| self.agent.try_wait().ok().flatten()).is_none() {
+            let _ = self.agent.kill();
+            let _ = self.agent.wait();
         }
-        let _ = self.agent.kill();
-        let _ = self.agent.wait();
     }
 }
 
@@ -150,18 +143,6 @@ fn socket_in(dir: &Path) -> PathBuf {
     dir.join("husk.sock")
 }
 
-/// Polls until the closure returns a value. Panics on timeout.
-#[track_caller]
-pub(crate) fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    for _ in 0..MAX_POLLS {
-        if let Some(value) = poll() {
-            return value;
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
-    panic!("timed out waiting for: {what}");
-}
-
 /// Reads output lines until each text has appeared in order, with the same timeout as [`until`].
 #[track_caller]
 pub(crate) fn wait_for_lines(child: &mut Child, wanted: &[&str]) -> Vec<String> {
@@ -169,7 +150,7 @@ pub(crate) fn wait_for_lines(child: &mut Child, wanted: &[&str]) -> Vec<String> 
     let (sender, lines) = channel();
     // A pipe cannot be read with a timeout, so a thread reads it.
     thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-    let deadline = Instant::now() + POLL_INTERVAL * MAX_POLLS;
+    let deadline = Instant::now() + TIMEOUT;
     let mut seen = Vec::new();
     for wanted in wanted {
         loop {

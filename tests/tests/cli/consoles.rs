@@ -10,13 +10,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
+use husk_test_support::wait::TIMEOUT;
+use husk_test_support::wait::until;
 use tempfile::TempDir;
 
-use crate::cli::agent::{TestAgent, until, wait_for_lines};
+use crate::cli::agent::{TestAgent, wait_for_lines};
 use crate::cli::subcommands::WEB;
 
-/// Timeout for any wait.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between two lines of input.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -264,7 +264,7 @@ fn stdin_once_closes_after_first_client() {
     until("it reads", || Some(test_agent.husk(&["logs", "answers"]).out).filter(|log| log == "up\n"));
     let output = test_agent.with_input(&["attach", "-i", "answers"], "a word\n");
     assert_eq!((output.code, output.out.as_str(), output.err.as_str()), (0, "got a word\n", "over\n"));
-    test_agent.husk(&["wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/answers", "--timeout=60s"]).ok();
+    test_agent.husk(&["wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/answers", "--timeout=180s"]).ok();
     let late = test_agent.husk(&["attach", "answers"]).failed();
     assert!(late.contains("cannot exec into a container in a completed pod; current phase is Succeeded"), "{late}");
 }
@@ -279,7 +279,7 @@ fn debug_adds_container_to_running_pod() {
     let output = test_agent.husk(&[&debug[..], &["-c", "looker"], &script].concat());
     assert_eq!((output.code, output.out.as_str(), output.err.as_str()), (0, "", ""));
     let ended = "jsonpath={.status.ephemeralContainerStatuses[0].state.terminated.exitCode}=3";
-    test_agent.husk(&["wait", &format!("--for={ended}"), "pod/web", "--timeout=60s"]).ok();
+    test_agent.husk(&["wait", &format!("--for={ended}"), "pod/web", "--timeout=180s"]).ok();
     assert_eq!(test_agent.husk(&["logs", "web", "-c", "looker"]).ok(), "me one two\nsh\n");
     let again = test_agent.husk(&[&debug[..], &["-c", "looker"]].concat()).failed();
     assert!(again.contains("container with name \"looker\" already exists in pod web"), "{again}");

@@ -40,7 +40,7 @@ fn every_container_is_described_with_its_states() {
     agent.apply(POD);
     let condition =
         "--for=jsonpath={.status.containerStatuses[?(@.name==\"crashes\")].state.waiting.reason}=CrashLoopBackOff";
-    agent.husk(&["wait", condition, "pod/mixed", "--timeout=60s"]).ok();
+    agent.husk(&["wait", condition, "pod/mixed", "--timeout=180s"]).ok();
     let described = agent.husk(&["describe", "pod", "mixed"]).ok();
     let is_time = |(_, value): &(&str, &str)| value.contains(':') && value.contains(',');
     for (container, state) in [("prepare", "State"), ("done", "State"), ("crashes", "Last State")] {

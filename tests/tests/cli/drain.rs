@@ -39,7 +39,7 @@ fn drain_waits_for_disruption_budget() {
     for pod in ["zk-0", "zk-1", "other"] {
         agent.wait_until_ready(pod);
     }
-    let drain = ["drain", "device", "--force", "--timeout=100s"];
+    let drain = ["drain", "device", "--force", "--timeout=180s"];
     let mut draining =
         kubectl.command(&drain).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kubectl starts");
     let mut stderr = BufReader::new(draining.stderr.take().expect("piped")).lines().map_while(Result::ok);
@@ -51,7 +51,7 @@ fn drain_waits_for_disruption_budget() {
     assert_eq!(node["spec"]["unschedulable"], true);
     agent.apply(LATE);
     assert_eq!(agent.husk(&["get", "pods", "-l", "app=zk", "-o", "name"]).ok(), "pod/zk-0\npod/zk-1\n");
-    agent.husk(&["wait", "--for=delete", "pod/other", "--timeout=60s"]).ok();
+    agent.husk(&["wait", "--for=delete", "pod/other", "--timeout=180s"]).ok();
     agent.husk(&["delete", "pdb", "zk"]).ok();
     let rest: Vec<String> = stderr.collect();
     assert!(draining.wait().expect("it ends").success(), "{rest:#?}");

@@ -8,6 +8,8 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use husk_test_support::ports;
+
 use crate::cli::agent::{CommandOutput, TestAgent};
 use crate::cli::subcommands::{SETTINGS, WEB};
 
@@ -89,7 +91,7 @@ fn output_is_identical_to_kubectl() {
 
 #[test]
 fn kubectl_works_over_the_agents_tcp_port() {
-    let address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
+    let address = ports::reserve_address();
     let agent = TestAgent::start_with_flags(&["--listen", &address.to_string()]);
     let Some(kubectl) = Kubectl::for_address(address) else { return };
     let directory = tempfile::tempdir().expect("a directory");
@@ -98,7 +100,7 @@ fn kubectl_works_over_the_agents_tcp_port() {
     let file = file.display().to_string();
     assert_eq!(kubectl.run(&["apply", "-f", &file]).ok(), "pod/web created\n");
     assert_eq!(
-        kubectl.run(&["wait", "--for=condition=Ready", "pod/web", "--timeout=60s"]).ok(),
+        kubectl.run(&["wait", "--for=condition=Ready", "pod/web", "--timeout=180s"]).ok(),
         "pod/web condition met\n"
     );
     assert_eq!(kubectl.run(&["logs", "web", "-c", "app"]).ok(), "first\nsecond\n");

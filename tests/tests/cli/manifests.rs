@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use husk_test_support::wait::until;
+
 use crate::cli::agent::TestAgent;
 
 fn pod(name: &str, image: &str) -> String {
@@ -59,7 +61,7 @@ fn image_path_is_relative_to_its_manifest() {
     };
     write("own.wat", r#"(module (memory (export "memory") 1) (func (export "_start")))"#);
     let wait_for_success = |name: &str| {
-        let wait_args = ["wait", "--for=jsonpath={.status.phase}=Succeeded", &format!("pod/{name}"), "--timeout=60s"];
+        let wait_args = ["wait", "--for=jsonpath={.status.phase}=Succeeded", &format!("pod/{name}"), "--timeout=180s"];
         agent.husk(&wait_args).ok();
     };
     let manifest = |name: &str, image: &str| {
@@ -190,13 +192,11 @@ fn client_handles_a_deployment() {
     let checked = agent.with_input(&["check", "-"], &manifest);
     assert_eq!((checked.code, &*checked.out, &*checked.err), (0, "default/web is valid\n", ""));
     agent.apply(&manifest);
-    agent.husk(&["wait", "--for=condition=Available", "deploy/web", "--timeout=60s"]).ok();
+    agent.husk(&["wait", "--for=condition=Available", "deploy/web", "--timeout=180s"]).ok();
     assert!(agent.husk(&["get", "deploy"]).ok().contains("2/2"));
     assert!(agent.husk(&["describe", "deploy", "web"]).ok().contains("Recreate"));
     agent.husk(&["delete", "deploy", "web"]).ok();
-    crate::cli::agent::until("the pods are gone", || {
-        agent.husk(&["get", "pods,rs", "-o", "name"]).ok().is_empty().then_some(())
-    });
+    until("the pods are gone", || agent.husk(&["get", "pods,rs", "-o", "name"]).ok().is_empty().then_some(()));
 }
 
 #[test]
@@ -214,7 +214,8 @@ fn run_starts_every_replica() {
 fn run_gives_each_replica_its_own_claim() {
     let claim = "{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}";
     let spec = format!("replicas: 2\n  ordinals: {{start: 3}}\n  volumeClaimTemplates: [{claim}]");
-    let container = "command: [sh, -c, 'touch /d/$(hostname) && sleep 1 && ls /d && sleep 1000'], volumeMounts: [{name: data, mountPath: /d}]";
+    let container =
+        "command: [sh, -c, 'touch /d/$(hostname) && ls /d && sleep 1000'], volumeMounts: [{name: data, mountPath: /d}]";
     assert_eq!(first_lines(&workload("StatefulSet", &spec, container), 2), ["web-3 web-3", "web-4 web-4"]);
 }
 

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::process::Stdio;
 
 use husk_test_support::husk::command;
+use husk_test_support::wait::until;
 
-use crate::cli::agent::{CommandOutput, TestAgent, until};
+use crate::cli::agent::{CommandOutput, TestAgent};
 
 /// A pod that prints `it's hi`.
 const POD: &str = r#"apiVersion: v1

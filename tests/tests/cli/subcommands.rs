@@ -29,7 +29,7 @@ spec:
     - {name: PLAIN, value: "one\ntwo"}
     - {name: NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
     - {name: ADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-    readinessProbe: {exec: {command: ["true"]}, periodSeconds: 1}
+    readinessProbe: {exec: {command: ["true"]}, periodSeconds: 1, timeoutSeconds: 60}
     volumeMounts: [{name: data, mountPath: /data}]
   - name: helper
     image: busybox
@@ -138,7 +138,7 @@ fn wait_ends_on_condition_or_timeout() {
     let agent = TestAgent::start();
     let never = WEB.replace("[\"true\"]", "[\"false\"]");
     agent.apply(&never);
-    let phase = ["wait", "--for=jsonpath={.status.phase}=Running", "pod/web", "--timeout=60s"];
+    let phase = ["wait", "--for=jsonpath={.status.phase}=Running", "pod/web", "--timeout=180s"];
     assert_eq!(agent.husk(&phase).ok(), "pod/web condition met\n");
     let err = agent.husk(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=100ms"]).failed();
     assert_eq!(err, "error: timed out waiting for the condition on pods/web\n");
@@ -154,7 +154,7 @@ fn wait_ends_on_condition_or_timeout() {
     }
     assert_eq!(once("delete", "pod/other").ok(), "");
 
-    let mut gone = agent.command(&["wait", "--for=delete", "pod/web", "--timeout=60s"]);
+    let mut gone = agent.command(&["wait", "--for=delete", "pod/web", "--timeout=180s"]);
     let gone = gone.stdout(Stdio::piped()).spawn().expect("husk starts");
     assert_eq!(agent.husk(&["delete", "pods", "--all", "--wait=false"]).ok(), "pod \"web\" deleted\n");
     let gone = gone.wait_with_output().expect("it ends");

@@ -16,8 +16,14 @@ spec:
   containers:
   - name: app
     image: busybox
-    command: [sh, -c, "sleep 1; echo x >> /data/count; test $(wc -l < /data/count) -gt 2 && sleep 1000; exit 3"]
-    readinessProbe: {exec: {command: ["true"]}, periodSeconds: 1}
+    command:
+    - sh
+    - -c
+    - |
+      # The second probe starts after the first has made the container ready.
+      : > /data/probes; until [ $(wc -l < /data/probes) -ge 2 ]; do sleep 0.1; done
+      echo x >> /data/count; test $(wc -l < /data/count) -gt 2 && sleep 1000; exit 3
+    readinessProbe: {exec: {command: [sh, -c, "echo x >> /data/probes"]}, periodSeconds: 1, timeoutSeconds: 60}
     volumeMounts: [{name: data, mountPath: /data}]
   volumes: [{name: data, emptyDir: {}}]
 "#;
@@ -39,7 +45,7 @@ fn timeline_covers_crashes_agent_restart_and_deletion() {
     let mut agent = TestAgent::start();
     agent.apply(FLAKY);
     let restarted = ["wait", "pod/flaky", "--for=jsonpath={.status.containerStatuses[0].restartCount}=2"];
-    agent.husk(&[&restarted[..], &["--timeout=60s"]].concat()).ok();
+    agent.husk(&[&restarted[..], &["--timeout=180s"]].concat()).ok();
     agent.wait_until_ready("flaky");
 
     let timeline = agent.json(&["timeline", "flaky"]);

@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use husk_control_plane::{Options, free_port, wait_for};
+use husk_control_plane::{Options, wait_for};
 use husk_test_support::hosts::CLUSTER;
+use husk_test_support::ports;
 use husk_test_support::world::{restarts, shell};
 use serde_json::{Value, json};
 
@@ -104,7 +105,7 @@ fn settings_are_committed_reverted_or_refused() {
     for (version, configuration, cause) in [
         (
             2,
-            format!("husk: {{cluster: {{relay: '127.0.0.1:{}'}}}}", free_port()),
+            format!("husk: {{cluster: {{relay: '127.0.0.1:{}'}}}}", ports::reserve()),
             "did not reach its cluster or its relay",
         ),
         (3, format!("husk: {{listen: '{}'}}", taken.local_addr().expect("an address")), "the agent did not start"),

@@ -10,8 +10,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::{Arc, Mutex};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use husk_control_plane::{Authority, ControlPlane, Options, Proxy, free_port, wait_for};
+use husk_control_plane::{Authority, ControlPlane, Options, Proxy, wait_for};
 use husk_test_support::hosts::CLUSTER;
+use husk_test_support::ports;
 use husk_test_support::world::{World, is_ready};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -25,7 +26,7 @@ const NODE: &str = "edge-7";
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
 fn world(flags: &[&str]) -> World {
-    World::without_agent(&[&["--port", &free_port().to_string(), "--node-ip", CLUSTER], flags].concat())
+    World::without_agent(&[&["--port", &ports::reserve().to_string(), "--node-ip", CLUSTER], flags].concat())
 }
 
 /// Runs `husk join`, and returns its error if it fails.

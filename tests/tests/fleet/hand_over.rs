@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use husk_control_plane::{Options, wait_for};
+use husk_test_support::wait::Wait;
 use husk_test_support::world::{PODS, restarts};
 use serde_json::{Value, json};
 
@@ -39,17 +40,15 @@ fn wait_for_reason(plant: &Plant, tag: &str, reason: &str) -> Value {
 
 /// Polls the host port until it serves `version`, and returns the time from the last answer of its predecessor.
 fn downtime(version: u32) -> Duration {
-    let deadline = Instant::now() + Duration::from_secs(180);
     let mut last_answer = Instant::now();
-    while Instant::now() < deadline {
-        match served_version(PORT) {
-            Some(served) if served == version => return last_answer.elapsed(),
-            Some(_) => last_answer = Instant::now(),
-            None => {}
+
+    Wait::DEFAULT.interval(Duration::from_millis(10)).until(&format!("version {version} responds"), || {
+        if served_version(PORT)? == version {
+            return Some(last_answer.elapsed());
         }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("version {version} never answered");
+        last_answer = Instant::now();
+        None
+    })
 }
 
 #[test]

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use husk_control_plane::{Link, Options, Process, free_port, wait_for};
+use husk_control_plane::{Link, Options, Process, wait_for};
 use husk_prerequisites::{PROMETHEUS, ROTEL, find_program, rotel};
 use husk_test_support::hosts::CLUSTER;
 use husk_test_support::husk::root;
+use husk_test_support::ports;
 use husk_test_support::world::{World, is_ready, restarts, shell};
 use serde_json::{Value, json};
 
@@ -41,7 +42,7 @@ fn prometheus_scrapes_pods_behind_the_relay() {
     let example = fs::read_to_string(root().join("examples/monitoring/prometheus.yml")).expect("the example");
     plant.write("prometheus.yml", &example.replace("scrape_interval: 1m", "scrape_interval: 5s"));
 
-    let port = free_port();
+    let port = ports::reserve();
     let mut prometheus = Command::new(program);
     prometheus.current_dir(plant.path("")).arg(format!("--web.listen-address={CLUSTER}:{port}"));
     let mut prometheus = Process::spawn(prometheus, &plant.path("prometheus.log"));
@@ -70,14 +71,14 @@ fn prometheus_scrapes_pods_behind_the_relay() {
 fn otlp_export_leaves_no_gap() {
     let Some(program) = ROTEL.check_some(rotel::installed()) else { return };
     let mut world = World::without_agent(&[]);
-    let port = free_port();
+    let port = ports::reserve();
     let receivers = ["logs", "metrics"].map(|signal| {
-        let port = if signal == "logs" { port } else { free_port() };
+        let port = if signal == "logs" { port } else { ports::reserve() };
         let mut rotel = Command::new(&program);
         rotel.args(["start", "--exporter=blackhole", "--debug-log-verbosity=detailed", "--debug-log", signal]);
         rotel.args([
             format!("--otlp-http-endpoint=127.0.0.1:{port}"),
-            format!("--otlp-grpc-endpoint=127.0.0.1:{}", free_port()),
+            format!("--otlp-grpc-endpoint=127.0.0.1:{}", ports::reserve()),
         ]);
         (Process::spawn(rotel, &world.path(signal)), port)
     });
@@ -134,12 +135,12 @@ fn otlp_export_of_a_meter_is_small() {
     const INTERVALS: usize = 20;
     let Some(program) = ROTEL.check_some(rotel::installed()) else { return };
     let mut world = World::without_agent(&[]);
-    let port = free_port();
+    let port = ports::reserve();
     let mut rotel = Command::new(&program);
     rotel.args(["start", "--exporter=blackhole", "--debug-log-verbosity=detailed", "--debug-log", "metrics"]);
     rotel.args([
         format!("--otlp-http-endpoint=127.0.0.1:{port}"),
-        format!("--otlp-grpc-endpoint=127.0.0.1:{}", free_port()),
+        format!("--otlp-grpc-endpoint=127.0.0.1:{}", ports::reserve()),
     ]);
     let received = world.path("metrics");
     let _receiver = Process::spawn(rotel, &received);

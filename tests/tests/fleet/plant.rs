@@ -7,9 +7,10 @@ use std::process::{Command, Output};
 use std::time::Duration;
 use std::{fs, thread};
 
-use husk_control_plane::{Link, Options, free_port, wait_for};
+use husk_control_plane::{Link, Options, wait_for};
 use husk_test_support::hosts::CLUSTER;
 use husk_test_support::husk::command;
+use husk_test_support::ports;
 use husk_test_support::registry::Registry;
 use husk_test_support::world::{PODS, World, is_ready};
 use serde_json::{Value, json};
@@ -125,7 +126,7 @@ impl Plant {
         husk["cluster"]["bootstrapKubeconfig"] = json!(self.fleet.plane.bootstrap_kubeconfig_via(&link.server()));
 
         let mut device = Device { name: name.into(), world: World::without_agent(&[]), link };
-        device.world.configure(&json!({"port": free_port(), "husk": husk}).to_string());
+        device.world.configure(&json!({"port": ports::reserve(), "husk": husk}).to_string());
         device.start();
         device
     }

@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use husk_test_support::wait;
 use husk_test_support::world::{World, shell};
 use serde_json::Value;
 
 use crate::hostile::attack::{Attack, Outcome, with_data};
 
-/// Maximum number of polls, three minutes in total. A test that waits longer is stuck, even on a loaded machine.
-const MAX_POLLS: u32 = 9000;
-const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 /// Number of ticks that the neighbor must produce after each attack. A tick is one line that it appends to a file.
 const TICKS: u64 = 3;
 /// Allowed growth in bytes of the agent's memory after all attacks. It covers cached compiled modules and memory that
@@ -161,13 +159,7 @@ impl Arena {
 
     /// Polls until the closure returns a value. Returns `None` on timeout.
     fn wait<T>(&self, mut poll: impl FnMut(&Self) -> Option<T>) -> Option<T> {
-        for _ in 0..MAX_POLLS {
-            if let Some(value) = poll(self) {
-                return Some(value);
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        None
+        wait::try_until(|| poll(self))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::net::{TcpListener, UdpSocket};
 
 use husk_test_support::namespace::is_isolated;
+use husk_test_support::ports;
 use husk_test_support::world::World;
 
 use crate::hostile::arena::Arena;
@@ -32,7 +33,7 @@ fn sockets_do_not_reach_the_host() {
     datagrams.set_nonblocking(true).expect("a socket option");
     let [tcp, udp] = [host_listener.local_addr(), datagrams.local_addr()].map(|address| address.expect("bound").port());
     // The agent's own API port.
-    let api_address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
+    let api_address = ports::reserve_address();
     let _silent_name_server = UdpSocket::bind("192.0.2.53:53").expect("a port");
     let resolv_conf = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&resolv_conf, "nameserver 192.0.2.53\noptions timeout:1 attempts:1\n").expect("written");

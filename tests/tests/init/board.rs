@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use husk_test_support::wait::Wait;
 use tempfile::{NamedTempFile, TempDir};
 
-/// Maximum number of polls, two minutes in total.
-const MAX_POLLS: u32 = 600;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAC: &str = "02:00:00:00:00:07";
 /// The address that the server leases unless a test changes it.
@@ -134,8 +133,8 @@ impl Board {
 
     /// Polls until a condition holds. Panics on timeout.
     pub(crate) fn until(&self, what: &str, condition: impl Fn() -> bool) {
-        let mut polls = (0..MAX_POLLS).inspect(|_| std::thread::sleep(POLL_INTERVAL));
-        assert!(polls.any(|_| condition()), "timed out waiting for: {what}\n{}", self.console());
+        let met = Wait::DEFAULT.interval(POLL_INTERVAL).try_until(|| condition().then_some(()));
+        assert!(met.is_some(), "timed out waiting for: {what}\n{}", self.console());
     }
 }
 

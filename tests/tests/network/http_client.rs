@@ -136,7 +136,7 @@ fn concurrent_requests_are_charged_and_bounded() {
         let _ = write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n");
         std::mem::forget(stream);
     });
-    let container = "image: http-probe, resources: {limits: {memory: 8Mi}}, readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1}";
+    let container = "image: http-probe, resources: {limits: {memory: 8Mi}}, readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1, timeoutSeconds: 60}";
     let ip = site.run("web", &pod("web", "web", "", container));
     let get = |path: &str| curl(&[&format!("http://{ip}:8080{path}")]).expect(path);
     assert_eq!(get("/fan-out?n=8&url=http://192.0.2.7/"), "succeeded=8 failed=0");

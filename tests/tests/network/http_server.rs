@@ -13,7 +13,7 @@ use serde_json::Value;
 fn serve(annotations: &str, memory: &str) -> Option<Site> {
     let mut site = Site::start("").filter(|_| has_curl())?;
     let container = format!(
-        "image: http-probe, ports: [{{containerPort: 80, hostPort: 8001}}], readinessProbe: {{httpGet: {{port: 80}}, periodSeconds: 1}}, \
+        "image: http-probe, ports: [{{containerPort: 80, hostPort: 8001}}], readinessProbe: {{httpGet: {{port: 80}}, periodSeconds: 1, timeoutSeconds: 60}}, \
          resources: {{limits: {{memory: {memory}, cpu: 500m}}}}"
     );
     site.run(

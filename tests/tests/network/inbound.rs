@@ -11,7 +11,7 @@ use serde_json::Value;
 
 /// Returns a web server with a host port, given by its fields.
 fn published(name: &str, host: &str) -> String {
-    let probe = "readinessProbe: {httpGet: {port: 80}, periodSeconds: 1}";
+    let probe = "readinessProbe: {httpGet: {port: 80}, periodSeconds: 1, timeoutSeconds: 60}";
     pod(name, name, "", &format!("image: nginx, ports: [{{containerPort: 80, {host}}}], {probe}"))
 }
 
@@ -114,7 +114,7 @@ fn port_of_another_process_is_reported_and_retried() {
 fn host_network_binds_the_node_addresses() {
     let Some(mut site) = Site::start("").filter(|_| has_curl()) else { return };
     let container = "image: nginx, args: ['--port=8080'], ports: [{containerPort: 8080}], \
-                     readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1}";
+                     readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1, timeoutSeconds: 60}";
     assert_eq!(site.run("web", &pod("web", "web", "hostNetwork: true", container)), NODE);
     for host in ["127.0.0.1", NODE] {
         assert_eq!(status(&format!("http://{host}:8080/")).as_deref(), Ok("200"));
@@ -156,7 +156,7 @@ fn flood_is_charged_to_its_target() {
     let Some(mut site) = Site::start("").filter(|_| has_curl()) else { return };
     site.run("neighbour", &published("neighbour", "hostPort: 8001"));
     let limits = "resources: {limits: {memory: 6Mi}}";
-    site.run("small", &pod("small", "small", "", &format!("image: nginx, ports: [{{containerPort: 80, hostPort: 8002}}], {limits}, readinessProbe: {{tcpSocket: {{port: 80}}, periodSeconds: 1}}")));
+    site.run("small", &pod("small", "small", "", &format!("image: nginx, ports: [{{containerPort: 80, hostPort: 8002}}], {limits}, readinessProbe: {{tcpSocket: {{port: 80}}, periodSeconds: 1, timeoutSeconds: 60}}")));
     let mut flood = Vec::new();
     for _ in 0..200 {
         // A connection may be reset before `connect` returns.

@@ -24,7 +24,7 @@ impl Lan {
         let skip_detection = || fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0").expect("written");
         skip_detection();
 
-        let far = Host::new();
+        let far = Host::isolated();
         let index = far.enter(|| {
             skip_detection();
             ip(&format!("link add name far type veth peer name lan{number} netns {}", std::process::id()));

@@ -3,6 +3,7 @@
 use husk_test_support::namespace::{NODE, NODE_V6};
 use husk_test_support::peers::{self, ip};
 use husk_test_support::site::{Site, pod, policy, service};
+use husk_test_support::world::PODS;
 use serde_json::json;
 
 // spec: NET-05
@@ -125,13 +126,15 @@ fn kill_ends_guests_blocked_in_network_calls() {
     ];
     for (name, script) in scripts {
         let container = format!("image: busybox, command: [sh, -c, \"trap '' TERM; echo blocking; {script}\"]");
-        site.apply(&pod(
-            name,
-            name,
-            "restartPolicy: Never, activeDeadlineSeconds: 5, terminationGracePeriodSeconds: 1",
-            &container,
-        ));
+        site.apply(&pod(name, name, "restartPolicy: Never, terminationGracePeriodSeconds: 1", &container));
     }
+
+    // The deadline is set once a guest ignores SIGTERM. Unlike a deletion, it keeps the pod's status.
+    for (name, _) in scripts {
+        site.until_logged(name, "blocking");
+        site.send("PATCH", &format!("{PODS}/{name}"), &json!({"spec": {"activeDeadlineSeconds": 1}})).ok();
+    }
+
     for (name, _) in scripts {
         let ended =
             site.pod_until(name, |pod| pod["status"]["containerStatuses"][0]["state"]["terminated"].is_object());

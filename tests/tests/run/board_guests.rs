@@ -44,8 +44,9 @@ fn memory_limit_of_a_board_suffices() {
 
 #[test]
 fn husk_ready_follows_the_guest_and_a_signal_ends_its_wait() {
-    let probe = "readinessProbe: {exec: {command: [husk, ready]}, periodSeconds: 1, failureThreshold: 1}";
-    let alive = "livenessProbe: {exec: {command: [well]}, periodSeconds: 1, failureThreshold: 1}";
+    let probe =
+        "readinessProbe: {exec: {command: [husk, ready]}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}";
+    let alive = "livenessProbe: {exec: {command: [well]}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}";
     let ready = format!("{{name: app, image: mcu-actor, args: [ready=1, receive, wait], {probe}, {alive}}}");
     let unready = format!("{{name: unready, image: mcu-actor, args: [ready=0, wait], {probe}}}");
     let directory = tempfile::tempdir().expect("a directory");

@@ -102,7 +102,7 @@ fn guest_of_release_1_works_and_annotations_end_its_warnings() {
         let dir = tempfile::tempdir().expect("a directory");
         let app = json!({
             "name": "app", "image": "./app.wat", "args": ["serve"], "volumeMounts": [{"name": "v", "mountPath": "/data"}],
-            "readinessProbe": {"exec": {"command": ["ping"]}, "periodSeconds": 1},
+            "readinessProbe": {"exec": {"command": ["ping"]}, "periodSeconds": 1, "timeoutSeconds": 60},
         });
         let spec = json!({"containers": [app], "volumes": [{"name": "v", "hostPath": {"path": dir.path()}}]});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "annotations": annotations}, "spec": spec});

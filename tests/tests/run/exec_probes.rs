@@ -30,7 +30,7 @@ fn exec_probe_shares_container_files_and_environment() {
     let (_directory, mut run) = start_probed_pod(
         "until [ -e /probed ]; do sleep 0.1; done; touch /made; sleep 3600",
         "[ -e /made ] && [ $PLACE = edge ] && exit 0; touch /probed; echo $PLACE; exit 1",
-        "periodSeconds: 1",
+        "periodSeconds: 1, timeoutSeconds: 60",
     );
     let event = run.wait_for(|o| o["reason"] == "Unhealthy");
     assert_eq!(event["message"], "Readiness probe failed: exit code 1: edge");

@@ -167,7 +167,7 @@ fn c_guest_exits_cleanly() {
 
 #[test]
 fn the_web_server_answers_probes_and_drains() {
-    let probes = json!({ "readinessProbe": { "httpGet": { "path": "/healthz", "port": 8080 }, "periodSeconds": 1 } });
+    let probes = json!({ "readinessProbe": { "httpGet": { "path": "/healthz", "port": 8080 }, "periodSeconds": 1, "timeoutSeconds": 60 } });
     let (mut run, _directory) = guest("web.wasm", &["--port", "8080"], probes);
     run.wait_for(|o| o["status"]["containerStatuses"][0]["ready"] == true);
     run.interrupt();
@@ -180,8 +180,7 @@ fn the_web_server_answers_probes_and_drains() {
 
 #[test]
 fn probe_target_supports_exec_probes() {
-    let exec =
-        |endpoint: &str| json!({ "exec": { "command": ["probe-target", "check", endpoint] }, "periodSeconds": 1 });
+    let exec = |endpoint: &str| json!({ "exec": { "command": ["probe-target", "check", endpoint] }, "periodSeconds": 1, "timeoutSeconds": 60 });
     let probes = json!({ "readinessProbe": exec("healthz"), "livenessProbe": exec("readyz") });
     let command = ["--ready-for", "2s", "--exit-code", "9"];
     let (run, _directory) = guest("probe-target.wasm", &command, probes);

@@ -55,7 +55,7 @@ impl Server {
             let get = format!("{{host: 127.0.0.1, port: {}, path: {path}{more}}}", self.port);
             format!(
                 "  - name: {name}\n    image: busybox\n    command: [sleep, 1h]\n    \
-                 readinessProbe: {{periodSeconds: 1, httpGet: {get}}}\n"
+                 readinessProbe: {{periodSeconds: 1, timeoutSeconds: 60, httpGet: {get}}}\n"
             )
         };
         let containers: String = gets.iter().map(container).collect();

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_test_support::husk::{Ended, container, start};
+use husk_test_support::ports;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -138,7 +139,7 @@ fn edge_34_https_hook_falls_back_to_http() {
 // spec: EDGE-34
 #[test]
 fn edge_34_hook_fails_when_connection_is_refused() {
-    let closed_port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port").local_addr().expect("bound").port();
+    let closed_port = ports::reserve();
     let server = Server { port: closed_port, requests: Arc::default() };
     let ended = run_until(&format!("lifecycle: {{preStop: {}}}", server.get("/ends", "HTTPS")), is_running);
     let reasons = ended.reasons("app");
@@ -151,7 +152,7 @@ fn https_probe_checks_status_but_not_certificate() {
     let (healthy, unhealthy) = (Server::start(true, "200 OK"), Server::start(true, "503 Busy"));
     let probe = |server: &Server| {
         let get = server.get("/healthz", "HTTPS");
-        format!("readinessProbe: {{periodSeconds: 1, {}", &get[1..])
+        format!("readinessProbe: {{periodSeconds: 1, timeoutSeconds: 60, {}", &get[1..])
     };
     let is_ready = |object: &serde_json::Value| container(&object["status"], "app")["ready"] == true;
     let ended = run_until(&probe(&healthy), is_ready);

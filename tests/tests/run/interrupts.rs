@@ -1,6 +1,7 @@
 //! Ctrl-C stops pods gracefully, a second one shortens the grace period, and a third one exits immediately.
 
 use husk_test_support::husk::{FAILED, TIMED_OUT, ended, run_text, start};
+use husk_test_support::wait::with_growing_timer;
 
 /// A pod that ignores SIGTERM and has a grace period of one hour.
 const STUBBORN: &str = "
@@ -62,9 +63,13 @@ spec:
   containers:
   - name: app
     image: busybox
-    command: [sh, -c, \"trap 'echo bye; exit 0' TERM; while true; do sleep 1; done\"]
+    command: [sh, -c, \"trap 'echo bye; exit 0' TERM; echo trapped; while true; do sleep 1; done\"]
 ";
-    let ended = run_text(pod, &["--timeout", "5s"]);
+    let ended = with_growing_timer("the trap is set", |seconds| {
+        let ended = run_text(pod, &["--timeout", &format!("{seconds}s")]);
+        (!ended.log("app").is_empty()).then_some(ended)
+    });
+
     assert_eq!(ended.code, Some(TIMED_OUT), "{}", ended.stderr);
-    assert_eq!(ended.log("app"), ["bye"]);
+    assert_eq!(ended.log("app"), ["trapped", "bye"]);
 }

@@ -3,9 +3,9 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
-use std::time::Duration;
 
 use husk_test_support::husk::{FAILED, command, output};
+use husk_test_support::wait::{until_true, with_growing_timer};
 use serde_json::Value;
 
 fn pod(script: &str) -> String {
@@ -58,28 +58,39 @@ fn blocked_reader_does_not_prevent_shutdown() {
         &directory,
         "while true; do echo a line that fills the pipe of somebody who does not read; done",
     );
-    let mut run = command();
-    run.args(["run", &path, "-o", "json", "--timeout", "4s"]);
-    let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
-    // If the blocked reader prevents the shutdown, the test hangs here.
-    let status = child.wait().expect("a child");
-    assert_eq!(status.code(), Some(husk_test_support::husk::TIMED_OUT));
-    let mut rest = String::new();
-    child.stdout.take().expect("piped").read_to_string(&mut rest).expect("text");
-    assert!(rest.contains("fills the pipe"));
+
+    with_growing_timer("the guest writes", |seconds| {
+        let mut run = command();
+        run.args(["run", &path, "-o", "json", "--timeout", &format!("{seconds}s")]);
+        let mut child =
+            run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
+        // If the blocked reader prevents the shutdown, the test hangs here.
+        let status = child.wait().expect("a child");
+        assert_eq!(status.code(), Some(husk_test_support::husk::TIMED_OUT));
+        let mut rest = String::new();
+        child.stdout.take().expect("piped").read_to_string(&mut rest).expect("text");
+        rest.contains("fills the pipe").then_some(())
+    });
 }
 
 #[test]
 fn dropped_lines_are_counted() {
     const LINES: usize = 40_000;
     let directory = tempfile::tempdir().expect("a directory");
-    let path = write_manifest(&directory, &format!("seq {LINES}"));
+    let manifest = format!(
+        "{}    volumeMounts: [{{name: host, mountPath: /host}}]\n  volumes: [{{name: host, hostPath: {{path: {}}}}}]\n",
+        pod(&format!("seq {LINES}; touch /host/done")),
+        directory.path().display()
+    );
+    let path = directory.path().join("pod.yaml").display().to_string();
+    std::fs::write(&path, manifest).expect("written");
+
     let mut run = command();
     run.args(["run", &path, "-o", "json"]);
     let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
-    // Let the guest get further ahead of the reader than the buffer allows. If the guest is slow, fewer lines are
-    // dropped, and the sum is the same.
-    std::thread::sleep(Duration::from_secs(4));
+    // Let the guest get further ahead of the reader than the buffer allows.
+    until_true("the guest has written all lines", || directory.path().join("done").exists());
+
     let lines = BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
     let seen: Vec<Value> = lines.map(|line| serde_json::from_str(&line).expect("JSON")).collect();
     assert!(child.wait().expect("a child").success());

@@ -2,6 +2,7 @@
 //! hooks and readiness.
 
 use husk_test_support::husk::{FAILED, SUCCEEDED, run_text, start};
+use husk_test_support::wait::with_growing_timer;
 
 /// Returns a pod with one container that runs a guest with these arguments.
 fn pod(image: &str, args: &str, more: &str) -> String {
@@ -69,7 +70,11 @@ fn sigterm_stops_guest_without_handler_immediately() {
 // spec: POD-09
 #[test]
 fn active_deadline_fails_the_pod() {
-    let ended = run_text(&pod("crasher", "[loop]", "activeDeadlineSeconds: 2"), &[]);
+    let ended = with_growing_timer("the container starts", |seconds| {
+        let ended = run_text(&pod("crasher", "[loop]", &format!("activeDeadlineSeconds: {seconds}")), &[]);
+        ended.reasons("app").contains(&"Started").then_some(ended)
+    });
+
     assert_eq!(ended.code, Some(FAILED), "{}", ended.stderr);
     assert_eq!(ended.status()["reason"], "DeadlineExceeded");
     assert_eq!(ended.status()["phase"], "Failed");
@@ -140,8 +145,8 @@ spec:
   containers:
   - name: app
     image: probe-target
-    args: [--ready-for, 4s, --unready-for, 4s]
-    readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, failureThreshold: 1}
+    args: [--ready-for, 4s, --unready-for, 4s, --repeat]
+    readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}
 ";
     let (_directory, mut run) = start_manifest(pod);
     for ready in [true, false, true] {

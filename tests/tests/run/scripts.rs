@@ -1,6 +1,7 @@
 //! Typical init, probe and hook scripts give the same output in the built-in `busybox` image as in the real one.
 
 use husk_test_support::husk::{SUCCEEDED, root, run, run_text};
+use husk_test_support::ports;
 
 /// The manifests `tests/faults/sh-NAME.yaml`, with the log of each under busybox 1.35.
 const MANIFESTS: [(&str, &[&str]); 10] = [
@@ -44,7 +45,7 @@ fn deep_recursion_does_not_overflow_the_stack() {
 #[test]
 fn script_waits_for_a_sidecar() {
     let manifest = std::fs::read_to_string(root().join("tests/faults/sh-wait-nc.yaml")).expect("the manifest exists");
-    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = ports::reserve();
     let ended = run_text(&manifest.replace("24080", &port.to_string()), &[]);
     assert_eq!(ended.log("app"), ["up"]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);

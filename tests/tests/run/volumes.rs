@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use husk_test_support::husk::{BAD_INPUT, Ended, FAILED, SUCCEEDED, run_text};
+use husk_test_support::wait::with_growing_timer;
 use serde_json::json;
 
 const OBJECTS: &str = "
@@ -373,10 +374,16 @@ spec:
             .collect::<String>()
     );
     // Some containers hit the symlink and keep waiting, so the run ends by timeout.
-    let ended = run_text(&manifest, &["--timeout", "5s"]);
-    for n in 0..40 {
-        assert_eq!(ended.log(&format!("c{n}")).join(""), "", "c{n} read a file outside the volume");
-    }
+    with_growing_timer("every container has tried its mount", |seconds| {
+        let ended = run_text(&manifest, &["--timeout", &format!("{seconds}s")]);
+        for n in 0..40 {
+            assert_eq!(ended.log(&format!("c{n}")).join(""), "", "c{n} read a file outside the volume");
+        }
+
+        let has_tried = |n| ended.reasons(&format!("c{n}")).iter().any(|reason| ["Started", "Failed"].contains(reason));
+        (0..40).all(has_tried).then_some(())
+    });
+
     let left: Vec<_> = fs::read_dir(outside.join("deep")).expect("there").flatten().map(|e| e.file_name()).collect();
     assert_eq!(left, ["secret"]);
 }

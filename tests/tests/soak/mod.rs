@@ -33,7 +33,7 @@ fn nodes_recover_from_overlapping_faults() {
     let speed = setting("HUSK_SOAK_SPEED").unwrap_or(20);
     let total = seeds().count();
     let jobs = (1..=setting("HUSK_SOAK_JOBS").unwrap_or(4)).take(total);
-    world::compiled_shell();
+    husk_test_support::world::compiled_shell();
 
     let remaining = Mutex::new(seeds());
     let next_seed = || remaining.lock().expect("no panic").next();

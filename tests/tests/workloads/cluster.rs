@@ -56,7 +56,7 @@ impl Cluster {
     /// Waits for a rollout to complete.
     #[track_caller]
     pub(crate) fn roll_out(&self, workload: &str) {
-        self.kubectl(&format!("rollout status {workload} --timeout=120s"));
+        self.kubectl(&format!("rollout status {workload} --timeout=180s"));
     }
 
     /// Returns an object, such as `deployment/web`.

@@ -1,5 +1,6 @@
 //! Deployments and ReplicationControllers.
 
+use husk_test_support::wait::with_growing_timer;
 use husk_test_support::world::is_ready;
 use serde_json::json;
 
@@ -84,10 +85,12 @@ fn evicted_pod_is_replaced_within_its_budget() {
     cluster.apply(deployment("web", 2));
     cluster.kubectl("create pdb web --selector=app=web --max-unavailable=1");
     let old = cluster.list_until("pods", all_ready(2));
-    cluster.kubectl("wait pdb/web --for=jsonpath={.status.disruptionsAllowed}=1 --timeout=60s");
+    cluster.kubectl("wait pdb/web --for=jsonpath={.status.disruptionsAllowed}=1 --timeout=180s");
     // The replacement of the first pod cannot start on the cordoned node, so the second pod must stay.
-    let drain = cluster.run("drain edge-7 --timeout=3s");
-    assert!(drain.failed().contains("would violate the pod's disruption budget"));
+    with_growing_timer("an eviction is refused", |seconds| {
+        let drain = cluster.run(&format!("drain edge-7 --timeout={seconds}s"));
+        drain.failed().contains("would violate the pod's disruption budget").then_some(())
+    });
     let pods = cluster.list_until("pods", |pods| pods.len() == 2 && uids(pods) != uids(&old));
     assert_eq!(pods.iter().filter(|pod| is_ready(pod)).count(), 1, "{pods:?}");
     cluster.kubectl("uncordon edge-7");

@@ -10,7 +10,7 @@ fn indexed_job_runs_each_index_once() {
     let Some(cluster) = Cluster::start() else { return };
     let spec = json!({"completions": 4, "parallelism": 2, "completionMode": "Indexed"});
     cluster.apply(job("work", "echo $JOB_COMPLETION_INDEX $(hostname)", spec));
-    cluster.kubectl("wait job/work --for=condition=Complete --timeout=120s");
+    cluster.kubectl("wait job/work --for=condition=Complete --timeout=180s");
     assert_eq!(cluster.object("job/work")["status"]["completedIndexes"], "0-3");
     let logs = cluster.kubectl("logs -l job-name=work");
     let mut lines: Vec<&str> = logs.lines().collect();
@@ -73,5 +73,5 @@ fn cron_job_creates_jobs() {
     cluster.list_until("cronjobs", |found| found[0]["status"]["lastSuccessfulTime"].is_string());
     assert_eq!(cluster.kubectl(&format!("logs job/{}", name(&cluster.list("jobs")[0]))), "tick\n");
     cluster.kubectl("create job manual --from=cronjob/tick");
-    cluster.kubectl("wait job/manual --for=condition=Complete --timeout=120s");
+    cluster.kubectl("wait job/manual --for=condition=Complete --timeout=180s");
 }

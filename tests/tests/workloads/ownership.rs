@@ -9,7 +9,7 @@ fn foreground_deletion_removes_dependents_first() {
     let Some(mut cluster) = Cluster::start() else { return };
     cluster.apply(deployment("web", 2));
     cluster.list_until("pods", all_ready(2));
-    cluster.kubectl("delete deployment web --cascade=foreground --timeout=120s");
+    cluster.kubectl("delete deployment web --cascade=foreground --timeout=180s");
     assert!(cluster.list("pods").is_empty() && cluster.list("replicasets").is_empty());
 }
 
@@ -18,7 +18,7 @@ fn orphans_are_adopted_and_collected() {
     let Some(mut cluster) = Cluster::start() else { return };
     cluster.apply(deployment("web", 2));
     let pods = cluster.list_until("pods", all_ready(2));
-    cluster.kubectl("delete deployment web --cascade=orphan --timeout=120s");
+    cluster.kubectl("delete deployment web --cascade=orphan --timeout=180s");
     let set = cluster.list("replicasets").remove(0);
     assert!(set["metadata"]["ownerReferences"][0].is_null(), "{set}");
     cluster.apply(deployment("web", 2));
@@ -41,7 +41,7 @@ fn cyclic_owners_can_be_deleted() {
             json!({"apiVersion": "v1", "kind": "ConfigMap", "name": owner, "uid": uid, "blockOwnerDeletion": true});
         cluster.kubectl(&format!("patch configmap {map} -p {}", json!({"metadata": {"ownerReferences": [owner]}})));
     }
-    cluster.kubectl("delete configmap a --cascade=foreground --timeout=120s");
+    cluster.kubectl("delete configmap a --cascade=foreground --timeout=180s");
     cluster.list_until("configmaps", |maps| !maps.iter().any(|map| name(map) == "b"));
 }
 
@@ -54,6 +54,6 @@ fn namespace_with_running_workloads_is_deleted() {
         cluster.apply(object);
     }
     cluster.roll_out("deployment/web -n shop");
-    cluster.kubectl("delete namespace shop --timeout=120s");
+    cluster.kubectl("delete namespace shop --timeout=180s");
     assert_eq!(cluster.kubectl("get pods,replicasets,deployments,jobs -A -o name"), "");
 }

@@ -13,11 +13,22 @@ pub enum Fault {
     /// No fault.
     None,
     /// Closes the connection after `after` bytes of a layer, `times` times.
-    Cut { after: usize, times: usize },
+    Cut {
+        /// Number of bytes that are sent first.
+        after: usize,
+        /// Number of responses that are cut.
+        times: usize,
+    },
     /// Closes the connection once after `after` bytes of a layer, and ignores `Range` headers.
-    CutWithoutRanges { after: usize },
+    CutWithoutRanges {
+        /// Number of bytes that are sent first.
+        after: usize,
+    },
     /// Sends `after` bytes of a layer and then stalls.
-    Stalled { after: usize },
+    Stalled {
+        /// Number of bytes that are sent first.
+        after: usize,
+    },
     /// Never responds to manifest requests.
     Silent,
     /// Corrupts one byte of the layer.
@@ -46,6 +57,7 @@ struct Shared {
 }
 
 impl FaultyRegistry {
+    /// Starts the registry on a loopback port.
     pub fn start(image: &Image, fault: Fault) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let host = listener.local_addr().expect("bound").to_string();
@@ -61,6 +73,7 @@ impl FaultyRegistry {
         Self { host, shared }
     }
 
+    /// Returns the reference of an image in this registry, given its repository and tag.
     pub fn name(&self, rest: &str) -> String {
         format!("{}/{rest}", self.host)
     }
@@ -75,6 +88,7 @@ impl FaultyRegistry {
         locked(&self.shared).requests.iter().filter(|request| request.contains(text)).cloned().collect()
     }
 
+    /// Returns the number of stalled responses that the client has aborted.
     pub fn aborted(&self) -> usize {
         locked(&self.shared).aborted
     }

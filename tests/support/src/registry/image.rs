@@ -8,14 +8,18 @@ use crate::world::sleeper;
 /// A manifest or index, with its media type.
 #[derive(Clone, Debug)]
 pub struct Artifact {
+    /// Media type with which a registry serves the document.
     pub media_type: &'static str,
+    /// The JSON document.
     pub text: Vec<u8>,
 }
 
 /// A manifest with its blobs.
 #[derive(Clone, Debug)]
 pub struct Image {
+    /// The image's manifest.
     pub manifest: Artifact,
+    /// The blobs to which the manifest refers.
     pub blobs: Vec<Vec<u8>>,
 }
 
@@ -26,6 +30,7 @@ pub fn digest(bytes: &[u8]) -> String {
 }
 
 impl Artifact {
+    /// Returns the digest that identifies the manifest in a registry.
     pub fn digest(&self) -> String {
         digest(&self.text)
     }
@@ -102,6 +107,7 @@ impl Image {
         Self { manifest, blobs: vec![config.1, layer.1] }
     }
 
+    /// Returns the digest that identifies the manifest in a registry.
     pub fn digest(&self) -> String {
         self.manifest.digest()
     }

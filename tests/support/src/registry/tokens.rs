@@ -26,6 +26,7 @@ pub struct TokenServer {
 }
 
 impl TokenServer {
+    /// Starts the server on a loopback port.
     pub fn start() -> Self {
         let generated = rcgen::generate_simple_self_signed(["tokens".to_owned()]).expect("a certificate");
         let certificate = generated.cert.der().to_vec();
@@ -57,6 +58,7 @@ impl TokenServer {
     }
 }
 
+/// Encodes DER as a PEM block with the label `kind`.
 pub fn pem(kind: &str, der: &[u8]) -> String {
     format!("-----BEGIN {kind}-----\n{}\n-----END {kind}-----\n", STANDARD.encode(der))
 }

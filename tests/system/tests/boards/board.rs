@@ -2,17 +2,16 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use husk_test_support::ports;
+use husk_test_support::wait::{TIMEOUT, Wait};
 
 use crate::boards::kind::BOARD_SPEC;
 use crate::boards::workstation::{Workstation, stdout_of};
-
-/// Timeout for any wait. It is generous enough for an emulated board on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Message that init prints when the API is serving.
 pub(crate) const READY: &str = "the agent is ready";
@@ -46,12 +45,7 @@ pub(crate) struct Board {
 impl Board {
     /// Creates a board that is powered off.
     pub(crate) fn new(workstation: Workstation) -> Self {
-        // Use a dedicated IP address, so that nothing else binds the port while the board is off.
-        static NEXT: AtomicU8 = AtomicU8::new(2);
-        // Under nextest each test is a process, and those that run at the same time have different slots.
-        let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |slot| slot.parse().expect("a slot below 256"));
-        let ip = Ipv4Addr::new(127, 0, slot, NEXT.fetch_add(1, Ordering::Relaxed));
-        let address = Some(TcpListener::bind((ip, 0)).and_then(|free| free.local_addr()).expect("a port"));
+        let address = Some(ports::reserve_address());
         Self {
             workstation,
             address,
@@ -162,15 +156,8 @@ pub(crate) fn until<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Like [`until`], with another timeout.
-pub(crate) fn until_within<T>(timeout: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + timeout;
-    while Instant::now() < end {
-        if let Some(value) = poll() {
-            return value;
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    panic!("timed out waiting for: {what}");
+pub(crate) fn until_within<T>(timeout: Duration, what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    Wait::DEFAULT.timeout(timeout).interval(Duration::from_millis(200)).until(what, poll)
 }
 
 impl Drop for Board {

@@ -10,9 +10,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use fastrand::Rng;
-use husk_control_plane::free_port;
 use husk_prerequisites::built;
 use husk_site::{Forward, Options, Site, output, wait_until};
+use husk_test_support::ports;
 use serde_json::Value;
 
 use crate::boards::witness::Witness;
@@ -102,7 +102,7 @@ impl Soak {
         })
         .expect("a site");
 
-        let bridge = free_port();
+        let bridge = ports::reserve();
         let witness = Witness::start(bridge);
         site.board.forwards.push(Forward::FromBoard { from: WITNESS, to: witness.port });
         site.board.forwards.push(Forward::ToBoard { from: bridge, to: 1883 });

@@ -1,9 +1,11 @@
 //! Power loss, simulated by killing the emulator.
 
-use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{LazyLock, Mutex};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
+use husk_test_support::random;
 use serde_json::{Value, json};
 
 use crate::boards::api::{self, CONFIG_MAPS, app};
@@ -46,8 +48,11 @@ pub(crate) fn observe(board: &Board, name: &str) -> Observed {
     }
 }
 
+/// Returns the next number of the sequence that `HUSK_SEED` selects.
 pub(crate) fn random_below(limit: u64) -> u64 {
-    RandomState::new().hash_one(()) % limit
+    static RNG: LazyLock<Mutex<Rng>> = LazyLock::new(|| Mutex::new(Rng::with_seed(random::seed())));
+
+    RNG.lock().expect("no limit was zero").u64(..limit)
 }
 
 /// Cuts the power at a random moment within this time.

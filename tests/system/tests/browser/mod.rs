@@ -7,6 +7,7 @@ use std::fs;
 
 use husk_test_support::chromium::{Chromium, screenshots};
 use husk_test_support::world::World;
+use husk_test_support::{husk, namespace};
 use serde_json::json;
 
 /// Address of the listener without authentication.

@@ -5,12 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use husk_prerequisites::{K9S, TMUX, find_program};
+use husk_test_support::wait::Wait;
 use husk_test_support::world::{World, shell};
 
 use crate::clients::cluster::{self, client, stdout};
-
-/// Maximum number of times that the screen is read while waiting for a text.
-const MAX_POLLS: u32 = 600;
 
 /// A tmux server with one window, in which k9s runs.
 struct Terminal<'a> {
@@ -50,15 +48,13 @@ impl<'a> Terminal<'a> {
     #[track_caller]
     fn wait_for(&self, texts: &[&str]) {
         let mut screen = String::new();
-        for _ in 0..MAX_POLLS {
+        let found = Wait::DEFAULT.interval(Duration::from_millis(100)).try_until(|| {
             screen = stdout(&mut self.command(&["capture-pane", "-p"]));
-            if screen.lines().any(|line| texts.iter().all(|text| line.contains(text))) {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            screen.lines().any(|line| texts.iter().all(|text| line.contains(text))).then_some(())
+        });
+
         let log = std::fs::read_to_string(self.world.path("k9s.log")).unwrap_or_default();
-        panic!("no line has {texts:?}:\n{screen}\n{log}");
+        assert!(found.is_some(), "no line has {texts:?}:\n{screen}\n{log}");
     }
 }
 

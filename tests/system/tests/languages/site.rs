@@ -4,13 +4,12 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 use husk_prerequisites::{DNSMASQ, find_program};
 use husk_test_support::husk::{self, Run};
 use husk_test_support::namespace::is_isolated;
-use husk_test_support::peers::{Process, STUCK};
+use husk_test_support::peers::Process;
+use husk_test_support::wait;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -73,12 +72,11 @@ impl Site {
 /// Starts a server, and waits until it accepts TCP connections.
 pub(crate) fn serve(command: &mut Command, address: &str, port: u16) -> Process {
     let mut server = Process(command.spawn().expect("the server starts"));
-    let started = Instant::now();
-    while TcpStream::connect((address, port)).is_err() {
-        let is_running = server.0.try_wait().expect("a child").is_none();
-        assert!(is_running && started.elapsed() < STUCK, "{command:?} does not listen");
-        sleep(Duration::from_millis(50));
-    }
+
+    wait::until(&format!("{command:?} listens"), || {
+        assert_eq!(server.0.try_wait().expect("a child"), None, "{command:?} exited");
+        TcpStream::connect((address, port)).ok()
+    });
     server
 }
 

@@ -8,11 +8,13 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use husk_mcu_host::{Address, Link};
 use husk_mcu_wire::message::{Line, Subject, Tail};
 use husk_test_support::husk::{self, root};
+use husk_test_support::random;
+use husk_test_support::wait::Wait;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -227,15 +229,15 @@ pub(crate) fn until_within<T: Debug>(
     mut poll: impl FnMut() -> T,
     predicate: impl Fn(&T) -> bool,
 ) -> T {
-    let start = Instant::now();
-    loop {
-        let value = poll();
-        if predicate(&value) {
-            return value;
-        }
-        assert!(start.elapsed() < timeout, "stuck at {value:#?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    let wait = Wait::DEFAULT.timeout(timeout).interval(Duration::from_millis(200));
+    let mut last = None;
+
+    let found = wait.try_until(|| {
+        last = Some(poll());
+        last.take_if(|value| predicate(value))
+    });
+    let Some(value) = found else { panic!("stuck at {last:#?}") };
+    value
 }
 
 /// Returns the numbers that follow a keyword in the log of `mcu-actor`, the test guest that runs its arguments as a
@@ -246,7 +248,7 @@ pub(crate) fn numbers(log: &str, word: &str) -> Vec<i64> {
 
 /// Returns a deterministic pseudo-random generator of numbers below a bound.
 pub(crate) fn rng() -> impl FnMut(usize) -> usize {
-    let mut state = 1_u64;
+    let mut state = random::seed();
     move |bound| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) as usize % bound

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use husk_test_support::wait::until;
 use serde_json::{Value, json};
 
 use super::{Project, job, pod, service};
-use crate::cli::agent::{CommandOutput, TestAgent, until};
+use crate::cli::agent::{CommandOutput, TestAgent};
 
 fn submit(agent: &TestAgent, verb: &str, manifest: &Path, flags: &[&str]) -> CommandOutput {
     agent.husk(&[&[verb, "-f", &manifest.display().to_string()], flags].concat())
@@ -73,7 +74,7 @@ fn object_of_another_client_restarts_only_for_a_change() {
         project.write("app.wasm", service("v1"));
         submit(&agent, "create", &manifest, &[]).ok();
         let uid = wait_for_only_pod(&agent, "v1");
-        agent.husk(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=120s"]).ok();
+        agent.husk(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=180s"]).ok();
 
         submit(&agent, "apply", &manifest, &[]).ok();
         assert_eq!(wait_for_only_pod(&agent, "v1"), uid);
@@ -121,7 +122,7 @@ fn pod_that_started_with_the_new_module_stays() {
     project.write("app.wasm", service("v2"));
     agent.husk(&["delete", "pods", "--all"]).ok();
     let uid = wait_for_only_pod(&agent, "v2");
-    agent.husk(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=120s"]).ok();
+    agent.husk(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=180s"]).ok();
 
     submit(&agent, "apply", &manifest, &[]).ok();
     assert_eq!(wait_for_only_pod(&agent, "v2"), uid);

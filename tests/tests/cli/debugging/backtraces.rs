@@ -5,11 +5,12 @@ use std::fs;
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, ImageConfig, Log, PrecompiledCode};
 use husk_test_support::husk::{Ended, command, run, start};
 use husk_test_support::installation::succeed;
+use husk_test_support::wait::until;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::{Project, job, module, pod, service};
-use crate::cli::agent::{TestAgent, until};
+use crate::cli::agent::TestAgent;
 
 const MANGLED: &str = r#"
     (func $rust (@name "_ZN5meter6decode17h0123456789abcdefE") unreachable)
