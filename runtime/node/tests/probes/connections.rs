@@ -53,6 +53,7 @@ async fn probe_and_count() {
     let (plain, http2) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Http2).await);
     let secure = Server::start(Protocol::Tls(&["h2"])).await;
     let mut node = Node::start();
+    let grpc = ports::reserve();
     let actions = [
         plain.get("/200", ""),
         plain.get("/500", ""),
@@ -63,9 +64,9 @@ async fn probe_and_count() {
         format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", plain.address.port()),
         format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", ports::reserve()),
         format!("httpGet: {{host: localhost, port: {}}}", ports::reserve()),
-        "grpc: {port: 15061}".into(),
-        "grpc: {port: 15061, service: missing}".into(),
-        "grpc: {port: 15062}".into(),
+        format!("grpc: {{port: {grpc}}}"),
+        format!("grpc: {{port: {grpc}, service: missing}}"),
+        format!("grpc: {{port: {}}}", ports::reserve()),
         "exec: {command: [sleeper]}".into(),
         "exec: {command: [sleeper, again]}".into(),
     ];
@@ -77,7 +78,7 @@ async fn probe_and_count() {
     let containers: Vec<_> = names.iter().map(|name| &**name).zip(actions.iter().map(probed)).collect();
     let pod = node.apply("probed", &containers);
     let (_server, _) =
-        HealthService::start(SocketAddr::from((node.wait_for_address(&pod).await, 15_061)), Protocol::Http2).await;
+        HealthService::start(SocketAddr::from((node.wait_for_address(&pod).await, grpc)), Protocol::Http2).await;
     wait_for_rounds(&mut node, &plain, 3, || ()).await;
     // Take the peak usage during steady operation as the baseline.
     let mut before = ResourceCounts::now();
