@@ -1,4 +1,4 @@
-//! The routes of the status page. The test target `browser` uses the page itself.
+//! The routes of the status page. The system tests in `browser` use the page itself.
 
 use std::os::unix::net::UnixStream;
 

@@ -1,5 +1,5 @@
 //! Installs Husk as a user would and runs pods with the result. Each test compiles the whole product, so this target
-//! runs only on request: `cargo test --workspace --test install`.
+//! runs only on request: `cargo test --workspace --test system install::`.
 //!
 //! `cargo install` and `cargo xtask dist` use the profile in `HUSK_INSTALL_PROFILE`, by default `unoptimized`, and share
 //! their compiled dependencies in `target/dist/build`.
