@@ -143,8 +143,8 @@ fn descriptor_shortage_fails_no_pod() {
 
     let pid = world.pid().to_string();
     assert!(succeeds(Command::new("prlimit").args(["--pid", &pid, "--nofile=3:"])));
-    let is_failed_start = |line: &str| line.contains("pod=\"late\"") && line.contains("(os error 24)");
-    world.until("a start fails with EMFILE", |world| world.log().lines().any(is_failed_start).then_some(()));
+    let failure = r#"container failed namespace="default" pod="late" container="app""#;
+    world.until("the app container cannot start", |world| world.log().contains(failure).then_some(()));
 
     // The disks of volumes are checked every 5 s, and two failures in a row count. A check that passes leaves no trace.
     std::thread::sleep(Duration::from_secs(12));

@@ -99,9 +99,9 @@ impl Peer {
     /// Starts an image registry on port 5000 of all addresses. Returns `None` if the program is not installed.
     pub(crate) fn registry(dir: &Path, tls: &Issued) -> Option<Self> {
         husk_prerequisites::registry()?;
-        let config = format!(
-            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: registry}}}}\n\
-             http: {{addr: ':5000', tls: {{certificate: registry.crt, key: registry.key}}}}\n"
+        let config = String::from(
+            "version: 0.1\nstorage: {filesystem: {rootdirectory: registry}}\n\
+             http: {addr: ':5000', tls: {certificate: registry.crt, key: registry.key}}\n",
         );
         for (name, text) in [("registry.yml", &config), ("registry.crt", &tls.certificate), ("registry.key", &tls.key)]
         {

@@ -95,7 +95,7 @@ fn respond(mut tls: StreamOwned<ServerConnection, TcpStream>, dir: &Path, state:
     let partial = format!("206 Partial Content\r\nContent-Range: bytes {start}-{}/{size}", size - 1);
     send(if range.is_some() { &partial } else { "200 OK" }, size - start, &file[start..end])?;
     if stall_at == Some(end) {
-        tls.read(&mut [0]).ok()?;
+        tls.read_exact(&mut [0]).ok()?;
     }
     Some(())
 }
