@@ -98,13 +98,18 @@ fn assert_objects_are_kept(world: &World, objects: &[Value], recreated: &[&str])
     }
 }
 
-/// Returns the status of a released pod without the `user` of its containers, which the released agent did not persist.
+/// Returns the status of a released pod without the fields that the released agent did not persist: the `user` and the
+/// `stopSignal` of its containers, and the node's second address.
 fn recorded_status(pod: &Value) -> Value {
     let mut status = pod["status"].clone();
     for list in ["initContainerStatuses", "containerStatuses"] {
         for container in status.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
-            container.as_object_mut().expect("an object").remove("user");
+            container.as_object_mut().expect("an object").retain(|field, _| field != "user" && field != "stopSignal");
         }
+    }
+
+    if let Some(addresses) = status.get_mut("hostIPs").and_then(Value::as_array_mut) {
+        addresses.truncate(1);
     }
     status
 }
