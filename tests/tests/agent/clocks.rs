@@ -11,7 +11,7 @@ use crate::agent::static_pods::{MANIFEST, write_manifest};
 const DAY: i64 = 86_400;
 const YEAR: i64 = 365 * DAY;
 
-/// Returns the path of the library that overrides a process's clock, built from `tests/examples/clock.rs`.
+/// Returns the path of the library that overrides a process's clock, built from `tests/prerequisites/examples/clock.rs`.
 pub(crate) fn clock_library() -> PathBuf {
     husk_prerequisites::built::clock_library()
 }

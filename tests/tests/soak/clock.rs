@@ -1,4 +1,4 @@
-//! The agent's clock, which `tests/examples/clock.rs` speeds up.
+//! The agent's clock, which `tests/prerequisites/examples/clock.rs` speeds up.
 
 use std::time::{Duration, Instant};
 use std::{fs, thread};
