@@ -1,19 +1,31 @@
 //! The tests of the workspace that the default tier leaves to the shard `slow`.
 //!
-//! They wait for long timers, start a control plane, or run thousands of pods. Every other test is in the default tier.
+//! They wait for long timers, start a control plane, run thousands of pods or cases, or compile the toolbox for themselves.
+//! Every other test is in the default tier.
 
 /// A package, a top-level module of its integration tests, and the prefixes of the slow tests in that module.
 const SLOW: &[(&str, &str, &[&str])] = &[
-    ("husk-agent", "cluster", &["evictions::", "node::", "offline::"]),
+    ("husk-agent", "cluster", &["evictions::", "node::", "offline::", "pods::"]),
     ("husk-agent", "containers", &["exec::exec_streams_fifty_megabytes"]),
     (
         "husk-apiserver",
         "it",
-        &["kubectl::", "kubectl_pods::pod_lifecycle_", "port_forward::kubectl::session_survives_a_pod"],
+        &[
+            "kubectl::",
+            "kubectl_pods::pod_lifecycle_",
+            "kubectl_services::every_",
+            "workloads::kubectl::every_",
+            "port_forward::kubectl::session_survives_a_pod",
+        ],
     ),
     ("husk-cluster", "join", &["recovery::", "requests::requests_await_"]),
-    ("husk-engine", "it", &["churn::"]),
-    ("husk-engine", "toolbox_corpus", &["corpus_matches_reference"]),
+    ("husk-core", "property", &["invariants_hold_for_random_"]),
+    ("husk-engine", "file_system", &["differential::", "sqlite::"]),
+    ("husk-engine", "it", &["churn::", "metering::budgets_and_kill_"]),
+    ("husk-engine", "toolbox_corpus", &[""]),
+    ("husk-store", "journal", &["damage_to_any_sector_", "power_cuts_with_damage_"]),
+    ("husk-store", "power_loss", &["power_cuts_never_"]),
+    ("husk-store", "simulator", &[""]),
     (
         "husk-tests",
         "agent",
@@ -21,6 +33,7 @@ const SLOW: &[(&str, &str, &[&str])] = &[
             "adapters::",
             "bad_pods::",
             "clocks::",
+            "compat::data::killed_",
             "compiled_code::",
             "configuration::open_file_limit_",
             "cut_pulls::",
@@ -46,12 +59,13 @@ const SLOW: &[(&str, &str, &[&str])] = &[
             "wear::",
         ],
     ),
-    ("husk-tests", "cli", &["builtin::concurrent_runs_"]),
+    ("husk-tests", "cli", &["builtin::agent_runs_and_debugs_", "builtin::concurrent_runs_"]),
     ("husk-tests", "fleet", &[""]),
-    ("husk-tests", "hostile", &["devices::", "files::file_system_abuse_", "modules::"]),
+    ("husk-tests", "hostile", &["buffers::", "devices::", "files::file_system_abuse_", "modules::"]),
     ("husk-tests", "init", &["dhcp::slow_server_", "power_cuts::"]),
     ("husk-tests", "modbus", &["polling::readings_are_buffered_"]),
     ("husk-tests", "network", &["dns_faults::broken_search_domain_", "long_link::"]),
+    ("husk-tests", "soak", &["nodes_recover_"]),
     ("husk-tests", "workloads", &["seeds::grpc_liveness_", "seeds::restart_policies_"]),
 ];
 
