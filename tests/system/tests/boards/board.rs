@@ -5,13 +5,16 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use husk_test_support::ports;
-use husk_test_support::wait::{TIMEOUT, Wait};
+use husk_test_support::wait::Wait;
 
 use crate::boards::kind::BOARD_SPEC;
 use crate::boards::workstation::{Workstation, stdout_of};
+
+/// Timeout for any wait. The default tier emulates an unoptimised binary, which takes minutes to boot on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(420);
 
 /// Message that init prints when the API is serving.
 pub(crate) const READY: &str = "the agent is ready";
@@ -118,12 +121,17 @@ impl Board {
     /// Types a command repeatedly until new console output contains the text.
     pub(crate) fn query_console(&self, command: &str, wanted: &str) {
         self.wait_for_console(READY);
-        let (before, mut polls) = (self.console().matches(wanted).count(), 0);
+        let before = self.console().matches(wanted).count();
+
+        // A new line kills a command that has run for five seconds, so a slow board needs longer pauses.
+        let mut pause = Duration::from_secs(3);
+        let mut next = Instant::now();
         until(wanted, || {
-            if polls % 15 == 0 {
+            if Instant::now() >= next {
                 self.type_line(command);
+                next = Instant::now() + pause;
+                pause += pause / 2;
             }
-            polls += 1;
             (self.console().matches(wanted).count() > before).then_some(())
         });
     }
