@@ -19,8 +19,16 @@ fn pod(spec: &str) -> String {
 #[test]
 fn seed_manifests_decode_without_a_problem() {
     let without_pod = ["alarm-priority.yaml", "gateway-services.yaml"];
-    // One has a draft restart rule. The others refer to classes, which exist only in an agent.
-    let with_warning = ["bus-poller.yaml", "smoke-alarm.yaml", "vendor-driver.yaml"];
+    // One has a draft restart rule. The others use classes or scheduling, which only an agent has.
+    let with_warning = [
+        "bus-poller.yaml",
+        "frost-guard.yaml",
+        "leak-detector.yaml",
+        "modbus-reader.yaml",
+        "phase-meter.yaml",
+        "smoke-alarm.yaml",
+        "vendor-driver.yaml",
+    ];
 
     for name in seeds::names().into_iter().filter(|name| !without_pod.contains(&name.as_str())) {
         let decoded = decode(&seeds::text(&name), &name);

@@ -40,7 +40,11 @@ impl Build {
         }
         let mut rustc = Command::new("rustc");
         succeed(
-            rustc.arg("--edition=2024").arg(root().join("runtime/cli/build/main.rs")).arg("-o").arg(build.path("script")),
+            rustc
+                .arg("--edition=2024")
+                .arg(root().join("runtime/cli/build/main.rs"))
+                .arg("-o")
+                .arg(build.path("script")),
         );
         build
     }

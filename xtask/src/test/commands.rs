@@ -29,7 +29,8 @@ pub(super) fn clippy(tier: Tier) -> Result<()> {
     deny_warnings(workspace("build").arg("--all-targets"))?;
     // `--all-targets` omits a target with `test = false`.
     deny_warnings(workspace("build").args(["--test", SYSTEM_TARGET]))?;
-    deny_warnings(native_guests("build").arg("--all-targets"))?;
+    // Every target is built as a test, because the `main` of a microcontroller's guest does not link for this machine.
+    deny_warnings(native_guests("build").args(["--tests", "--benches", "--examples"]))?;
     if tier == Tier::All { compute::programs::lint() } else { Ok(()) }
 }
 
