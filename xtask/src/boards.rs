@@ -47,7 +47,7 @@ use self::machine::Start;
 use self::mcu::Mcu;
 use self::tier::Selection;
 use crate::nextest::SYSTEM_TARGET;
-use crate::run::{build_tested_binaries, cargo, output, run, workspace};
+use crate::run::{build_tested_binaries, output, run, workspace};
 use crate::{Task, guests, reject_extra_args, setup};
 
 pub(crate) const TASK: Task = Task {
@@ -276,7 +276,7 @@ fn run_tests(board: &str, module: &str, arguments: &[OsString]) -> Result<()> {
     let modules = listed.lines().filter_map(|line| Some(line.split_once("::")?.0));
     let others: BTreeSet<_> = modules.filter(|name| *name != module).collect();
 
-    let mut tests = cargo();
+    let mut tests = workspace("test");
     tests.args(command).args(others.iter().map(|name| format!("--skip={name}::"))).args(arguments);
     if module == "boards" {
         tests.envs(crate::browser::install()?.map(|path| ("PATH", path)));
