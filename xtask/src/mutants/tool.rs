@@ -33,7 +33,7 @@ pub(super) struct Tests {
 pub(super) const FAST: Tests = Tests {
     packages: &["husk-core"],
     targets: &["--test=core"],
-    filters: &["node::", "status::", "tables::", "--skip=it_never_gives_up"],
+    filters: &["node::", "status::", "tables::", "--skip=restarts_are_unlimited"],
 };
 
 /// All tests of husk-core, except those that count allocations.
