@@ -124,9 +124,12 @@ fn invalid_edit_is_reported_and_pod_keeps_running() {
     let described = String::from_utf8_lossy(&described.stdout).into_owned();
     assert!(described.contains("FailedValidation") && described.contains("imago"), "{described}");
     // Errors in files that belong to no pod are aggregated into events of the node.
+    // The agent is stopped meanwhile, because each scan that finds more files records another event.
+    world.signal("STOP");
     for n in 0..50 {
         write_manifest(&world, &format!("junk-{n:02}.yaml"), "this is no manifest\n");
     }
+    world.signal("CONT");
     world.event("edge-7", "FailedValidation", "Errors in 50 files of static pods, ignoring; the first: ");
     let events = world.get("/api/v1/namespaces/default/events").expect("a response").ok();
     let is_validation_error = |event: &&serde_json::Value| event["reason"] == "FailedValidation";
