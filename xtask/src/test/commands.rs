@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::Tier;
 use crate::clippy::deny_warnings;
 use crate::nextest::SYSTEM_TARGET;
-use crate::run::{cargo, run, workspace};
+use crate::run::{cargo, root, run, workspace};
 use crate::sim::sim;
 use crate::{boards, compute, fuzz, guests};
 
@@ -18,11 +18,18 @@ pub(super) fn simulate(tier: Tier) -> Result<()> {
 }
 
 pub(super) fn format() -> Result<()> {
-    run(cargo().args(["fmt", "--all", "--check"]))?;
-    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(fuzz::manifest()))?;
-    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(compute::programs::manifest()))?;
-    run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(boards::mcu::manifest()))?;
-    run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(guests_manifest()))
+    let manifests = [
+        root().join("Cargo.toml"),
+        fuzz::manifest(),
+        compute::programs::manifest(),
+        boards::mcu::manifest(),
+        guests_manifest(),
+    ];
+
+    // In its root, Cargo formats every member of a workspace. `--all` would add the workspaces that it depends on.
+    manifests
+        .iter()
+        .try_for_each(|manifest| run(cargo().args(["fmt", "--check"]).current_dir(manifest.with_file_name(""))))
 }
 
 pub(super) fn clippy(tier: Tier) -> Result<()> {

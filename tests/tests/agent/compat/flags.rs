@@ -22,14 +22,15 @@ fn every_released_flag_is_recognized() {
     assert!(!is_recognized(&world, &["agent"], "--no-such-flag"));
     assert!(!is_recognized(&world, &["bundle", "no-such-subcommand"], "--help"));
 
-    let mut missing = Vec::new();
     let lists = ["flags.txt", "../v2/flags.txt", "../v3/flags.txt"]
         .map(|list| fs::read_to_string(fixtures::path(list)).expect("the fixture exists"));
-    let lines: BTreeSet<_> = lists.iter().flat_map(|list| list.lines()).collect();
-    for line in lines {
+    let mut released = BTreeSet::new();
+    for line in lists.iter().flat_map(|list| list.lines()) {
         let (flags, command): (Vec<_>, Vec<_>) = line.split(' ').skip(1).partition(|word| word.starts_with('-'));
-        let unknown = flags.iter().filter(|flag| !is_recognized(&world, &command, flag));
-        missing.extend(unknown.map(|flag| format!("husk {} {flag}", command.join(" "))));
+        released.extend(flags.into_iter().map(|flag| (command.clone(), flag)));
     }
+
+    let unknown = released.iter().filter(|(command, flag)| !is_recognized(&world, command, flag));
+    let missing: Vec<_> = unknown.map(|(command, flag)| format!("husk {} {flag}", command.join(" "))).collect();
     assert!(missing.is_empty(), "released subcommands or flags are no longer recognized: {missing:#?}");
 }
