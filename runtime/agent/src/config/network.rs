@@ -31,8 +31,8 @@ pub struct NetworkSettings {
     /// Address that the node reports as its own. Default: that of the interface with the default route.
     #[serde(rename = "nodeIP")]
     pub node_ip: Option<IpAddr>,
-    /// PEM files with root certificates for the `wasi:http` requests of guests, in addition to the system's. Default:
-    /// none.
+    /// PEM files with root certificates for the `wasi:http` requests and TLS connections of guests and for system
+    /// updates, in addition to the system's. Default: none.
     pub ca_files: Vec<PathBuf>,
     /// Proxy for `http` URLs. An empty string means none. Default: the agent's `HTTP_PROXY` for guests, and
     /// `httpsProxy` for pulls and updates.
