@@ -242,3 +242,19 @@ fn version_of(file: &[u8], firmware: &Firmware, limit: usize) -> Result<Version,
         format!("the file is no intact firmware update for {name}; create one with `husk board firmware`")
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_of_format_1_opens() {
+        let stored = include_str!("../../../../tests/fixtures/v3/board-update.json");
+        let record: Record = serde_json::from_str(stored).expect("a record");
+        assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
+
+        // With another digest, an updated gateway would retry a firmware that was rolled back.
+        let install = Install { url: Some("https://updates.example/chip.husk".into()), ..Install::default() };
+        assert_eq!(record.request, identify(&install));
+    }
+}

@@ -185,3 +185,19 @@ impl Request<'_> {
         Err(Error::Invalid(format!("the certificate in request {name} is unusable: {cause}; check the signer")))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_of_format_1_is_kept() {
+        let stored = include_str!("../../../../tests/fixtures/v3/node-password");
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::write(dir.path().join("node-password"), stored).expect("written");
+
+        let key_file = dir.path().join(CLIENT_KEY);
+        let request = Request { node_name: "edge-7", names: &[], key_file: &key_file, replaces: None };
+        assert_eq!(request.password().expect("a password"), stored);
+    }
+}
