@@ -160,6 +160,14 @@ fn tar_stays_inside_its_directory() {
     assert_eq!(run.stdout, "1\n./a.tar\n./out/link/through\n./out/up\n./out/up2\n");
 }
 
+/// The corpus cannot cover this, because busybox does the same only for root.
+#[test]
+fn tar_restores_modes_despite_the_umask() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "umask 022; touch f; chmod 775 f; tar cf a.tar f; rm f; tar xf a.tar; stat -c %a f";
+    assert_eq!(toolbox(dir.path(), &["sh", "-c", script], "").stdout, "775\n");
+}
+
 #[test]
 fn tar_reads_pax_names() {
     let (dir, name) = (tempfile::tempdir().unwrap(), "é".repeat(100));
@@ -167,6 +175,7 @@ fn tar_reads_pax_names() {
     archive.append_pax_extensions([("path", name.as_bytes())]).unwrap();
     let mut header = tar::Header::new_ustar();
     header.set_size(2);
+    header.set_mode(0o644);
     archive.append_data(&mut header, "short", &b"x\n"[..]).unwrap();
     fs::write(dir.path().join("a.tar"), archive.into_inner().unwrap()).unwrap();
     assert_eq!(toolbox(dir.path(), &["tar", "-xmf", "a.tar"], "").code, Some(0));

@@ -108,7 +108,7 @@ chmod 1777 d; stat -c '%a %A %f' d; [ -k d ] && echo sticky; chmod -v 750 d; chm
 umask 027; touch a; mkdir b; mkdir -m 711 c; echo > d; stat -c %a a b c d "$(mktemp -p .)" "$(mktemp -d -p .)"
 umask 002; mkdir -p e/f; echo > e/g; stat -c %a e e/f e/g
 ### modes-of-copies
-umask 022; mkdir d; echo > d/run; chmod 775 d/run; chmod 750 d; cp -r d plain; cp -a d kept; mkdir x; tar c d | tar x -C x
+umask 022; mkdir d; echo > d/run; chmod 775 d/run; chmod 750 d; cp -r d plain; cp -a d kept; mkdir x; tar c d | (umask 0; tar x -C x)
 stat -c '%n %a' plain plain/run kept kept/run x/d x/d/run; ls -F d; ls -l d | cut -c 1-10 | tail -n 1
 ### find-by-mode
 umask 022; touch a b c; chmod 600 a; chmod 755 b; find . -type f -perm 600; find . -type f -perm -044 | sort; find . -type f -perm /111
