@@ -15,17 +15,12 @@ fn sidecar_runs_before_the_next_container() {
     let mut sidecar = spec["containers"][0].clone();
     sidecar["name"] = "sidecar".into();
     sidecar["restartPolicy"] = "Always".into();
-    sidecar["command"][2] = "sleep 0.015; : > /data/ready; sleep 1000".into();
+    sidecar["command"][2] = "sleep 0.005; : > /data/ready; sleep 1000".into();
     spec["initContainers"] = json!([sidecar]);
 
-    // The slice is real time while the sidecar is blocked, so a busy machine can spend it on one late timer.
-    let is_ordered = (0..10).any(|attempt| {
-        let name = format!("ordered-{attempt}");
-        world.create(&name, &spec);
-        let pod = world.pod_until(&name, |pod| pod["status"]["phase"] == "Succeeded");
-        pod["status"]["containerStatuses"][0]["restartCount"] == 0
-    });
-    assert!(is_ordered, "the app always ran before the sidecar's first commands");
+    world.create("ordered", &spec);
+    let pod = world.pod_until("ordered", |pod| pod["status"]["phase"] == "Succeeded");
+    assert_eq!(pod["status"]["containerStatuses"][0]["restartCount"], 0, "{pod}");
 }
 
 // spec: TERM-03
