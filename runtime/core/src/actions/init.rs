@@ -82,7 +82,10 @@ fn evaluate(
             start.push(index);
             Step::Stay
         }
-        (InstanceState::Running, false) => Step::Stay,
+        (InstanceState::Running, false) => {
+            apply_resize(view, index, container, actions, start);
+            Step::Stay
+        }
         (InstanceState::Running, true) => evaluate_running_sidecar(view, index, container, instance, actions, start),
         (InstanceState::Exited, false) if instance.exit_code == 0 && instance.stopped_for.is_none() => Step::Next,
         (InstanceState::Exited, false) => {
@@ -123,17 +126,33 @@ fn evaluate_running_sidecar(
                 restart(StopReason::StartupProbe, format!("Init container {name} failed startup probe"));
                 return Step::Stay;
             }
-            Some(Verdict::Unknown) | None => return Step::Stay,
+            Some(Verdict::Unknown) | None => {
+                apply_resize(view, index, container, actions, start);
+                return Step::Stay;
+            }
         }
     }
     if instance.changed {
         restart(StopReason::Changed, format!("Init container {name} definition changed"));
     } else if container.liveness_probe.is_some() && instance.verdicts.liveness == Some(Verdict::Failure) {
         restart(StopReason::LivenessProbe, format!("Init container {name} failed liveness probe"));
-    } else if !resize::keep(view, ContainerKind::Init, index, container, actions) {
-        start.push(index);
+    } else {
+        apply_resize(view, index, container, actions, start);
     }
     Step::Next
+}
+
+/// Queues the update or restart that gives a running container its allocated resources (RES-11).
+fn apply_resize(
+    view: PodView<'_>,
+    index: usize,
+    container: &ContainerSpec,
+    actions: &mut PodActions,
+    start: &mut alloc::vec::Vec<usize>,
+) {
+    if !resize::keep(view, ContainerKind::Init, index, container, actions) {
+        start.push(index);
+    }
 }
 
 fn kill(index: usize, reason: StopReason, message: String, actions: &mut PodActions) {

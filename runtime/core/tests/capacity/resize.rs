@@ -4,13 +4,13 @@ use husk_core::Action;
 use husk_core::actions::{PodView, compute};
 use husk_core::admission::NodeState;
 use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox};
-use husk_core::spec::{PodMeta, PodSpec, ResizeRestartPolicy, Resources};
+use husk_core::spec::{ContainerSpec, Handler, PodMeta, PodSpec, Probe, ResizeRestartPolicy, Resources};
 use husk_core::status::{Condition, Phase};
 
 use crate::capacity::support::{
     amounts, limited, node, pod_requesting, set_node_state, static_meta, unscheduled_reason, with_priority, world_with,
 };
-use crate::world::{World, exits, meta};
+use crate::world::{World, container, exits, meta, probe, sidecar};
 
 fn updates(world: &World) -> Vec<Resources> {
     let resources = world.actions.iter().filter_map(|(_, action)| match action {
@@ -61,6 +61,28 @@ fn running_container_is_resized_without_restart() {
     assert_eq!((world.status().observed_generation, world.container("a0").restart_count), (2, 0));
     assert_eq!(world.node.used()["cpu"].to_string(), "500m");
     assert_eq!((world.events("ResizeStarted").len(), world.events("ResizeCompleted").len()), (1, 1));
+}
+
+// spec: RES-11
+#[test]
+fn container_that_blocks_initialization_is_resized() {
+    let late = Probe { initial_delay_seconds: 100, ..probe(Handler::Exec) };
+    for init in [container("i0"), ContainerSpec { startup_probe: Some(late), ..sidecar("i0") }] {
+        let spec = |amount| {
+            let resources = Resources { requests: amounts(&[("cpu", amount)]), ..Resources::default() };
+            PodSpec { init_containers: vec![ContainerSpec { resources, ..init.clone() }], ..requesting_cpu("100m") }
+        };
+        let mut world = world_with(&[("cpu", "1")]);
+        world.apply("p", "u1", spec("200m"));
+        world.run_until(10.0);
+
+        resize(&mut world, "u1", 2, spec("500m"));
+        world.run_until(11.0);
+
+        assert_eq!(world.container("i0").resources.as_ref().map(cpu).as_deref(), Some("500m"));
+        assert_eq!((in_progress(&world), world.phase()), (None, Phase::Pending));
+        assert_eq!(world.starts("i0"), [0.0]);
+    }
 }
 
 // spec: RES-11
