@@ -4,6 +4,7 @@
 
 mod admission_state;
 mod disruption;
+mod first_period;
 mod generation;
 mod observe;
 mod persisting;

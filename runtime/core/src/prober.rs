@@ -102,7 +102,7 @@ pub struct Prober {
     /// Whether the verdict is final for this instance.
     on_hold: bool,
     last: Option<Verdict>,
-    /// Number of consecutive results equal to `last`. As upstream, a new instance does not reset it.
+    /// Number of consecutive results equal to `last`. For a new instance, the pod resets it.
     run: u32,
     tries: u8,
 }

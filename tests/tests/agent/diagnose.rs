@@ -70,7 +70,8 @@ fn add_careless_pod(world: &mut World) {
     spec["containers"][0]["env"] =
         json!([{"name": "API_KEY", "value": format!("{MARKER}-6")}, {"name": "CODE", "value": format!("{MARKER}-9")}]);
     let probe = json!({"command": ["sh", "-c", "echo $pin; exit 1"]});
-    spec["containers"][0]["livenessProbe"] = json!({"exec": probe, "timeoutSeconds": 60, "failureThreshold": 1000});
+    spec["containers"][0]["livenessProbe"] =
+        json!({"exec": probe, "periodSeconds": 2, "timeoutSeconds": 60, "failureThreshold": 1000});
     let metadata = json!({"name": "meter", "annotations": {"note": format!("{MARKER}-7")}});
     create("pods", json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}));
     world.pod_until("meter", |pod| restarts(pod) == 1 && pod["status"]["containerStatuses"][0]["ready"] == true);

@@ -124,7 +124,8 @@ fn rotated_files_extend_the_log_in_memory() {
 fn agent_logs_each_kind_of_failure() {
     let mut world = World::new(&[]);
     let (mut unhealthy, mut late, mut missing) = (shell("sleep 1000"), shell("sleep 1000"), shell("true"));
-    unhealthy["containers"][0]["livenessProbe"] = json!({"exec": {"command": ["false"]}, "failureThreshold": 1});
+    unhealthy["containers"][0]["livenessProbe"] =
+        json!({"exec": {"command": ["false"]}, "periodSeconds": 1, "failureThreshold": 1});
     late["activeDeadlineSeconds"] = 1.into();
     missing["containers"][0]["image"] = "absent".into();
     missing["containers"][0]["imagePullPolicy"] = "Never".into();

@@ -151,6 +151,8 @@ impl Pod {
         });
         if state == InstanceState::Running && unwanted.is_none() {
             self.arm_probes(index, context);
+        } else if unwanted.is_some() && self.container(index).post_start.is_some() {
+            self.withhold_readiness(index);
         }
     }
 
@@ -225,6 +227,7 @@ impl Pod {
         let stopped_for = live.stop.as_ref().map(|stop| stop.reason);
         let post_start = live.post_start;
         let pre_stop = live.stop.as_ref().map_or(HookRun::Over, |stop| stop.pre_stop);
+        let hook_overran = live.stop.as_ref().is_some_and(|stop| stop.hook_overran(context.now));
         let past_deadline =
             self.ending.as_ref().is_some_and(|termination| termination.cause == Cause::DeadlineExceeded);
         let reason = match outcome.reason() {
@@ -248,6 +251,9 @@ impl Pod {
             newest.reason = CowStr::Borrowed(reason);
             newest.message = message;
             newest.stopped_for = stopped_for;
+        }
+        if hook_overran {
+            self.report_failed_pre_stop(index, context);
         }
         if outcome == Outcome::Trap(Trap::OutOfMemory) {
             let message = format!("Container {} exceeded its memory limit and was killed", instance.container);
@@ -301,12 +307,15 @@ impl Pod {
                 let Some(stop) = live.stop.as_mut().filter(|stop| stop.pre_stop == HookRun::Running) else { return };
                 stop.pre_stop = HookRun::Over;
                 if result.is_err() {
-                    let message = "PreStopHook failed";
-                    self.event(context, Some(index), EventKind::Warning, "FailedPreStopHook", message);
+                    self.report_failed_pre_stop(index, context);
                 }
             }
             Hook::PostStart => {}
         }
+    }
+
+    fn report_failed_pre_stop(&mut self, index: usize, context: &mut SyncContext<'_>) {
+        self.event(context, Some(index), EventKind::Warning, "FailedPreStopHook", "PreStopHook failed");
     }
 
     /// Marks the container as Running and starts its probes (HOOK-01).

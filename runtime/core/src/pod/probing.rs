@@ -6,6 +6,7 @@ use core::hash::Hasher as _;
 use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
 
+use super::first_period::Failure;
 use super::{Pod, SyncContext};
 use crate::event::EventKind;
 use crate::io::{Action, InstanceRef, ProbeOutcome};
@@ -55,6 +56,8 @@ impl Pod {
             }
         }
         for task in probes {
+            // Every instance gets all its attempts, even if the previous one exited between two failures (PROBE-07).
+            task.prober.forget_counts();
             (task.due, task.asked) = (Some(context.now), None);
         }
     }
@@ -69,10 +72,24 @@ impl Pod {
 
     /// Stops all but the readiness probes of a terminating pod (PROBE-05). Their runs in flight become stale.
     pub(super) fn stop_liveness_and_startup_probes(&mut self, context: &SyncContext<'_>) {
+        // A stopped startup probe counts as passed, which must not make its container ready.
+        for index in 0..self.slots.len() {
+            let slot = &self.slots[index];
+            if slot.is_live() && slot.started_up.is_none() && self.container(index).startup_probe.is_some() {
+                self.publish(index, ProbeKind::Readiness, Some(Verdict::Failure));
+            }
+        }
+
         let tasks = self.slots.iter_mut().flat_map(|slot| &mut slot.probes);
         for task in tasks.filter(|task| task.prober.kind() != ProbeKind::Readiness) {
             (task.due, task.asked) = (Some(context.now), None);
         }
+    }
+
+    /// Keeps an instance whose `postStart` hook will never finish from being reported as started or ready (HOOK-01).
+    pub(super) fn withhold_readiness(&mut self, index: usize) {
+        self.publish(index, ProbeKind::Startup, Some(Verdict::Unknown));
+        self.publish(index, ProbeKind::Readiness, Some(Verdict::Failure));
     }
 
     /// Resets the probe counters after a restore, because those in the record may be outdated.
@@ -122,6 +139,19 @@ impl Pod {
         changed
     }
 
+    /// Returns the time from which a probe's initial delay counts: the start of the instance, or the success of its
+    /// startup probe if it has one (PROBE-03).
+    fn probe_origin(&self, index: usize, kind: ProbeKind, context: &SyncContext<'_>) -> Option<Instant> {
+        let slot = &self.slots[index];
+        let since = slot.started_up.or(self.runtime.newest(&slot.name)?.started_at)?;
+        let period = Duration::from_secs(self.container(index).probe(kind)?.period_seconds.into());
+
+        // Containers that started within one period of `spread_probes_after` get jitter, so that their probes do not
+        // coincide.
+        let spreads = context.config.spread_probes_after.is_some_and(|start| since.saturating_since(start) < period);
+        Some(if spreads { since + jitter(period, &[&self.uid.0, &slot.name, kind.as_str()]) } else { since })
+    }
+
     /// Evaluates one due probe and requests a run if it may start. Returns true if its verdict changed.
     fn drive_probe(&mut self, index: usize, task: usize, context: &mut SyncContext<'_>) -> bool {
         let kind = self.slots[index].probes[task].prober.kind();
@@ -130,18 +160,7 @@ impl Pod {
             self.slots[index].probes[task].due = None;
             return false;
         };
-        // Initial delays count from the start of the instance, or from the success of its startup probe if it has one
-        // (PROBE-03).
-        let started_up = self.slots[index].started_up;
-        let period = Duration::from_secs(u64::from(probe.period_seconds));
-        let spread_start = context.config.spread_probes_after;
-        // Containers that started within one period of `spread_probes_after` get jitter, so that their probes do not
-        // coincide.
-        let since = |instance: &Instance| {
-            let since = started_up.or(instance.started_at)?;
-            let spreads = spread_start.is_some_and(|spread_start| since.saturating_since(spread_start) < period);
-            Some(if spreads { since + jitter(period, &[&self.uid.0, &name, kind.as_str()]) } else { since })
-        };
+        let origin = self.probe_origin(index, kind, context);
         let newest = self.runtime.newest(&name);
         let view = View {
             phase: self.status.phase,
@@ -149,7 +168,7 @@ impl Pod {
             instance: newest.map(|instance| InstanceView {
                 id: &instance.id,
                 state: match instance.state {
-                    InstanceState::Running => Seen::Running { since: since(instance).unwrap_or(context.now) },
+                    InstanceState::Running => Seen::Running { since: origin.unwrap_or(context.now) },
                     // If the container restarts, its start re-arms the prober. Otherwise the prober stays idle.
                     InstanceState::Exited => Seen::Ended { will_restart: true },
                     InstanceState::Created | InstanceState::Unknown => Seen::Waiting,
@@ -166,8 +185,8 @@ impl Pod {
             view.instance.is_some_and(|instance| instance.started != (kind == ProbeKind::Startup));
         let delay_ends_at = newest
             .filter(|instance| waits_only_for_delay && instance.state == InstanceState::Running)
-            .and_then(since)
-            .map(|since| since + delay)
+            .and(origin)
+            .map(|origin| origin + delay)
             .filter(|at| *at > context.now);
         let task = &mut self.slots[index].probes[task];
         // Measure from the due time. The driver wakes slightly late, which would otherwise lengthen every period.
@@ -198,20 +217,30 @@ impl Pod {
             return false;
         }
         let Some(probe) = self.container(index).probe(kind).cloned() else { return false };
+        let has_failed = matches!(outcome, ProbeOutcome::Failure | ProbeOutcome::Unknown);
+        let origin = has_failed.then(|| self.probe_origin(index, kind, context)).flatten();
         let tasks = &mut self.slots[index].probes;
         let Some(task) = tasks.iter_mut().find(|t| t.prober.kind() == kind && t.asked == Some(run)) else {
             return false;
         };
         task.asked = None;
+
+        let next = match origin.map(|origin| Failure::of(kind, &probe, origin, task.tick, context.now)) {
+            Some(Failure::Ignored { next }) => {
+                task.prober.forget_counts();
+                task.due = Some(next.max(context.now));
+                return false;
+            }
+            Some(Failure::Retried { next }) => next,
+            Some(Failure::Counted) | None => task.tick + Duration::from_secs(probe.period_seconds.max(1).into()),
+        };
+
         match task.prober.finish(outcome, &probe) {
             Finished::Retry => {
                 task.due = Some(context.now);
                 return false;
             }
-            Finished::Done { .. } => {
-                let period = Duration::from_secs(u64::from(probe.period_seconds.max(1)));
-                task.due = (!task.prober.is_on_hold()).then(|| (task.tick + period).max(context.now));
-            }
+            Finished::Done { .. } => task.due = (!task.prober.is_on_hold()).then(|| next.max(context.now)),
         }
         let published = task.prober.published();
         let changed = self.publish(index, kind, published);

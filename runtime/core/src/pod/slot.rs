@@ -238,6 +238,16 @@ impl Stop {
     pub(super) fn killed(reason: StopReason, now: Instant) -> Self {
         Self { reason, deadline: now, pre_stop: HookRun::Over, waits_for: Vec::new(), step: StopStep::Killed }
     }
+
+    /// Returns true if the grace period is over at `now`, and the `preStop` hook is not.
+    pub(super) fn hook_overran(&self, now: Instant) -> bool {
+        let is_unfinished = match self.pre_stop {
+            HookRun::Over => false,
+            HookRun::Sleeping { until } => until > now,
+            HookRun::Running => true,
+        };
+        is_unfinished && now >= self.deadline
+    }
 }
 
 impl HookRun {

@@ -92,7 +92,7 @@ impl Pod {
         context.emit(Action::Kill { instance });
     }
 
-    /// Cancels the `postStart` hook of an instance that is being stopped, and marks the instance as running.
+    /// Cancels the `postStart` hook of an instance that is being stopped, which is then running but unready.
     fn abandon_post_start(&mut self, index: usize, context: &mut SyncContext<'_>) {
         let Some(live) = self.slots[index].live_mut() else { return };
         let (attempt, previous_state) = (live.attempt, core::mem::replace(&mut live.post_start, HookRun::Over));
@@ -103,6 +103,7 @@ impl Pod {
         if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *instance.container) {
             newest.state = InstanceState::Running;
         }
+        self.withhold_readiness(index);
         if previous_state == HookRun::Running {
             context.emit(Action::CancelHook { instance, hook: Hook::PostStart });
         }

@@ -72,9 +72,9 @@ fn edge_04_crash_loop_message_names_delay_and_container() {
 fn edge_05_probe_failures_reset_for_new_instance() {
     let mut world =
         World::with(with_liveness(probe(Handler::Exec)), &[("a0", probe_failing_from(ProbeKind::Liveness, 0))]);
-    world.run_until(45.0);
-    // The first instance is killed at 20. The next starts immediately and lasts until 40.
-    assert_eq!(world.signals("a0"), [20.0, 40.0]);
+    world.run_until(65.0);
+    // The first instance is killed at 30. The next starts immediately and lasts until 60.
+    assert_eq!(world.signals("a0"), [30.0, 60.0]);
 }
 
 #[test]
@@ -84,8 +84,8 @@ fn edge_06_a_startup_kill_backs_off() {
         ..container("a0")
     };
     let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", probe_failing_from(ProbeKind::Startup, 0))]);
-    world.run_until(100.0);
-    assert_eq!(world.starts("a0"), [0.0, 0.0, 10.0, 30.0, 70.0]);
+    world.run_until(150.0);
+    assert_eq!(world.starts("a0"), [0.0, 10.0, 30.0, 60.0, 110.0]);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
 }
 
@@ -273,14 +273,14 @@ fn edge_33_probe_timeout_is_passed_on_and_fails() {
     // The driver reports a timeout as a failure, after 3 s.
     let script = Script { probe_delay: secs(3), ..probe_failing_from(ProbeKind::Liveness, 0) };
     let mut world = World::with(with_liveness(strict), &[("a0", script)]);
-    world.run_until(8.0);
+    world.run_until(13.0);
     let timeouts = world.actions.iter().filter_map(|(_, action)| match action {
         Action::RunProbe { timeout, .. } => Some(*timeout),
         _ => None,
     });
     assert_eq!(Vec::from_iter(timeouts)[..2], [secs(3); 2]);
     assert_eq!(world.probes("a0", ProbeKind::Liveness)[..2], [0.0, 5.0]);
-    assert_eq!(world.signals("a0"), [8.0]);
+    assert_eq!(world.signals("a0"), [13.0]);
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn edge_35_on_failure_a_liveness_kill_restarts_even_after_exit_0() {
     let mut world =
         World::with(spec, &[("a0", Script { on_signal: exits_cleanly, ..probe_failing_from(ProbeKind::Liveness, 0) })]);
     world.run_until(600.0);
-    assert_eq!(world.starts("a0")[..4], [0.0, 21.0, 52.0, 93.0]);
+    assert_eq!(world.starts("a0")[..4], [0.0, 31.0, 72.0, 123.0]);
     assert!(world.statuses.iter().all(|(_, status)| !status.phase.is_terminal()));
     assert_eq!(world.container("a0").last_state.map(|end| end.exit_code), Some(0));
 }

@@ -242,3 +242,43 @@ fn result_of_cancelled_hook_is_ignored() {
     assert_eq!(world.signals("a0"), [5.0]);
     assert_eq!(world.phase(), Phase::Succeeded);
 }
+
+// spec: HOOK-01
+#[test]
+fn termination_during_post_start_does_not_make_the_container_ready() {
+    for handler in [Handler::Exec, Handler::Sleep(20)] {
+        for deadline in [None, Some(5)] {
+            let mut spec = pod(Always, vec![], vec![post_start(handler)]);
+            spec.active_deadline_seconds = deadline;
+            let script = Script { on_signal: OnSignal::Ignores, ..takes(Hook::PostStart, 20) };
+            let mut world = World::with(spec, &[("a0", script)]);
+
+            world.run_until(5.0);
+            if deadline.is_none() {
+                world.delete(None);
+            }
+
+            for at in [5.0, 30.0] {
+                world.run_until(at);
+                assert!(world.is_running("a0"));
+                assert!(!world.container("a0").started && !world.container("a0").ready, "{handler:?} at {at}");
+            }
+        }
+    }
+}
+
+// spec: HOOK-02
+#[test]
+fn pre_stop_is_reported_only_if_it_is_cut_short() {
+    for (seconds, warnings) in [(19, 0), (21, 0), (23, 1)] {
+        for handler in [Handler::Exec, Handler::HttpGet, Handler::Sleep(seconds)] {
+            let script = Script { on_signal: OnSignal::Ignores, ..takes(Hook::PreStop, seconds.into()) };
+            let mut world = world(Always, pre_stop(handler), script);
+            world.run_until(10.0);
+            world.delete(Some(20));
+            world.run_until(60.0);
+
+            assert_eq!(world.events("FailedPreStopHook").len(), warnings, "{handler:?}, {seconds} s");
+        }
+    }
+}

@@ -6,6 +6,7 @@ mod deadline;
 mod edge_cases;
 mod ephemeral;
 mod event;
+mod first_period;
 mod hook;
 mod image_status;
 mod init;

@@ -10,7 +10,7 @@ use crate::world::{Life, OnSignal, Script, World, container, exits, pod, probe, 
 
 use ProbeKind::{Liveness, Readiness, Startup};
 
-fn with_probes(kinds: &[(ProbeKind, Probe)]) -> ContainerSpec {
+pub(super) fn with_probes(kinds: &[(ProbeKind, Probe)]) -> ContainerSpec {
     let mut a0 = container("a0");
     for (kind, probe) in kinds {
         let field = match kind {
@@ -32,11 +32,11 @@ fn probe_results(list: &[(ProbeKind, u64, u64, ProbeOutcome)]) -> Script {
     Script { probes, ..Script::default() }
 }
 
-fn fails(kind: ProbeKind, from: u64, to: u64) -> Script {
+pub(super) fn fails(kind: ProbeKind, from: u64, to: u64) -> Script {
     probe_results(&[(kind, from, to, ProbeOutcome::Failure)])
 }
 
-fn world(policy: RestartPolicy, a0: ContainerSpec, script: Script) -> World {
+pub(super) fn world(policy: RestartPolicy, a0: ContainerSpec, script: Script) -> World {
     World::with(pod(policy, vec![], vec![a0]), &[("a0", script)])
 }
 
@@ -100,7 +100,7 @@ fn every_instance_has_its_own_initial_delays() {
 // spec: PROBE-04
 #[test]
 fn consecutive_failures_kill_the_container() {
-    for (kind, from, killed, word) in [(Liveness, 15, 40.0, "liveness"), (Startup, 0, 20.0, "startup")] {
+    for (kind, from, killed, word) in [(Liveness, 15, 40.0, "liveness"), (Startup, 0, 30.0, "startup")] {
         let mut world = world(Always, with_default_probes(&[kind]), fails(kind, from, 1000));
         world.run_until(killed - 0.1);
         assert!(world.signals("a0").is_empty());
@@ -142,12 +142,12 @@ fn probe_grace_period_applies_to_its_kill() {
                 Probe { termination_grace_period_seconds: probe_grace, failure_threshold: 1, ..probe(Handler::Exec) };
             let script = Script { on_signal: OnSignal::Ignores, ..fails(kind, 0, 1000) };
             let mut world = world(policy, with_probes(&[(kind, strict)]), script);
-            world.run_until(grace - 0.1);
+            world.run_until(10.0 + grace - 0.1);
             assert!(world.kills("a0").is_empty());
-            world.run_until(grace);
+            world.run_until(10.0 + grace);
             assert_eq!(
                 (world.signals("a0")[0], world.kills("a0")),
-                (0.0, vec![grace]),
+                (10.0, vec![10.0 + grace]),
                 "{probe_grace:?} {kind:?} {policy:?}"
             );
         }
@@ -298,10 +298,10 @@ fn probe_error_does_not_change_verdict() {
 fn failure_count_resets_after_kill() {
     let strict = Probe { period_seconds: 5, ..probe(Handler::Exec) };
     let mut world = world(Always, with_probes(&[(Liveness, strict)]), fails(Liveness, 0, 1000));
-    world.run_until(21.0);
-    // The probes at 0, 5 and 10 kill the first instance. The second starts at 10 and gets three probes of its own.
-    assert_eq!(world.signals("a0"), [10.0, 20.0]);
-    assert_eq!(world.probes("a0", Liveness), [0.0, 5.0, 10.0, 10.0, 15.0, 20.0]);
+    world.run_until(31.0);
+    // The probes at 5, 10 and 15 kill the first instance. The second starts at 15 and gets three probes of its own.
+    assert_eq!(world.signals("a0"), [15.0, 30.0]);
+    assert_eq!(world.probes("a0", Liveness), [0.0, 5.0, 10.0, 15.0, 15.0, 20.0, 25.0, 30.0]);
 }
 
 // spec: PROBE-07
@@ -464,10 +464,9 @@ fn probe_action_carries_timeout() {
 #[test]
 fn stale_probe_results_are_ignored() {
     let script = Script { probe_delay: secs(1000), ..exits(30, 1) };
-    let mut a0 = with_default_probes(&[Liveness]);
-    a0.liveness_probe.as_mut().expect("it has one").failure_threshold = 1;
-    let mut world = world(Always, a0, script);
-    world.run_until(35.0);
+    let strict = Probe { initial_delay_seconds: 10, failure_threshold: 1, ..probe(Handler::Exec) };
+    let mut world = world(Always, with_probes(&[(Liveness, strict)]), script);
+    world.run_until(45.0);
     assert_eq!(world.starts("a0"), [0.0, 30.0]);
     let mut report_failure = |attempt, run| {
         let instance = InstanceRef { pod: "u1".into(), container: "a0".into(), attempt };

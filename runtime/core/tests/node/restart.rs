@@ -242,8 +242,8 @@ fn probed(policy: RestartPolicy, kind: ProbeKind, code: i32) -> World {
 #[test]
 fn probe_kill_counts_as_failure_for_restart_policy() {
     for kind in [ProbeKind::Liveness, ProbeKind::Startup] {
-        // Probes at 0, 10, 20, …: the third failure is at 40 (liveness) or 20 (startup).
-        let killed = if kind == ProbeKind::Startup { 20.0 } else { 40.0 };
+        // Probes at 0, 10, 20, …: the third failure that counts is at 40 (liveness) or 30 (startup).
+        let killed = if kind == ProbeKind::Startup { 30.0 } else { 40.0 };
         for (policy, code, again) in [
             (Always, 0, true),
             (Always, 1, true),
@@ -271,13 +271,13 @@ fn probe_kill_counts_as_failure_for_restart_policy() {
 #[test]
 fn pod_is_running_during_backoff_after_probe_kill() {
     let mut world = probed(OnFailure, ProbeKind::Startup, 0);
-    // It is signalled at 20, restarts at 21 and is signalled again at 41, after which it backs off for 10 s.
-    world.run_until(45.0);
+    // It is signalled at 30, restarts at 31 and is signalled again at 61, after which it backs off for 10 s.
+    world.run_until(65.0);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
     assert_eq!(world.phase(), Phase::Running);
     assert_eq!(world.condition("Ready").reason, "ContainersNotReady");
-    world.run_until(52.0);
-    assert_eq!(world.starts("a0"), [0.0, 21.0, 52.0]);
+    world.run_until(72.0);
+    assert_eq!(world.starts("a0"), [0.0, 31.0, 72.0]);
 }
 
 // spec: RESTART-11
@@ -380,10 +380,10 @@ fn rules_apply_after_liveness_kill() {
     };
     for apps in [&["a1"][..], &[]] {
         let world = world(apps, Outcome::Signal(15));
-        assert_eq!(world.starts("a0")[..3], [0.0, 21.0, 52.0], "beside {apps:?}");
+        assert_eq!(world.starts("a0")[..3], [0.0, 31.0, 72.0], "beside {apps:?}");
         assert_eq!((world.phase(), world.starts("s0")), (Phase::Running, vec![0.0]), "beside {apps:?}");
     }
     let ends_otherwise = world(&[], Outcome::Code(3));
     assert_eq!(ends_otherwise.starts("a0"), [0.0]);
-    assert_eq!((ends_otherwise.phase(), ends_otherwise.signals("s0")), (Phase::Failed, vec![21.0]));
+    assert_eq!((ends_otherwise.phase(), ends_otherwise.signals("s0")), (Phase::Failed, vec![31.0]));
 }

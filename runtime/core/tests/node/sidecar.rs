@@ -90,7 +90,7 @@ fn sidecar_restarts_during_init() {
 #[test]
 fn sidecar_readiness_affects_pod() {
     let s0 = ContainerSpec { readiness_probe: Some(probe(Handler::HttpGet)), ..sidecar("s0") };
-    let script = fails(ProbeKind::Readiness, 0, 5);
+    let script = fails(ProbeKind::Readiness, 0, 9);
     let mut world = World::with(pod(Always, vec![s0], vec![container("a0")]), &[("s0", script)]);
     world.run_until(9.0);
     assert_eq!(world.phase(), Phase::Running);
@@ -103,7 +103,7 @@ fn sidecar_readiness_affects_pod() {
 // spec: SIDE-03
 #[test]
 fn liveness_and_startup_probes_restart_sidecar() {
-    for (kind, killed) in [(ProbeKind::Liveness, 40.0), (ProbeKind::Startup, 20.0)] {
+    for (kind, killed) in [(ProbeKind::Liveness, 40.0), (ProbeKind::Startup, 30.0)] {
         let mut s0 = sidecar("s0");
         let (from, word) = match kind {
             ProbeKind::Startup => (0, "startup"),

@@ -194,10 +194,10 @@ fn delete_shortens_stop_in_progress() {
     let a0 = ContainerSpec { liveness_probe: liveness, ..container("a0") };
     let probes = vec![(ProbeKind::Liveness, secs(0), secs(1000), ProbeOutcome::Failure)];
     let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", Script { probes, ..ignores_signal() })]);
-    world.run_until(10.0);
+    world.run_until(20.0);
     world.delete(None);
     world.run_until(60.0);
-    assert_eq!((world.signals("a0"), world.kills("a0")), (vec![0.0], vec![40.0]));
+    assert_eq!((world.signals("a0"), world.kills("a0")), (vec![10.0], vec![50.0]));
 }
 
 // spec: TERM-05
@@ -211,11 +211,11 @@ fn deletion_does_not_extend_probe_kill() {
     let a0 = ContainerSpec { liveness_probe: Some(liveness), pre_stop: Some(Handler::Exec), ..container("a0") };
     let probes = vec![(ProbeKind::Liveness, secs(0), secs(1000), ProbeOutcome::Failure)];
     let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", Script { probes, ..ignores_signal() })]);
-    world.run_until(2.0);
+    world.run_until(12.0);
     world.delete(Some(600));
     world.run_until(60.0);
     // The `preStop` hook hangs until the 5 s have passed.
-    assert_eq!((world.signals("a0"), world.kills("a0")), (vec![5.0], vec![7.0]));
+    assert_eq!((world.signals("a0"), world.kills("a0")), (vec![15.0], vec![17.0]));
     assert!(world.is_gone());
 }
 
