@@ -72,6 +72,9 @@ fn exit_during_probe_or_hook_is_not_a_failure() {
         let mut handler = exec("touch /begun; sleep 3600");
         if number < 12 {
             (handler["failureThreshold"], handler["timeoutSeconds"]) = (1.into(), 3600.into());
+            // A failure in the first period would not count.
+            handler["initialDelaySeconds"] = 1.into();
+            handler["periodSeconds"] = 1.into();
             container["livenessProbe"] = handler;
         } else {
             container["lifecycle"] = json!({"postStart": handler});
