@@ -44,6 +44,7 @@ cfg_if::cfg_if! {
         mod state;
         mod status;
         mod system_update;
+        mod uploads;
         #[cfg(feature = "controllers")]
         mod volumes;
 
@@ -72,7 +73,7 @@ pub mod internal {
     pub use crate::backup::apply::is_restore_staged;
     pub use crate::backup_format::{BackupSummary, verify_backup};
     #[cfg(target_os = "linux")]
-    pub use crate::daemon::{restart_requested, set_managed};
+    pub use crate::daemon::{open_objects, restart_requested, set_managed};
     #[cfg(target_os = "linux")]
     pub use crate::managed::{Managed, check_overrides};
     #[cfg(target_os = "linux")]

@@ -80,6 +80,7 @@ pub mod internal {
     pub use crate::http::exposition::{Exposition, Family, Sample};
     pub use crate::http::kubelet::device::{Restart, Restarter, set_restarter};
     pub use crate::http::proxy::scrape::scrape_pods;
+    pub use crate::http::uploads::{Upload, UploadKind, Uploads, set_uploads};
     pub use crate::objects::extended_resources::extended_resources;
     pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
     pub use crate::resources::versions::{is_alias, to_stored_version};

@@ -18,6 +18,7 @@ use crate::error::{StoreError, io_error_at};
 use crate::files;
 use crate::layout::{Layout, MAX_DOCUMENT, Resolved, is_layout, is_tar, wrong_digest, wrong_size};
 use crate::message::one_line;
+use crate::names::NO_LINUX_IMAGES;
 use crate::oci::{CONFIG, Descriptor, MANIFEST, Manifest, TAR_LAYER, TITLE, WASM_CONFIG, WASM_LAYER};
 use crate::reference::Reference;
 use crate::staging::Staging;
@@ -126,7 +127,7 @@ impl ImageStore {
             staged.index_names = repository.image_ids(&resolved.indexes);
         }
         let imported = staged.imported();
-        self.commit(vec![staged], |_| Ok(()), || Ok(()))?;
+        self.commit_one(staged)?;
         Ok(imported)
     }
 
@@ -307,6 +308,16 @@ pub(crate) fn named_after(path: &Path) -> Option<Reference> {
 
 fn stage_module(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
     let (digest, size) = staging.copy(files::open(path).map_err(io_error_at(path))?, Image::MAX_MODULE, path)?;
+    stage_module_manifest(staging, path, digest, size)
+}
+
+/// Stages the manifest for a staged module, whose title is the file name of `path`.
+pub(crate) fn stage_module_manifest(
+    staging: &Staging,
+    path: &Path,
+    digest: Digest,
+    size: u64,
+) -> Result<Digest, StoreError> {
     let mut layer = Descriptor::new(WASM_LAYER, digest, size);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     layer.annotations.insert(TITLE.into(), name.into_owned());
@@ -321,6 +332,11 @@ fn stage_dir(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
     write_tar(path, file).map_err(io_error_at(path))?;
     let (digest, size) = staging.copy(files::open(&tar).map_err(io_error_at(&tar))?, u64::MAX, path)?;
     files::remove(&tar).map_err(io_error_at(&tar))?;
+    stage_dir_manifest(staging, digest, size)
+}
+
+/// Stages the manifest for the staged archive of a directory.
+pub(crate) fn stage_dir_manifest(staging: &Staging, digest: Digest, size: u64) -> Result<Digest, StoreError> {
     let rootfs = json!({ "type": "layers", "diff_ids": [digest] });
     let config = json!({ "architecture": "wasm", "os": "wasip2", "config": {}, "rootfs": rootfs });
     let config = staging.put(CONFIG, config.to_string().as_bytes())?;
@@ -336,7 +352,7 @@ fn stage_manifest(staging: &Staging, config: Descriptor, layer: Descriptor) -> R
 
 /// Writes a directory as a tar file, sorted and without timestamps or owners, so that the same files yield the same
 /// image on every node.
-fn write_tar(dir: &Path, to: fs::File) -> io::Result<()> {
+pub(crate) fn write_tar(dir: &Path, to: impl io::Write) -> io::Result<()> {
     let mut tar = tar::Builder::new(io::BufWriter::new(to));
     tar.follow_symlinks(false);
     // The position of holes depends on the file system and on how the file was copied.
@@ -397,5 +413,12 @@ fn invalid_image_error(from: &Path, staging: &Staging, mut error: ImageError) ->
     let staging_dir: PathBuf = staging.path().to_path_buf();
     let inside = text.strip_prefix(&*staging_dir.to_string_lossy()).unwrap_or(&text);
     let inside = inside.strip_prefix("/root").unwrap_or(inside);
-    StoreError::refused(from, inside.trim_start_matches([':', ' ']))
+    let detail = inside.trim_start_matches([':', ' ']);
+
+    match error {
+        ImageError::NoModule { .. } | ImageError::BadEntrypoint { .. } => {
+            StoreError::refused(from, format!("{detail}; {NO_LINUX_IMAGES}"))
+        }
+        _ => StoreError::refused(from, detail),
+    }
 }

@@ -68,9 +68,17 @@ pub mod internal {
     pub use crate::registry::post::Poster;
     #[cfg(feature = "pull")]
     pub use crate::registry::push::{Pushed, push_with_deltas};
+    #[cfg(feature = "pull")]
+    pub use crate::registry::update::open_update;
     pub use crate::store::other_engine::{ImageForEngine, images_for_engine};
     pub use crate::store::redundancy::protect_images;
+    pub use crate::store::uploads::{
+        MAX_UPLOADED_ARCHIVE, MODULES_ANNOTATION, Received, UploadFormat, pack_directory, upload_file_name,
+    };
     pub use crate::toolbox::is_shell_in_builtin;
+
+    /// Path of the file that process 1 of a board creates if `update.downloadWhenMetered` is set.
+    pub const METERED_DOWNLOADS: &str = "/run/husk-update/download-when-metered";
 
     /// Computes the digest of `bytes`.
     pub fn digest(bytes: &[u8]) -> crate::Digest {

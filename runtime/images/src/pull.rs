@@ -175,7 +175,22 @@ impl Images {
         context: &PullContext,
         cause: &mut Option<PullErrorKind>,
     ) -> Result<ResolvedImage, ImageUnavailable> {
-        let request = PullRequest { name: name.to_owned(), base: base.to_owned(), policy };
+        self.ensure_pinned(name, None, base, policy, context, cause).await
+    }
+
+    /// Like [`ensure_with_cause`](Self::ensure_with_cause), but prefers the upload with the digest `pin` to the file
+    /// that `name` is the path of.
+    #[doc(hidden)]
+    pub async fn ensure_pinned(
+        &self,
+        name: &str,
+        pin: Option<Digest>,
+        base: &Path,
+        policy: PullPolicy,
+        context: &PullContext,
+        cause: &mut Option<PullErrorKind>,
+    ) -> Result<ResolvedImage, ImageUnavailable> {
+        let request = PullRequest { name: name.to_owned(), pin, base: base.to_owned(), policy };
         let (images, settings, owned_request) = (self.clone(), self.settings(), request.clone());
         let lookup = blocking(move || images.find_local(&owned_request, &settings)).await?;
         let reference = match lookup {
@@ -215,7 +230,7 @@ impl Images {
 
     /// Returns the image if it is already on the node, unless the policy requires checking for a newer one.
     fn find_local(&self, request: &PullRequest, settings: &Settings) -> Result<LocalLookup, ImageUnavailable> {
-        let PullRequest { name, base, policy } = request;
+        let PullRequest { name, pin, base, policy } = request;
         let here = |found| Ok(LocalLookup::Found(Box::new(found)));
         if self.0.signed_only {
             let found = signed_only::find(name, base, &settings.table, &self.0.store);
@@ -228,6 +243,14 @@ impl Images {
                 None => found.and_then(here),
             };
         }
+
+        // Without an upload the file is used, because a client may record a digest without storing the module.
+        if let Some(pin) = pin.filter(|_| ImageTable::is_path(name) && settings.table.user_mapping(name).is_none())
+            && let Some(held) = self.0.store.open_upload(Path::new(name), pin).map_err(|error| damaged(&error))?
+        {
+            return here(ResolvedImage { id: pin.to_string(), image: held.image, pulled: None, _lease: held.lease });
+        }
+
         let reference = match settings.table.classify(name, base) {
             Resolution::File(path) => return here(open(path)?),
             Resolution::MissingFile(message) => return Err(missing(*policy, message)),
@@ -471,6 +494,8 @@ impl Settings {
 #[derive(Clone)]
 struct PullRequest {
     name: String,
+    /// Digest of the upload that stands for the path `name`.
+    pin: Option<Digest>,
     base: PathBuf,
     policy: PullPolicy,
 }

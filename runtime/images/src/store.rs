@@ -8,6 +8,7 @@
 //! leases/          one file per image that was used: locked while in use, its mtime is the last use
 //! staging/         imports in progress
 //! signed-only      exists if only images from signed bundles are accepted
+//! retained         digests of the uploads that API objects refer to
 //! partial/         downloads of unfinished pulls by digest, which the next pull resumes
 //! lock             shared for readers, exclusive for writers
 //! ```
@@ -19,7 +20,9 @@
 mod code;
 pub(crate) mod other_engine;
 pub(crate) mod redundancy;
+mod retained;
 mod revocation;
+pub(crate) mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -187,6 +190,9 @@ impl ImageStore {
                 if lease::is_held(&self.leases(), digest) {
                     return Err(StoreError::InUse(name.into()));
                 }
+                if self.retained_images(&index)?.contains(&digest) {
+                    return Err(StoreError::Retained(name.into()));
+                }
                 index.forget(digest);
                 names.into_iter().chain([digest.to_string()]).collect()
             }
@@ -196,15 +202,17 @@ impl ImageStore {
         Ok(removed)
     }
 
-    /// Removes the given images unless they are in use or belong to a bundle. Returns the removed images and the bytes
-    /// freed.
+    /// Removes the given images unless they are in use, are retained or belong to a bundle. Returns the removed images
+    /// and the bytes freed.
     pub(crate) fn remove_unused(&self, digests: &[Digest]) -> Result<(Vec<Digest>, u64), StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
         let before = self.bytes();
+        let retained = self.retained_images(&index)?;
         let removed: Vec<Digest> = digests
             .iter()
             .copied()
+            .filter(|digest| !retained.contains(digest))
             // A bundle's pods hold no lease while the agent is down, and its images could not be pulled again.
             .filter(|digest| !index.bundles.values().any(|bundle| bundle.images.contains(digest)))
             .filter(|digest| index.images.contains_key(digest) && !lease::is_held(&self.leases(), *digest))
@@ -363,6 +371,11 @@ impl ImageStore {
         self.sweep(&index);
         self.add_parity(&index);
         result
+    }
+
+    /// Commits a single image.
+    pub(crate) fn commit_one(&self, staged: Staged) -> Result<(), StoreError> {
+        self.commit(vec![staged], |_| Ok(()), || Ok(()))
     }
 
     /// Moves a staged image into the store and adds it to `index`, which the caller saves. The store must be locked.
@@ -580,6 +593,10 @@ fn resolve(index: &Index, name: &str) -> Result<Digest, StoreError> {
     }
     if name.starts_with("sha256:") {
         return Err(unknown());
+    }
+    // The name of an upload need not be a valid reference.
+    if let Some(digest) = index.references.get(name).filter(|digest| index.images.contains_key(digest)) {
+        return Ok(*digest);
     }
     let reference: Reference = name.parse()?;
     let digest = index.resolve(&reference);

@@ -22,7 +22,8 @@ use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, Resources};
 use husk_engine::Log;
 use husk_engine::net::Published;
-use husk_images::ResolvedImage;
+use husk_images::internal::MODULES_ANNOTATION;
+use husk_images::{Digest, ResolvedImage};
 use k8s_openapi::api::core::v1::{Container, HostIP, LifecycleHandler, LinuxContainerUser, Pod, PodIP, Probe};
 use tokio::sync::Notify;
 
@@ -151,6 +152,13 @@ impl LocalPod {
         let volumes = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten());
         let mounted = volumes.filter_map(|volume| volume.image.as_ref()?.reference.clone());
         all.filter_map(|container| container.image).chain(mounted)
+    }
+
+    /// Returns the digest that `husk apply` has recorded for an image that is a path.
+    pub(crate) fn pinned_digest(&self, image: &str) -> Option<Digest> {
+        let annotation = self.pod.metadata.annotations.as_ref()?.get(MODULES_ANNOTATION)?;
+        let digests: serde_json::Value = serde_json::from_slice(annotation.as_bytes()).ok()?;
+        digests[image].as_str()?.parse().ok()
     }
 
     /// Returns the pod and its sandbox if it has volumes that must be kept up to date.

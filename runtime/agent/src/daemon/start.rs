@@ -8,6 +8,7 @@ use husk_apiserver::{
     Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, Registry, ServiceConfig, controllers, serve_connections,
 };
 use husk_core::record::Interruption;
+use husk_images::ImageStore;
 use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
 use husk_node::internal::{WriteBudget, start_trusting};
@@ -18,7 +19,7 @@ use husk_util::internal::{Supervisor, monitor};
 use tokio::sync::watch;
 
 use super::listen::listen;
-use super::open::open_store;
+use super::open::{STATE_FILE, open_store};
 use super::tasks::{Tasks, named, restartable};
 use super::{Daemon, DaemonConfig, DaemonError, DaemonOptions, grace};
 use crate::backup::NodeBackups;
@@ -46,6 +47,8 @@ use crate::status::node_status::NodeStatusUpdater;
 use crate::status::state_loss::LossMonitor;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events, stalls};
+use crate::uploads::NodeUploads;
+use crate::uploads::retention::Retention;
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
@@ -87,6 +90,9 @@ impl Daemon {
         supervisor: Supervisor,
     ) -> Result<Self, DaemonError> {
         let mut network = options.network;
+        // The node's own CA, which is added for pods below, is not one for updates.
+        #[cfg(feature = "microcontrollers")]
+        let ca_files = network.http.ca_files.clone();
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, ProtectedFiles::new(&config), on_change).await?;
         let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
@@ -100,7 +106,7 @@ impl Daemon {
             ServiceConfig { range: network.service_range, secure_port: listeners.secure.map(|at| at.port()) };
         create_kubernetes_service(&state.objects, &services).await;
         let authority = listeners.add_for_pods(&config.node.data_dir, &state.objects, &mut network).await?;
-        state.references.set_authority(authority.clone());
+        state.references.set_authority(authority.clone(), &config.node.node_name);
 
         let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
         let mut kubelet_options = KubeletOptions::default();
@@ -139,6 +145,7 @@ impl Daemon {
         tasks.spawn(named("the supervisor", supervisor.clone().run()));
         tasks.spawn(named("the stall events", stalls::report(supervisor, state.objects.clone(), name.into())));
         start_upkeep(&config, &state, &api, &mut tasks);
+        start_uploads(&config, &state, &api, &node, &mut tasks);
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
         if let Some(workers) = crate::system_update::Workers::detect() {
@@ -192,6 +199,7 @@ impl Daemon {
             node: node.clone(),
             data_dir: config.node.data_dir.clone(),
             gates: config.gates,
+            ca_files,
             cluster: None,
         };
         #[cfg(feature = "cluster")]
@@ -237,6 +245,8 @@ impl Daemon {
             health,
             inspector,
             restarts,
+            address: listeners.unauthenticated,
+            secure_address: listeners.secure,
         })
     }
 }
@@ -272,6 +282,19 @@ async fn recover(
     (state, restored, recovery)
 }
 
+/// Opens the objects in a directory as an agent stores them, but without a node or controllers that would change them.
+///
+/// # Errors
+/// Fails if the store cannot be opened.
+pub fn open_objects(data_dir: &Path) -> Result<Objects, DaemonError> {
+    let (sender, version) = watch::channel(0);
+    let on_change = Box::new(move |version| sender.send_modify(|known| *known = version));
+    let options = husk_store::Options { on_change, ..husk_store::Options::new(boot()) };
+
+    let Opened { store, now, .. } = crate::state::encryption::open(&data_dir.join(STATE_FILE), options, false)?;
+    Ok(State::new(store, Clock::starting_at(now), version, data_dir, wear::budget(None, 0)).objects)
+}
+
 impl State {
     fn new(store: Store, clock: Clock, version: watch::Receiver<u64>, data_dir: &Path, budget: WriteBudget) -> Self {
         let (store, health) = (Arc::new(store), Arc::new(Health::default()));
@@ -297,6 +320,31 @@ fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, tasks: &mut Tas
 
     let verifying = upkeep::run(ProtectedFiles::new(config), state.store.clone(), state.objects.clone(), name.clone());
     tasks.spawn(named("the verification of files", verifying));
+}
+
+/// Serves the uploads of modules and bundles, and starts to retain the modules that objects refer to.
+fn start_uploads(config: &DaemonConfig, state: &State, api: &Api, node: &LocalNode, tasks: &mut Tasks) {
+    let data_dir = config.node.data_dir.clone();
+    let retention = Arc::new(Retention::new(&state.store, ImageStore::of(&data_dir)));
+    let retaining = retention.clone().run(state.version.clone());
+    tasks.spawn(named("the retention of modules", monitor("module-retention", retaining)));
+
+    let bundles = config.bundles.clone();
+    let uploads = NodeUploads {
+        data_dir,
+        node: bundle_target(config, node),
+        signed_only: config.node.images_config.signed_only || bundles.as_ref().is_some_and(|it| it.signed_only),
+        bundles,
+        objects: state.objects.clone(),
+        retention,
+    };
+    husk_apiserver::internal::set_uploads(api, Arc::new(uploads));
+}
+
+/// Returns the properties of the node that a bundle is checked against.
+fn bundle_target(config: &DaemonConfig, node: &LocalNode) -> ForNode {
+    let name = node.node_name().to_owned();
+    ForNode { name, gates: config.gates, metering: config.node.limits.metering, ..ForNode::default() }
 }
 
 /// Adds the resources of `metrics.k8s.io`, which are computed from the node's measurements.
@@ -383,8 +431,7 @@ async fn start_bundles(
     tasks: &mut Tasks,
 ) -> Option<RescanHandle> {
     let source = config.bundles.clone()?;
-    let (name, metering) = (node.node_name().to_owned(), config.node.limits.metering);
-    let target = ForNode { name, gates: config.gates, metering, ..ForNode::default() };
+    let target = bundle_target(config, node);
     let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects).await;
     tasks.spawn(named("the bundles", monitor("bundles", importer)));
     Some(inbox)

@@ -55,7 +55,8 @@ fn prepare_state(dir: &Path, data_dir: &Path, signed_only: bool) -> Vec<String> 
     problems
 }
 
-fn to_node_event(event: &InboxEvent) -> NodeEvent {
+/// Logs the outcome of an import, and returns it as an event of the Node.
+pub(crate) fn to_node_event(event: &InboxEvent) -> NodeEvent {
     match event {
         InboxEvent::Imported(path, taken) => {
             let notes = taken.images.iter().flat_map(|image| {

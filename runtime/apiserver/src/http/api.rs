@@ -12,8 +12,10 @@ use crate::http::backup::Backups;
 use crate::http::boards::Boards;
 use crate::http::credentials::Credentials;
 use crate::http::kubelet::device::Restarter;
+use crate::http::serve::LocalAccess;
 use crate::http::status_page::Inspector;
 use crate::http::system_update::SystemUpdates;
+use crate::http::uploads::Uploads;
 use crate::objects::Objects;
 use crate::registry::Registry;
 use crate::registry::services::ServiceConfig;
@@ -32,8 +34,10 @@ struct Inner {
     inspector: OnceLock<Arc<dyn Inspector>>,
     backups: OnceLock<Arc<dyn Backups>>,
     system_updates: OnceLock<Arc<dyn SystemUpdates>>,
+    uploads: OnceLock<Arc<dyn Uploads>>,
     restarter: OnceLock<Restarter>,
     boards: Boards,
+    local_access: LocalAccess,
     /// The credentials of the TLS listeners, for token reviews.
     credentials: OnceLock<Vec<Arc<Credentials>>>,
 }
@@ -51,8 +55,10 @@ impl Api {
             inspector: OnceLock::new(),
             backups: OnceLock::new(),
             system_updates: OnceLock::new(),
+            uploads: OnceLock::new(),
             restarter: OnceLock::new(),
             boards: Boards::default(),
+            local_access: LocalAccess::default(),
             credentials: OnceLock::new(),
         }))
     }
@@ -99,8 +105,16 @@ impl Api {
         &self.0.backups
     }
 
+    pub(crate) fn uploads(&self) -> &OnceLock<Arc<dyn Uploads>> {
+        &self.0.uploads
+    }
+
     pub(crate) fn boards(&self) -> &Boards {
         &self.0.boards
+    }
+
+    pub(crate) fn local_access(&self) -> &LocalAccess {
+        &self.0.local_access
     }
 
     pub(crate) fn restarter(&self) -> &OnceLock<Restarter> {

@@ -2,10 +2,8 @@
 
 use std::io::{self, BufWriter, Read, Write};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::{Method, Request};
 use serde_json::Value;
@@ -18,10 +16,9 @@ use crate::access::user::{MASTERS, REQUESTER};
 use crate::http::api::Api;
 use crate::http::query::Query;
 use crate::http::respond::{self, Response};
+use crate::http::streamed_body::{STALL_TIMEOUT, consume};
 use crate::status::ApiError;
 
-/// Timeout for a client that neither sends nor receives.
-const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Size in bytes of the parts of a response.
 const CHUNK: usize = 32 << 10;
 
@@ -83,30 +80,26 @@ pub(crate) async fn restore(api: &Api, request: &mut Request<Incoming>) -> Resul
     }
     let existing = if post_query(request)?.flag("force") { Existing::Replace } else { Existing::Keep };
 
-    let (sender, receiver) = mpsc::channel(2);
-    let mut input = Upload { receiver, rest: Bytes::new() };
-    let restoring = tokio::task::spawn_blocking(move || backups.restore(existing, &mut input));
     // An interrupted body is a truncated backup, which fails verification.
-    while let Ok(Some(Ok(frame))) = tokio::time::timeout(STALL_TIMEOUT, request.body_mut().frame()).await {
-        if sender.send(frame.into_data().unwrap_or_default()).await.is_err() {
-            break;
-        }
-    }
-    drop(sender);
-
-    let started = restoring.await.map_err(|error| ApiError::internal(error.to_string()))??;
+    let started = consume(request.body_mut(), Box::new(move |input| backups.restore(existing, input))).await?;
     Ok(respond::json(202, &started))
 }
 
 /// Requires all rights on all resources. A rule for URLs is not enough, because a backup holds every Secret and key.
 async fn authorize(api: &Api) -> Result<Arc<dyn Backups>, ApiError> {
     let backups = api.backups().get().ok_or_else(ApiError::no_such_path)?;
+    require_administrator(api).await?;
+    Ok(backups.clone())
+}
+
+/// Fails unless the user of the current request has all rights on all resources.
+pub(super) async fn require_administrator(api: &Api) -> Result<(), ApiError> {
     let requester = REQUESTER.try_with(Arc::clone).map_err(|_| ApiError::no_such_path())?;
     if !requester.user.is_in(MASTERS) {
         let everything = Attributes { verb: "*", group: "*", resource: "*", ..Attributes::default() };
         rbac::authorize(api.objects(), &requester.user, &everything).await?;
     }
-    Ok(backups.clone())
+    Ok(())
 }
 
 fn post_query(request: &Request<Incoming>) -> Result<Query, ApiError> {
@@ -135,23 +128,5 @@ impl Write for Download {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-/// The body of a request, for a blocking reader.
-struct Upload {
-    receiver: mpsc::Receiver<Bytes>,
-    rest: Bytes,
-}
-
-impl Read for Upload {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() {
-            let Some(chunk) = self.receiver.blocking_recv() else { return Ok(0) };
-            self.rest = chunk;
-        }
-        let part = self.rest.split_to(buffer.len().min(self.rest.len()));
-        buffer[..part.len()].copy_from_slice(&part);
-        Ok(part.len())
     }
 }

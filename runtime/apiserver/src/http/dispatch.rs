@@ -39,6 +39,7 @@ impl Api {
             }
             Some(Route::Backup) => super::backup::back_up(self, request).await,
             Some(Route::Restore) => super::backup::restore(self, request).await,
+            Some(Route::Upload(route)) => super::uploads::serve(self, route, request).await,
             Some(Route::Time) => super::time::serve(self, request).await,
             Some(Route::StatusPage(route)) if request.method() == Method::GET => {
                 let query = Query::parse(request.uri().query().unwrap_or_default());
@@ -48,7 +49,7 @@ impl Api {
             Some(Route::SystemUpdate(action)) => super::system_update::serve(self, &action, request).await,
             Some(route) if request.method() == Method::GET => Ok(self.static_route(&route, request)),
             Some(_) => Err(ApiError::method_not_allowed()),
-            None => Err(ApiError::no_such_path()),
+            None => super::status_page::redirect(request).ok_or_else(ApiError::no_such_path),
         };
         result.unwrap_or_else(|error| respond::error(&error))
     }
@@ -73,6 +74,7 @@ impl Api {
             | Route::Objects(_)
             | Route::Backup
             | Route::Restore
+            | Route::Upload(_)
             | Route::Time
             | Route::Tokens(_)
             | Route::SystemUpdate(_)
@@ -125,6 +127,7 @@ impl Api {
             "get" => read::get(self, &req).await,
             "list" => read::list(self, &req).await,
             "watch" => stream::watch(self, &req).await,
+            "create" if req.target().is_binding() => write::bind(self, &req, body(request).await?).await,
             "create" if endpoint == Endpoint::Eviction => write::evict(self, &req, body(request).await?).await,
             "create" => write::create(self, &req, body(request).await?).await,
             "update" => write::replace(self, &req, body(request).await?).await,

@@ -3,6 +3,7 @@
 use crate::http::health::HealthEndpoint;
 use crate::http::query::percent_decode;
 use crate::http::status_page::PageRoute;
+use crate::http::uploads::UploadRoute;
 use crate::resource::{Resource, Subresource};
 use crate::resources;
 
@@ -32,6 +33,8 @@ pub(crate) enum Route {
     Restore,
     /// `/husk/update`, followed by an action or by nothing.
     SystemUpdate(String),
+    /// `/husk/modules` or `/husk/bundles`.
+    Upload(UploadRoute),
     /// `/api`
     CoreVersions,
     /// `/apis`
@@ -102,6 +105,8 @@ pub(crate) fn route(path: &str) -> Option<Route> {
         ["husk", "backup"] => Route::Backup,
         ["husk", "restore"] => Route::Restore,
         ["husk", "update", action @ ..] => Route::SystemUpdate(action.join("/")),
+        ["husk", "modules"] => Route::Upload(UploadRoute::Modules),
+        ["husk", "bundles"] => Route::Upload(UploadRoute::Bundles),
         ["api"] => Route::CoreVersions,
         ["apis"] => Route::Groups,
         ["apis", group] => Route::Group((*group).into()),

@@ -119,7 +119,7 @@ impl From<StoreError> for PullFailure {
     fn from(error: StoreError) -> Self {
         match &error {
             StoreError::Io { path, source } => Self::from_io(path, source),
-            StoreError::Damaged { .. } | StoreError::Unknown(_) | StoreError::InUse(_) => {
+            StoreError::Damaged { .. } | StoreError::Unknown(_) | StoreError::InUse(_) | StoreError::Retained(_) => {
                 Self::new(PullErrorKind::Node, error.to_string())
             }
             StoreError::Refused { .. } | StoreError::NotSigned { .. } | StoreError::Image(_) | StoreError::Name(_) => {

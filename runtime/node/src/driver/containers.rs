@@ -38,6 +38,7 @@ impl Driver {
             PullPolicy::Always if self.deps.prepared.contains(&instance.pod) => PullPolicy::IfNotPresent,
             policy => policy,
         };
+        let pin = local.pinned_digest(&image);
         let pull_context = self.pull_context(&instance, &image, local);
         let programs = local.container(&instance.container).map(exec_programs).unwrap_or_default();
         let (key, toolbox) = (instance.clone(), self.toolbox());
@@ -45,7 +46,7 @@ impl Driver {
         let task = self.spawn_task(async move {
             let mut cause = None;
             let found = async {
-                let found = images.ensure_with_cause(&image, &base, policy, &pull_context, &mut cause).await?;
+                let found = images.ensure_pinned(&image, pin, &base, policy, &pull_context, &mut cause).await?;
                 if engine.needs_compilation(&found.image).await {
                     let message = format!("Compiling image \"{image}\"; the container starts when this is done");
                     let event =
@@ -308,9 +309,9 @@ impl Driver {
         let found = self.pods.get(&instance.pod).and_then(|local| {
             let probe = local.probe(&instance.container, kind)?.clone();
             let container = local.container(&instance.container)?.clone();
-            Some((probe, container, local.attached.as_ref()?.network.address()))
+            Some((probe, container, local.attached.as_ref()?.network.clone()))
         });
-        let (Some((probe, container, ip)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
+        let (Some((probe, container, network)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
         else {
             // The instance has exited. The core will receive the exit and discard this result.
             let (result, message) = (ProbeOutcome::Failure, "the container is not running".into());
@@ -319,8 +320,9 @@ impl Driver {
         let (running, limiter, metrics) = (running.clone(), self.probe_limiter.clone(), self.metrics.clone());
         let unauthenticated_api = self.unauthenticated_api;
         self.spawn_while_running(running.clone(), async move {
-            let target = Target { container: &container, running: &running, ip, unauthenticated_api };
-            let ((result, message), took) = limiter.run(probes::run(&probe, target, timeout)).await;
+            let target =
+                Target { container: &container, running: &running, ip: network.address(), unauthenticated_api };
+            let ((result, message), took) = limiter.run(probes::run(&probe, kind, target, &network, timeout)).await;
             metrics.probed(&instance, kind, result, took);
             TaskResult::Input(Input::ProbeResult { instance, kind, run, result, message })
         });

@@ -21,7 +21,7 @@ use crate::access::user::{ADMIN, MASTERS, REQUESTER, Requester, User};
 use crate::http::api::Api;
 use crate::http::credentials::Credentials;
 use crate::http::respond::{self, Response};
-use crate::http::status_page;
+use crate::http::{status_page, uploads};
 use crate::status::ApiError;
 
 /// Upstream's reason and message for a request without valid credentials.
@@ -88,6 +88,9 @@ impl Api {
     fn listed_user(&self, credentials: Option<&Credentials>, token: &str) -> Option<Result<User, String>> {
         let digest = Credentials::digest(token);
         match credentials {
+            Some(Credentials { local_token: Some(local), .. }) if *local == digest => {
+                Some(Ok(User::administrator(ADMIN)))
+            }
             Some(credentials) => credentials.tokens.as_ref()?.authenticate(&digest),
             None => self.token_files().find_map(|file| file.authenticate(&digest)),
         }
@@ -96,7 +99,10 @@ impl Api {
     /// Returns the user on whose behalf the request is made, if that user may make it.
     async fn authorize(&self, user: User, request: &Request<Incoming>) -> Result<User, ApiError> {
         let user = impersonation::apply(self.objects(), user, request.headers()).await?;
-        if !user.is_in(MASTERS) && !status_page::allows(self, &user, request).await? {
+        if !user.is_in(MASTERS)
+            && !status_page::allows(self, &user, request).await?
+            && !uploads::allows(self, &user, request).await?
+        {
             let info = RequestInfo::new(request.method(), request.uri());
             rbac::authorize(self.objects(), &user, &info.attributes()).await?;
         }

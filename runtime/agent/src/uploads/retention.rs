@@ -1,0 +1,109 @@
+//! Protects the uploaded modules that pods, workloads and revisions refer to from image garbage collection.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use husk_api::manifest::template_path;
+use husk_apiserver::RESOURCES;
+use husk_images::internal::MODULES_ANNOTATION;
+use husk_images::{ImageStore, StoreError};
+use husk_store::{Scope, Store};
+use husk_util::internal::{idle, run_blocking};
+use tokio::sync::watch;
+
+/// Minimum time between two scans of the objects.
+const SCAN_INTERVAL: Duration = Duration::from_secs(2);
+/// Delay before a failed update of the list is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+const DIGEST_PREFIX: &str = "sha256:";
+const DIGEST_LENGTH: usize = DIGEST_PREFIX.len() + 64;
+
+/// Maintains the image store's list of retained uploads.
+pub(crate) struct Retention {
+    objects: Weak<Store>,
+    /// Locked during a refresh, so that an older list never replaces a newer one.
+    images: Mutex<ImageStore>,
+}
+
+impl Retention {
+    pub(crate) fn new(objects: &Arc<Store>, images: ImageStore) -> Self {
+        Self { objects: Arc::downgrade(objects), images: Mutex::new(images) }
+    }
+
+    /// Follows the changes of the objects, for the lifetime of the agent.
+    pub(crate) async fn run(self: Arc<Self>, mut version: watch::Receiver<u64>) {
+        let mut is_first = true;
+        loop {
+            version.mark_unchanged();
+            let this = self.clone();
+            let pass = run_blocking(move || {
+                if is_first {
+                    this.images.lock().unwrap_or_else(PoisonError::into_inner).remove_interrupted_uploads()?;
+                }
+                this.refresh()
+            });
+
+            if let Ok(Err(error)) = pass.await {
+                tracing::warn!(%error, "cannot update the list of retained modules");
+                idle(tokio::time::sleep(RETRY_DELAY)).await;
+                continue;
+            }
+
+            is_first = false;
+            idle(tokio::time::sleep(SCAN_INTERVAL)).await;
+            let _ = idle(version.changed()).await;
+        }
+    }
+
+    /// Brings the list up to date. Blocks on disk I/O.
+    pub(super) fn refresh(&self) -> Result<(), StoreError> {
+        let images = self.images.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(digests) = self.objects.upgrade().map(|objects| referenced_digests(&objects)) else { return Ok(()) };
+
+        images.retain_uploads(&digests)
+    }
+}
+
+/// Returns the digests in the annotations of all pods and pod templates, one per line.
+fn referenced_digests(store: &Store) -> String {
+    let has_pods = |kind: &str| matches!(kind, "Pod" | "ControllerRevision") || template_path(kind).is_some();
+
+    let mut digests = BTreeSet::new();
+    for resource in RESOURCES.iter().filter(|resource| has_pods(resource.kind)) {
+        for object in store.list(Scope { resource: &resource.qualified(), namespace: None }).objects {
+            add_digests(str::from_utf8(&object.body).unwrap_or_default(), &mut digests);
+        }
+    }
+    digests.iter().fold(String::new(), |lines, digest| lines + digest + "\n")
+}
+
+/// Finds the digests in an object's JSON. Searching the text spares the agent from parsing every pod after each change.
+fn add_digests(json: &str, digests: &mut BTreeSet<String>) {
+    for value in json.split(MODULES_ANNOTATION).skip(1).filter_map(|rest| rest.strip_prefix("\":\"")) {
+        // The value is a JSON object in a string, so all quotes before its end are escaped.
+        let value = value.split("}\"").next().unwrap_or_default();
+        for (start, _) in value.match_indices(DIGEST_PREFIX) {
+            digests.extend(value.get(start..start + DIGEST_LENGTH).map(str::to_owned));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_annotated_digests_are_found() {
+        let [first, second, other] = ["a", "b", "c"].map(|digit| format!("sha256:{}", digit.repeat(64)));
+        let value = json!({"/odd}": first, "/sha256/b.wasm": second}).to_string();
+        let metadata = json!({"annotations": {MODULES_ANNOTATION: value}, "managedFields": {"f:husk.dev/modules": {}}});
+
+        let mut found = BTreeSet::new();
+        add_digests(&json!({"data": {"metadata": metadata, "spec": {"image": other}}}).to_string(), &mut found);
+        assert_eq!(found, BTreeSet::from([first, second]));
+    }
+}

@@ -1,0 +1,155 @@
+//! `/husk/modules` and `/husk/bundles`, Husk extensions that import code into the node's image store.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use hyper::body::{Body as _, Incoming};
+use hyper::{Method, Request};
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use crate::access::attributes::Attributes;
+use crate::access::rbac;
+use crate::access::user::User;
+use crate::http::api::Api;
+use crate::http::backup::require_administrator;
+use crate::http::query::Query;
+use crate::http::respond::{self, Response};
+use crate::http::streamed_body::{self, STALL_TIMEOUT};
+use crate::resources::RESOURCES;
+use crate::status::ApiError;
+
+/// Maximum length of a file name in bytes.
+const MAX_NAME: usize = 255;
+
+/// Limits the concurrent uploads, each of which takes a thread and disk space.
+static SLOTS: Semaphore = Semaphore::const_new(4);
+
+/// The route of an upload.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum UploadRoute {
+    Modules,
+    Bundles,
+}
+
+/// The description of an upload, which precedes its content.
+#[derive(Debug)]
+pub struct Upload {
+    /// The file's name, without a directory.
+    pub name: String,
+    /// Size of the content in bytes.
+    pub size: u64,
+    /// The kind of content.
+    pub kind: UploadKind,
+}
+
+/// The kind of content of an upload.
+#[derive(Debug)]
+pub enum UploadKind {
+    /// A module with this digest.
+    Module(String),
+    /// A directory image, as a tar archive with this digest.
+    Directory(String),
+    /// A bundle.
+    Bundle {
+        /// Whether it needs a trusted signature even if the node requires none.
+        signed_only: bool,
+        /// Whether it may be older than the last one of its name.
+        allow_downgrade: bool,
+    },
+}
+
+/// The receiver of uploads. Its methods are called on a thread that may block.
+pub trait Uploads: Send + Sync + 'static {
+    /// Runs the checks that need no content, and returns the body of the response.
+    fn check(&self, upload: &Upload) -> Result<Value, ApiError>;
+
+    /// Imports the content, and returns the body of the response.
+    fn import(&self, upload: &Upload, content: &mut dyn Read) -> Result<Value, ApiError>;
+}
+
+/// Serves the two routes. Only the first call has an effect.
+pub fn set_uploads(api: &Api, uploads: Arc<dyn Uploads>) {
+    let _ = api.uploads().set(uploads);
+}
+
+/// Returns whether a request uploads a module for a pod or workload that the user may apply. Such a user can already
+/// run any image from a registry.
+pub(crate) async fn allows(api: &Api, user: &User, request: &Request<Incoming>) -> Result<bool, ApiError> {
+    if request.uri().path() != "/husk/modules" {
+        return Ok(false);
+    }
+
+    let query = Query::parse(request.uri().query().unwrap_or_default());
+    let has_pods = |kind: &str| kind == "Pod" || husk_api::manifest::template_path(kind).is_some();
+    let Some(resource) = RESOURCES.iter().find(|it| query.get("resource") == Some(it.plural) && has_pods(it.kind))
+    else {
+        return Ok(false);
+    };
+
+    let action = Attributes {
+        verb: "patch",
+        path: None,
+        group: resource.group,
+        resource: resource.plural,
+        namespace: query.get("namespace").unwrap_or_default(),
+        name: query.get("object").unwrap_or_default(),
+    };
+    Ok(rbac::decide(api.objects(), user, &action).await?.is_allowed)
+}
+
+/// Handles an upload, or with `dryRun` checks its description.
+pub(crate) async fn serve(
+    api: &Api,
+    route: UploadRoute,
+    request: &mut Request<Incoming>,
+) -> Result<Response, ApiError> {
+    let uploads = api.uploads().get().ok_or_else(ApiError::no_such_path)?.clone();
+    if request.method() != Method::POST {
+        return Err(ApiError::method_not_allowed());
+    }
+
+    let query = Query::parse(request.uri().query().unwrap_or_default());
+    let size = query.count("size")?.or(request.body().size_hint().exact());
+    let size = size.ok_or_else(|| ApiError::bad_request("size: required without a Content-Length"))?;
+    let upload = Upload { name: file_name(&query)?, size, kind: kind(api, route, &query).await? };
+
+    let consumer: streamed_body::Consumer = if query.dry_run()? {
+        Box::new(move |_| uploads.check(&upload))
+    } else {
+        let Ok(Ok(slot)) = tokio::time::timeout(STALL_TIMEOUT, SLOTS.acquire()).await else {
+            return Err(ApiError::new(429, "TooManyRequests", "too many uploads are in progress; try again later"));
+        };
+        Box::new(move |content| {
+            let _slot = slot;
+            uploads.import(&upload, content)
+        })
+    };
+    Ok(respond::json(200, &streamed_body::consume(request.body_mut(), consumer).await?))
+}
+
+fn file_name(query: &Query) -> Result<String, ApiError> {
+    let name = query.get("name").unwrap_or_default();
+    if matches!(name, "" | "." | "..") || name.len() > MAX_NAME || name.chars().any(|c| c == '/' || c.is_control()) {
+        return Err(ApiError::bad_request("name: must be a file name, without a directory or control characters"));
+    }
+    Ok(name.to_owned())
+}
+
+async fn kind(api: &Api, route: UploadRoute, query: &Query) -> Result<UploadKind, ApiError> {
+    let digest = query.get("digest").unwrap_or_default();
+    match route {
+        UploadRoute::Modules if query.flag("directory") => Ok(UploadKind::Directory(digest.to_owned())),
+        UploadRoute::Modules => Ok(UploadKind::Module(digest.to_owned())),
+        UploadRoute::Bundles => {
+            // A bundle's objects bypass RBAC, so a rule for the URL permits only the delivery of current, signed ones.
+            let allow_downgrade = query.flag("allowDowngrade");
+            let signed_only = match require_administrator(api).await {
+                Ok(()) => query.flag("signedOnly"),
+                Err(error) if allow_downgrade => return Err(error),
+                Err(_) => true,
+            };
+            Ok(UploadKind::Bundle { signed_only, allow_downgrade })
+        }
+    }
+}

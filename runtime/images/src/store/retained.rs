@@ -1,0 +1,54 @@
+//! The uploads that API objects refer to. No source could supply them again, so they are never removed.
+//!
+//! The agent derives the list from its objects, also at each start. It is a file so that it binds `husk image gc` and
+//! imports too, even while no agent runs.
+
+use std::io;
+use std::path::PathBuf;
+
+use husk_util::internal::{Durability, FileMode, Replacement};
+
+use super::ImageStore;
+use crate::digest::Digest;
+use crate::error::{StoreError, io_error_at};
+use crate::files;
+use crate::index::Index;
+
+/// Maximum size of the file in bytes.
+const MAX_SIZE: u64 = 64 << 20;
+
+impl ImageStore {
+    /// Replaces the list with these digests of uploads, one per line. Calls must not overlap.
+    #[doc(hidden)]
+    pub fn retain_uploads(&self, digests: &str) -> Result<(), StoreError> {
+        if !self.folder().exists() || self.retained_uploads().is_ok_and(|current| current == digests) {
+            return Ok(());
+        }
+
+        let path = self.retained_path();
+        let new = path.with_extension("new");
+        let replacement = Replacement::new(&path, FileMode::PRIVATE, Durability::New).via(&new);
+        files::remove(&new).and_then(|()| replacement.write(digests.as_bytes())).map_err(io_error_at(&path))
+    }
+
+    /// Returns the manifest digests of the retained images.
+    pub(super) fn retained_images(&self, index: &Index) -> Result<Vec<Digest>, StoreError> {
+        let uploads = self.retained_uploads()?;
+        let is_retained = |name: &str| name.rsplit_once('@').is_some_and(|(_, digest)| uploads.contains(digest));
+
+        Ok(index.references.iter().filter(|(name, _)| is_retained(name)).map(|(_, image)| *image).collect())
+    }
+
+    fn retained_uploads(&self) -> Result<String, StoreError> {
+        let path = self.retained_path();
+        match files::read(&path, MAX_SIZE) {
+            Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            Err(error) => Err(io_error_at(&path)(error)),
+        }
+    }
+
+    fn retained_path(&self) -> PathBuf {
+        self.folder().join("retained")
+    }
+}
