@@ -66,6 +66,7 @@ mod time;
 mod tokens;
 mod unreadable;
 mod unwritable;
+mod uploads;
 mod usage;
 mod users;
 mod volume_files;

@@ -3,6 +3,7 @@
 mod apply;
 mod backtraces;
 mod profile;
+mod undo;
 mod watch;
 
 use std::fs;

@@ -1,17 +1,19 @@
 //! End-to-end tests of the client subcommands: the real binary on both ends of the socket, compared with the real
 //! `kubectl`.
 
-mod agent;
+pub(crate) mod agent;
 mod build_script;
 mod builtin;
 mod bundles;
 mod cards;
+mod check_modules;
 mod compile;
 mod consoles;
 mod copy;
 mod debugging;
 mod describe;
 mod drain;
+mod kubeconfig;
 mod kubectl;
 mod links;
 mod manifests;
@@ -22,4 +24,6 @@ mod saved_files;
 mod subcommands;
 mod timeline;
 mod tutorials;
+mod usage;
 mod version;
+mod workloads;

@@ -2,9 +2,10 @@
 
 mod build;
 mod cross;
-#[cfg(target_os = "linux")]
 mod import;
 mod inspect;
+#[cfg(target_os = "linux")]
+mod installed;
 mod keys;
 #[cfg(feature = "mcu")]
 pub(crate) mod mcu;
@@ -64,18 +65,17 @@ enum BundleCommand {
     #[command(after_help = KEYGEN_HELP)]
     #[cfg(feature = "tools")]
     Keygen(keys::Keygen),
-    /// Import bundles into an agent's data directory, whether or not the agent is running
+    /// Import bundles into an agent's data directory, whether or not the agent is running, or into a remote node
     #[command(after_help = IMPORT_HELP)]
-    #[cfg(target_os = "linux")]
     Import(import::Import),
     /// List the bundles installed on a node
     #[command(visible_alias = "list")]
     #[cfg(target_os = "linux")]
-    Ls(import::Ls),
+    Ls(installed::Ls),
     /// Remove bundles and stop their pods; their images stay until the space is needed
     #[command(visible_alias = "remove")]
     #[cfg(target_os = "linux")]
-    Rm(import::Rm),
+    Rm(installed::Rm),
 }
 
 const BUILD_HELP: &str = "\
@@ -117,6 +117,7 @@ A running agent automatically imports bundles placed in husk.bundlesPath (defaul
 
 Examples:
   husk bundle import edge.tar
+  husk bundle import edge.tar --kubeconfig pump-3.kubeconfig   (from a workstation)
   husk bundle import edge.tar --data-dir /var/lib/husk --config /etc/husk/config.yaml";
 
 impl Bundle {
@@ -137,7 +138,6 @@ impl Bundle {
             BundleCommand::Migrate(migrate) => migrate.run(),
             #[cfg(all(feature = "tools", feature = "pull"))]
             BundleCommand::Push(push) => push.run(),
-            #[cfg(target_os = "linux")]
             BundleCommand::Import(import) => import.run(),
             #[cfg(target_os = "linux")]
             BundleCommand::Ls(ls) => ls.run(),

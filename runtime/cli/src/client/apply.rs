@@ -6,10 +6,10 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::connection::{Agent, ApiRequest, Connection};
-use super::failure::{Failure, for_each_reporting};
+use super::failure::{Cause, Failure, for_each_reporting};
 use super::files::{Files, ResolvedObject, served};
 use super::follow::until_gone;
-use super::modules::{self, ModuleChange};
+use super::modules::{self, ModuleChange, Modules};
 use super::output::{OutputFormat, Printer, line};
 use super::query::Query;
 use super::resources::Resources;
@@ -53,7 +53,7 @@ struct Outcome {
 
 /// Whether a request changes anything.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
+pub(super) enum Mode {
     Write,
     DryRun,
 }
@@ -88,22 +88,39 @@ impl Apply {
 
         let mut body = resolved.source.object(resolved.namespace.as_deref());
         modules::keep_template_annotation(&mut body, before.as_ref());
-        let change = match self.connection.shares_files() {
-            true => modules::annotate(agent, &mut body, before.as_ref()).await?,
-            false => ModuleChange::None,
-        };
 
         let mode = if self.dry_run == "server" { Mode::DryRun } else { Mode::Write };
-        if let (Some(live), ModuleChange::NeedsReplacement, Mode::Write) = (&before, change, mode) {
-            // An object that the server would reject must not cost the user the running one.
-            self.patch(agent, resolved, &body, Mode::DryRun).await?;
-            check_creation(agent, resolved, &body).await?;
-            check_no_finalizer(resolved, live)?;
-            err(format_args!("{}: a module has changed; deleting the object to create it again", resolved.named(live)));
-            delete_with_pods(agent, resolved, live).await?;
-        }
+        let modules = Modules::store(agent, self.connection.server(), resolved, before.as_ref(), mode).await?;
+        let change = modules.annotate(agent, &mut body, before.as_ref()).await?;
+        let pinned = modules.pinned(&body, change);
+
+        let may_pin = match (&before, change) {
+            (None, _) => true,
+            (Some(live), ModuleChange::NeedsReplacement) if mode == Mode::Write => {
+                // An object that the server would reject must not cost the user the running one.
+                self.patch(agent, resolved, &body, Mode::DryRun).await?;
+                check_creation(agent, resolved, pinned.as_ref().unwrap_or(&body)).await?;
+                check_no_finalizer(resolved, live)?;
+                err(format_args!(
+                    "{}: a module has changed; deleting the object to create it again",
+                    resolved.named(live)
+                ));
+                delete_with_pods(agent, resolved, live).await?;
+                true
+            }
+            // The template of a Job is immutable.
+            (Some(live), _) if pinned.is_none() || live["kind"] == "Job" => false,
+            (Some(live), ModuleChange::None) => {
+                let (_, result) = self.patch(agent, resolved, &body, Mode::DryRun).await?;
+                modules::template(&result) != modules::template(live)
+            }
+            (Some(_), ModuleChange::Applied | ModuleChange::NeedsReplacement) => true,
+        };
+        let body = pinned.filter(|_| may_pin).unwrap_or(body);
 
         let (code, object) = self.patch(agent, resolved, &body, mode).await?;
+        modules.confirm(agent, mode).await?;
+
         let action = match before {
             None if code == 201 => "created",
             Some(before)
@@ -128,12 +145,27 @@ impl Apply {
         let query = Query::default()
             .with("fieldManager", &self.field_manager)
             .with("fieldValidation", "Strict")
-            .with("force", self.force_conflicts)
             .maybe("dryRun", (mode == Mode::DryRun).then_some("All"));
-        let request =
-            ApiRequest { method: "PATCH", body: Some((PATCH, body.to_string().into())), ..ApiRequest::get(path) };
+        let request = |query| ApiRequest {
+            method: "PATCH",
+            body: Some((PATCH, body.to_string().into())),
+            query,
+            ..ApiRequest::get(&path)
+        };
 
-        let applied = agent.status_and_json(request.query(query)).await;
+        let mut applied = agent.status_and_json(request(query.clone().with("force", self.force_conflicts))).await;
+        if let Err(Failure::Server(status)) = &mut applied
+            && status.causes.iter().any(modules::is_annotation_conflict)
+        {
+            // The user has not written Husk's annotation, so only the other conflicts are theirs to resolve.
+            status.causes.retain(|cause| !modules::is_annotation_conflict(cause));
+            if status.causes.is_empty() {
+                applied = agent.status_and_json(request(query.with("force", true))).await;
+            } else {
+                status.message = conflict_message(&status.causes);
+            }
+        }
+
         applied.map_err(|error| with_conflict_advice(resolved.source.explain(error, "applying")))
     }
 }
@@ -193,6 +225,12 @@ async fn delete_with_pods(agent: &Agent, resolved: &ResolvedObject, live: &Value
         let name = resolved.named(live);
         Err(Failure::other(format!("{name} is still being deleted; check its pods, and apply again when it is gone")))
     })
+}
+
+fn conflict_message(causes: &[Cause]) -> String {
+    let lines: Vec<String> = causes.iter().map(|cause| format!("{}: {}", cause.message, cause.field)).collect();
+    let noun = if lines.len() == 1 { "conflict" } else { "conflicts" };
+    format!("Apply failed with {} {noun}: {}", lines.len(), lines.join("\n"))
 }
 
 /// Adds advice on resolving field manager conflicts to an error.

@@ -1,35 +1,27 @@
 //! `husk backup` and `husk restore`.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read as _, Seek as _, Write as _};
+use std::io::{self, IsTerminal as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use http_body_util::BodyExt as _;
 use husk_agent::internal::{BackupSummary, verify_backup};
-use husk_apiserver::Payload;
-use hyper::Request;
-use hyper::header::{CONTENT_TYPE, HOST};
 use serde_json::Value;
 use tempfile::NamedTempFile;
-use tokio::sync::mpsc;
 
-use super::connection::{Agent, ApiRequest, Connection, failure_from_response};
+use super::connection::{Agent, ApiRequest, Connection};
 use super::failure::Failure;
+use super::upload::{in_time, post_file};
 use crate::out::{err, out, printable};
 
 const RESTORE_PATH: &str = "/husk/restore";
 /// The file name that stands for standard input or output.
 const STDIO: &str = "-";
-/// Timeout for an agent that makes no progress. It covers the grace periods of a restart.
-const TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for one request while the agent restarts.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Size in bytes of the parts of an upload.
-const CHUNK: u64 = 64 << 10;
 
 /// Text that follows the options in `--help`.
 pub(super) const HELP: &str = "\
@@ -125,7 +117,8 @@ impl Restore {
             return Err(Failure::other(conflict));
         }
 
-        let started = upload(&agent, &format!("{RESTORE_PATH}?force={}", self.force), &file).await?;
+        let started =
+            post_file(&agent, &format!("{RESTORE_PATH}?force={}", self.force), "application/gzip", &file).await?;
         started["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(warn);
         err("the agent has verified the backup, and restarts to apply it");
         in_time(wait_for_outcome(&agent, &started["id"])).await??;
@@ -144,33 +137,6 @@ impl Restore {
             false => Err(io::Error::other("it is not a regular file; name one, or use - for standard input")),
         }
     }
-}
-
-async fn upload(agent: &Agent, path: &str, file: &File) -> Result<Value, Failure> {
-    let (sender, receiver) = mpsc::channel(2);
-    let request = Request::post(path).header(HOST, "localhost").header(CONTENT_TYPE, "application/gzip");
-    let request = request.body(Payload::Stream(receiver)).map_err(Failure::other)?;
-    let sending = async move {
-        loop {
-            let mut chunk = Vec::new();
-            if file.take(CHUNK).read_to_end(&mut chunk)? == 0
-                || in_time(sender.send(Bytes::from(chunk))).await?.is_err()
-            {
-                drop(sender);
-                return in_time(std::future::pending()).await;
-            }
-        }
-    };
-    let response = tokio::select! {
-        response = agent.send_payload(request) => response?,
-        failure = sending => return failure,
-    };
-
-    if !response.status().is_success() {
-        return Err(failure_from_response(response).await);
-    }
-    let body = in_time(response.into_body().collect()).await?.map_err(Failure::other)?;
-    serde_json::from_slice(&body.to_bytes()).map_err(Failure::other)
 }
 
 async fn wait_for_outcome(agent: &Agent, id: &Value) -> Result<(), Failure> {
@@ -216,9 +182,4 @@ fn explain(failure: Failure) -> Failure {
 
 fn file_error(path: &Path, error: &io::Error) -> Failure {
     Failure::Other(format!("{}: {error}", path.display()))
-}
-
-async fn in_time<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
-    let message = |_| format!("the agent did not respond within {} s; check the node and its log", TIMEOUT.as_secs());
-    tokio::time::timeout(TIMEOUT, work).await.map_err(message).map_err(Failure::Other)
 }

@@ -48,6 +48,17 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// Returns the flags that select this socket.
+    pub(super) fn for_socket(socket: PathBuf) -> Self {
+        Self {
+            socket: Some(socket),
+            #[cfg(all(feature = "cluster", feature = "tools"))]
+            kubeconfig: None,
+            #[cfg(all(feature = "cluster", feature = "tools"))]
+            node: None,
+        }
+    }
+
     /// Returns a client for the given kubeconfig or socket, or for the default socket.
     pub(crate) fn agent(&self) -> Agent {
         Agent {
@@ -69,14 +80,31 @@ impl Connection {
         true
     }
 
-    /// Returns whether the server opens image paths on this machine.
-    pub(crate) fn shares_files(&self) -> bool {
+    /// Returns the kind of server that the flags select.
+    pub(crate) fn server(&self) -> Server {
         #[cfg(feature = "mcu")]
         if BOARD.get().is_some() {
-            return false;
+            return Server::Microcontroller;
         }
-        self.is_local()
+        if self.is_local() { Server::Local } else { Server::Remote }
     }
+
+    /// Returns the connection to the remote agent of a kubeconfig.
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    pub(crate) fn from_kubeconfig(kubeconfig: PathBuf) -> Self {
+        Self { socket: None, kubeconfig: Some(kubeconfig), node: None }
+    }
+}
+
+/// The kind of server behind a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Server {
+    /// An agent that opens image paths on this machine.
+    Local,
+    /// An agent on another machine.
+    Remote,
+    /// A microcontroller, which has no image store.
+    Microcontroller,
 }
 
 /// Client for the agent's API.

@@ -19,7 +19,8 @@ Manifests are checked first, as by `husk check`. Changing a field that another m
 is a conflict unless --force-conflicts is given.
 
 If a local module has changed, its pods restart. A Pod, Job, ReplicaSet or ReplicationController is then deleted and
-created again.
+created again. The node stores the modules of a Deployment, DaemonSet or StatefulSet, so `kubectl rollout undo` returns
+to the earlier code. With --kubeconfig, the modules of all kinds are uploaded.
 
 Examples:
   husk apply -f pod.yaml
@@ -44,6 +45,7 @@ Examples:
 pub(super) const LOGS: &str = "\
 Examples:
   husk logs web
+  husk logs deployment/web              # one of its pods
   husk logs web -c sidecar -f
   husk logs web --previous              # the run before the last restart
   husk logs web --tail 20 --since 5m --timestamps

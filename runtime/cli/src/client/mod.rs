@@ -5,6 +5,8 @@
 mod apply;
 #[cfg(feature = "tools")]
 mod backup;
+#[cfg(all(feature = "cluster", feature = "tools"))]
+pub(crate) mod bundle_import;
 mod connection;
 mod containers;
 mod create;
@@ -24,9 +26,12 @@ mod get;
 mod help;
 mod images;
 mod jsonpath;
+#[cfg(all(target_os = "linux", feature = "tools"))]
+mod local_kubeconfig;
 mod logs;
 mod modules;
 mod output;
+mod pod_choice;
 mod process;
 mod query;
 mod resource_args;
@@ -41,6 +46,7 @@ mod timeline;
 mod top;
 #[cfg(feature = "tools")]
 mod update;
+mod upload;
 #[cfg(feature = "tools")]
 mod version;
 mod wait;
@@ -52,6 +58,8 @@ use clap::Subcommand;
 #[cfg(feature = "mcu")]
 pub(crate) use self::duration::DurationArg;
 use self::failure::Failure;
+#[cfg(all(target_os = "linux", feature = "tools"))]
+pub(crate) use self::local_kubeconfig::LocalKubeconfig;
 
 /// Subcommands that use the agent's API.
 #[derive(Subcommand, Debug)]

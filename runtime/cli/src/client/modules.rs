@@ -1,24 +1,24 @@
-//! Lets `husk apply` detect that a module has changed although its path has not.
+//! Lets `husk apply` detect that a module has changed although its path has not, and pins pods to stored modules.
 //!
-//! An object's annotation records the digests that its pods were started for. The same annotation is put on a pod template
-//! only to start a rollout, so that a workload is never restarted merely to record its digests.
+//! An object's annotation records the digests that its pods were started for. On a pod, it makes the node run the stored
+//! copies instead of the files. It is put on a pod template only when that starts new pods anyway, so that a workload is
+//! never restarted merely to record its digests.
+
+mod store;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use husk_api::manifest::{Entry, template_path};
-use husk_engine::Image;
+use husk_api::manifest::template_path;
+use husk_images::internal::MODULES_ANNOTATION;
 use serde_json::Value;
 
-use super::connection::{Agent, ApiRequest};
-use super::failure::Failure;
+use self::store::has_image_paths;
+use super::connection::{Agent, ApiRequest, Server};
+use super::failure::{Cause, Failure};
 use super::output::text;
 use super::query::Query;
 use super::resources::items;
-use crate::out::{err, printable};
-
-/// The annotation that holds [`Digests`] as JSON.
-const ANNOTATION: &str = "husk.dev/modules";
+use super::upload::Upload;
 
 /// The digest of each image that is a file or a directory, by path.
 type Digests = BTreeMap<String, String>;
@@ -34,80 +34,135 @@ pub(super) enum ModuleChange {
     NeedsReplacement,
 }
 
-/// Adds the annotations to an object that is about to be applied. `live` is the object on the server.
-pub(super) async fn annotate(agent: &Agent, object: &mut Value, live: Option<&Value>) -> Result<ModuleChange, Failure> {
-    let recorded: Option<Digests> = live.and_then(|live| serde_json::from_str(annotation(live)?).ok());
-    let current = local_digests(object, recorded.as_ref());
-    if current.is_empty() {
-        return Ok(ModuleChange::None);
-    }
+/// The images of an object that are paths on this machine.
+pub(super) struct Modules {
+    server: Server,
+    /// The digests to record. An unreadable image keeps its recorded one, so that its pods keep running.
+    current: Digests,
+    /// The `imageID`s of pods that open the paths. That of a directory covers only its modules, unlike its stored copy's.
+    ids: Digests,
+    /// The images that the node stores.
+    uploads: Vec<Upload>,
+}
 
-    let is_outdated = |path: &str, digest: &str| current.get(path).is_some_and(|current| current != digest);
-    let has_changed = match (&recorded, live) {
-        (Some(recorded), _) => recorded.iter().any(|(path, digest)| is_outdated(path, digest)),
-        // Another client has created the object.
-        (None, Some(live)) => running_images(agent, live).await?.iter().any(|(path, id)| is_outdated(path, id)),
-        (None, None) => false,
-    };
+impl Modules {
+    /// Adds the annotation to the metadata of an object that is about to be applied. `live` is the object on the server.
+    pub(super) async fn annotate(
+        &self,
+        agent: &Agent,
+        object: &mut Value,
+        live: Option<&Value>,
+    ) -> Result<ModuleChange, Failure> {
+        if self.current.is_empty() {
+            return Ok(ModuleChange::None);
+        }
 
-    let digests = serde_json::to_string(&current).map_err(Failure::other)?;
-    if has_changed || recorded.is_some() || live.is_none() {
-        set_annotation(object, &digests);
-    }
+        let recorded = live.and_then(recorded_digests);
+        let has_changed = match (&recorded, live) {
+            (Some(recorded), _) => recorded.iter().any(|(path, digest)| self.is_outdated(path, digest)),
+            // Another client has created the object.
+            (None, Some(live)) => {
+                let images = running_images(agent, live).await?;
+                let is_complete = live["status"]["completionTime"].is_string();
+                let awaits_upload = self.server == Server::Remote && !is_complete && !self.are_all_in(&images);
+                awaits_upload || images.iter().any(|(path, id)| self.is_outdated(path, id))
+            }
+            (None, None) => false,
+        };
+        if has_changed || recorded.is_some() || live.is_none() {
+            set_annotation(object, &self.annotation());
+        }
 
-    let Some(live) = live.filter(|_| has_changed) else { return Ok(ModuleChange::None) };
-    match text(&live["kind"]) {
-        "DaemonSet" | "Deployment" | "StatefulSet" => set_annotation(&mut object["spec"]["template"], &digests),
-        "Job" | "Pod" | "ReplicaSet" | "ReplicationController" => {
+        let Some(live) = live.filter(|_| has_changed) else { return Ok(ModuleChange::None) };
+        if matches!(text(&live["kind"]), "Job" | "Pod" | "ReplicaSet" | "ReplicationController") {
             // The pods may have started after the module changed, and a Job must not run twice for one module.
             let images = running_images(agent, live).await?;
-            let has_all = current.keys().all(|path| images.iter().any(|(name, _)| name == path));
-            if !has_all || images.iter().any(|(path, id)| is_outdated(path, id)) {
+            if !self.are_all_in(&images) || images.iter().any(|(path, id)| self.is_outdated(path, id)) {
                 return Ok(ModuleChange::NeedsReplacement);
             }
         }
-        _ => {}
+        Ok(ModuleChange::Applied)
     }
-    Ok(ModuleChange::Applied)
+
+    /// Returns the object with the current digests in its pod template, or `None` if it has them or needs none.
+    pub(super) fn pinned(&self, object: &Value, change: ModuleChange) -> Option<Value> {
+        let before = template_annotation(object);
+        let must_change = change != ModuleChange::None && (has_rollouts(text(&object["kind"])) || before.is_some());
+        let annotation = self.annotation();
+        if (self.uploads.is_empty() && !must_change) || before == Some(annotation.as_str()) {
+            return None;
+        }
+
+        let mut object = object.clone();
+        set_annotation(template_mut(&mut object)?, &annotation);
+        Some(object)
+    }
+
+    fn annotation(&self) -> String {
+        serde_json::json!(self.current).to_string()
+    }
+
+    fn is_outdated(&self, path: &str, digest: &str) -> bool {
+        self.current.get(path).is_some_and(|current| current != digest)
+            && self.ids.get(path).is_none_or(|id| id != digest)
+    }
+
+    fn are_all_in(&self, images: &[(String, String)]) -> bool {
+        self.current.keys().all(|path| images.iter().any(|(name, _)| name == path))
+    }
 }
 
 /// Copies the annotation of a pod template from the object on the server. Omitting it would start a rollout.
 pub(super) fn keep_template_annotation(object: &mut Value, live: Option<&Value>) {
-    if let Some(value) = live.and_then(|live| annotation(&live["spec"]["template"]))
-        && object["spec"]["template"].is_object()
+    // Replacing the last path starts a rollout anyway, and the annotation would keep its module stored for ever.
+    let live = live.filter(|live| has_image_paths(object) || !has_image_paths(live));
+
+    if let Some(value) = live.and_then(template_annotation)
+        && let Some(template) = template_mut(object)
     {
-        set_annotation(&mut object["spec"]["template"], value);
+        set_annotation(template, value);
     }
 }
 
+/// Returns whether a cause of a failed apply is a conflict over the annotation, which `kubectl rollout undo` writes too.
+pub(super) fn is_annotation_conflict(cause: &Cause) -> bool {
+    let parent = cause.field.strip_suffix(MODULES_ANNOTATION);
+    cause.reason == "FieldManagerConflict" && parent.is_some_and(|parent| parent.ends_with(".metadata.annotations."))
+}
+
+/// Returns the pod template of a workload.
+pub(super) fn template(object: &Value) -> Option<&Value> {
+    template_path(text(&object["kind"]))?.split('.').try_fold(object, |value, key| value.get(key))
+}
+
+fn template_mut(object: &mut Value) -> Option<&mut Value> {
+    let path = template_path(text(&object["kind"]))?;
+    path.split('.').try_fold(object, |value, key| value.get_mut(key)).filter(|template| template.is_object())
+}
+
+fn has_rollouts(kind: &str) -> bool {
+    matches!(kind, "DaemonSet" | "Deployment" | "StatefulSet")
+}
+
+/// Returns the digests that an object's pods were started for. Those of the template prevail, because an undo may
+/// restore only the template.
+fn recorded_digests(live: &Value) -> Option<Digests> {
+    let annotations = [annotation(live), template_annotation(live)].into_iter().flatten();
+    let digests = annotations.filter_map(|json| serde_json::from_str::<Digests>(json).ok());
+    digests.reduce(|own, of_template| own.into_iter().chain(of_template).collect())
+}
+
 fn annotation(object: &Value) -> Option<&str> {
-    object["metadata"]["annotations"][ANNOTATION].as_str()
+    object["metadata"]["annotations"][MODULES_ANNOTATION].as_str()
+}
+
+fn template_annotation(object: &Value) -> Option<&str> {
+    annotation(template(object)?)
 }
 
 /// Sets the annotation on a valid object or pod template.
 fn set_annotation(object: &mut Value, value: &str) {
-    object["metadata"]["annotations"][ANNOTATION] = value.into();
-}
-
-/// Returns the digests of an object's local images. An unreadable one keeps its recorded digest, so that its pods keep
-/// running.
-fn local_digests(object: &mut Value, recorded: Option<&Digests>) -> Digests {
-    let mut digests = Digests::new();
-    Entry::visit_images(object, &mut |_, path| {
-        if !Path::new(path).is_absolute() || digests.contains_key(path) {
-            return;
-        }
-
-        match (Image::open(&*path), recorded.and_then(|recorded| recorded.get(path))) {
-            (Ok(image), _) => _ = digests.insert(path.clone(), image.id().to_owned()),
-            (Err(error), Some(digest)) => {
-                err(format_args!("Warning: {}; its pods are not restarted", printable(&error.to_string())));
-                digests.insert(path.clone(), digest.clone());
-            }
-            (Err(_), None) => {}
-        }
-    });
-    digests
+    object["metadata"]["annotations"][MODULES_ANNOTATION] = value.into();
 }
 
 /// Returns the name and the `imageID` of each started container of a pod, or of a workload's pods.

@@ -81,7 +81,7 @@ enum ImageCommand {
 
 #[derive(Args)]
 struct Gc {
-    /// Remove all images that no pod or bundle uses, regardless of disk usage
+    /// Remove all images that no pod, bundle or revision uses, regardless of disk usage
     #[arg(long)]
     all: bool,
     /// Disk usage in percent above which images are removed (imageGCHighThresholdPercent)

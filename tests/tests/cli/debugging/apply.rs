@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use super::{Project, job, pod, service};
 use crate::cli::agent::{CommandOutput, TestAgent};
 
-fn submit(agent: &TestAgent, verb: &str, manifest: &Path, flags: &[&str]) -> CommandOutput {
+pub(super) fn submit(agent: &TestAgent, verb: &str, manifest: &Path, flags: &[&str]) -> CommandOutput {
     agent.husk(&[&[verb, "-f", &manifest.display().to_string()], flags].concat())
 }
 
 /// Waits until the only pod has logged `line`, and returns its UID.
-fn wait_for_only_pod(agent: &TestAgent, line: &str) -> Value {
+pub(super) fn wait_for_only_pod(agent: &TestAgent, line: &str) -> Value {
     let only_pod = || match &agent.json(&["get", "pods"])["items"].as_array()?[..] {
         [pod] => Some(pod["metadata"].clone()),
         _ => None,
@@ -27,7 +27,7 @@ fn wait_for_only_pod(agent: &TestAgent, line: &str) -> Value {
     })
 }
 
-fn workload(kind: &str) -> Value {
+pub(super) fn workload(kind: &str) -> Value {
     let labels = json!({"app": "app"});
     let template = json!({"metadata": {"labels": labels}, "spec": pod("app", "./app.wasm")["spec"]});
     let mut object =
