@@ -35,7 +35,7 @@ pub(super) static SECURITY_CONTEXT: Object = object(
             .warned("a WebAssembly module makes no system calls: there is nothing to confine"),
         field("capabilities", Object(&CAPABILITIES)),
         field("privileged", Bool).warned("a WebAssembly module has no privileges").except(&["false"]),
-        field("procMount", Str).warned("there is no /proc").except(&["Default"]),
+        field("procMount", Str).warned("the emulated /proc has no masked paths").except(&["Default"]),
         field("readOnlyRootFilesystem", Bool),
         field("runAsGroup", Int64),
         field("runAsNonRoot", Bool),
