@@ -34,10 +34,15 @@ impl Check {
         for path in &self.files {
             let read = manifest::read_file(path, Audience::Agent);
             warnings.extend(read.all_warnings());
+            warnings.extend(husk_api::internal::warnings::for_manifest(&read, &path.display().to_string()));
             warnings.extend(forecast::warnings(&read, path));
             classes.add(&read, &path.display().to_string());
             #[cfg(feature = "compile")]
-            errors.extend(modules::unsupported(&read, path, None));
+            {
+                let findings = modules::check(&read, path);
+                warnings.extend(findings.warnings);
+                errors.extend(findings.errors);
+            }
             errors.extend(read.errors);
             names.extend(read.entries.iter().map(|entry| match (&entry.pod, &*entry.namespace) {
                 (Some(_), namespace) => format!("{namespace}/{}", entry.name),

@@ -96,3 +96,31 @@ pub fn imports_only(binary: &[u8]) -> Option<Vec<u8>> {
     }
     Some(reduced)
 }
+
+/// Returns a valid module or component with a trap in place of each function body, and without custom sections.
+///
+/// The result has the same imports and exports, and compiles in a fraction of the time.
+#[doc(hidden)]
+pub fn without_function_bodies(valid: &[u8]) -> Vec<u8> {
+    const CORE_MODULE: u8 = 1;
+    const COMPONENT: u8 = 4;
+    const CODE: u8 = 10;
+    /// A body of three bytes: no locals, `unreachable` and `end`.
+    const TRAP: [u8; 4] = [3, 0, 0x00, 0x0b];
+
+    let mut reduced = valid.get(..HEADER).unwrap_or_default().to_vec();
+    for (id, content) in sections(valid) {
+        match (is_component(valid), id) {
+            (_, CUSTOM_SECTION) => {}
+            // Validation has limited the depth.
+            (true, CORE_MODULE | COMPONENT) => push_section(&mut reduced, id, &without_function_bodies(content)),
+            (false, CODE) => {
+                let mut offset = 0;
+                let count = leb128(content, &mut offset).unwrap_or_default();
+                push_section(&mut reduced, id, &[&content[..offset], TRAP.repeat(count).as_slice()].concat());
+            }
+            _ => push_section(&mut reduced, id, content),
+        }
+    }
+    reduced
+}

@@ -138,7 +138,7 @@ impl Build {
             warnings.extend(read.all_warnings());
             classes.add(&read, &path.display().to_string());
             #[cfg(feature = "compile")]
-            errors.extend(check::modules::unsupported(&read, path, Some(&images)));
+            errors.extend(check::modules::unsupported(&read, path, &images));
             errors.extend(read.errors);
         }
         classes.remove_warnings(&mut warnings);

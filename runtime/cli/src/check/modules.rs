@@ -5,21 +5,70 @@ use std::path::Path;
 
 use husk_api::Problem;
 use husk_api::manifest::{Manifest, template_path};
-use husk_engine::{Image, check_support};
+use husk_engine::internal::check_runnable;
+use husk_engine::{Image, ImageError, check_support};
 use husk_images::ImageTable;
+
+/// The problems of the images of a manifest.
+#[derive(Default)]
+pub(crate) struct Findings {
+    pub(crate) warnings: Vec<Problem>,
+    pub(crate) errors: Vec<Problem>,
+}
+
+/// The problem of one image.
+enum Finding {
+    Warning(String),
+    Error(String),
+}
+
+/// Checks the local images of a manifest that was read from `path`, as `husk run` does.
+pub(crate) fn check(manifest: &Manifest, path: &Path) -> Findings {
+    let names = ImageTable::new(Vec::new());
+    for_each_image(manifest, path, &|image, base| {
+        let file = base.join(image);
+        let is_path = ImageTable::is_path(image);
+        // `husk run` also finds a file beside the manifest by its bare name.
+        if !is_path && (!file.exists() || names.resolve(image, base).ok()? != file) {
+            return None;
+        }
+
+        match Image::open(&file).and_then(|opened| check_runnable(&opened)).err()? {
+            // An absolute path may exist only on the node.
+            ImageError::NotFound { .. } if image.starts_with('/') => None,
+            ImageError::NotFound { .. } => Some(Finding::Warning(format!(
+                "{image} does not exist; build it, or correct the path, which is relative to the manifest"
+            ))),
+            // The agent may run as another user.
+            error @ ImageError::Unreadable { .. } if image.starts_with('/') => {
+                Some(Finding::Warning(error.to_string()))
+            }
+            // An unrelated directory can have the name of an image that an agent pulls.
+            error if !is_path && file.is_dir() => Some(Finding::Warning(error.to_string())),
+            error => Some(Finding::Error(error.to_string())),
+        }
+    })
+}
 
 /// Returns an error for each container whose module needs a feature or an import that Husk lacks, or is a library.
 ///
-/// Without `images`, only paths are resolved. An image that cannot be opened here is skipped, because it may exist only
-/// on the device.
-pub(crate) fn unsupported(manifest: &Manifest, path: &Path, images: Option<&ImageTable>) -> Vec<Problem> {
-    let (base, file) = (path.parent().unwrap_or(Path::new(".")), path.display().to_string());
-    let resolve = |image: &str| match images {
-        Some(images) => images.resolve(image, base).ok(),
-        None => ImageTable::is_path(image).then(|| base.join(image)),
-    };
-    let mut messages: HashMap<&str, Option<String>> = HashMap::new();
-    let mut problems = Vec::new();
+/// An image that cannot be opened is skipped, because the bundle's builder reports it.
+pub(crate) fn unsupported(manifest: &Manifest, path: &Path, images: &ImageTable) -> Vec<Problem> {
+    let findings = for_each_image(manifest, path, &|image, base| {
+        let opened = Image::open(images.resolve(image, base).ok()?).ok()?;
+        let error = check_support(&opened).err()?;
+        error.is_unsupported().then(|| Finding::Error(error.to_string()))
+    });
+    findings.errors
+}
+
+/// Calls `check` once with each image and the manifest's directory, and reports the result for each of its containers.
+fn for_each_image(manifest: &Manifest, path: &Path, check: &dyn Fn(&str, &Path) -> Option<Finding>) -> Findings {
+    let base = path.parent().unwrap_or(Path::new("."));
+    let file = path.display().to_string();
+    let mut checked: HashMap<&str, Option<Finding>> = HashMap::new();
+    let mut findings = Findings::default();
+
     for entry in &manifest.entries {
         let Some(spec) = entry.pod.as_ref().and_then(|pod| pod.spec.as_ref()) else { continue };
         let prefix = template_path(entry.kind).map_or("spec".into(), |template| format!("{template}.spec"));
@@ -27,17 +76,14 @@ pub(crate) fn unsupported(manifest: &Manifest, path: &Path, images: Option<&Imag
         for (list, containers) in [("initContainers", init_containers), ("containers", &spec.containers)] {
             for (index, container) in containers.iter().enumerate() {
                 let Some(image) = container.image.as_deref() else { continue };
-                if let Some(message) = messages.entry(image).or_insert_with(|| check(&resolve(image)?)) {
-                    let field = format!("{prefix}.{list}[{index}].image");
-                    problems.push(entry.written.problem(&file, &field, message.clone()));
-                }
+                let (problems, message) = match checked.entry(image).or_insert_with(|| check(image, base)) {
+                    Some(Finding::Warning(message)) => (&mut findings.warnings, message.clone()),
+                    Some(Finding::Error(message)) => (&mut findings.errors, message.clone()),
+                    None => continue,
+                };
+                problems.push(entry.written.problem(&file, &format!("{prefix}.{list}[{index}].image"), message));
             }
         }
     }
-    problems
-}
-
-fn check(image: &Path) -> Option<String> {
-    let error = check_support(&Image::open(image).ok()?).err()?;
-    error.is_unsupported().then(|| error.to_string())
+    findings
 }

@@ -1,0 +1,87 @@
+//! `husk check` and `husk run` agree about local modules.
+
+use std::fs;
+use std::path::Path;
+
+use husk_test_support::husk::{BAD_INPUT, command};
+use serde_json::json;
+
+use crate::cli::agent::CommandOutput;
+
+const VALID: &str = r#"(module (func (export "_start")))"#;
+
+/// Runs a subcommand on a pod with this image.
+fn husk(subcommand: &str, directory: &Path, image: &str) -> CommandOutput {
+    let spec = json!({"restartPolicy": "Never", "containers": [{"name": "app", "image": image}]});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app"}, "spec": spec});
+    let manifest = directory.join("pod.json");
+    fs::write(&manifest, pod.to_string()).expect("written");
+
+    CommandOutput::new(command().arg(subcommand).arg(manifest).output().expect("husk starts"))
+}
+
+#[test]
+fn check_rejects_what_run_rejects() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (file, content) in [
+        ("program", "\x7fELF\x02\x01\x01\0\0\0"),
+        ("empty.wasm", ""),
+        ("cut.wasm", "\0asm\x01\0\0\0\x01\x20\x01"),
+        ("syntax.wat", "(module (func"),
+        ("body.wat", r#"(module (func (export "_start") (i32.add)))"#),
+        ("parameter.wat", r#"(module (func (export "_start") (param i32)))"#),
+        ("memory.wat", r#"(module (memory (export "_start") 1))"#),
+        ("import.wat", r#"(module (import "wasi_snapshot_preview1" "fd_write" (func)) (func (export "_start")))"#),
+        ("hollow.wat", r#"(component (instance $run) (export "wasi:cli/run@0.2.0" (instance $run)))"#),
+        ("none/notes.txt", ""),
+        ("two/a.wasm", "\0asm\x01\0\0\0"),
+        ("two/b.wasm", "\0asm\x01\0\0\0\x01\x01\0"),
+        ("misnamed/a.wasm", "\0asm\x01\0\0\0"),
+        ("misnamed/entrypoint", "b.wasm"),
+    ] {
+        let path = directory.path().join(file);
+        fs::create_dir_all(path.parent().expect("a parent")).expect("created");
+        fs::write(path, content).expect("written");
+    }
+
+    for (image, message) in [
+        ("./program", "not a Wasm file"),
+        ("program", "not a Wasm file"),
+        ("empty.wasm", "empty.wasm: "),
+        ("cut.wasm", "truncated"),
+        ("syntax.wat", "expected"),
+        ("body.wat", "type mismatch"),
+        ("parameter.wat", "no entry point"),
+        ("memory.wat", "no entry point"),
+        ("import.wat", "different type"),
+        ("hollow.wat", "no entry point"),
+        ("./none", "no Wasm module"),
+        ("./two", "no file `entrypoint`"),
+        ("./misnamed", "names `b.wasm`"),
+        ("/dev/null", "not a file"),
+    ] {
+        for subcommand in ["check", "run"] {
+            let output = husk(subcommand, directory.path(), image);
+            let is_reported = output.err.contains("error: spec.containers[0].image") && output.err.contains(message);
+            assert!(output.code == BAD_INPUT && is_reported, "{subcommand} {image}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn image_that_may_exist_elsewhere_is_no_error() {
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::write(directory.path().join("app.wat"), VALID).expect("written");
+    for unrelated in ["sensor", "nginx"] {
+        fs::create_dir(directory.path().join(unrelated)).expect("created");
+    }
+
+    for (image, warning) in [("./unbuilt.wasm", "does not exist"), ("sensor", "no Wasm module")] {
+        let output = husk("check", directory.path(), image);
+        assert!(output.code == 0 && output.err.contains(warning), "{image}: {output:?}");
+    }
+    for image in ["./app.wat", "/on/the/node.wasm", "nginx", "registry.example.com/app:1"] {
+        let output = husk("check", directory.path(), image);
+        assert!(output.code == 0 && output.err.is_empty(), "{image}: {output:?}");
+    }
+}
