@@ -1,6 +1,7 @@
 //! `husk debug`: adds an ephemeral container to a running pod.
 
 use std::cell::Cell;
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
@@ -13,10 +14,11 @@ use super::exec::{attach, exit_result, path, prompt_hint};
 use super::failure::Failure;
 use super::follow::until;
 use super::output::line;
+use super::pod_choice::pod_named;
 use super::process::StreamOptions;
 use super::query::Query;
 use super::resources::Resources;
-use super::target::{Namespace, Target, pod_named};
+use super::target::{Namespace, Target};
 
 const PATCH: &str = "application/strategic-merge-patch+json";
 /// Maximum time between a container's exit, which fails an attach, and the status that reports it.
@@ -27,7 +29,7 @@ const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Arguments of `husk debug`.
 #[derive(Args, Debug)]
 pub(crate) struct Debug {
-    /// The pod: `web` or `pod/web`
+    /// The pod: `web`, `pod/web`, or one of a workload, as in `deployment/web`
     #[arg(value_name = "POD")]
     pod: String,
     /// The program and its arguments
@@ -74,7 +76,7 @@ impl Debug {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
         let namespace = self.namespace.name();
-        let name = pod_named(&agent, &self.pod).await?;
+        let name = pod_named(&agent, self.namespace.name(), &self.pod).await?;
         let pod = agent.json(ApiRequest::get(path(namespace, &name, ""))).await?;
         let container = match &self.container {
             Some(container) => container.clone(),
@@ -153,6 +155,12 @@ impl Debug {
             "stdin": self.stdin,
             "tty": self.tty,
         });
+
+        // The end of piped input would otherwise detach the client before the command's output and exit code.
+        if self.stdin && self.attach != Some(false) && !std::io::stdin().is_terminal() {
+            container["stdinOnce"] = true.into();
+        }
+
         let field = if self.arguments_only { "args" } else { "command" };
         if !self.command.is_empty() {
             container[field] = json!(self.command);

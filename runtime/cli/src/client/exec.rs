@@ -1,6 +1,8 @@
 //! `husk exec` and `husk attach`.
 
 use std::cell::Cell;
+use std::io::IsTerminal as _;
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::Value;
@@ -10,15 +12,19 @@ use super::containers;
 use super::failure::Failure;
 use super::follow::until;
 use super::output::text;
+use super::pod_choice::pod_named;
 use super::process::{StreamOptions, stream_process};
 use super::query::{Query, encoded};
-use super::resources::Resources;
-use super::target::{Namespace, Target, pod_named};
+use super::resources::{Resources, items};
+use super::target::{Namespace, Target};
+
+/// Time to wait for the exit of a container that may have kept running after the end of the input.
+const EXIT_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `husk exec`.
 #[derive(Args, Debug)]
 pub(crate) struct Exec {
-    /// The pod: `web` or `pod/web`
+    /// The pod: `web`, `pod/web`, or one of a workload, as in `deployment/web`
     #[arg(value_name = "POD")]
     pod: String,
     /// The program and its arguments
@@ -31,7 +37,7 @@ pub(crate) struct Exec {
 /// Arguments of `husk attach`.
 #[derive(Args, Debug)]
 pub(crate) struct Attach {
-    /// The pod: `web` or `pod/web`
+    /// The pod: `web`, `pod/web`, or one of a workload, as in `deployment/web`
     #[arg(value_name = "POD")]
     pod: String,
     #[command(flatten)]
@@ -63,7 +69,7 @@ impl Exec {
     /// Runs the command and exits with its exit code.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.into.connection.agent();
-        let name = pod_named(&agent, &self.pod).await?;
+        let name = pod_named(&agent, self.into.namespace.name(), &self.pod).await?;
         let container = self.into.container(&agent, &name).await?;
         let query = Query::default().with("container", container);
         let query = self.command.iter().fold(query, |query, arg| query.with("command", arg));
@@ -78,7 +84,7 @@ impl Attach {
     /// Attaches to the container and exits with its exit code.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.into.connection.agent();
-        let name = pod_named(&agent, &self.pod).await?;
+        let name = pod_named(&agent, self.into.namespace.name(), &self.pod).await?;
         let container = self.into.container(&agent, &name).await?;
         let options = StreamOptions { stdin: self.into.stdin, tty: self.into.tty };
         if !self.into.quiet {
@@ -131,11 +137,28 @@ pub(crate) async fn attach(
         // The status may no longer record that run of the container.
         Ok(end.or_else(|| (status["containerID"] != container_id).then_some(Value::Null)))
     });
-    let end = end.await?;
+    let end = if may_have_detached(agent, &path(namespace, pod, ""), container, options).await {
+        let Ok(end) = tokio::time::timeout(EXIT_STATUS_TIMEOUT, end).await else { return Ok(()) };
+        end?
+    } else {
+        end.await?
+    };
     if end.is_null() {
         crate::out::err(format_args!("container {container} terminated; its exit code is unknown"));
     }
     exit_result(container, &end)
+}
+
+/// Returns whether the end of the input may have ended an attachment, and left the container running.
+async fn may_have_detached(agent: &Agent, pod_path: &str, container: &str, options: StreamOptions) -> bool {
+    // The input of a terminal in raw mode has no end.
+    if !options.stdin || (options.tty && std::io::stdin().is_terminal()) {
+        return false;
+    }
+
+    let pod = agent.json(ApiRequest::get(pod_path)).await.unwrap_or_default();
+    let mut all = containers::LISTS.iter().flat_map(|(list, _)| items(&pod["spec"][list]));
+    !all.any(|spec| spec["name"] == container && (spec["stdin"] != true || spec["stdinOnce"] == true))
 }
 
 /// Converts a container's `terminated` state to a result. An unknown exit code counts as success.

@@ -11,10 +11,11 @@ use super::duration::DurationArg;
 use super::exec::path;
 use super::failure::Failure;
 use super::output::{self, name_of};
+use super::pod_choice::pod_named;
 use super::query::Query;
 use super::resources::items;
 use super::stream::Lines;
-use super::target::{Namespace, Selectors, pod_named};
+use super::target::{Namespace, Selectors};
 
 /// Default of `--tail` when pods are chosen by a selector.
 const SELECTOR_TAIL: i64 = 10;
@@ -24,7 +25,7 @@ const ALL: i64 = -1;
 /// Arguments of `husk logs`.
 #[derive(Args, Debug)]
 pub(crate) struct Logs {
-    /// The pod: `web` or `pod/web`
+    /// The pod: `web`, `pod/web`, or one of a workload, as in `deployment/web`
     #[arg(value_name = "POD", required_unless_present = "selector")]
     pod: Option<String>,
     /// The container
@@ -87,7 +88,7 @@ impl Logs {
         let namespace = self.namespace.name();
         let pods = match &self.pod {
             Some(arg) => {
-                let name = pod_named(&agent, arg).await?;
+                let name = pod_named(&agent, namespace, arg).await?;
                 let pod = agent.find(ApiRequest::get(path(namespace, &name, ""))).await?;
                 vec![pod.ok_or_else(|| {
                     Failure::Other(format!(

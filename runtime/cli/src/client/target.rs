@@ -97,7 +97,7 @@ pub(crate) fn targets(resources: &Resources, args: &[String]) -> Result<Vec<Targ
 }
 
 /// Parses a `TYPE/NAME` argument.
-fn parse_type_and_name(resources: &Resources, word: &str) -> Result<Target, Failure> {
+pub(super) fn parse_type_and_name(resources: &Resources, word: &str) -> Result<Target, Failure> {
     let malformed = || {
         Failure::Other(format!("arguments in resource/name form must have a single resource and name, not {word:?}"))
     };
@@ -111,17 +111,6 @@ fn parse_type_and_name(resources: &Resources, word: &str) -> Result<Target, Fail
         [resource] => Ok(Target { resource: resource.clone(), name: Some(name.into()) }),
         _ => Err(malformed()),
     }
-}
-
-/// Returns the pod name from `NAME`, `pod/NAME` or `po/NAME`.
-pub(crate) async fn pod_named(agent: &Agent, word: &str) -> Result<String, Failure> {
-    let Some((kind, name)) = word.split_once('/') else { return Ok(word.into()) };
-    if ["pod", "pods", "po"].contains(&kind) && !name.is_empty() && !name.contains('/') {
-        return Ok(name.into());
-    }
-    // Resolve any other type through discovery, so that an unknown type gets its own error.
-    let target = parse_type_and_name(&Resources::discover(agent).await?, word)?;
-    Err(Failure::Other(format!("cannot attach to {}: only pods are supported", target.resource.kind)))
 }
 
 /// Fetches the objects that match the targets and selectors, each with a target that names it.

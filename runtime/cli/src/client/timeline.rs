@@ -11,15 +11,16 @@ use super::duration::DurationArg;
 use super::exec::path;
 use super::failure::Failure;
 use super::output;
+use super::pod_choice::pod_named;
 use super::query::Query;
-use super::target::{Namespace, pod_named};
+use super::target::Namespace;
 use crate::timeline::clock::local;
 use crate::timeline::{Output, svg, table};
 
 /// Arguments of `husk timeline`.
 #[derive(Args, Debug)]
 pub(crate) struct TimelineArgs {
-    /// The pod: `web` or `pod/web`; it may already be deleted
+    /// The pod: `web` or `pod/web`; it may already be deleted. `deployment/web` selects one of a workload
     #[arg(value_name = "POD")]
     pod: String,
     /// Show the previous pod of this name
@@ -44,7 +45,7 @@ impl TimelineArgs {
     /// Prints the timeline and writes the diagram.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
-        let name = pod_named(&agent, &self.pod).await?;
+        let name = pod_named(&agent, self.namespace.name(), &self.pod).await?;
         let query = Query::default().flag("previous", self.previous);
         let document = agent.json(ApiRequest::get(path(self.namespace.name(), &name, "timeline")).query(query)).await?;
         let document: Document = serde_json::from_value(document).map_err(Failure::other)?;

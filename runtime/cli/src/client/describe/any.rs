@@ -1,4 +1,4 @@
-//! Describes objects of all kinds other than pods and nodes.
+//! Describes objects of the kinds that have no module of their own.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -51,7 +51,7 @@ pub(super) fn describe(out: &mut Text, object: &Value) {
     }
 }
 
-fn head(out: &mut Text, object: &Value) {
+pub(super) fn head(out: &mut Text, object: &Value) {
     let metadata = &object["metadata"];
     out.pair(0, "Name", text(&metadata["name"]));
     if !text(&metadata["namespace"]).is_empty() {

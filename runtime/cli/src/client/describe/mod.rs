@@ -6,6 +6,8 @@ mod node;
 mod pod;
 mod text;
 mod volume;
+#[cfg(feature = "tools")]
+mod workload;
 
 use clap::Args;
 use jiff::Timestamp;
@@ -89,6 +91,10 @@ impl Describe {
             ("", "Secret") => any::secret(&mut text, object),
             ("", "ConfigMap") => any::config_map(&mut text, object),
             ("", "Namespace") => any::namespace(&mut text, object),
+            #[cfg(feature = "tools")]
+            ("apps", "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet")
+            | ("batch", "Job" | "CronJob")
+            | ("", "ReplicationController") => workload::describe(&mut text, agent, object).await?,
             _ => any::describe(&mut text, object),
         }
         // Events refer to the objects in a namespace, not to the namespace itself, and Secrets have no events.

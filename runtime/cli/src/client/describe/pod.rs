@@ -13,21 +13,7 @@ use crate::client::resources::items;
 pub(super) fn describe(out: &mut Text, pod: &Value) {
     head(out, pod);
     let (spec, status) = (&pod["spec"], &pod["status"]);
-    for (title, list, statuses) in [
-        ("Init Containers", "initContainers", "initContainerStatuses"),
-        ("Containers", "containers", "containerStatuses"),
-        ("Ephemeral Containers", "ephemeralContainers", "ephemeralContainerStatuses"),
-    ] {
-        let containers = items(&spec[list]);
-        if containers.is_empty() {
-            continue;
-        }
-        out.line(0, format_args!("{title}:"));
-        for described in containers {
-            let status = items(&status[statuses]).iter().find(|status| status["name"] == described["name"]);
-            container::describe(out, pod, described, status);
-        }
-    }
+    containers(out, pod);
     gates(out, pod);
     if !items(&status["conditions"]).is_empty() {
         out.line(0, "Conditions:\n  Type\tStatus");
@@ -37,6 +23,50 @@ pub(super) fn describe(out: &mut Text, pod: &Value) {
     }
     volume::describe(out, items(&spec["volumes"]));
     out.pair(0, "QoS Class", qos(pod));
+    placement(out, spec);
+}
+
+/// Describes the pod template of a workload.
+pub(super) fn template(out: &mut Text, template: &Value) {
+    let metadata = &template["metadata"];
+    let spec = &template["spec"];
+
+    let mut body = Text::default();
+    body.labels("Labels", &metadata["labels"]);
+    if !metadata["annotations"].is_null() {
+        body.annotations(&metadata["annotations"]);
+    }
+    for (title, field) in [("Service Account", "serviceAccountName"), ("Priority Class Name", "priorityClassName")] {
+        if !text(&spec[field]).is_empty() {
+            body.pair(0, title, text(&spec[field]));
+        }
+    }
+
+    containers(&mut body, template);
+    volume::describe(&mut body, items(&spec["volumes"]));
+    placement(&mut body, spec);
+    out.section("Pod Template", &body);
+}
+
+fn containers(out: &mut Text, pod: &Value) {
+    for (title, list, statuses) in [
+        ("Init Containers", "initContainers", "initContainerStatuses"),
+        ("Containers", "containers", "containerStatuses"),
+        ("Ephemeral Containers", "ephemeralContainers", "ephemeralContainerStatuses"),
+    ] {
+        let containers = items(&pod["spec"][list]);
+        if containers.is_empty() {
+            continue;
+        }
+        out.line(0, format_args!("{title}:"));
+        for described in containers {
+            let status = items(&pod["status"][statuses]).iter().find(|status| status["name"] == described["name"]);
+            container::describe(out, pod, described, status);
+        }
+    }
+}
+
+fn placement(out: &mut Text, spec: &Value) {
     out.labels("Node-Selectors", &spec["nodeSelector"]);
     let mut tolerations: Vec<&Value> = items(&spec["tolerations"]).iter().collect();
     tolerations.sort_by_key(|toleration| text(&toleration["key"]));

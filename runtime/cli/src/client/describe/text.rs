@@ -31,6 +31,12 @@ impl Text {
         self.0.push('\n');
     }
 
+    /// Appends a title, and below it another text, indented by one level.
+    pub(super) fn section(&mut self, title: &str, body: &Self) {
+        self.line(0, format_args!("{title}:"));
+        body.0.lines().for_each(|line| self.line(1, line));
+    }
+
     /// Appends a `name: value` line.
     pub(super) fn pair(&mut self, level: usize, name: &str, value: impl Display) {
         self.line(level, format_args!("{name}:\t{value}"));

@@ -9,7 +9,12 @@ use crate::client::resources::items;
 /// A volume type: its field name, its description, and its details as (title, field, placeholder if unset).
 type Row = (&'static str, &'static str, &'static [(&'static str, &'static str, &'static str)]);
 
-const KINDS: [Row; 7] = [
+const KINDS: [Row; 8] = [
+    (
+        "persistentVolumeClaim",
+        "PersistentVolumeClaim (a reference to a PersistentVolumeClaim in the same namespace)",
+        &[("ClaimName", "claimName", ""), ("ReadOnly", "readOnly", "false")],
+    ),
     ("hostPath", "HostPath (bare host directory volume)", &[("Path", "path", ""), ("HostPathType", "type", NONE)]),
     (
         "emptyDir",
