@@ -20,21 +20,28 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::agent_user::AgentUser;
+use crate::client::LocalKubeconfig;
 use crate::out::{err, out};
 use crate::style;
 
 /// Server name in a node's certificate. The kubeconfig pins that certificate, so the node's address may change.
 const SERVER_NAME: &str = "husk";
 
+/// The configuration of the packaged service.
+const INSTALLED_CONFIG: &str = "/etc/husk/config.yaml";
+
 /// The built-in ClusterRoles that are meant for people.
 const BUILT_IN_ROLES: [&str; 4] = ["view", "edit", "admin", "cluster-admin"];
 
 pub(crate) const HELP: &str = "\
-Adds the digest of a new token to the directory, plus a key and a certificate if it has none. Use it as the node's husk.credentialsPath.
+--local needs only a running agent, and keeps the other contexts of kubectl.
+
+--server adds the digest of a new token to the directory, plus a key and a certificate if it has none. Use it as the node's husk.credentialsPath.
 The kubeconfig is printed to standard output. Without --role and --duration, it grants full access to the node until it is revoked.
 A running agent applies new and revoked tokens at once.
 
 Examples:
+  husk kubeconfig --local && kubectl get pods
   husk kubeconfig --credentials pump-3/credentials --server https://pump-3:6443 > pump-3.kubeconfig
   kubectl --kubeconfig pump-3.kubeconfig get pods
   husk kubeconfig --credentials pump-3/credentials --server https://pump-3:6443 --user ada --role view --duration 720h
@@ -43,12 +50,14 @@ Examples:
 
 /// Arguments of `husk kubeconfig`.
 #[derive(Args)]
+#[command(override_usage = "husk kubeconfig [OPTIONS] <--local|--server <URL>|--list|--revoke <ID|USER>>")]
 pub(crate) struct Kubeconfig {
-    /// The node's credentials directory; created if it does not exist
+    /// The node's credentials directory; created if it does not exist (default: husk.credentialsPath of the agent on
+    /// this machine, from $HUSK_CONFIG or /etc/husk/config.yaml)
     #[arg(long, value_name = "DIR")]
-    credentials: PathBuf,
+    credentials: Option<PathBuf>,
     /// URL at which kubectl reaches the node's husk.secureListen, such as `https://pump-3:6443`
-    #[arg(long, value_name = "URL", required_unless_present = "existing")]
+    #[arg(long, value_name = "URL", required_unless_present_any = ["existing", "local"])]
     server: Option<String>,
     /// Name of the token's user (default: the name of the role, or else `admin`)
     #[arg(long, value_name = "NAME")]
@@ -72,13 +81,23 @@ pub(crate) struct Kubeconfig {
     /// Revoke the token with this ID, or all tokens of this user, instead of creating one
     #[arg(long, value_name = "ID|USER", group = "existing", conflicts_with_all = ["server", "user", "role", "duration"])]
     revoke: Option<String>,
+    #[command(flatten)]
+    local_agent: LocalKubeconfig,
 }
 
 impl Kubeconfig {
-    /// Lists, revokes or creates tokens.
-    pub(crate) fn run(self) -> Result<ExitCode> {
-        ownership::act_as_owner(&self.credentials)?;
-        let file = TokenFile::new(&self.credentials.join(Credentials::TOKENS));
+    /// Lists, revokes or creates tokens, or connects kubectl to the local agent.
+    pub(crate) fn run(mut self) -> Result<ExitCode> {
+        if self.local_agent.local {
+            return Ok(self.local_agent.run());
+        }
+
+        let credentials = match self.credentials.take() {
+            Some(credentials) => credentials,
+            None => self.locate_credentials()?,
+        };
+        ownership::act_as_owner(&credentials)?;
+        let file = TokenFile::new(&credentials.join(Credentials::TOKENS));
         if self.list {
             print_tokens(&file.list()?);
         } else if let Some(selector) = &self.revoke {
@@ -88,9 +107,31 @@ impl Kubeconfig {
                 out(format_args!("revoked token {} of {}", token.id(), token.user));
             }
         } else {
-            self.create()?;
+            self.create(&credentials)?;
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Returns the credentials directory of the agent on this machine, and sets `data_dir` to that agent's.
+    fn locate_credentials(&mut self) -> Result<PathBuf> {
+        let variable = |name| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let data_dir = self.data_dir.clone().or_else(|| variable("HUSK_DATA_DIR"));
+
+        // Another user or data directory implies another agent than the packaged service.
+        let is_service = rustix::process::geteuid().is_root()
+            && data_dir.as_ref().is_none_or(|dir| *dir == husk_agent::default_data_dir());
+        let installed = Some(PathBuf::from(INSTALLED_CONFIG)).filter(|path| is_service && path.exists());
+        let file = variable("HUSK_CONFIG").or(installed);
+        let settings = file.as_deref().map(crate::config::read).transpose()?.unwrap_or_default().husk;
+
+        let data_dir = data_dir.or(settings.data_dir).unwrap_or_else(husk_agent::default_data_dir);
+        let credentials = settings.credentials_path.unwrap_or_else(|| data_dir.join("credentials"));
+        if data_dir.exists() {
+            self.data_dir = Some(data_dir);
+        }
+
+        err(format_args!("using the credentials in {}; --credentials selects others", credentials.display()));
+        Ok(credentials)
     }
 
     /// Returns the entry of the token file for a new token.
@@ -124,16 +165,16 @@ impl Kubeconfig {
     }
 
     /// Returns the user to whom root must give the credentials, if their agent does not run as root.
-    fn agent_user(&self) -> Result<Option<AgentUser>> {
+    fn agent_user(&self, credentials: &Path) -> Result<Option<AgentUser>> {
         if let Some(dir) = &self.data_dir {
             fs::metadata(dir).with_context(|| format!("--data-dir {}", dir.display()))?;
         }
-        if let Some(dir) = self.data_dir.clone().or_else(|| ownership::data_dir_for(&self.credentials)) {
+        if let Some(dir) = self.data_dir.clone().or_else(|| ownership::data_dir_for(credentials)) {
             return Ok(AgentUser::for_data_dir(&dir));
         }
         let default = husk_agent::default_data_dir();
-        if AgentUser::for_data_dir(&default).is_some() && !self.credentials.exists() {
-            let (warning, dir, default) = (style::yellow("warning"), self.credentials.display(), default.display());
+        if AgentUser::for_data_dir(&default).is_some() && !credentials.exists() {
+            let (warning, dir, default) = (style::yellow("warning"), credentials.display(), default.display());
             err(format_args!(
                 "{warning}: the agent on this machine cannot read {dir}; if it should, repeat with --data-dir {default}"
             ));
@@ -142,13 +183,13 @@ impl Kubeconfig {
     }
 
     /// Adds a token and writes the kubeconfig.
-    fn create(&self) -> Result<()> {
-        let (credentials, server) = (&self.credentials, self.server.as_deref().unwrap_or_default());
+    fn create(&self, credentials: &Path) -> Result<()> {
+        let server = self.server.as_deref().unwrap_or_default();
         let host = server.strip_prefix("https://").filter(|host| !host.is_empty());
         let host = host.with_context(|| format!("--server {server}: expected a URL such as https://pump-3:6443"))?;
         let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
         let entry = self.entry(&token)?;
-        let agent_user = self.agent_user()?;
+        let agent_user = self.agent_user(credentials)?;
         if let Some(parent) = credentials.parent().filter(|_| agent_user.is_some()) {
             // The user must be able to enter the directories above the credentials.
             fs::create_dir_all(parent).with_context(|| parent.display().to_string())?;

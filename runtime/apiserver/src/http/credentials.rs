@@ -3,7 +3,7 @@
 //! Clients use tokens because client certificates have validity periods, and a node that has lost its clock would
 //! reject them all.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -31,6 +31,8 @@ pub struct Credentials {
     certificate: Arc<CertifiedKey>,
     /// The tokens that the listener accepts besides those of service accounts.
     pub(crate) tokens: Option<TokenFile>,
+    /// The digest of an administrator's token that exists only in memory.
+    pub(crate) local_token: Option<String>,
 }
 
 /// Selects a listener's certificate by the server name that the client requests.
@@ -94,6 +96,12 @@ impl Credentials {
         Ok(Self { is_for_pods: true, tokens: remote.and_then(|remote| remote.tokens.clone()), ..credentials })
     }
 
+    /// Creates the credentials of a loopback listener that accepts `token` as an administrator's.
+    pub(crate) fn for_local_access(authority: &Authority, token: &str) -> io::Result<Self> {
+        let credentials = Self::for_pods(authority, &[Ipv4Addr::LOCALHOST.into()], None)?;
+        Ok(Self { is_for_pods: false, local_token: Some(Self::digest(token)), ..credentials })
+    }
+
     fn new(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -106,7 +114,7 @@ impl Credentials {
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(Certificates { own: certificate.clone(), for_other_names }));
         config.alpn_protocols = [HTTP2, b"http/1.1", b"http/1.0"].map(<[u8]>::to_vec).into();
-        Ok(Self { tls: Arc::new(config).into(), is_for_pods: false, certificate, tokens: None })
+        Ok(Self { tls: Arc::new(config).into(), is_for_pods: false, certificate, tokens: None, local_token: None })
     }
 
     /// Returns the stored form of a token: its SHA-256 digest in hexadecimal. Only digests are compared, so timing

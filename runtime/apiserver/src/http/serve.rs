@@ -3,6 +3,7 @@
 
 mod http2;
 mod limits;
+mod local_access;
 mod outgoing;
 mod refusals;
 
@@ -28,6 +29,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
 
 use self::limits::{Client, Limits, Sizes};
+pub(super) use self::local_access::LocalAccess;
 pub(super) use self::outgoing::Completion;
 use self::outgoing::Outgoing;
 use crate::access::authority::Authority;
@@ -149,6 +151,7 @@ pub async fn serve_connections(api: Api, listeners: Vec<Listener>) {
     }
     api.ended().await;
     while tasks.join_next().await.is_some() {}
+    api.local_access().join().await;
 }
 
 /// Serves one connection from within this process.
@@ -262,6 +265,7 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
         async move {
             let mut response: Response<Payload> = match &peer {
                 Peer::ThisMachine if let Some(refusal) = reject_foreign_origin(&request) => respond::error(&refusal),
+                Peer::ThisUser if let Some(response) = local_access::handle(&api, &request) => response,
                 Peer::ThisUser | Peer::ThisMachine => api.handle_guarded(None, &mut request).await,
                 Peer::Remote(_, credentials) => api.handle_guarded(Some(credentials), &mut request).await,
                 Peer::Cluster(access) => kubelet::handle(&api, &**access, &mut request).await,
