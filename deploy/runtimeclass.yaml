@@ -1,6 +1,6 @@
 # Apply this once per cluster. A pod that names one of these classes is scheduled to Husk nodes, and only to them.
 #
-#   kubectl apply -f deploy/runtimeclass.yaml
+#   husk manifests | kubectl apply -f -
 apiVersion: node.k8s.io/v1
 kind: RuntimeClass
 metadata:

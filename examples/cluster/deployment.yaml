@@ -1,4 +1,4 @@
-# An ordinary Deployment for a cluster with Husk nodes. It needs the classes in deploy/runtimeclass.yaml.
+# An ordinary Deployment for a cluster with Husk nodes. It needs the classes of `husk manifests`.
 #
 #   kubectl apply -f examples/cluster/deployment.yaml
 apiVersion: apps/v1

@@ -1,4 +1,4 @@
-# Two workloads that keep their pods while a device is offline. They need the classes in deploy/runtimeclass.yaml.
+# Two workloads that keep their pods while a device is offline. They need the classes of `husk manifests`.
 #
 #   kubectl apply -f examples/cluster/outlives-outages.yaml
 #

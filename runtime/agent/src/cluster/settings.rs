@@ -139,7 +139,7 @@ impl SettingsSync {
         let secret =
             self.client.get(&format!("/api/v1/namespaces/{SETTINGS_NAMESPACE}/secrets/{}", encode(source))).await;
         let secret = secret.map_err(|error| match error.is_forbidden() {
-            true => Failure::Waiting("the node may not read the document; apply the manifests in deploy/".into()),
+            true => Failure::Waiting("the node may not read the document; apply `husk manifests`".into()),
             false => Failure::Waiting(format!("cannot read the document: {error}")),
         })?;
 

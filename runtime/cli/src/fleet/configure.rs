@@ -45,7 +45,7 @@ impl Configure {
         let source = format!("settings-{}-{}", document.version, &digest(content.as_bytes()).hex()[..12]);
         let secret = json!({"metadata": {"name": source}, "immutable": true, "data": {SETTINGS_KEY: BASE64_STANDARD.encode(content)}});
         match client.create(&format!("/api/v1/namespaces/{SETTINGS_NAMESPACE}/secrets"), &secret).await {
-            Err(error) if error.is_not_found() => return Err(error).context("apply the manifests in deploy/ first"),
+            Err(error) if error.is_not_found() => return Err(error).context("apply `husk manifests` first"),
             Err(error) if !error.is_conflict() => {
                 return Err(error).context("cannot store the document in the cluster");
             }

@@ -132,7 +132,7 @@ async fn follow(config: &JoinConfig, client: &Client, is_metered: bool) {
             Some(WatchEvent::Failed(error)) if error.is_forbidden() => {
                 let delay = refusals.record(client);
                 if refusals.should_report() {
-                    log.info("the node cannot follow a rotation of the cluster's CA; apply the manifests in deploy/");
+                    log.info("the node cannot follow a rotation of the cluster's CA; apply `husk manifests`");
                 }
 
                 connections.mark_unchanged();
