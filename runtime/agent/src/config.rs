@@ -13,6 +13,7 @@ mod logs;
 pub(crate) mod microcontrollers;
 mod network;
 pub(crate) mod otlp;
+mod remedy;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -366,7 +367,7 @@ impl Configuration {
         let mut settings = Settings::parse(text)?;
         let (audience, ignored) = kubelet_only::remove(settings.json_mut());
 
-        let mut configuration: Self = settings.decode()?;
+        let mut configuration: Self = settings.decode().map_err(remedy::add)?;
         configuration.default_zero_durations(audience);
         configuration.check().map_err(InvalidConfiguration::Value)?;
 

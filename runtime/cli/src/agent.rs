@@ -56,7 +56,7 @@ pub(crate) struct Agent {
     #[arg(long, value_name = "PATH", env = "HUSK_SOCKET")]
     socket: Option<PathBuf>,
     /// Loopback address to also serve the API on, such as 127.0.0.1:8001
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = crate::listen_address::parse)]
     listen: Option<SocketAddr>,
     /// Directory of static pod manifests; a pod runs as long as its manifest is there
     #[arg(long, value_name = "DIR")]
@@ -209,7 +209,12 @@ impl Agent {
         if let Some(path) = &self.config {
             daemon.set_config_file(path.clone());
         }
-        tracing::info!(socket = %socket.display(), "ready");
+        tracing::info!(
+            socket = %socket.display(),
+            url = daemon.address().map(|address| tracing::field::display(format!("http://{address}"))),
+            secure_url = daemon.secure_address().map(|address| tracing::field::display(format!("https://{address}"))),
+            "ready"
+        );
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node()), supervisor));
         let mut requested = std::pin::pin!(restart_requested(&daemon));

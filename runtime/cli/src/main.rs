@@ -16,11 +16,14 @@ mod card;
 mod cells;
 mod check;
 mod client;
+#[cfg(feature = "tools")]
+mod cluster_manifests;
 mod compile;
 #[cfg(all(feature = "cluster", feature = "tools"))]
 mod fleet;
 #[cfg(feature = "tools")]
 mod image;
+mod listen_address;
 mod manifest;
 #[cfg(feature = "tools")]
 mod new;
@@ -35,6 +38,8 @@ mod static_glibc;
 mod style;
 #[cfg(feature = "tools")]
 mod timeline;
+#[cfg(feature = "tools")]
+mod usage;
 
 // The subcommands of a node. Other systems are workstations.
 cfg_if::cfg_if! {
@@ -84,7 +89,8 @@ Getting started:
   husk simulate pod.yaml                    simulate its lifecycle under the kubelet's rules
   husk run pod.yaml                         run it in the foreground
   husk apply -f pod.yaml                    run it on an agent
-  husk get pods                             list the agent's pods";
+  husk get pods                             list the agent's pods
+  husk kubeconfig --local                   connect kubectl to the agent";
 
 #[derive(Subcommand)]
 enum Subcommands {
@@ -92,7 +98,7 @@ enum Subcommands {
     #[command(after_help = RUN_HELP)]
     #[cfg(all(target_os = "linux", feature = "tools"))]
     Run(run::Run),
-    /// Create a guest with its pod manifest in a new directory
+    /// Create a project in a new directory: a guest, an HTTP service or a gateway
     #[command(after_help = new::HELP)]
     #[cfg(feature = "tools")]
     New(new::New),
@@ -108,6 +114,10 @@ enum Subcommands {
     #[command(after_help = fleet::HELP)]
     #[cfg(all(feature = "cluster", feature = "tools"))]
     Fleet(fleet::Fleet),
+    /// Print the RuntimeClasses and roles that a cluster needs for Husk nodes
+    #[command(after_help = cluster_manifests::HELP)]
+    #[cfg(feature = "tools")]
+    Manifests(cluster_manifests::ClusterManifests),
     /// Make this machine's agent a node of a Kubernetes cluster
     #[command(after_help = join::HELP)]
     #[cfg(all(target_os = "linux", feature = "cluster"))]
@@ -118,7 +128,7 @@ enum Subcommands {
     /// Write a systemd unit that starts the agent at boot and supervises it
     #[cfg(all(target_os = "linux", feature = "tools"))]
     Install(install::Install),
-    /// Create a token and a kubeconfig for remote access to an agent
+    /// Connect kubectl to the local agent, or create a token and a kubeconfig for remote access
     #[command(after_help = kubeconfig::HELP)]
     #[cfg(all(target_os = "linux", feature = "tools"))]
     Kubeconfig(kubeconfig::Kubeconfig),
@@ -197,8 +207,8 @@ Examples:
   husk run pod.yaml -o json | jq -r 'select(.type == \"log\").text'";
 
 const AGENT_HELP: &str = "\
-The agent serves the Kubernetes API on a Unix socket that only you can use; with --listen also on a loopback address, where
-kubectl finds it (kubectl --server http://127.0.0.1:8001 get pods). It needs no root and no network.
+The agent serves the Kubernetes API on a Unix socket that only you can use, and with --listen to every local user.
+`husk kubeconfig --local` connects kubectl to it. It needs no root and no network.
 
 Pods outlive the agent: after a stop, a crash, a power cut or an upgrade they resume with their uid and volumes. TERM and INT
 stop containers gracefully, critical pods last; with shutdownGracePeriod set, pods are terminated and created again instead.
@@ -211,7 +221,7 @@ Examples:
 
 const CHECK_HELP: &str = "\
 Each problem is printed as `file:line: error: field: message`. Warnings point out Kubernetes fields that
-Husk does not support yet. The exit code is 2 if there are errors.
+Husk does not support yet. Local modules are validated too. The exit code is 2 if there are errors.
 
 Examples:
   husk check pod.yaml
@@ -289,13 +299,22 @@ fn main() -> ExitCode {
     husk_images::BuiltinImage::register(builtin::IMAGES);
 
     #[cfg(target_os = "linux")]
-    let result = if husk_init::is_pid1_init() { init::Init::without_arguments().run() } else { run(Cli::parse()) };
+    let result = if husk_init::is_pid1_init() { init::Init::without_arguments().run() } else { run(parse_args()) };
     #[cfg(not(target_os = "linux"))]
-    let result = run(Cli::parse());
+    let result = run(parse_args());
 
     result.unwrap_or_else(|error| {
         out::err(format_args!("{}: {error:#}", style::red("error")));
         ExitCode::from(BAD_INPUT)
+    })
+}
+
+/// Parses the command line, or exits with an error or the help.
+fn parse_args() -> Cli {
+    Cli::try_parse().unwrap_or_else(|error| {
+        #[cfg(feature = "tools")]
+        let error = usage::with_tip(error, &<Cli as clap::CommandFactory>::command());
+        error.exit()
     })
 }
 
@@ -313,6 +332,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::Run(run) => run.run(),
         #[cfg(feature = "tools")]
         Subcommands::New(new) => new.run(),
+        #[cfg(feature = "tools")]
+        Subcommands::Manifests(manifests) => Ok(manifests.run()),
         #[cfg(target_os = "linux")]
         Subcommands::Agent(agent) => agent.run(),
         #[cfg(all(target_os = "linux", feature = "cluster"))]

@@ -39,7 +39,7 @@ pub(crate) struct Relay {
     #[arg(long, value_name = "FILE")]
     client_ca_file: PathBuf,
     /// Address on which devices connect [default: 0.0.0.0:10270]
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(long, value_name = "IP:PORT", value_parser = crate::listen_address::parse)]
     listen: Option<SocketAddr>,
     /// Ports to assign to new nodes [default: 20000-29999]
     #[arg(long, value_name = "FIRST-LAST", value_parser = parse_ports)]

@@ -102,7 +102,9 @@ impl Resources {
         let in_category = |resource: &&Arc<Resource>| resource.categories.contains(&name);
         let found: Vec<_> = self.0.iter().filter(in_category).cloned().collect();
         if found.is_empty() {
-            return Err(Failure::Other(format!("the server doesn't have a resource type {word:?}")));
+            let is_file = [".yaml", ".yml", ".json"].iter().any(|extension| name.ends_with(extension));
+            let remedy = if is_file { "; name a manifest with -f" } else { "" };
+            return Err(Failure::Other(format!("the server doesn't have a resource type {word:?}{remedy}")));
         }
         Ok(found)
     }
