@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use husk_test_support::husk::{BAD_INPUT, command, root, run};
+use husk_test_support::husk::{BAD_INPUT, command, root, run, share_code_cache, start};
 use husk_test_support::installation::{cargo, succeed};
 
 use crate::cli::agent::CommandOutput;
@@ -66,6 +66,26 @@ fn manifests_of_the_library_templates_are_valid() {
             succeed(command().current_dir(directory.path().join(template)).args(["check", manifest]));
         }
     }
+}
+
+#[test]
+fn gateway_runs_without_a_build() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let instructions = succeed(command().current_dir(&directory).args(["new", "--template", "gateway", "plant"]));
+    assert!(instructions.ends_with("  cd plant\n  husk run gateway.yaml\n"), "{instructions}");
+
+    // Nothing listens at these addresses, which belong to the pod.
+    let manifest = directory.path().join("plant/gateway.yaml");
+    let text = fs::read_to_string(&manifest).expect("created");
+    let text = text.replace("meter.example.com", "127.0.0.1").replace("broker.example.com:1883", "127.0.0.1:1");
+    fs::write(&manifest, text).expect("written");
+
+    // The tests of the two images compile them into the agents' cache.
+    share_code_cache(directory.path());
+    let mut gateway = start(&manifest, &["--cache-dir", &directory.path().join("modules").to_string_lossy()]);
+    gateway.wait_for_log("modbus", "INFO  broker: connected");
+    gateway.interrupt();
+    assert_eq!(gateway.finish().terminated("modbus")["exitCode"], 0);
 }
 
 #[test]

@@ -17,11 +17,14 @@ use crate::out::out;
 pub(crate) const HELP: &str = "\
 A Rust project needs the target wasm32-wasip2, and a Python project needs Python 3.10 or newer with venv.
 
-Example:
+Examples:
   husk new hello
   cd hello
   cargo build --release --target wasm32-wasip2
-  husk run pod.yaml";
+  husk run pod.yaml
+
+  husk new web --template service
+  husk new plant --template gateway";
 
 /// Name of the SDK's package, and of its directory in a project.
 const SDK: &str = "husk-guest";
@@ -72,7 +75,9 @@ impl New {
 
         let verb = if cfg!(target_os = "linux") { "run" } else { "check" };
         let Project { summary, build, .. } = project;
-        out(format_args!("Created {name}/ with {summary} To build and {verb} it:\n\n{build}\n  husk {verb} pod.yaml"));
+        let first = if matches!(self.template, Template::Gateway) { "" } else { "build and " };
+        let manifest = self.template.manifest();
+        out(format_args!("Created {name}/ with {summary} To {first}{verb} it:\n\n{build}\n  husk {verb} {manifest}"));
         Ok(ExitCode::SUCCESS)
     }
 

@@ -29,6 +29,10 @@ pub(super) enum Template {
     RustMqtt,
     /// Python with pymodbus and paho-mqtt: polls a Modbus TCP device and publishes its readings
     PythonMqtt,
+    /// Rust without dependencies: an HTTP server with a Deployment, a Service, probes and a graceful stop
+    Service,
+    /// YAML alone: polls a Modbus TCP device, and forwards its readings to an MQTT broker
+    Gateway,
 }
 
 /// The content of a new project.
@@ -42,12 +46,23 @@ pub(super) struct Project {
 }
 
 impl Template {
+    /// Returns the file name of the project's main manifest.
+    pub(super) fn manifest(self) -> &'static str {
+        match self {
+            Self::Hello | Self::RustMqtt | Self::PythonMqtt => "pod.yaml",
+            Self::Service => "service.yaml",
+            Self::Gateway => "gateway.yaml",
+        }
+    }
+
     /// Returns the project for a name.
     pub(super) fn project(self, name: &str) -> Project {
         match self {
             Self::Hello => hello(include_str!("main.rs.in"), ""),
             Self::RustMqtt => rust_mqtt(),
             Self::PythonMqtt => python_mqtt(),
+            Self::Service => service(),
+            Self::Gateway => gateway(),
         }
         .named(name)
     }
@@ -75,6 +90,28 @@ fn hello(main: &str, dependencies: &str) -> Project {
         ("src/main.rs", main.into()),
     ];
     Project { files, summary: "Cargo.toml, src/main.rs and pod.yaml.", build: cargo_build() }
+}
+
+fn service() -> Project {
+    let files = vec![
+        (".gitignore", "/target\n".into()),
+        ("Cargo.toml", cargo_manifest("")),
+        ("build.rs", include_str!("service/build.rs").into()),
+        (Template::Service.manifest(), include_str!("service/service.yaml.in").into()),
+        ("signals.wit", include_str!("service/signals.wit").into()),
+        ("src/http.rs", include_str!("service/http.rs").into()),
+        ("src/main.rs", include_str!("service/main.rs").into()),
+        ("src/signals.rs", include_str!("service/signals.rs").into()),
+    ];
+
+    let summary = "Cargo.toml, src/main.rs and service.yaml.\nIt serves port 8080 on all addresses of the node.";
+    Project { files, summary, build: cargo_build() }
+}
+
+fn gateway() -> Project {
+    let files = vec![(Template::Gateway.manifest(), include_str!("gateway.yaml.in").into())];
+    let summary = "gateway.yaml.\nSet the device, its registers and MQTT_URL in that file.";
+    Project { files, summary, build: "  cd {{name}}".into() }
 }
 
 fn rust_mqtt() -> Project {
