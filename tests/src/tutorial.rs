@@ -91,6 +91,12 @@ impl Tutorial {
         self.run_up_to(text).text
     }
 
+    /// Returns the next block that contains `text`. Neither it nor the blocks before it are run.
+    pub fn jump_to(&mut self, text: &str) -> String {
+        let found = std::iter::from_fn(|| self.blocks.pop_front()).find(|block| block.text.contains(text));
+        found.unwrap_or_else(|| panic!("no further block contains {text:?}")).text
+    }
+
     /// Follows the page up to and including the next block that contains `text`.
     pub fn run_through(&mut self, text: &str) {
         let block = self.run_up_to(text);
@@ -124,14 +130,19 @@ impl Tutorial {
         }
     }
 
-    /// Runs commands, and compares their output with the next block if that is a `text` block.
-    fn run_commands(&mut self, commands: &str) {
+    /// Runs commands in the page's shell, and returns their output.
+    pub fn execute(&mut self, commands: &str) -> String {
         println!("$ {commands}");
         let script = self.home.path().join("block.sh");
         fs::write(script, commands).expect("written");
 
         let offset = self.shell.type_line(&format!(". \"$HOME/block.sh\" < /dev/null; echo '{END_OF_BLOCK}'"));
-        let printed = self.shell.wait_for(offset, END_OF_BLOCK);
+        self.shell.wait_for(offset, END_OF_BLOCK)
+    }
+
+    /// Runs commands, and compares their output with the next block if that is a `text` block.
+    fn run_commands(&mut self, commands: &str) {
+        let printed = self.execute(commands);
 
         if let Some(expected) = self.blocks.pop_front_if(|next| next.language == "text") {
             for part in expected.text.split(['…', '\n']) {

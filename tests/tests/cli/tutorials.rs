@@ -1,5 +1,7 @@
 //! Follows the tutorials that need only a workstation.
 
+use std::fs;
+
 use husk_prerequisites::{kubectl, registry};
 use husk_test_support::husk::{command, share_code_cache};
 use husk_test_support::namespace::is_isolated;
@@ -35,4 +37,70 @@ fn replace_device() {
         tutorial.show_on_failure(&format!("replace/{device}.log"));
     }
     tutorial.finish();
+}
+
+#[test]
+fn own_service() {
+    let Some(kubectl) = kubectl::newest() else { return };
+    // The page uses a fixed port.
+    if !is_isolated() {
+        return;
+    }
+
+    let mut tutorial = Tutorial::open("docs/tutorials/own-service.md", &command());
+    tutorial.provide("kubectl", &kubectl);
+    tutorial.show_on_failure("empty/web/run.log");
+    tutorial.show_on_failure("empty/web/agent.log");
+    tutorial.execute("mkdir empty && cd empty && export RUSTFLAGS='-D warnings'");
+
+    let excerpt = tutorial.skip("startupProbe");
+    let manifest = fs::read_to_string(tutorial.path("empty/web/service.yaml")).expect("the page has created it");
+    assert!(excerpt.lines().all(|line| manifest.contains(line)), "{excerpt}");
+    tutorial.finish();
+}
+
+#[test]
+fn first_manifests_print_what_their_pages_show() {
+    for page in ["README.md", "docs/guide/lifecycle.md"] {
+        let mut tutorial = Tutorial::open(page, &command());
+        fs::write(tutorial.path("pod.yaml"), tutorial.jump_to("kind: Pod")).expect("written");
+
+        let printed = tutorial.execute("husk run pod.yaml");
+        for line in tutorial.jump_to("Succeeded").lines() {
+            // The first column is a time.
+            assert_has_words(&printed, line.split_whitespace().skip(1));
+        }
+    }
+}
+
+#[test]
+fn deployment_of_the_lifecycle_guide() {
+    let mut tutorial = Tutorial::open("docs/guide/lifecycle.md", &command());
+    share_code_cache(&tutorial.path("data"));
+    tutorial.show_on_failure("agent.log");
+    tutorial.execute("husk agent --data-dir data > agent.log 2>&1 & until husk get nodes; do sleep 1; done");
+
+    let manifest = tutorial.jump_to("kind: Deployment");
+    fs::write(tutorial.path("web.yaml"), &manifest).expect("written");
+    let commands = tutorial.jump_to("husk timeline");
+    let printed = tutorial.execute(&commands);
+    for line in tutorial.jump_to("DETAIL").lines().skip(1) {
+        // The container, the kind and the change follow three columns of times.
+        assert_has_words(&printed, line.split_whitespace().skip(3).take(4));
+    }
+
+    fs::write(tutorial.path("web.yaml"), manifest.replace("path: /,", "path: /missing,")).expect("written");
+    tutorial.execute("husk apply -f web.yaml; until husk events | grep 'Readiness.*: 404'; do sleep 1; done");
+    let printed = tutorial.execute("husk get pods");
+    for line in tutorial.jump_to("RESTARTS").lines() {
+        assert_has_words(&printed, line.split_whitespace().skip(1).take(2));
+    }
+}
+
+/// Asserts that `words` follow each other in the output, however they are aligned.
+#[track_caller]
+fn assert_has_words<'a>(printed: &str, words: impl Iterator<Item = &'a str>) {
+    let expected = Vec::from_iter(words).join(" ");
+    let actual = Vec::from_iter(printed.split_whitespace()).join(" ");
+    assert!(actual.contains(&expected), "{expected:?} is missing from:\n{printed}");
 }
