@@ -289,10 +289,18 @@ impl Kubelet {
     /// Creates or updates a pod. The pod must be defaulted and valid, and have a UID. `base` is the directory against
     /// which images that are given as relative paths are resolved.
     pub fn apply(&self, pod: Pod, base: PathBuf) -> PodHandle {
+        self.apply_with(pod, base, &mut |_| {})
+    }
+
+    /// Like [`apply`](Self::apply), but calls `before_start` while no container of a new pod can have written to its log.
+    #[doc(hidden)]
+    pub fn apply_with(&self, pod: Pod, base: PathBuf, before_start: &mut dyn FnMut(&PodHandle)) -> PodHandle {
         let uid = PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default());
         let logs = self.logs.for_pod(&uid, &pod);
         let local = LocalPod::new(pod, base, &self.node_name, logs.clone());
         let handle = PodHandle { uid, logs };
+        before_start(&handle);
+
         // If the driver is gone, subscribers see their channel close.
         let _ = self.commands.send(Command::Apply(Box::new(local)));
         handle

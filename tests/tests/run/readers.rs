@@ -1,8 +1,11 @@
 //! The output of `husk run` with readers that are slow or close the pipe, and with guests that write control
 //! characters.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
-use std::process::Stdio;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Command, Stdio};
 
 use husk_test_support::husk::{FAILED, command, output};
 use husk_test_support::wait::{until_true, with_growing_timer};
@@ -73,32 +76,88 @@ fn blocked_reader_does_not_prevent_shutdown() {
     });
 }
 
-#[test]
-fn dropped_lines_are_counted() {
-    const LINES: usize = 40_000;
-    let directory = tempfile::tempdir().expect("a directory");
+/// Returns `husk run` for a script that has the directory at `/host`, is restarted after a failure and is never killed.
+fn run_with_host(directory: &tempfile::TempDir, script: &str, format: &str) -> Command {
     let manifest = format!(
-        "{}    volumeMounts: [{{name: host, mountPath: /host}}]\n  volumes: [{{name: host, hostPath: {{path: {}}}}}]\n",
-        pod(&format!("seq {LINES}; touch /host/done")),
+        "{}    volumeMounts: [{{name: host, mountPath: /host}}]\n  volumes: [{{name: host, hostPath: {{path: {}}}}}]\n  \
+         terminationGracePeriodSeconds: 3600\n",
+        pod(script).replace("Never", "OnFailure"),
         directory.path().display()
     );
-    let path = directory.path().join("pod.yaml").display().to_string();
+    let path = directory.path().join("pod.yaml");
     std::fs::write(&path, manifest).expect("written");
 
     let mut run = command();
-    run.args(["run", &path, "-o", "json"]);
-    let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
-    // Let the guest get further ahead of the reader than the buffer allows.
-    until_true("the guest has written all lines", || directory.path().join("done").exists());
+    run.arg("run").arg(path).args(["-o", format]).stdin(Stdio::null()).stderr(Stdio::piped());
+    run
+}
 
-    let lines = BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
-    let seen: Vec<Value> = lines.map(|line| serde_json::from_str(&line).expect("JSON")).collect();
+#[test]
+fn file_receives_all_lines_before_each_exit() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let script = "seq 20000; printf end; [ -e /host/again ] && exit 0; touch /host/again; exit 1";
+    let path = directory.path().join("out");
+    let ended = run_with_host(&directory, script, "lines").stdout(File::create(&path).expect("a file")).output();
+    assert!(ended.expect("husk starts").status.success());
+
+    let text = std::fs::read_to_string(path).expect("text");
+    let shown =
+        text.lines().filter_map(|line| line.split_once(" | ").or(line.split_once("  exit "))).map(|(_, text)| text);
+    let instance = |exit: &str| (1..=20_000).map(|n| n.to_string()).chain(["end".to_owned(), exit.to_owned()]);
+    assert!(shown.eq(instance("1 (Error)").chain(instance("0 (Completed)"))));
+}
+
+#[test]
+fn guest_waits_for_the_reader() {
+    const LINES: usize = 40_000;
+    let directory = tempfile::tempdir().expect("a directory");
+    let script = format!("seq {0}; seq {1} {LINES} >&2; touch /host/done", LINES / 2, LINES / 2 + 1);
+
+    // Some parents, such as Node.js, pass a non-blocking descriptor.
+    let (reader, writer) = UnixStream::pair().expect("sockets");
+    writer.set_nonblocking(true).expect("non-blocking");
+    let mut child =
+        run_with_host(&directory, &script, "json").stdout(OwnedFd::from(writer)).spawn().expect("husk starts");
+
+    let mut shown = 0;
+    let mut last = Value::Null;
+    for line in BufReader::new(reader).lines() {
+        last = serde_json::from_str(&line.expect("a line")).expect("JSON");
+        if last["type"] == "log" {
+            shown += 1;
+            assert_eq!(last["text"], shown.to_string());
+            assert!(shown != LINES / 2 || !directory.path().join("done").exists(), "the guest is far ahead");
+        }
+    }
+
     assert!(child.wait().expect("a child").success());
-    let shown = seen.iter().filter(|o| o["type"] == "log").count();
-    let lost = seen.iter().filter(|o| o["type"] == "note" && o["container"] == "app");
-    let lost: usize = lost.filter_map(|o| o["text"].as_str()?.split(' ').next()?.parse::<usize>().ok()).sum();
-    assert_eq!(shown + lost, LINES);
-    assert!(seen.iter().any(|o| o["type"] == "gone"));
+    assert_eq!((shown, last["type"].as_str()), (LINES, Some("gone")));
+}
+
+#[test]
+fn blocked_guest_handles_its_stop_signal() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let script =
+        "trap 'seq 5000; touch /host/stopped; exit 0' TERM; touch /host/started; while true; do echo line; done";
+    let mut child = run_with_host(&directory, script, "json").stdout(Stdio::piped()).spawn().expect("husk starts");
+    let _unread = child.stdout.take();
+    until_true("the guest runs", || directory.path().join("started").exists());
+
+    assert!(Command::new("kill").arg(child.id().to_string()).status().expect("kill starts").success());
+    until_true("the guest has stopped", || directory.path().join("stopped").exists());
+
+    let ended = child.wait_with_output().expect("a child");
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("the output is incomplete"), "{ended:?}");
+}
+
+#[test]
+fn full_disk_fails_the_run() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let full = File::options().write(true).open("/dev/full").expect("Linux");
+    let ended = run_with_host(&directory, "seq 20000", "lines").stdout(full).output().expect("husk starts");
+
+    assert_eq!(ended.status.code(), Some(125), "{ended:?}");
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("No space left"), "{ended:?}");
 }
 
 #[test]

@@ -92,3 +92,26 @@ async fn long_and_unterminated_lines_are_intact() {
         assert!(text.contains("previous terminated container \"main\" in pod \"web\" not found"), "{text}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_follower_does_not_block_the_pod() {
+    let Some(program) = kubectl::oldest_and_newest().pop() else { return };
+    let fixture = Fixture::start().await;
+
+    // The output exceeds the buffers of the log, the connection and kubectl.
+    let script = format!("echo up; {}; dd if=/dev/zero bs=64k count=384", wait_for("go"));
+    let mut pod = gated_pod(&fixture, "web", &script);
+    pod["spec"]["restartPolicy"] = "Never".into();
+    fixture.create(&pod).await;
+    fixture.wait_until_running("web").await;
+
+    let mut child = Kubectl::new(&program, fixture.address).start(&["logs", "-f", "web"]);
+    let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+    assert_eq!(within("a line", lines.next_line()).await.expect("read"), Some("up".into()));
+
+    open_gate(&fixture, "go");
+    fixture
+        .wait_for_container("web", "main", "has ended", |status| status["state"]["terminated"]["exitCode"] == 0)
+        .await;
+    child.kill().await.expect("killed");
+}

@@ -21,11 +21,6 @@ impl Interrupts {
         }
     }
 
-    /// Returns an instance that never receives a signal.
-    pub(crate) fn none() -> Self {
-        Self { int: None, term: None, hup: None }
-    }
-
     /// Waits for the next signal and returns its number.
     pub(crate) async fn next(&mut self) -> u8 {
         async fn recv(signal: &mut Option<Signal>) {

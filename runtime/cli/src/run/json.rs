@@ -1,6 +1,6 @@
 //! JSON Lines output, with one object per update. The format is described in docs/reference/cli.md#json-output.
 
-use std::io::{self, Write};
+use std::io;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::reporter::{PodRef, Reporter, Update, lost_lines_message};
+use super::stdout::print;
 
 /// Writes JSON lines.
 pub(crate) struct Json {
@@ -36,9 +37,7 @@ impl Json {
             }
             object.extend(rest);
         }
-        let mut out = io::stdout().lock();
-        writeln!(out, "{object}")?;
-        out.flush()
+        print(&object.to_string())
     }
 }
 

@@ -1,12 +1,13 @@
 //! Plain text output, with one line per update, for pipes, files and CI.
 
-use std::io::{self, Write};
+use std::io;
 use std::time::Duration;
 
 use husk_core::event::EventKind;
 use husk_core::status::{ConditionStatus, Phase};
 
 use super::reporter::{PodRef, Reporter, Terminations, Update, lost_lines_message};
+use super::stdout::print;
 use crate::out::printable;
 use crate::style;
 
@@ -139,10 +140,4 @@ fn phase(phase: Phase, reason: &str, message: &str) -> String {
     };
     let details: Vec<_> = [reason, message].into_iter().filter(|part| !part.is_empty()).collect();
     if details.is_empty() { label } else { format!("{label}: {}", printable(&details.join(": "))) }
-}
-
-fn print(line: &str) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    writeln!(out, "{line}")?;
-    out.flush()
 }

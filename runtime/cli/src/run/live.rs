@@ -19,6 +19,7 @@ use ratatui::widgets::Widget;
 use ratatui::{Terminal, TerminalOptions, Viewport};
 
 use super::reporter::{PodRef, Reporter, Terminations, Update, containers, lost_lines_message};
+use super::stdout::Stdout;
 use crate::manifest::ManifestPod;
 use crate::out::{self, out};
 
@@ -30,7 +31,7 @@ const SPINNER: [&str; 10] = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "�
 
 /// Draws at the bottom of the terminal.
 pub(crate) struct Live {
-    terminal: Terminal<CrosstermBackend<io::Stdout>>,
+    terminal: Terminal<CrosstermBackend<Stdout>>,
     /// State of each pod, by index. `None` until its first status arrives.
     pods: Vec<Option<Pod>>,
     terminations: Terminations,
@@ -296,8 +297,8 @@ fn roles(pod: &k8s::Pod) -> HashMap<String, &'static str> {
     init.chain(spec.containers.iter().map(|container| (container.name.clone(), "app"))).collect()
 }
 
-fn terminal(rows: u16) -> io::Result<Terminal<CrosstermBackend<io::Stdout>>> {
-    let backend = CrosstermBackend::new(io::stdout());
+fn terminal(rows: u16) -> io::Result<Terminal<CrosstermBackend<Stdout>>> {
+    let backend = CrosstermBackend::new(Stdout);
     Terminal::with_options(backend, TerminalOptions { viewport: Viewport::Inline(rows) })
 }
 

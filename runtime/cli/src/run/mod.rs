@@ -5,10 +5,12 @@ mod interrupts;
 mod json;
 mod lines;
 mod live;
+mod logs;
 mod printer;
 mod profile;
 mod reporter;
 mod session;
+mod stdout;
 mod watch;
 
 use std::io::IsTerminal;

@@ -1,16 +1,18 @@
-//! Runs the reporter on its own thread, so that a slow or absent reader blocks neither the pods nor Ctrl-C.
+//! Runs the reporter on its own thread, so that a slow reader blocks only the containers that write, and not Ctrl-C.
 
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IsTerminal as _};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
+use super::logs::Logs;
 use super::reporter::{PodRef, Reporter, Update};
 
 /// Capacity of the channel to the output thread.
-const QUEUE: usize = 256;
-/// Maximum number of messages buffered while the output thread is blocked.
+const QUEUE: usize = 128;
+/// Maximum number of events, statuses and notes that are buffered while the output thread is blocked.
 const BACKLOG: usize = 8192;
 
 /// A message to the output thread. Each `Duration` is the time since the start of the run.
@@ -23,22 +25,35 @@ enum Message {
     End,
 }
 
-/// Forwards updates to a reporter on the output thread.
+impl Message {
+    fn time(&self) -> Duration {
+        match self {
+            Self::Update(time, ..) | Self::Note(time, _) | Self::Lasting(time, _) | Self::Tick(time) => *time,
+            Self::End => Duration::MAX,
+        }
+    }
+}
+
+/// Forwards updates and log lines to a reporter on the output thread, in the order of their times.
 pub(crate) struct Printer {
     queue: mpsc::Sender<Message>,
     backlog: VecDeque<Message>,
+    pub(super) logs: Logs,
     /// Number of messages dropped because the backlog was full.
     lost: u64,
-    done: oneshot::Receiver<()>,
+    /// Notified whenever the output thread has written a message.
+    pub(super) progress: Arc<Notify>,
+    /// The result of the output thread, which it sends before it closes the queue.
+    done: oneshot::Receiver<io::Result<()>>,
 }
 
 /// Result of forwarding a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Delivery {
     /// The message was queued.
     Queued,
-    /// The reader has gone.
-    ReaderGone,
+    /// The output thread has ended with this result.
+    Ended(io::Result<()>),
 }
 
 impl Printer {
@@ -46,23 +61,13 @@ impl Printer {
     pub(crate) fn start(mut reporter: Box<dyn Reporter>) -> io::Result<Self> {
         let (queue, mut receiver) = mpsc::channel(QUEUE);
         let (finished, done) = oneshot::channel();
+        let progress = Arc::new(Notify::new());
+
+        let written = progress.clone();
         std::thread::Builder::new().name("printer".into()).spawn(move || {
-            while let Some(message) = receiver.blocking_recv() {
-                let shown = match message {
-                    Message::Update(elapsed, pod, update) => reporter.update(elapsed, &pod, &update),
-                    Message::Note(elapsed, text) => reporter.note(elapsed, &text),
-                    Message::Lasting(elapsed, text) => reporter.message(elapsed, &text),
-                    Message::Tick(elapsed) => reporter.tick(elapsed),
-                    Message::End => break,
-                };
-                if shown.is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
-                    return;
-                }
-            }
-            reporter.finish();
-            let _ = finished.send(());
+            let _ = finished.send(print_all(&mut *reporter, &mut receiver, &written));
         })?;
-        Ok(Self { queue, backlog: VecDeque::new(), lost: 0, done })
+        Ok(Self { queue, backlog: VecDeque::new(), logs: Logs::default(), lost: 0, progress, done })
     }
 
     /// Queues an update about a pod.
@@ -92,67 +97,76 @@ impl Printer {
         if self.lost > 0 {
             let text = format!("{} updates were dropped: the output was not read fast enough", self.lost);
             self.lost = 0;
-            self.note(elapsed, &text);
+            self.backlog.push_back(Message::Note(elapsed, text));
         }
     }
 
-    /// Returns how many log lines may be queued. Half of the backlog is reserved for status updates and events.
-    pub(crate) fn log_capacity(&self) -> usize {
-        (BACKLOG / 2).saturating_sub(self.backlog.len())
-    }
-
-    /// Waits until one message has moved from the backlog to the output thread. With an empty backlog, waits until the
-    /// reader has gone.
+    /// Waits until the oldest message or log line has moved to the output thread. This method is cancel safe.
     pub(crate) async fn forward_one(&mut self) -> Delivery {
-        if self.backlog.is_empty() {
-            self.queue.closed().await;
-            return Delivery::ReaderGone;
-        }
-        let Ok(permit) = self.queue.reserve().await else {
-            self.backlog.clear();
-            return Delivery::ReaderGone;
-        };
-        if let Some(message) = self.backlog.pop_front() {
-            permit.send(message);
-        }
-        Delivery::Queued
-    }
+        while let Ok(permit) = self.queue.reserve().await {
+            // A container's output precedes the status change that followed it.
+            let line = self.logs.take(self.backlog.front().map_or(Duration::MAX, Message::time));
+            let line = line.map(|(time, pod, update)| Message::Update(time, pod, update));
+            if let Some(message) = line.or_else(|| self.backlog.pop_front()) {
+                permit.send(message);
+                return Delivery::Queued;
+            }
 
-    /// Waits until the whole backlog has moved to the output thread.
-    pub(crate) async fn drain(&mut self) -> Delivery {
-        while !self.backlog.is_empty() {
-            if self.forward_one().await == Delivery::ReaderGone {
-                return Delivery::ReaderGone;
+            drop(permit);
+            tokio::select! {
+                () = self.logs.grown() => {}
+                () = self.queue.closed() => {}
             }
         }
-        Delivery::Queued
+
+        // Without a reader, the containers must not wait.
+        self.logs = Logs::default();
+        self.backlog.clear();
+        Delivery::Ended(self.done.try_recv().unwrap_or_else(|_| Err(io::Error::other("the output thread panicked"))))
     }
 
-    /// Waits until everything has been written.
-    pub(crate) async fn finish(&mut self, elapsed: Duration) {
-        if self.drain().await == Delivery::ReaderGone {
-            return;
-        }
+    /// Waits until everything has been written. It must not be called after [`Delivery::Ended`].
+    pub(crate) async fn finish(&mut self, elapsed: Duration) -> io::Result<()> {
         self.report_lost(elapsed);
         self.backlog.push_back(Message::End);
-        if self.drain().await == Delivery::Queued {
-            // Fails if the reader goes away in the meantime.
-            let _ = (&mut self.done).await;
+
+        loop {
+            if let Delivery::Ended(result) = self.forward_one().await {
+                return result;
+            }
         }
     }
 
-    fn enqueue(&mut self, told: Message) {
-        if self.queue.is_closed() {
-            return;
-        }
-        if self.backlog.len() >= BACKLOG {
+    fn enqueue(&mut self, message: Message) {
+        // A reporter cannot show the status of a pod that it does not know.
+        if self.backlog.len() < BACKLOG || matches!(message, Message::Update(_, _, Update::Created(_))) {
+            self.backlog.push_back(message);
+        } else {
             self.lost += 1;
-            return;
-        }
-        self.backlog.push_back(told);
-        while let Ok(permit) = self.queue.try_reserve() {
-            let Some(message) = self.backlog.pop_front() else { return };
-            permit.send(message);
         }
     }
+}
+
+/// Passes messages to the reporter, until the last one or an error.
+fn print_all(reporter: &mut dyn Reporter, messages: &mut mpsc::Receiver<Message>, progress: &Notify) -> io::Result<()> {
+    let is_terminal = io::stdout().is_terminal();
+
+    while let Some(message) = messages.blocking_recv() {
+        let shown = match message {
+            Message::Update(elapsed, pod, update) => reporter.update(elapsed, &pod, &update),
+            Message::Note(elapsed, text) => reporter.note(elapsed, &text),
+            Message::Lasting(elapsed, text) => reporter.message(elapsed, &text),
+            Message::Tick(elapsed) => reporter.tick(elapsed),
+            Message::End => break,
+        };
+
+        // When a terminal closes, SIGHUP decides whether the pods stop.
+        if !is_terminal {
+            shown?;
+        }
+        progress.notify_one();
+    }
+
+    reporter.finish();
+    Ok(())
 }

@@ -1,20 +1,19 @@
 //! One run: drives the pods from creation to removal, and handles interrupts and the timeout.
 
 use std::collections::HashMap;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
 use husk_agent::LocalNode;
 use husk_core::duration::HumanDuration;
 use husk_core::io::PodUid;
 use husk_core::status::Phase;
-use husk_engine::{Follower, Line, Log};
 use husk_node::internal::{PodStopSignals, stop_signals};
 use husk_node::{NodeUpdate, PodHandle};
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{Notify, broadcast, mpsc};
+use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::interrupts::Interrupts;
 use super::printer::{Delivery, Printer};
@@ -27,8 +26,10 @@ use crate::out::err;
 const TICK: Duration = Duration::from_millis(200);
 /// Grace period in seconds after the second Ctrl-C, counted from the first.
 const SHORT_GRACE: i64 = 2;
-/// Time to wait for a stalled reader once the pods are gone, if the run was interrupted or timed out.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time without progress after which a run that was interrupted or timed out stops waiting for its reader.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time to wait for standard error, which may be the same pipe as a stalled standard output.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ pub(crate) enum Outcome {
     Failed,
     /// The timeout expired.
     TimedOut,
-    /// The agent stopped, or some of its notifications were lost.
+    /// The agent stopped, some of its notifications were lost, or the output could not be written.
     Lost,
 }
 
@@ -47,15 +48,10 @@ pub(crate) enum Outcome {
 pub(crate) struct Session<'a> {
     node: &'a LocalNode,
     printer: Printer,
-    /// Whether the reader of the output has gone.
-    reader_gone: bool,
+    /// The error that has ended the output.
+    output_error: Option<io::ErrorKind>,
     interrupts: Interrupts,
     node_updates: broadcast::Receiver<NodeUpdate>,
-    logs: Vec<FollowedLog>,
-    /// Log lines that were read but not yet displayed, sorted by time.
-    pending_lines: Vec<(Duration, PodRef, Arc<str>, Line)>,
-    /// Notified when any log grows.
-    grown: Arc<Notify>,
     pods: HashMap<PodUid, PodState>,
     /// The changes that `--watch` detects. `None` without that flag, and once the run is stopping.
     changes: Option<mpsc::UnboundedReceiver<Change>>,
@@ -68,26 +64,6 @@ pub(crate) struct Session<'a> {
     timed_out: bool,
     /// Number of interrupts received.
     interrupt_count: u32,
-}
-
-/// A container's log and the read position in it. The log is bounded, so a guest that writes faster than the output is
-/// read loses lines.
-struct FollowedLog {
-    pod_ref: PodRef,
-    container: Arc<str>,
-    follower: Follower,
-    /// Number of dropped lines that have been reported.
-    missed: u64,
-}
-
-impl FollowedLog {
-    /// Returns the next line if one is available, without waiting.
-    fn next(&mut self) -> Option<Line> {
-        match pin!(self.follower.next()).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(line) => line,
-            Poll::Pending => None,
-        }
-    }
 }
 
 /// A pod of the manifests, whose versions run one after the other.
@@ -122,12 +98,9 @@ impl<'a> Session<'a> {
         Self {
             node,
             printer,
-            reader_gone: false,
+            output_error: None,
             interrupts,
             node_updates: node.watch(),
-            logs: Vec::new(),
-            pending_lines: Vec::new(),
-            grown: Arc::default(),
             pods: HashMap::new(),
             changes: None,
             watched: Vec::new(),
@@ -157,12 +130,12 @@ impl<'a> Session<'a> {
         let pod_ref = PodRef { index, name: found.name().into() };
         self.printer.update(self.started.elapsed(), &pod_ref, Update::Created(Arc::new(found.pod.clone())));
 
-        let PodHandle { uid, logs } = self.node.apply(found.pod, found.base);
-        for (container, log) in logs {
-            notify_on_growth(&log, &self.grown);
-            let (pod_ref, follower) = (pod_ref.clone(), log.follow());
-            self.logs.push(FollowedLog { pod_ref, container: container.into(), follower, missed: 0 });
-        }
+        let started = self.node.epoch() + self.offset;
+        let PodHandle { uid, .. } = self.node.apply_with(found.pod, found.base, &mut |handle| {
+            for (container, log) in &handle.logs {
+                self.printer.logs.follow(&pod_ref, container, log, started);
+            }
+        });
 
         let stop_signals = PodStopSignals::default();
         self.pods
@@ -197,8 +170,7 @@ impl<'a> Session<'a> {
         let next = pod.next.take();
         if let Some(previous) = pod.current.take() {
             self.pods.remove(&previous);
-            self.show_lines(None);
-            self.logs.retain(|log| log.pod_ref.index != index);
+            self.printer.logs.retire(index);
         }
 
         self.watched[index].current = next.map(|found| self.apply(index, *found));
@@ -252,14 +224,10 @@ impl<'a> Session<'a> {
                     }
                     reported = current;
                 }
-                passed = self.printer.forward_one(), if !self.reader_gone => match passed {
-                    Delivery::Queued => {
-                        self.show_lines(None);
+                delivery = self.printer.forward_one(), if self.output_error.is_none() => {
+                    if let Delivery::Ended(Err(error)) = delivery {
+                        self.on_output_error(&error);
                     }
-                    Delivery::ReaderGone => self.on_reader_gone(),
-                },
-                () = self.grown.notified() => {
-                    self.show_lines(None);
                 }
                 _ = tick.tick() => self.printer.tick(self.started.elapsed()),
             }
@@ -268,36 +236,45 @@ impl<'a> Session<'a> {
         self.end(outcome).await
     }
 
-    /// Flushes the remaining output. An interrupt or a timeout cuts the wait for the reader short.
+    /// Writes the remaining output, and returns the final outcome.
     async fn end(mut self, outcome: Outcome) -> Outcome {
-        let limits_flush_time = self.timed_out || self.interrupt_count > 0;
-        let mut interrupts = std::mem::replace(&mut self.interrupts, Interrupts::none());
-        let shown = async {
-            self.printer.drain().await;
-            while self.show_lines(None) {
-                self.printer.drain().await;
-            }
-            self.printer.finish(self.started.elapsed()).await;
-        };
-        let give_up = async {
-            match limits_flush_time {
-                true => tokio::time::sleep(FLUSH_TIMEOUT).await,
-                false => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            () = shown => {}
-            _ = interrupts.next() => {}
-            () = give_up => {}
+        if self.output_error.is_none() {
+            self.flush().await;
         }
-        outcome
+
+        match self.output_error {
+            None | Some(io::ErrorKind::BrokenPipe) => outcome,
+            Some(_) => Outcome::Lost,
+        }
     }
 
-    /// Stops the pods because the reader has gone (`| head`). They must not keep running unobserved.
-    fn on_reader_gone(&mut self) {
-        self.reader_gone = true;
-        err("standard output was closed: stopping gracefully");
+    /// Waits for the reader, until a signal arrives. A run that was already stopped also gives up on a stalled reader.
+    async fn flush(&mut self) {
+        let was_stopped = self.timed_out || self.interrupt_count > 0;
+        let progress = self.printer.progress.clone();
+        let stalled = async { while tokio::time::timeout(STALL_TIMEOUT, progress.notified()).await.is_ok() {} };
+
+        let written = tokio::select! {
+            written = self.printer.finish(self.started.elapsed()) => Some(written),
+            _ = self.interrupts.next() => None,
+            () = stalled, if was_stopped => None,
+        };
+        match written {
+            Some(Err(error)) if error.kind() != io::ErrorKind::BrokenPipe => self.on_output_error(&error),
+            Some(_) => {}
+            None => warn_of_unread_output().await,
+        }
+    }
+
+    /// Stops the pods because the reader has gone (`| head`) or the disk is full. They must not keep running unobserved.
+    fn on_output_error(&mut self, error: &io::Error) {
+        self.output_error = Some(error.kind());
         self.delete_all(None);
+
+        match error.kind() {
+            io::ErrorKind::BrokenPipe => err("standard output was closed: stopping gracefully"),
+            _ => err(format_args!("error: cannot write to standard output: {error}; redirect it to another file")),
+        }
     }
 
     fn outcome(&self) -> Outcome {
@@ -322,8 +299,6 @@ impl<'a> Session<'a> {
             | NodeUpdate::Node { .. }
             | NodeUpdate::ShutDown { .. } => return,
         };
-        // Show a container's output before the status change that followed it.
-        self.show_lines(Some(at.since_epoch()));
         let Some(state) = self.pods.get_mut(&pod) else { return };
         self.printer.update(at.since_epoch().saturating_sub(self.offset), &state.pod_ref, update.clone());
         match update {
@@ -342,34 +317,6 @@ impl<'a> Session<'a> {
             }
             Update::Created(_) | Update::Event(_) | Update::Log(..) | Update::Lost(..) => {}
         }
-    }
-
-    /// Displays the available log lines in the order of writing, or only those up to `before`. Returns whether there
-    /// were any. Lines that are not read fast enough stay in their log, which drops the oldest.
-    fn show_lines(&mut self, before: Option<Duration>) -> bool {
-        // Share the capacity equally, so that a noisy container cannot crowd out the others.
-        let share =
-            self.printer.log_capacity().saturating_sub(self.pending_lines.len()).div_ceil(self.logs.len().max(1));
-        for log in &mut self.logs {
-            for _ in 0..share {
-                let Some(line) = log.next() else { break };
-                let missed = log.follower.missed();
-                if missed > log.missed {
-                    let lost = Update::Lost(Arc::clone(&log.container), missed - log.missed);
-                    self.printer.update(self.started.elapsed(), &log.pod_ref, lost);
-                    log.missed = missed;
-                }
-                let at = line.time.duration_since(self.node.epoch()).unwrap_or_default();
-                self.pending_lines.push((at, log.pod_ref.clone(), Arc::clone(&log.container), line));
-            }
-        }
-        self.pending_lines.sort_by_key(|(at, ..)| *at);
-        let count = before
-            .map_or(self.pending_lines.len(), |before| self.pending_lines.partition_point(|(at, ..)| *at <= before));
-        for (at, pod_ref, container, line) in self.pending_lines.drain(..count) {
-            self.printer.update(at.saturating_sub(self.offset), &pod_ref, Update::Log(container, line));
-        }
-        count > 0
     }
 
     fn on_interrupt(&mut self) {
@@ -408,12 +355,14 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Spawns a task that notifies `grown` whenever the log grows.
-fn notify_on_growth(log: &Log, grown: &Arc<Notify>) {
-    let (mut follower, grown) = (log.follow(), Arc::clone(grown));
-    tokio::spawn(async move {
-        while follower.next().await.is_some() {
-            grown.notify_one();
-        }
+/// Reports that the output is incomplete, unless standard error is blocked too.
+async fn warn_of_unread_output() {
+    let (sender, written) = oneshot::channel::<()>();
+
+    // The runtime would wait for one of its own threads at the exit.
+    let _ = std::thread::Builder::new().spawn(move || {
+        err("warning: the output is incomplete, because the run was stopped before standard output had been read");
+        drop(sender);
     });
+    let _ = tokio::time::timeout(WARNING_TIMEOUT, written).await;
 }

@@ -5,6 +5,7 @@ pub(crate) mod log;
 pub(crate) mod output;
 #[cfg(feature = "wasi-p3")]
 pub(crate) mod p3;
+pub(crate) mod pipe;
 pub(crate) mod terminal;
 
 use std::collections::VecDeque;

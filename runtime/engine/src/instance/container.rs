@@ -293,10 +293,15 @@ impl Container {
     /// every guest.
     pub fn signal(&self, name: &str) -> Result<Delivery, UnknownSignal> {
         let number = signal::number(name)?;
-        Ok(match self.outcome() {
+        let delivery = match self.outcome() {
             Some(_) => Delivery::Gone,
             None => self.0.control.deliver(number),
-        })
+        };
+
+        if let (Delivery::Queued, Some(pipe)) = (delivery, self.0.log.pipe()) {
+            pipe.make_room_for_signal();
+        }
+        Ok(delivery)
     }
 
     /// Returns the `StopSignal` of the container's image.

@@ -10,12 +10,13 @@ use crate::error::StartError;
 pub use crate::host::dialer::{Dialer, NetError};
 pub use crate::host::fs::DeferredFile;
 pub use crate::host::mailbox::{Mailbox, Mailboxes};
-use crate::host::net::Attachment;
 pub use crate::host::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
 pub use crate::host::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
+use crate::host::net::{Attachment, Protocol};
 pub use crate::host::peripherals::{Drain, can_driver as can, serial_with_hang_up, with_connection_check};
 use crate::host::stdio::log::{Line, Log};
 pub use crate::host::stdio::log::{RawLine, next_raw_line, raw_lines};
+pub use crate::host::stdio::pipe::PipeReader;
 use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
 use crate::instance::debugging::Debugging;
@@ -82,6 +83,16 @@ pub fn remote_dialer(engine: &Engine, attachment: &Attachment, ip: std::net::Ipv
 /// Subscribes to the warnings of a container. The list only grows.
 pub fn warnings(container: &Container) -> watch::Receiver<Vec<Warning>> {
     container.0.context.warnings.subscribe()
+}
+
+/// Adds a warning to the [`warnings`] of a container, unless it is already there.
+pub fn warn_once(container: &Container, reason: &'static str, message: String) {
+    container.0.context.warnings.add(reason, message);
+}
+
+/// Returns whether a guest listens on this TCP port of a pod, and has bound it to localhost only.
+pub fn is_localhost_only(container: &Container, address: std::net::SocketAddrV4) -> bool {
+    container.0.context.engine.ports().get(Protocol::Tcp, address).is_some_and(|port| port.inbox.is_none())
 }
 
 /// Lets a container use broadcast and multicast.

@@ -7,6 +7,8 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::pipe::Pipe;
+
 /// Burst allowance of the rate limit, as a duration at the configured rate.
 const BURST: Duration = Duration::from_secs(1);
 
@@ -118,6 +120,8 @@ struct Ring {
     /// The unterminated line of each stream.
     pending: [PendingLine; 2],
     closed: bool,
+    /// The destination of a copy of each line.
+    pipe: Option<Arc<Pipe>>,
 }
 
 /// An unterminated line.
@@ -165,6 +169,15 @@ impl Log {
     /// Returns the time until which the rate limit blocks the guest, if it does (RES-06).
     pub(crate) fn pause_until(&self) -> Option<Instant> {
         self.ring().caught_up?.checked_sub(BURST).filter(|until| *until > Instant::now())
+    }
+
+    /// Returns the pipe to the log's lossless reader, if it has one.
+    pub(crate) fn pipe(&self) -> Option<Arc<Pipe>> {
+        self.ring().pipe.clone()
+    }
+
+    pub(super) fn set_pipe(&self, pipe: Arc<Pipe>) {
+        self.ring().pipe = Some(pipe);
     }
 
     /// Returns the number of bytes retained for a stream.
@@ -259,7 +272,12 @@ impl Ring {
         let text: Arc<[u8]> = pending.bytes.into();
         self.bytes[stream as usize] += text.len();
         let time = pending.since.unwrap_or_else(SystemTime::now);
-        self.lines.push_back(RawLine { seq: self.next, stream, time, text, partial });
+        let line = RawLine { seq: self.next, stream, time, text, partial };
+        if let Some(pipe) = &self.pipe {
+            pipe.push(&line);
+        }
+
+        self.lines.push_back(line);
         self.next += 1;
         while self.lines.len() > config.max_lines
             || (self.bytes.iter().sum::<usize>() > config.max_bytes && self.lines.len() > 1)

@@ -53,6 +53,14 @@ impl ContainerOutput {
         }
     }
 
+    /// Removes the reader with this [`Reader::is_stuck`], and returns its channel.
+    pub(crate) fn detach(&self, is_stuck: &watch::Sender<bool>) -> Option<Arc<Channel>> {
+        let mut readers = self.readers();
+        let readers = readers.as_mut()?;
+        let index = readers.iter().position(|reader| reader.is_stuck.same_channel(is_stuck))?;
+        Some(readers.swap_remove(index).channel)
+    }
+
     /// Flushes and closes the readers' channels after the container has exited.
     pub(crate) fn finish(&self, threads: &Handle) {
         for Reader { channel, .. } in self.readers().take().into_iter().flatten() {
@@ -92,7 +100,7 @@ impl Sink for ContainerOutput {
     }
 
     fn state(&self) -> SinkState {
-        if self.log.pause_until().is_some() {
+        if self.log.pause_until().is_some() || self.log.pipe().is_some_and(|pipe| pipe.is_full()) {
             return SinkState::Full;
         }
         let mut readers = self.readers();
@@ -115,6 +123,10 @@ impl Sink for ContainerOutput {
             if tokio::time::timeout(READER_STALL_TIMEOUT, reader.channel.ready()).await.is_err() {
                 self.disconnect(&reader);
             }
+        }
+
+        if let Some(pipe) = self.log.pipe() {
+            pipe.wait_for_room().await;
         }
     }
 }
