@@ -8,6 +8,7 @@ mod http_client;
 mod http_server;
 mod inbound;
 mod lan;
+mod localhost;
 mod long_link;
 mod mqtt;
 mod multicast;

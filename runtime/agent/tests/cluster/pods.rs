@@ -22,6 +22,7 @@ fn cluster_pods_get_the_whole_lifecycle() {
     references_are_those_of_the_cluster(&plane, &device);
     pod_is_changed_only_through_the_cluster(&plane, &device);
     services::local_endpoints_come_first(&plane, &device);
+    services::localhost_server_is_unready_behind_a_service(&plane, &device);
     images::pull_secret_is_used(&plane, &device, &registry);
     images::linux_image_stays_pending(&plane, &device, &registry);
     resources::replaced_claim_is_fetched_again(&plane, &device);

@@ -39,6 +39,21 @@ pub(crate) fn local_endpoints_come_first(plane: &ControlPlane, device: &Device) 
     assert!(slices.contains(REMOTE) && !slices.contains("\"127."), "{slices}");
 }
 
+pub(crate) fn localhost_server_is_unready_behind_a_service(plane: &ControlPlane, device: &Device) {
+    let mut pod = device.pod("private", "nc -lk -s 127.0.0.1 -p 8080");
+    pod["spec"]["containers"][0]["readinessProbe"] =
+        json!({"tcpSocket": {"port": 8080}, "periodSeconds": 1, "timeoutSeconds": 60});
+    plane.create(CLUSTER_PODS, &pod);
+    observe(plane, &pod_path("private"), is_ready);
+
+    let spec = json!({"selector": {"app": "private"}, "ports": [{"port": 8080}]});
+    plane.create(&format!("{DEFAULT}/services"), &json!({"metadata": {"name": "private"}, "spec": spec}));
+    observe(plane, &pod_path("private"), |pod| !is_ready(pod));
+
+    plane.request("DELETE", &format!("{DEFAULT}/services/private"), None);
+    observe(plane, &pod_path("private"), is_ready);
+}
+
 /// The device stores a limited number of Services, but all that are in the namespaces of its pods.
 pub(crate) fn own_namespace_resolves_in_a_large_cluster(plane: &ControlPlane, device: &Device) {
     let service = |name: &str, target: &str| json!({"metadata": {"name": name}, "spec": {"type": "ExternalName", "externalName": target}});

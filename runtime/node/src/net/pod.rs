@@ -78,6 +78,11 @@ impl PodNetwork {
         attachment
     }
 
+    /// Describes a host port or a Service that leads to a TCP port of the pod, if there is one.
+    pub(crate) fn frontend(&self, port: u16) -> Option<String> {
+        self.node.table().frontend(self.ip, port)
+    }
+
     /// Returns the address under which the pod is known: `status.podIP`.
     pub(crate) fn address(&self) -> IpAddr {
         if self.is_host_network { self.node.current_addresses().primary() } else { self.ip.into() }

@@ -162,6 +162,22 @@ impl Table {
         endpoints
     }
 
+    /// Describes a host port or a Service that leads to a TCP port of a pod, or would if the pod were ready.
+    pub(super) fn frontend(&self, ip: Ipv4Addr, port: u16) -> Option<String> {
+        let pod = self.pods.get(&ip)?;
+        let target = Target::Pod(SocketAddrV4::new(ip, port));
+        if let Some(exposure) = pod.exposures().find(|exposure| !exposure.is_udp && exposure.target == target) {
+            return Some(format!("hostPort {}", exposure.port));
+        }
+
+        let leads_to_port =
+            |each: &ServicePort| each.protocol == Protocol::Tcp && pod.port(Protocol::Tcp, &each.target) == Some(port);
+        let service = self.services.values().find(|service| {
+            service.external_name.is_none() && service.members.contains(&ip) && service.ports.iter().any(leads_to_port)
+        })?;
+        Some(format!("Service {}", service.key.1))
+    }
+
     /// Returns the node ports, load balancer ports and external addresses of all Services.
     pub(super) fn service_exposures(&self) -> impl Iterator<Item = (Exposure, &Service, &ServicePort)> {
         self.services.values().flat_map(|service| {

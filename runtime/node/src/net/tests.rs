@@ -326,3 +326,17 @@ fn cluster_service_prefers_endpoints_on_this_node() {
         assert_eq!(connect(&table), Ok(Route::Pod("127.40.0.9:8080".parse().expect("an address"))));
     }
 }
+
+#[test]
+fn frontend_needs_matching_pod_port_and_protocol() {
+    for (spec, expected) in [
+        ("selector: {app: client}, ports: [{port: 8080}]", Some("Service s")),
+        ("selector: {app: client}, ports: [{port: 80, targetPort: http}]", Some("Service s")),
+        ("selector: {app: client}, ports: [{port: 8080, targetPort: 81}]", None),
+        ("selector: {app: client}, ports: [{port: 8080, protocol: UDP}]", None),
+        ("selector: {app: web}, ports: [{port: 8080}]", None),
+    ] {
+        let table = table(NetworkConfig::default(), "", &service(spec));
+        assert_eq!(table.frontend(CLIENT, 8080).as_deref(), expected, "{spec}");
+    }
+}

@@ -5,6 +5,7 @@ mod dial;
 mod grpc;
 pub(crate) mod http;
 mod limiter;
+mod localhost;
 mod preface;
 mod task_scope;
 mod tls;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use husk_core::backoff::GoDuration;
 use husk_core::io::ProbeOutcome;
+use husk_core::spec::ProbeKind;
 use husk_engine::Container as Running;
 use husk_engine::net::Protocol;
 use k8s_openapi::api::core::v1::{Container, GRPCAction, HTTPGetAction, Probe, TCPSocketAction};
@@ -23,6 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use self::http::{Caller, GetError};
 use crate::container::instance::{ExecFailure, exec};
+use crate::net::PodNetwork;
 
 pub(crate) use self::dial::{AddressMap, ConnectionError, Endpoint};
 pub(crate) use self::limiter::ProbeLimiter;
@@ -83,7 +86,24 @@ impl From<GetError> for ProbeFailure {
 }
 
 /// Runs a probe once. It fails if it takes longer than `limit`.
-pub(crate) async fn run(probe: &Probe, target: Target<'_>, limit: Duration) -> Verdict {
+pub(crate) async fn run(
+    probe: &Probe,
+    kind: ProbeKind,
+    target: Target<'_>,
+    network: &PodNetwork,
+    limit: Duration,
+) -> Verdict {
+    // A server may open its socket just before the probe connects, or close it just after.
+    let before = localhost::probed_port(probe, target, network);
+    let verdict = run_handler(probe, target, limit).await;
+
+    match before.or_else(|| localhost::probed_port(probe, target, network)) {
+        Some(port) => localhost::review(verdict, kind, port, target, network),
+        None => verdict,
+    }
+}
+
+async fn run_handler(probe: &Probe, target: Target<'_>, limit: Duration) -> Verdict {
     let result = match (&probe.exec, &probe.http_get, &probe.tcp_socket, &probe.grpc) {
         (Some(action), ..) => by_exec(action.command.as_deref().unwrap_or_default(), target, limit).await,
         (_, Some(action), ..) => by_http(action, target, limit).await,
