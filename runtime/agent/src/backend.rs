@@ -136,12 +136,12 @@ impl Backend for Containers {
         let container = self.running(target)?;
         let Streams { stdin, stdout, stderr, .. } = streams;
         let streams = husk_engine::Streams { stdin, stdout, stderr, tty };
-        let mut attached = container.attach(streams, has_stdin_once(target));
+        let attached = container.attach(streams, has_stdin_once(target));
         let exit = Box::pin(async move {
-            match attached.wait().await {
+            match attached.wait_or_detach().await {
                 // The exit code is reported in the container's status.
-                Detached::Ended => Exit::Code(0),
-                Detached::Stuck => {
+                None | Some(Detached::Ended) => Exit::Code(0),
+                Some(Detached::Stuck) => {
                     Exit::Failed("detached: the container had to wait too long for its output to be read".into())
                 }
             }

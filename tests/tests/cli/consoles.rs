@@ -257,6 +257,24 @@ impl AttachProxy {
 }
 
 #[test]
+fn piped_input_ends_attach_and_debug() {
+    let test_agent = TestAgent::start();
+    test_agent.apply(ECHO_POD);
+    test_agent.wait_until_ready("answers");
+
+    for word in ["first\n", "second\n"] {
+        test_agent.with_input(&["attach", "-i", "answers"], word).ok();
+    }
+    until("both answers", || {
+        (test_agent.husk(&["logs", "answers"]).out == "up\ngot first\ngot second\n").then_some(())
+    });
+
+    let debug = ["debug", "answers", "--image", "busybox", "-c", "piped", "-i", "--", "sh", "-c", "cat; exit 4"];
+    let output = test_agent.with_input(&debug, "a word\n");
+    assert_eq!((output.code, output.out.as_str()), (4, "a word\n"));
+}
+
+#[test]
 fn stdin_once_closes_after_first_client() {
     let test_agent = TestAgent::start();
     test_agent.apply(&ECHO_POD.replace("stdin: true", "stdin: true\n    stdinOnce: true"));

@@ -71,3 +71,21 @@ async fn attach_without_stdin_streams_output() {
     assert!(deleted.0 < 300, "{deleted:?}");
     assert_eq!(CommandOutput::from(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn end_of_input_detaches() {
+    let fixture = Fixture::start().await;
+
+    // Continuous output must not keep the client attached.
+    let mut pod = echo_pod("web", false);
+    pod["spec"]["containers"][0]["command"] =
+        json!(["sh", "-c", "while :; do echo tick; echo tock >&2; sleep 0.2; done"]);
+    fixture.create(&pod).await;
+    fixture.wait_until_running("web").await;
+
+    for program in kubectl::oldest_and_newest() {
+        let attached = Kubectl::new(&program, fixture.address).with_input(&["attach", "-i", "web"], "a word\n").await;
+        assert_eq!(attached.code, 0, "{program:?}: {attached:?}");
+    }
+    assert_eq!(fixture.status("web").await["phase"], "Running");
+}
