@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use husk_test_support::world::{World, shell};
+use husk_test_support::world::{World, is_ready, restarts, shell};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -86,6 +86,7 @@ fn memory_volume_is_off_disk_and_survives_restart() {
     let Some(run) = RunDir::new() else { return };
     let mut world = run.world();
     world.start();
+    world.seed_code_cache();
     let spec = with_memory("echo line >> /mem/lines; sleep 1000", "1Mi");
     world.create("web", &spec);
     let pod = world.wait_until_running("web");
@@ -159,7 +160,14 @@ fn memory_volumes_over_limit_evict_their_pod() {
     let run = RunDir::new();
     let mut world = run.as_ref().map_or_else(|| World::without_agent(&[]), RunDir::world);
     world.start();
-    world.create("one", &with_memory(&fill("echo $x > /mem/$n"), "1Mi"));
+    world.seed_code_cache();
+
+    // A guest's own writes cannot exceed `sizeLimit`.
+    world.create("one", &with_memory("sleep 1000", "1Mi"));
+    let pod = world.wait_until_running("one");
+    let volume = run.as_ref().map_or_else(|| disk_volume_path(&world, &pod), |run| run.volumes(&pod).join("mem"));
+    fs::write(volume.join("large"), vec![7; 2 << 20]).expect("written");
+
     let mut spec = with_memory(&fill("echo $x > /mem/$n; echo $x > /more/$n"), "100Mi");
     let mount = &spec["containers"][0]["volumeMounts"][0];
     spec["containers"][0]["volumeMounts"] = json!([mount, {"name": "more", "mountPath": "/more"}]);
@@ -174,4 +182,38 @@ fn memory_volumes_over_limit_evict_their_pod() {
         assert_eq!(pod["status"]["reason"], "Evicted", "{pod}");
         assert_eq!(pod["status"]["message"], message);
     }
+}
+
+#[test]
+fn memory_volume_has_the_size_of_its_limit() {
+    let run = RunDir::new();
+    let mut world = run.as_ref().map_or_else(|| World::without_agent(&[]), RunDir::world);
+    world.start();
+    world.seed_code_cache();
+
+    let mut spec = with_memory("sleep 1000", "1Mi");
+    let mount = &spec["containers"][0]["volumeMounts"][0];
+    spec["containers"][0]["volumeMounts"] = json!([mount, {"name": "more", "mountPath": "/more"}]);
+    spec["volumes"] = json!([spec["volumes"][0], {"name": "more", "emptyDir": {"medium": "Memory"}}]);
+    world.create("web", &spec);
+    world.wait_until_running("web");
+
+    let sh = |world: &World, script: &str| world.husk_stdout(&["exec", "web", "--", "sh", "-c", script]);
+    let is_full = |world: &World| {
+        sh(world, "dd if=/dev/zero of=/mem/next bs=1 count=1 2>&1; rm -f /mem/next").contains("No space left")
+    };
+    assert_eq!(sh(&world, "df -k /mem | tail -1").split_whitespace().nth(1), Some("1024"));
+    sh(&world, "dd if=/dev/zero of=/mem/all bs=64k count=16");
+    assert!(is_full(&world));
+
+    // Links between volumes keep working, and their files count.
+    sh(&world, "ln /mem/all /more/all && rm /mem/all");
+    assert!(!is_full(&world));
+    sh(&world, "ln /more/all /mem/all");
+    assert!(is_full(&world));
+
+    world.kill();
+    world.start();
+    world.pod_until("web", |pod| restarts(pod) == 1 && is_ready(pod));
+    assert!(is_full(&world));
 }

@@ -26,12 +26,20 @@ pub struct Quota {
     root: PathBuf,
     limit: AtomicU64,
     measure: fn(&Path) -> io::Result<u64>,
+    boundary: Boundary,
     state: Mutex<State>,
     /// Earliest time of the next measurement for a guest. The lock serializes these measurements.
     next_measurement: tokio::sync::Mutex<Instant>,
     /// Held shared while an entry is renamed or linked, and exclusively during a measurement, which could otherwise
     /// miss the entry.
     layout: Arc<RwLock<()>>,
+}
+
+/// Whether entries can be renamed and linked into and out of a directory with a quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Boundary {
+    Closed,
+    Open,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +62,22 @@ impl Quota {
     /// [`cost`](Self::cost) over the entries below a directory. It is first called when a guest adds data.
     pub fn new(root: PathBuf, limit: u64, measure: fn(&Path) -> io::Result<u64>) -> Self {
         let next_measurement = tokio::sync::Mutex::new(Instant::now());
-        Self { root, limit: limit.into(), measure, state: Mutex::default(), next_measurement, layout: Arc::default() }
+        Self {
+            root,
+            limit: limit.into(),
+            measure,
+            boundary: Boundary::Closed,
+            state: Mutex::default(),
+            next_measurement,
+            layout: Arc::default(),
+        }
+    }
+
+    /// Lets guests rename and link entries into and out of the directory. They can exceed the limit in that way.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn allowing_moves(self) -> Self {
+        Self { boundary: Boundary::Open, ..self }
     }
 
     /// Returns the bytes that count for a file of the given length: whole blocks, and at least one. Holes count too.
@@ -169,12 +192,23 @@ pub(crate) fn growth(file: &File, offset: Option<u64>, length: u64) -> u64 {
 /// Returns whether two directories are on different sides of a quota. Files cannot be renamed or linked between such
 /// directories, as between file systems.
 pub(crate) fn crosses(from: Option<&Arc<Quota>>, to: Option<&Arc<Quota>>) -> bool {
-    from.map(Arc::as_ptr) != to.map(Arc::as_ptr)
+    let closed = |quota: Option<&Arc<Quota>>| quota.filter(|quota| quota.boundary == Boundary::Closed).map(Arc::as_ptr);
+    closed(from) != closed(to)
 }
 
-/// Waits until a directory is not being measured, and prevents measurements until the guard is dropped.
-pub(crate) async fn lock_for_move(quota: Option<Arc<Quota>>) -> Option<OwnedRwLockReadGuard<()>> {
-    Some(quota?.layout.clone().read_owned().await)
+/// Waits until the destination of a move is not being measured, and prevents measurements until the guard is dropped.
+pub(crate) async fn lock_for_move(
+    from: Option<Arc<Quota>>,
+    to: Option<Arc<Quota>>,
+) -> Option<OwnedRwLockReadGuard<()>> {
+    let to = to?;
+    let guard = to.layout.clone().read_owned().await;
+
+    // An entry from outside has not been charged, so the next write must measure.
+    if from.is_none_or(|from| !Arc::ptr_eq(&from, &to)) {
+        to.state().used = None;
+    }
+    Some(guard)
 }
 
 /// The quotas that apply to one instance.

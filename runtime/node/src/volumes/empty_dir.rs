@@ -3,12 +3,14 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use husk_core::quantity::Quantity;
+use husk_engine::Quota;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, PodSpec};
 
-use super::usage::usage;
+use super::usage::{quota_usage, usage};
 use super::{VolumeContext, Volumes, volumes};
 use crate::security::users::VolumeOwner;
 
@@ -44,6 +46,22 @@ pub(super) fn create(dir: &Path, source: &EmptyDirVolumeSource, owner: VolumeOwn
     // Set the setgid bit so that new files belong to the group too.
     let mode = if owner.has_group() { mode | 0o2070 } else { mode };
     super::set_mode(dir, mode)
+}
+
+/// Returns the quota that gives a memory-backed volume the size of its `sizeLimit`, like the kubelet's tmpfs.
+pub(super) fn quota(dir: &Path, source: &EmptyDirVolumeSource) -> io::Result<Option<Arc<Quota>>> {
+    let Some(limit) = size_limit(source).filter(|_| is_memory_backed(source)) else { return Ok(None) };
+
+    // Guests of earlier releases rename files between volumes. `Limits` evicts a pod that exceeds the size in that way.
+    Ok(Some(Arc::new(Quota::new(fs::canonicalize(dir)?, limit.bytes, quota_usage).allowing_moves())))
+}
+
+fn size_limit(source: &EmptyDirVolumeSource) -> Option<Limit> {
+    Limit::from_quantity(&Quantity::parse(&source.size_limit.as_ref()?.0).ok()?)
+}
+
+fn is_memory_backed(source: &EmptyDirVolumeSource) -> bool {
+    source.medium.as_deref() == Some("Memory")
 }
 
 /// The size limits of a pod's volumes (RES-06).
@@ -95,7 +113,11 @@ impl Limits {
             let left = self.combined.iter().map(|limit| limit.bytes.saturating_sub(total));
             let max_bytes = size_limit.iter().map(|limit| limit.bytes).chain(left).min().unwrap_or(u64::MAX);
             let Ok(bytes) = usage(&made.path, max_bytes) else { continue };
-            if let Some(limit) = size_limit.as_ref().filter(|limit| bytes > limit.bytes) {
+
+            // A volume that is merely full may occupy more blocks of a disk than its quota counts.
+            let fits_quota =
+                |limit: &Limit| self.memory_backed && quota_usage(&made.path).is_ok_and(|used| used <= limit.bytes);
+            if let Some(limit) = size_limit.as_ref().filter(|limit| bytes > limit.bytes && !fits_quota(limit)) {
                 return Some(format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", limit.text));
             }
             total = total.saturating_add(bytes);
@@ -123,9 +145,7 @@ impl Limit {
 fn own_limits(spec: Option<&PodSpec>, in_memory: bool) -> impl Iterator<Item = (String, Option<Limit>)> {
     volumes(spec).filter_map(move |volume| {
         let source = volume.empty_dir.as_ref()?;
-        let size_limit =
-            source.size_limit.as_ref().and_then(|limit| Limit::from_quantity(&Quantity::parse(&limit.0).ok()?));
-        ((source.medium.as_deref() == Some("Memory")) == in_memory).then(|| (volume.name.clone(), size_limit))
+        (is_memory_backed(source) == in_memory).then(|| (volume.name.clone(), size_limit(source)))
     })
 }
 

@@ -66,7 +66,7 @@ pub(crate) struct Volumes {
     /// Size of the memory-backed volumes at the last measurement, in bytes.
     memory: AtomicU64,
     owner: VolumeOwner,
-    /// The size limits of the claims, by volume name.
+    /// The size limits of the claims and the memory-backed volumes, by volume name.
     quotas: BTreeMap<String, Arc<Quota>>,
 }
 
@@ -150,7 +150,7 @@ impl Volumes {
             return;
         }
         for volume in volumes(context.pod.spec.as_ref()) {
-            if let Some(quota) = self.quotas.get(&volume.name) {
+            if let Some(quota) = self.quotas.get(&volume.name).filter(|_| claims::is_claim(volume)) {
                 claims::update(volume, context, quota);
             }
             let (Some(made), Ok(Kind::Files(files))) = (self.created.get(&volume.name), kind(volume)) else { continue };
@@ -167,7 +167,7 @@ impl Volumes {
         !self.quotas.is_empty() || self.created.values().any(|made| made.tracks_objects)
     }
 
-    /// Returns the size limits of the claims.
+    /// Returns the size limits of the claims and the memory-backed volumes.
     pub(crate) fn quotas(&self) -> Vec<Arc<Quota>> {
         self.quotas.values().cloned().collect()
     }
@@ -304,8 +304,10 @@ fn make(
             let in_memory = empty_dir::in_memory(&own_dir, source, context);
             let path = in_memory.clone().unwrap_or(own_dir);
             create_parent(&path)?;
-            empty_dir::create(&path, source, owner)
+            let quota = empty_dir::create(&path, source, owner)
+                .and_then(|()| empty_dir::quota(&path, source))
                 .map_err(|error| ("", format!("can't make {}: {error}", path.display())))?;
+            quotas.extend(quota.map(|quota| (volume.name.clone(), quota)));
             let disk =
                 if in_memory.is_some() { None } else { Some(disk_of(&path).map_err(|field_error| ("", field_error))?) };
             Ok(CreatedVolume { path, held: None, disk, read_only: false, tracks_objects: false })

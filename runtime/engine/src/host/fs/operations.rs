@@ -200,7 +200,7 @@ async fn begin_move(
     if quota::crosses(from.as_ref(), to.as_ref()) {
         return Err(ErrorCode::CrossDevice.into());
     }
-    Ok(quota::lock_for_move(to).await)
+    Ok(quota::lock_for_move(from, to).await)
 }
 
 /// Charges a new entry of a directory, unless it exists.
