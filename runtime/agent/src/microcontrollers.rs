@@ -45,6 +45,8 @@ pub(crate) struct Gateway {
     pub(crate) node: Arc<LocalNode>,
     pub(crate) data_dir: PathBuf,
     pub(crate) gates: Gates,
+    /// `husk.network.caFiles`, for downloads of firmware.
+    pub(crate) ca_files: Vec<PathBuf>,
     pub(crate) cluster: Option<(ClusterConfig, watch::Receiver<Membership>)>,
 }
 
@@ -108,7 +110,8 @@ impl Gateway {
         tasks.spawn(named("the pods", BoardNode::run(settings, handle.clone(), objects.clone(), remote)));
         tasks.spawn(named("the references", references.follow(objects.clone())));
         tasks.spawn(named("the controllers", husk_apiserver::controllers::run(registry.clone())));
-        tasks.spawn(named("the firmware", firmware::run(handle.clone(), objects, entry.name.clone(), dir.clone())));
+        let updates = firmware::run(handle.clone(), objects, entry.name.clone(), dir.clone(), self.ca_files.clone());
+        tasks.spawn(named("the firmware", updates));
         if let Some(gateway) = &self.cluster {
             let member = cluster::Member { entry: &entry, position, dir: &dir, api: &api, handle: &handle };
             member.start(&self, gateway, &mut tasks);

@@ -32,6 +32,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Publishes the update status, and starts the trial if this boot is one. It must be called before the agent starts,
 /// because the agent migrates stored data unless the boot is marked as a trial. An unreadable boot state also counts as one.
 pub(crate) fn start(settings: Update, data: Mounted) {
+    // A board without slots also downloads updates, for its microcontrollers.
+    if settings.download_when_metered {
+        let _ = std::fs::create_dir_all(RunDir::default().path());
+        let _ = std::fs::write(husk_images::internal::METERED_DOWNLOADS, "");
+    }
+
     let slots = match slots::open() {
         Ok(slots) => slots,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
@@ -41,9 +47,6 @@ pub(crate) fn start(settings: Update, data: Mounted) {
         }
     };
     listener::start();
-    if settings.download_when_metered {
-        let _ = std::fs::write(host::METERED_DOWNLOADS, "");
-    }
 
     let committed = slots.committed().ok();
     let is_on_trial = committed == Some(slots.running().other());

@@ -2,7 +2,10 @@
 
 use std::fs;
 
+use husk_images::internal::open_update;
 use husk_test_support::namespace::is_isolated;
+use husk_test_support::peers::Certificates;
+use husk_test_support::ports;
 use husk_test_support::world::World;
 
 /// Runs a client command that must exit with 1, and returns its standard error.
@@ -59,4 +62,22 @@ fn client_connects_with_kubeconfig() {
     assert!(nodes.contains("Ready"), "{nodes}");
     let error = failure(&world, &["get", "nodes", "--kubeconfig", &other]);
     assert!(error.contains("cannot connect to the agent at https://127.0.0.1:6443"), "{error}");
+}
+
+#[test]
+fn download_trusts_ca_files() {
+    if !is_isolated() {
+        return;
+    }
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let address = format!("127.0.0.1:{}", ports::reserve());
+    let certificates = Certificates::new("127.0.0.1");
+    certificates.write(directory.path());
+    certificates.serve(&address);
+
+    let url = format!("https://{address}/update.husk");
+    let error = open_update(&url, 0, &[]).expect_err("an unknown CA");
+    assert!(error.to_string().contains("caFiles"), "{error}");
+    open_update(&url, 0, &["missing.pem", "ca.pem"].map(|name| directory.path().join(name))).expect("trusted");
 }

@@ -4,7 +4,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_api::system_update::{BOARD_LABEL, VERSION_LABEL};
+use husk_api::system_update::{BOARD_LABEL, URL, VERSION_LABEL};
 use husk_apiserver::{NODES, Objects, StorageError};
 use husk_engine::task::spawn_blocking;
 use husk_mcu_node::{Firmware, Handle};
@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::node_events;
-use crate::system_update::node::{event, request, set_status};
+use crate::node_events::{self, NodeEvent};
+use crate::system_update::node::{Request, event, request, set_status};
 
 const RECORD: &str = "update.json";
 /// Time for which a new firmware must answer without a restart before it is committed.
@@ -50,17 +50,18 @@ struct Updater {
     objects: Objects,
     name: String,
     path: PathBuf,
+    ca_files: Vec<PathBuf>,
     record: Record,
+    /// The reported reason why the current request is invalid.
+    invalid: Option<String>,
     /// The request whose last attempt has failed, the cause, and the time of the next attempt.
     failing: Option<(String, String, Instant)>,
     backoff: Duration,
 }
 
 /// Keeps the Node's labels and status up to date, and follows its request. Never returns.
-pub(super) async fn run(handle: Handle, objects: Objects, name: String, dir: PathBuf) {
-    let path = dir.join(RECORD);
-    let record = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-    let mut updater = Updater { handle, objects, name, path, record, failing: None, backoff: RETRY_DELAY };
+pub(super) async fn run(handle: Handle, objects: Objects, name: String, dir: PathBuf, ca_files: Vec<PathBuf>) {
+    let mut updater = Updater::new(handle, objects, name, &dir, ca_files);
 
     loop {
         if let Err(error) = updater.follow().await {
@@ -71,6 +72,13 @@ pub(super) async fn run(handle: Handle, objects: Objects, name: String, dir: Pat
 }
 
 impl Updater {
+    fn new(handle: Handle, objects: Objects, name: String, dir: &Path, ca_files: Vec<PathBuf>) -> Self {
+        let path = dir.join(RECORD);
+        let record =
+            std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        Self { handle, objects, name, path, ca_files, record, invalid: None, failing: None, backoff: RETRY_DELAY }
+    }
+
     async fn follow(&mut self) -> Result<(), StorageError> {
         let mut states = self.handle.firmware();
         let mut changes = self.objects.watch_from_now(NODES.scope(None))?;
@@ -96,6 +104,14 @@ impl Updater {
     async fn step(&mut self, firmware: &Firmware) -> Result<(), StorageError> {
         let key = NODES.key("", &self.name);
         let version = firmware.version.parse::<Version>().ok().filter(|_| firmware.is_on_trial.is_some());
+        let request = match request(&self.objects.get(&key).await?.unwrap_or_default()) {
+            Ok(Some(_)) if version.is_none() => Err(format!(
+                "this firmware cannot be updated through its gateway; remove the annotation {URL}, and flash the board"
+            )),
+            request => request,
+        };
+        self.report_if_invalid(&request).await;
+
         let Some(version) = version else {
             let label = |node: &mut Value| {
                 let before = node["metadata"]["labels"].clone();
@@ -106,7 +122,10 @@ impl Updater {
             return self.objects.update(&key, label).await.map(drop);
         };
 
-        let wanted = request(&self.objects.get(&key).await?.unwrap_or_default()).ok().flatten();
+        // An invalid request does not withdraw the previous one, so its correction does not repeat a failed update.
+        let idle = Status::new(firmware.board.name, version, Slot::A);
+        let Ok(wanted) = request else { return self.publish(&self.status(firmware, idle)).await };
+
         let id = wanted.as_ref().map(identify);
         self.failing.take_if(|(failed, ..)| Some(&*failed) != id.as_ref());
         if id.is_none() {
@@ -114,7 +133,6 @@ impl Updater {
             self.record.refusal = None;
         }
 
-        let idle = Status::new(firmware.board.name, version, Slot::A);
         let is_due =
             firmware.is_on_trial == Some(false) && self.failing.as_ref().is_none_or(|it| it.2 <= Instant::now());
         if let Some((install, id)) = wanted.zip(id).filter(|(_, id)| is_due && *id != self.record.request) {
@@ -133,6 +151,18 @@ impl Updater {
             }
         }
         self.publish(&self.status(firmware, idle)).await
+    }
+
+    /// Records an event when the request becomes invalid, or invalid for another reason.
+    async fn report_if_invalid(&mut self, request: &Request) {
+        let problem = request.as_ref().err();
+        if problem == self.invalid.as_ref() {
+            return;
+        }
+
+        self.invalid = problem.cloned();
+        let event = problem.map(|problem| NodeEvent::warning("UpdateRequestInvalid", problem.clone()));
+        node_events::record(&self.objects, &self.name, Vec::from_iter(event)).await;
     }
 
     fn status(&self, firmware: &Firmware, mut status: Status) -> Status {
@@ -166,7 +196,8 @@ impl Updater {
 
         let url = install.url.clone().unwrap_or_default();
         let limit = FirmwareAreas::of(firmware.board).map_or(0, |areas| areas.active.len());
-        let file = spawn_blocking(move || download(&url, limit)).await.map_err(|error| transient(&error))?;
+        let ca_files = self.ca_files.clone();
+        let file = spawn_blocking(move || download(&url, limit, &ca_files)).await.map_err(|error| transient(&error))?;
         let file = file.map_err(|error| Failure::Transient(format!("cannot download the update: {error}")))?;
 
         let target = version_of(&file, firmware, limit).map_err(Failure::Refused)?;
@@ -226,9 +257,9 @@ fn identify(install: &Install) -> String {
 }
 
 /// Returns the file, of which one byte beyond `limit` is read.
-fn download(url: &str, limit: usize) -> io::Result<Vec<u8>> {
+fn download(url: &str, limit: usize, ca_files: &[PathBuf]) -> io::Result<Vec<u8>> {
     let mut file = Vec::new();
-    husk_images::HttpFile::open(url, 0, None)?.take(limit as u64 + 1).read_to_end(&mut file)?;
+    husk_images::internal::open_update(url, 0, ca_files)?.take(limit as u64 + 1).read_to_end(&mut file)?;
     Ok(file)
 }
 
@@ -245,7 +276,42 @@ fn version_of(file: &[u8], firmware: &Firmware, limit: usize) -> Result<Version,
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use husk_api::system_update::ALLOW_DOWNGRADE;
+    use husk_apiserver::{Memory, NodeReport, Scope};
+    use husk_mcu_wire::MPS2_AN505;
+    use serde_json::json;
+
     use super::*;
+
+    #[tokio::test]
+    async fn invalid_request_is_reported_once() {
+        for (is_on_trial, flag, cause) in [(Some(false), "yes", "not a boolean"), (None, "true", "cannot be updated")] {
+            let objects = Objects::new(Arc::new(Memory::default()));
+            objects.report_node(&NodeReport { name: "n".into(), ..NodeReport::default() }).await.expect("a Node");
+            let annotate = |node: &mut Value| {
+                node["metadata"]["annotations"] = json!({URL: "unused", ALLOW_DOWNGRADE: flag});
+                true
+            };
+            objects.update(&NODES.key("", "n"), annotate).await.expect("annotated");
+
+            let dir = tempfile::tempdir().expect("a directory");
+            let mut updater = Updater::new(Handle::default(), objects.clone(), "n".into(), dir.path(), Vec::new());
+            updater.record.request = "rolled back".into();
+            let firmware = Firmware { board: &MPS2_AN505, version: "1.0.0".into(), boot: 1, is_on_trial };
+            for _ in 0..2 {
+                updater.step(&firmware).await.expect("a store");
+            }
+
+            let scope = Scope { resource: "events".into(), ..NODES.scope(None) };
+            let events = objects.list(&scope).await.expect("a store").items;
+            let [event] = &events[..] else { panic!("{events:?}") };
+            assert!(event["reason"] == "UpdateRequestInvalid" && event["count"] == 1, "{event}");
+            assert!(event["message"].to_string().contains(cause), "{event}");
+            assert_eq!(updater.record.request, "rolled back");
+        }
+    }
 
     #[test]
     fn record_of_format_1_opens() {

@@ -37,6 +37,8 @@ mod session;
 mod tls;
 #[cfg(feature = "pull")]
 mod transport;
+#[cfg(feature = "pull")]
+pub(crate) mod update;
 
 pub use config::{CAN_PULL, Registries, RegistryConfig};
 pub(crate) use failure::{Failure, Retry};

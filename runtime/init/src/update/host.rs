@@ -18,9 +18,6 @@ use crate::paths::DATA;
 pub(super) use crate::paths::agent_data_dir;
 use crate::settings;
 
-/// The file through which process 1 tells the workers that `update.downloadWhenMetered` is set.
-pub(super) const METERED_DOWNLOADS: &str = "/run/husk-update/download-when-metered";
-
 /// The parts of an [`Updater`] for this board.
 pub(super) struct System {
     pub(super) release: Release,
@@ -131,17 +128,9 @@ impl Host for BoardHost {
 
 #[cfg(feature = "pull")]
 fn open_url(url: &str, offset: u64) -> io::Result<Source> {
-    if husk_util::internal::is_metered() && !Path::new(METERED_DOWNLOADS).exists() {
-        let message = "the uplink is metered; wait for another one, or set update.downloadWhenMetered in board.yaml";
-        return Err(io::Error::other(message));
-    }
-
     let configuration = configuration();
     configuration.install_routes(husk_images::internal::Helpers::Ignored);
-    let ca_files = configuration.husk.network.ca_files;
-    let ca: String =
-        ca_files.iter().flat_map(std::fs::read).map(|file| husk_util::internal::pem::normalize(&file)).collect();
-    let file = husk_images::HttpFile::open(url, offset, Some(&ca))?;
+    let file = husk_images::internal::open_update(url, offset, &configuration.husk.network.ca_files)?;
     Ok(Source { size: file.size(), reader: Box::new(file) })
 }
 
