@@ -18,6 +18,9 @@ pub(super) const ALIASES: &[(&str, &str)] =
 /// Built-in images whose names are also common for users' own images.
 const GENERIC_NAMES: &[&str] = &["modbus", "mqtt-bridge"];
 
+/// The end of each message about an image that is, or may be, one for Linux.
+pub(crate) const NO_LINUX_IMAGES: &str = "Husk cannot run Linux images, only programs that are built for WebAssembly";
+
 /// Environment variable that lists directories of guests.
 const IMAGES_VARIABLE: &str = "HUSK_IMAGES";
 
@@ -62,7 +65,7 @@ pub struct ImageTable {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
     /// No mapping, built-in image or file has this name.
-    #[error("no image `{name}`: map it to a file with --image {}=PATH", short_name(.0), name = .0)]
+    #[error("no image `{name}`: map it to a file with --image {}=PATH; {}", short_name(.0), NO_LINUX_IMAGES, name = .0)]
     NotFound(String),
     /// The name stands for a path that does not exist. Holds a message that names the path.
     #[error("{0}")]
@@ -186,7 +189,7 @@ impl ImageTable {
         }
         format!(
             "no image `{image}`: not in the store, not a file beside the manifest and not a known name ({known}); \
-             map it to a file with --image {}=PATH, or import it with `husk image import`",
+             map it to a file with --image {}=PATH, or import it with `husk image import`; {NO_LINUX_IMAGES}",
             short_name(image)
         )
     }

@@ -13,6 +13,7 @@ use crate::digest::Digest;
 use crate::error::StoreError;
 use crate::layer::LayerKind;
 use crate::message::{json_error, one_line};
+use crate::names::NO_LINUX_IMAGES;
 
 pub(crate) const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -207,7 +208,8 @@ impl Index {
             (None, several) => {
                 let platforms = several.iter().filter_map(|manifest| manifest.platform.as_ref());
                 let platforms: Vec<_> = platforms.map(|known| format!("{}/{}", known.os, known.architecture)).collect();
-                Err(format!("the image is built for {}, none of which is wasm", one_line(&platforms.join(", "))))
+                let platforms = one_line(&platforms.join(", "));
+                Err(format!("the image is built for {platforms}, none of which is wasm; {NO_LINUX_IMAGES}"))
             }
         }
     }

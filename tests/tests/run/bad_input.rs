@@ -30,6 +30,15 @@ fn with_image(image: &str) -> String {
 }
 
 #[test]
+fn linux_images_are_explained() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for image in ["redis", "docker.io/library/ubuntu:24.04"] {
+        let message = run_rejected(directory.path(), &with_image(image));
+        assert!(message.contains("cannot run Linux images"), "{message}");
+    }
+}
+
+#[test]
 fn invalid_manifests_are_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let app = "  containers:\n  - {name: app, image: busybox";

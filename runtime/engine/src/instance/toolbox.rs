@@ -13,6 +13,7 @@ pub(crate) use self::shadowing::Searches;
 use crate::code::image::Image;
 use crate::code::working_dir::Support;
 use crate::error::StartError;
+use crate::host::stdio::Sink;
 use crate::instance::context::ExecContext;
 use crate::instance::program::Program;
 use crate::spec::conventions::OWN_COMMANDS;
@@ -34,11 +35,12 @@ pub(crate) enum Purpose {
 }
 
 impl ExecContext {
-    /// Returns the program and the `argv` for an exec of a command that is not empty.
+    /// Returns the program and the `argv` for an exec of a command that is not empty. Notes go to `stderr`.
     pub(crate) async fn exec_program(
         &self,
         command: &[String],
         purpose: Purpose,
+        stderr: &dyn Sink,
     ) -> Result<(Arc<Program>, Vec<String>), StartError> {
         if self.conventions.is_own_command(&command[0]) == Some(true) {
             return self.image_program(command).await;
@@ -90,7 +92,20 @@ impl ExecContext {
             let message = format!("exec: {}: the image has no interpreter `{name}`; use a shell script", command[0]);
             return Err(StartError { reason: "ExecError", message });
         }
-        self.image_program(command).await
+
+        let (program, argv) = self.image_program(command).await?;
+
+        // Only a kubelet's containers have a toolbox source, and a pod to annotate. Other callers get the streams unchanged.
+        let is_pod_session = purpose == Purpose::Session && self.toolbox.get().is_some();
+        if is_pod_session && program.is_command() && self.is_unknown_command(command).await {
+            let note = format!(
+                "husk: the image has no program `{}`, so this starts a second copy of the application, which shares its \
+                 files and peripherals; if that is intended, list the command in the pod annotation {OWN_COMMANDS}\n",
+                command[0]
+            );
+            stderr.write(note.into());
+        }
+        Ok((program, argv))
     }
 
     /// Returns the module of the image that a command names, or else the entry module.

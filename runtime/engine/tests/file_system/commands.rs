@@ -74,6 +74,24 @@ async fn shell_as_container_command_warns() {
 }
 
 #[tokio::test]
+async fn second_copy_of_the_application_is_announced() {
+    let container = start_with_toolbox(config("pause")).await;
+
+    for (name, is_announced) in [("lss", true), ("vim", true), ("pause", false), ("true", false)] {
+        let (stderr, mut chunks) = tokio::sync::mpsc::channel(1);
+        let streams = husk_engine::Streams { stderr: Some(stderr), ..Default::default() };
+        let _session = container.spawn(&[name.to_owned()], streams).await.expect("spawned");
+
+        let note = chunks.try_recv().unwrap_or_default();
+        assert_eq!(String::from_utf8_lossy(&note).contains("second copy"), is_announced, "{name}");
+    }
+
+    let mut probe = container.exec(&["lss".to_owned()]).await.expect("started");
+    probe.kill();
+    assert!(!String::from_utf8_lossy(&probe.wait().await.output).contains("second copy"));
+}
+
+#[tokio::test]
 async fn node_without_a_toolbox_does_not_start_the_app_again() {
     let container = start(config("pause")).await;
     container.set_toolbox(Arc::new(Toolbox(None)));

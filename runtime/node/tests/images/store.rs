@@ -177,7 +177,7 @@ fn invalid_image_is_rejected_with_path_and_reason() {
         &layer("garbage", &[Layer::Raw("application/vnd.oci.image.layer.v1.tar+gzip", b"no gzip")]),
         &["layer sha256:"],
     );
-    refused(&layer("linux", &[Layer::Tar(&[("bin/sh", b"\x7fELF")])]), &["no Wasm module"]);
+    refused(&layer("linux", &[Layer::Tar(&[("bin/sh", b"\x7fELF")])]), &["no Wasm module", "cannot run Linux images"]);
     refused(&layer("void", &[Layer::Raw("application/wasm", b"")]), &["it is empty"]);
 
     let gone = Layout::new(&fixture.path("gone"));

@@ -80,6 +80,21 @@ impl ExecContext {
         evidence >= required
     }
 
+    /// Returns whether the entry module, which gets a command that names no program, shows no sign of implementing it.
+    pub(super) async fn is_unknown_command(&self, command: &[String]) -> bool {
+        // A toolbox reports an unknown command itself.
+        if self.config.image.is_named_toolbox() || self.config.image.declared_program("sh").is_some() {
+            return false;
+        }
+
+        let Ok((module, _)) = self.module(command, &[]) else { return false };
+        let mut search = self.search_module(module, &command[0]);
+
+        // Unlike the well-known commands, the names that users type are unlimited.
+        self.searches.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&command[0]);
+        signal::wait_for_value(&mut search).await != Some(Evidence::Named)
+    }
+
     /// Starts the search of the entry module for a command, unless that has been done.
     fn search_module(&self, module: &ModuleFile, name: &str) -> watch::Receiver<Option<Evidence>> {
         let start = || {
