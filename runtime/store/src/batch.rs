@@ -17,7 +17,7 @@ pub enum Expect {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Write {
-    Put { key: ObjectKey, uid: String, body: Vec<u8>, expect: Expect },
+    Put { key: ObjectKey, uid: String, body: Vec<u8>, status: Option<Vec<u8>>, expect: Expect },
     Status { key: ObjectKey, status: Vec<u8>, expect: Expect },
     Delete { key: ObjectKey, expect: Expect },
     Record { uid: String, bytes: Vec<u8> },
@@ -41,7 +41,13 @@ impl Batch {
 
     /// Creates or replaces an object's body. Its status is kept unless the UID differs.
     pub fn put(self, key: ObjectKey, uid: &str, body: Vec<u8>, expect: Expect) -> Self {
-        self.with(Write::Put { key, uid: uid.to_owned(), body, expect })
+        self.with(Write::Put { key, uid: uid.to_owned(), body, status: None, expect })
+    }
+
+    /// Creates or replaces an object's body and its status, as one change with one version.
+    #[doc(hidden)]
+    pub fn put_with_status(self, key: ObjectKey, uid: &str, body: Vec<u8>, status: Vec<u8>, expect: Expect) -> Self {
+        self.with(Write::Put { key, uid: uid.to_owned(), body, status: Some(status), expect })
     }
 
     /// Replaces an object's status, in memory. The object must exist, regardless of `expect`.

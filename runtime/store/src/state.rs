@@ -149,7 +149,7 @@ struct Draft<'a> {
 impl Draft<'_> {
     fn write(&mut self, write: Write) -> Result<(), Conflict> {
         match write {
-            Write::Put { key, uid, body, expect } => self.put(key, &uid, body, expect)?,
+            Write::Put { key, uid, body, status, expect } => self.put(key, &uid, body, status, expect)?,
             Write::Status { key, status, expect } => self.status(key, status, expect)?,
             Write::Delete { key, expect } => self.delete(key, expect)?,
             Write::Record { uid, bytes } => self.plan.rows.push(Row::Record(uid.into(), Some(bytes.into()))),
@@ -159,15 +159,25 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn put(&mut self, key: ObjectKey, uid: &str, body: Vec<u8>, expect: Expect) -> Result<(), Conflict> {
+    fn put(
+        &mut self,
+        key: ObjectKey,
+        uid: &str,
+        body: Vec<u8>,
+        status: Option<Vec<u8>>,
+        expect: Expect,
+    ) -> Result<(), Conflict> {
         let before = self.current(&key, expect)?;
         let same_object = before.as_ref().filter(|before| &*before.uid == uid);
         // As upstream, a write that changes nothing does not create a new version.
         if let Some(before) = same_object.filter(|before| *before.body == *body) {
+            if let Some(status) = status {
+                return self.status(key, status, expect);
+            }
             self.plan.objects.push(before.clone());
             return Ok(());
         }
-        let status = same_object.and_then(|before| before.status.clone());
+        let status = status.map(Arc::<[u8]>::from).or_else(|| same_object?.status.clone());
         self.version += 1;
         let object = Object { key: key.clone(), uid: uid.into(), version: self.version, body: body.into(), status };
         let object = Arc::new(object);
@@ -247,7 +257,9 @@ fn check(write: &Write) -> Result<(), InvalidWrite> {
         Write::Put { key, .. } | Write::Status { key, .. } | Write::Delete { key, .. } if !key.is_valid() => {
             Err(InvalidWrite::Key(key.clone()))
         }
-        Write::Put { key, body, .. } => within(key, body.len(), MAX_OBJECT),
+        Write::Put { key, body, status, .. } => {
+            within(key, body.len().max(status.as_ref().map_or(0, Vec::len)), MAX_OBJECT)
+        }
         Write::Status { key, status, .. } => within(key, status.len(), MAX_OBJECT),
         Write::Record { uid, bytes } => within(&format!("the record of pod {uid}"), bytes.len(), MAX_RECORD),
         Write::Fact { name, .. } if name.starts_with("store.") => Err(InvalidWrite::ReservedFact(name.clone())),

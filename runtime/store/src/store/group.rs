@@ -89,7 +89,8 @@ fn independent_prefix(state: &State, batches: &[Batch]) -> usize {
 /// Returns the key and the number of new bytes, if the write is that of an object.
 fn object_write(write: &Write) -> Option<(&ObjectKey, usize)> {
     match write {
-        Write::Put { key, body: bytes, .. } | Write::Status { key, status: bytes, .. } => Some((key, bytes.len())),
+        Write::Put { key, body, status, .. } => Some((key, body.len() + status.as_ref().map_or(0, Vec::len))),
+        Write::Status { key, status, .. } => Some((key, status.len())),
         Write::Delete { key, .. } => Some((key, 0)),
         Write::Record { .. } | Write::Forget { .. } | Write::Fact { .. } => None,
     }

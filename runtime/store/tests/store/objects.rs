@@ -51,6 +51,29 @@ fn writes_honor_preconditions_atomically() {
 }
 
 #[test]
+fn body_and_status_are_one_change() {
+    let machine = Machine::default();
+    let store = open(&machine).store;
+    let start = store.version();
+    let write = |body: &str, status: &str| {
+        let batch = Batch::new().put_with_status(pod("web"), "u", body.into(), status.into(), Expect::Any);
+        store.commit(Instant::ZERO, batch).expect("written").version - start
+    };
+    assert_eq!([write("1", "a"), write("2", "b")], [1, 2]);
+
+    let written = store.written().flash_bytes;
+    assert_eq!([write("2", "c"), write("2", "c")], [3, 3]);
+    assert_eq!(store.written().flash_bytes, written);
+
+    let changes = store.changes(PODS, start, 10).expect("in the history").changes;
+    let state = |object: &husk_store::Object| [&*object.body, object.status.as_deref().unwrap_or_default()].concat();
+    assert_eq!(changes.iter().map(|change| state(&change.object)).collect::<Vec<_>>(), [b"1a", b"2b", b"2c"]);
+
+    drop(store);
+    assert_eq!(state(&open(&machine).store.object(&pod("web")).expect("stored")), b"2");
+}
+
+#[test]
 fn lists_filter_by_resource_and_namespace() {
     let machine = Machine::default();
     let store = open(&machine).store;
