@@ -11,16 +11,21 @@ use std::cell::RefCell;
 use std::fmt::{self, Display};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use jiff::Timestamp;
 use k8s_openapi::ByteString;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::{Number, Value};
 
+use crate::internal::json::ZERO_TIME;
 use crate::scalar::{self, Dialect};
 use crate::tree;
 
 /// Maximum memory for the list items of an incoming object. The three bytes `{},` can decode to several kilobytes.
 const MAX_ITEM_BYTES: usize = 32 << 20;
+/// The field that the type [`Condition`] requires, although a Go client may leave it unset.
+const TRANSITION_TIME: &str = "lastTransitionTime";
 
 /// A deserialization error and its field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -262,6 +267,11 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
         {
             return visitor.visit_str(&text);
         }
+        if type_name::<V::Value>() == type_name::<Timestamp>()
+            && matches!((self.path, self.json), (ValuePath::Field(_, TRANSITION_TIME), Value::Null))
+        {
+            return visitor.visit_borrowed_str(ZERO_TIME);
+        }
         match self.json {
             Value::String(text) => visitor.visit_borrowed_str(text),
             _ if self.is_zero() => visitor.visit_borrowed_str(""),
@@ -290,6 +300,9 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
         let Some(fields) = &mut Fields::new(self) else { return Err(self.type_error(&visitor)) };
+        if type_name::<V::Value>() == type_name::<Condition>() {
+            fields.lacks_time = self.json.get(TRANSITION_TIME).is_none();
+        }
         visitor.visit_map(fields)
     }
 
@@ -385,18 +398,24 @@ struct Fields<'de, 'p> {
     parent_path: &'p ValuePath<'p>,
     /// Value of the most recent key.
     value: ValueDeserializer<'de, 'p>,
+    /// Whether a null is still to be supplied for [`TRANSITION_TIME`].
+    lacks_time: bool,
 }
 
 impl<'de: 'p, 'p> Fields<'de, 'p> {
     #[inline(never)]
     fn new(object: &'p ValueDeserializer<'de, 'p>) -> Option<Self> {
         let fields = if object.is_loose_null() { None } else { Some(object.untagged().as_object()?.iter()) };
-        Some(Self { fields, parent_path: &object.path, value: *object })
+        Some(Self { fields, parent_path: &object.path, value: *object, lacks_time: false })
     }
 
     #[inline(never)]
     fn advance(&mut self) -> Option<&'de str> {
-        let (key, value) = self.fields.as_mut()?.next()?;
+        let (key, value) = match self.fields.as_mut().and_then(Iterator::next) {
+            Some((key, value)) => (key.as_str(), value),
+            None if std::mem::take(&mut self.lacks_time) => (TRANSITION_TIME, &Value::Null),
+            None => return None,
+        };
         (self.value.json, self.value.path) = (value, ValuePath::Field(self.parent_path, key));
         Some(key)
     }

@@ -12,7 +12,7 @@ use husk_store::Object;
 use serde_json::Value;
 
 use super::unreadable::{self, ReadBack};
-use super::volatile;
+use super::{condition_times, volatile};
 
 /// Maximum total size of the cached objects' JSON, in bytes.
 const MAX_BYTES: usize = 384 << 10;
@@ -104,6 +104,7 @@ fn assemble(object: &Object, mut value: Value, status: Option<Value>) -> Shared 
     if let Some(part) = status {
         volatile::merge(object.key.resource(), &mut value, part);
     }
+    condition_times::decode(object.key.resource(), &mut value);
     set_revision(&mut value, object.version);
     Arc::new(value)
 }

@@ -4,6 +4,7 @@ mod accounts;
 pub(crate) mod boot;
 mod claims;
 mod commit_queue;
+mod condition_times;
 pub(crate) mod decoded;
 pub(crate) mod encryption;
 mod milestones;

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use super::commit_queue::CommitQueue;
 use super::decoded::{Decoded, Parsed, decode};
 use super::unreadable::read_back;
-use super::volatile;
 use super::wear::{Wear, is_deferrable};
+use super::{condition_times, volatile};
 use crate::health::Health;
 
 /// Maximum number of changes that a watch fetches from the store at once.
@@ -95,6 +95,7 @@ impl Storage for StoreStorage {
             Expected::Absent => Expect::Absent,
             Expected::Revision(revision) => Expect::Version(revision),
         };
+        condition_times::encode(&key.resource, &mut object);
         let status = volatile::split_off(&key.resource, &mut object);
         if let Some(metadata) = object["metadata"].as_object_mut() {
             metadata.remove("resourceVersion");
@@ -115,7 +116,7 @@ impl Storage for StoreStorage {
         let batch = match parsed.status.as_ref().map(|status| status.text.clone()) {
             // A change of only the status needs no disk write.
             Some(status) if same_body && expected != Expected::Absent => Batch::new().status(key, status, expect),
-            Some(status) => Batch::new().put(key.clone(), &uid, body, expect).status(key, status, Expect::Present),
+            Some(status) => Batch::new().put_with_status(key, &uid, body, status, expect),
             None => Batch::new().put(key, &uid, body, expect),
         };
         let batch = if may_wait { batch.deferred() } else { batch };

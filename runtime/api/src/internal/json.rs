@@ -2,6 +2,9 @@
 
 use serde_json::Value;
 
+/// Go's zero time, which stands for an unset time in a typed object. Kubernetes encodes it as null.
+pub const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+
 /// Returns a JSON string, or `""` for any other value.
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()

@@ -1,11 +1,13 @@
 //! Definition of the `poddisruptionbudgets` resource for the generic request handlers.
 
+use husk_api::internal::json::items;
+use husk_api::{ErrorKind, FieldError};
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{Column, Resource, Strategy, Subresource};
+use crate::resource::{Column, Endpoint, NodeInfo, Resource, Strategy, Subresource};
 
 /// PodDisruptionBudgets.
 pub static BUDGETS: Resource = Resource {
@@ -19,6 +21,7 @@ pub static BUDGETS: Resource = Resource {
                 json!({"currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0});
         },
         prepare_update: typed::keep_status,
+        validate_update,
         ..typed::plain::<PodDisruptionBudget>()
     },
     columns: &[
@@ -31,6 +34,18 @@ pub static BUDGETS: Resource = Resource {
     row,
     ..typed::resource::<PodDisruptionBudget>("poddisruptionbudget")
 };
+
+/// Validates an update. As upstream, a budget's conditions need a time, unlike those of a Service.
+fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {
+    let mut errors = typed::validate_update::<PodDisruptionBudget>(old, new, endpoint, node);
+    for (index, condition) in items(&new["status"]["conditions"]).iter().enumerate() {
+        if endpoint == Endpoint::Status && condition["lastTransitionTime"].is_null() {
+            let field = format!("status.conditions[{index}].lastTransitionTime");
+            errors.push(FieldError { field, kind: ErrorKind::Required, detail: String::new() });
+        }
+    }
+    errors
+}
 
 fn row(budget: &Value, now: Timestamp) -> Vec<Value> {
     let share = |field: &str| match &budget["spec"][field] {

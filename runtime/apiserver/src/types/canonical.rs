@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use husk_api::internal::json::ZERO_TIME;
 use husk_core::quantity::Quantity;
 use serde_json::{Map, Value};
 
@@ -50,7 +51,7 @@ fn canonicalize_struct(struct_type: Type, values: &mut Map<String, Value>, stage
             Presence::Always if stage == Stage::Stored && field_type.container() != Container::None => {
                 is_zero(field_type, value)
             }
-            _ => value.is_null(),
+            _ => value.is_null() || (field_type.item == Item::Time && value == ZERO_TIME),
         };
         match (value.filter(|value| !is_unset(value)), field.presence) {
             (Some(value), _) => canonicalize(field_type, value, stage),

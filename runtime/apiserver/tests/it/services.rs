@@ -177,3 +177,18 @@ async fn allocations_survive_a_restart() {
     let expected = "Internal error occurred: failed to allocate a serviceIP: range is full";
     assert_eq!((error.code, error.message.as_str()), (500, expected));
 }
+
+#[tokio::test]
+async fn condition_needs_no_time() {
+    let server = Server::start().await;
+    let client = server.client();
+    client.post(PATH, &of_type("web", "ClusterIP")).await.ok();
+
+    let mut condition = json!({"type": "Announced", "status": "True", "reason": "Done", "message": ""});
+    client.patch(&format!("{WEB}/status"), MERGE, &json!({"status": {"conditions": [condition]}})).await.ok();
+    let changed = client.patch(WEB, MERGE, &json!({"spec": {"type": "NodePort"}})).await.ok();
+
+    condition["lastTransitionTime"] = Value::Null;
+    assert_eq!(changed["status"]["conditions"], json!([condition]));
+    server.shut_down().await;
+}
