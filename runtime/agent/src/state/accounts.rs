@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_apiserver::{Authority, Objects, PODS, SERVICE_ACCOUNTS, TokenClaims};
+use husk_apiserver::{Authority, NODES, Objects, PODS, SERVICE_ACCOUNTS, TokenClaims};
 use husk_node::ServiceAccounts;
 use husk_store::{ObjectKey, Store};
 use husk_util::internal::{idle, supervise};
@@ -24,6 +24,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(60);
 pub(crate) struct StoredAccounts {
     store: Arc<Store>,
     authority: Arc<Authority>,
+    node_name: String,
     version: AtomicU64,
     /// Makes the kubelet update the volumes of its pods.
     changes: watch::Sender<u64>,
@@ -35,9 +36,14 @@ pub(crate) struct StoredAccounts {
 type ProjectedTokens = BTreeMap<String, (String, Duration)>;
 
 impl StoredAccounts {
-    pub(super) fn new(store: Arc<Store>, authority: Arc<Authority>, changes: watch::Sender<u64>) -> Self {
+    pub(super) fn new(
+        store: Arc<Store>,
+        authority: Arc<Authority>,
+        node_name: &str,
+        changes: watch::Sender<u64>,
+    ) -> Self {
         let (version, projected, has_issued) = Default::default();
-        Self { store, authority, version, changes, projected, has_issued }
+        Self { store, authority, node_name: node_name.into(), version, changes, projected, has_issued }
     }
 
     /// Notifies the kubelet of changed accounts and of tokens that are due, for the lifetime of the agent.
@@ -121,6 +127,8 @@ impl ServiceAccounts for StoredAccounts {
         let (uid, pod_uid) = (field("uid")?, pod.metadata.uid.as_deref()?);
         let claims = TokenClaims::new(field("namespace")?, field("name")?, uid);
         let claims = claims.bound_to(&PODS, pod.metadata.name.as_deref()?, pod_uid);
+        let node = self.store.object(&ObjectKey::new(NODES.plural, "", &self.node_name));
+        let claims = claims.on_node(&self.node_name, node.as_ref().map(|node| &*node.uid));
         let Some(projection) = projection else { return Some(self.authority.issue(claims, None)) };
         let audience = projection.audience.as_deref().filter(|audience| !audience.is_empty());
         let seconds = projection.expiration_seconds.and_then(|seconds| u64::try_from(seconds).ok());

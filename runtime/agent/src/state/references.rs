@@ -61,9 +61,10 @@ impl StoredReferences {
     }
 
     /// Gives pods the tokens of their ServiceAccounts. It must be called before the kubelet starts.
-    pub(crate) fn set_authority(&self, authority: Arc<Authority>) {
-        self.accounts
-            .get_or_init(|| Arc::new(StoredAccounts::new(self.store.clone(), authority, self.changes.clone())));
+    pub(crate) fn set_authority(&self, authority: Arc<Authority>, node_name: &str) {
+        self.accounts.get_or_init(|| {
+            Arc::new(StoredAccounts::new(self.store.clone(), authority, node_name, self.changes.clone()))
+        });
     }
 
     /// Notifies subscribers of changes, for the lifetime of the agent.

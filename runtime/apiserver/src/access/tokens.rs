@@ -57,6 +57,18 @@ impl TokenClaims {
         self
     }
 
+    /// Names the node of the pod that the token is bound to. `uid` is `None` if the Node does not exist.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_node(mut self, name: &str, uid: Option<&str>) -> Self {
+        let node = &mut self.0[OBJECTS][NODES.singular];
+        node["name"] = name.into();
+        if let Some(uid) = uid {
+            node["uid"] = uid.into();
+        }
+        self
+    }
+
     /// Replaces the API as the audience, unless the list is empty.
     #[must_use]
     pub fn with_audiences(mut self, audiences: &[&str]) -> Self {
@@ -124,10 +136,14 @@ impl Authority {
         check_exists(objects, &SERVICE_ACCOUNTS, namespace, account).await?;
         for resource in BINDABLE {
             let Some(reference) = bound.get(resource.singular) else { continue };
-            check_exists(objects, resource, namespace, reference).await?;
+            // As upstream, the token of a pod only names the node, and outlives the Node object.
+            if resource.kind != NODES.kind || bound[PODS.singular].is_null() {
+                check_exists(objects, resource, namespace, reference).await?;
+            }
             for field in ["name", "uid"].into_iter().filter(|_| resource.kind != SECRETS.kind) {
+                let Some(value) = reference[field].as_str() else { continue };
                 let key = format!("authentication.kubernetes.io/{}-{field}", resource.singular);
-                user.extra.insert(key, vec![text(&reference[field]).into()]);
+                user.extra.insert(key, vec![value.into()]);
             }
         }
         if let Some(id) = claims["jti"].as_str() {

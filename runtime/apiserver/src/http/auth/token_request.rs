@@ -13,8 +13,8 @@ use crate::http::api::Api;
 use crate::http::request::ObjectRequest;
 use crate::metadata::now;
 use crate::resource::Resource;
-use crate::resources::PODS;
 use crate::resources::access::{SERVICE_ACCOUNTS, TOKEN_REVIEWS};
+use crate::resources::{NODES, PODS};
 use crate::status::{ApiError, api_error};
 use crate::storage::Shared;
 
@@ -42,6 +42,11 @@ pub(super) async fn issue(api: &Api, req: &ObjectRequest, request: &mut Value) -
         let (resource, object) = bound_object(api, req, reference).await?;
         reference["uid"] = object["metadata"]["uid"].clone();
         claims = claims.bound_to(resource, text(&reference["name"]), text(&reference["uid"]));
+
+        if let Some(name) = object["spec"]["nodeName"].as_str().filter(|name| !name.is_empty()) {
+            let node = api.objects().get(&NODES.key("", name)).await.map_err(|error| api_error(error, &NODES, name))?;
+            claims = claims.on_node(name, node.as_ref().and_then(|node| node["metadata"]["uid"].as_str()));
+        }
     }
     let lifetime = Duration::from_secs(seconds.unsigned_abs());
     let token = if req.query.dry_run()? { String::new() } else { authority.issue(claims, Some(lifetime)) };

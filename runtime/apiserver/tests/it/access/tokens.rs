@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{DEFAULT, Secured, words};
 use crate::it::client::{MERGE, Reply};
-use crate::it::server::pod;
+use crate::it::server::{NODE, pod};
 
 impl Secured {
     async fn request_token(&self, spec: Value) -> Reply {
@@ -74,6 +74,29 @@ async fn token_ends_with_its_pod_or_account() {
     secured.admin.delete(&account).await.ok();
     assert_ne!(secured.until_exists(&account).await["metadata"]["uid"], user["uid"]);
     assert_eq!(secured.code_with(&unbound).await, 401);
+    secured.shut_down().await;
+}
+
+#[tokio::test]
+async fn pod_token_names_and_outlives_its_node() {
+    let secured = Secured::start().await;
+    secured.admin.post(&format!("{DEFAULT}/pods"), &pod("web")).await.ok();
+    let token =
+        async |kind: &str, name: &str| secured.token(json!({"boundObjectRef": {"kind": kind, "name": name}})).await;
+    let node_of = async |token: &str| {
+        let extra = secured.review_token(token, &[]).await["user"]["extra"].take();
+        json!([extra["authentication.kubernetes.io/node-name"], extra["authentication.kubernetes.io/node-uid"]])
+    };
+    let of_pod = token("Pod", "web").await;
+    let of_node = token("Node", NODE).await;
+
+    let uid = secured.admin.get(&format!("/api/v1/nodes/{NODE}")).await.ok()["metadata"]["uid"].take();
+    let key = husk_apiserver::NODES.key("", NODE);
+    secured.server.api.objects().remove(&key, uid.as_str().expect("a uid")).await.expect("removed");
+
+    assert_eq!(node_of(&of_pod).await, json!([[NODE], [uid]]));
+    assert_eq!(node_of(&token("Pod", "web").await).await, json!([[NODE], null]));
+    assert_eq!(secured.code_with(&of_node).await, 401);
     secured.shut_down().await;
 }
 
