@@ -68,7 +68,8 @@ pub(super) fn update_owners(input: &Input<'_>, plan: &mut Plan) {
             None if !owners(claim).any(|owner| is_ours(&owner)) => None,
             _ => retention.deletes_with_set.then_some((SET, &set.metadata)),
         };
-        if owners(claim).filter(is_ours).map(|owner| &owner.uid).eq(wanted.and_then(|(_, it)| it.uid.as_ref())) {
+        let current = owners(claim).filter(is_ours).map(|owner| (Some(&owner.uid), owner.controller));
+        if current.eq(wanted.map(|(_, it)| (it.uid.as_ref(), Some(true)))) {
             continue;
         }
         let others = owners(claim).filter(|owner| !is_ours(owner)).map(|owner| json!(owner));

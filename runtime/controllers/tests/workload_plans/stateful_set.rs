@@ -186,6 +186,23 @@ fn retention_policy_sets_the_owners_of_claims() {
 }
 
 #[test]
+fn controller_flag_of_a_claim_is_restored() {
+    let mut model =
+        Model::new(&stateful_set(json!({"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete"}})));
+    converge(&mut model);
+    let owners = model.get("data-w-0")["metadata"]["ownerReferences"].clone();
+    assert_eq!(owners[0]["controller"], true);
+
+    for flag in [Value::Null, false.into()] {
+        let mut edited = owners.clone();
+        edited[0]["controller"] = flag;
+        model.patch("data-w-0", json!({"metadata": {"ownerReferences": edited}}));
+        assert_eq!(model.get("data-w-0")["metadata"]["ownerReferences"], owners);
+    }
+    model.assert_idle();
+}
+
+#[test]
 fn huge_set_has_small_plans() {
     let model = Model::new(&stateful_set(json!({"replicas": i32::MAX, "podManagementPolicy": "Parallel"})));
     assert_eq!(model.plan(None).writes.len(), 66);
