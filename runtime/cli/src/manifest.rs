@@ -122,6 +122,7 @@ fn read_all(files: &[PathBuf], with_replicas: bool) -> Manifests {
         let first_warning = manifests.warnings.len();
         manifests.objects += read.entries.len() + read.skipped.len();
         manifests.warnings.extend(read.all_warnings());
+        manifests.warnings.extend(husk_api::internal::warnings::for_manifest(&read, &path.display().to_string()));
         manifests.network.extend(read.network);
         manifests.errors.extend(read.errors);
         for entry in read.entries {

@@ -109,3 +109,18 @@ fn budget_without_pods_has_an_event() {
     world.send("POST", "/apis/policy/v1/namespaces/default/poddisruptionbudgets", &budget).ok();
     world.event("web", "NoPods", "No matching pods found");
 }
+
+#[test]
+fn fractional_bytes_cause_one_warning() {
+    let world = World::new(&[]);
+    let mut web = pod("web", &json!({}));
+    web["spec"]["containers"][0]["resources"] = json!({"requests": {"memory": "16m"}});
+    let file = file(&world, "web.yaml", &[&web]);
+
+    let checked = warnings(&world, &["check", &file]);
+    assert!(checked.contains("web.yaml:2: warning: "), "{checked}");
+    for printed in [checked, warnings(&world, &["apply", "-f", &file]), run_text(&web.to_string(), &[]).stderr] {
+        let expected = "spec.containers[0].resources.requests[memory]: fractional byte value \"16m\" is invalid";
+        assert_eq!(printed.matches(expected).count(), 1, "{printed}");
+    }
+}

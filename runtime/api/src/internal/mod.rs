@@ -7,3 +7,4 @@ pub mod json;
 pub mod placeholder;
 
 pub use self::board::parse_board_settings;
+pub use crate::validate::warnings;

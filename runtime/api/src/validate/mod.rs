@@ -44,6 +44,7 @@ mod sources;
 mod storage;
 mod update;
 mod volumes;
+pub mod warnings;
 mod workloads;
 
 pub use errors::{ErrorKind, FieldError};

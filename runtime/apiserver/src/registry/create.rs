@@ -86,6 +86,10 @@ pub(super) async fn create(
                 return Err(ApiError::invalid_in(resource, &object, errors));
             }
             check_namespace(registry, target, &name).await?;
+            // The client was warned about the template from which a controller creates an object.
+            if is_tracked {
+                warnings.append(&mut husk_api::internal::warnings::for_write(&object, None));
+            }
         }
         // Sets the fields that depend on this node or on the name, such as a pod's `spec.nodeName`.
         (resource.strategy.settle)(&mut object, registry.node_info());
