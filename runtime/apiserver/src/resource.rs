@@ -75,6 +75,10 @@ impl Subresource {
     pub(crate) const STATUS: Self =
         Self { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] };
 
+    /// The `binding` subresource.
+    pub(crate) const BINDING: Self =
+        Self { name: "binding", door: Endpoint::Eviction, kind: Some(("", "v1", "Binding")), verbs: &["create"] };
+
     /// The `proxy` subresource.
     pub(crate) const PROXY: Self = Self {
         name: "proxy",
@@ -95,7 +99,7 @@ pub enum Endpoint {
     EphemeralContainers,
     /// `resize` of pods and `finalize` of namespaces, which change a part of the spec.
     Resize,
-    /// `eviction`.
+    /// `eviction` and `binding`, which act on a pod when a client posts an object of another kind.
     Eviction,
     /// `log`.
     Log,

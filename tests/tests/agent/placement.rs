@@ -243,3 +243,48 @@ fn node_restores_its_conditions() {
     assert_eq!(condition(&pod, "example.com/checked")["status"], "True");
     assert_eq!(json!([pod["status"]["reason"], pod["status"]["message"]]), json!(["Manual", "by hand"]));
 }
+
+#[test]
+fn binding_of_a_pending_pod_survives_a_crash() {
+    let mut world = World::new(&[]);
+    create_pod(&world, "bare", json!({"nodeSelector": {"disk": "ssd"}}));
+    let mut template = json!({"metadata": {"labels": {"app": "set"}}, "spec": shell("sleep 1000")});
+    template["spec"]["nodeSelector"] = json!({"disk": "ssd"});
+    let spec = json!({"selector": {"matchLabels": {"app": "set"}}, "template": template});
+    create(&world, "/apis/apps/v1/namespaces/default/statefulsets", "StatefulSet", "set", json!({"spec": spec}));
+
+    let names = ["bare", "set-0"];
+    for name in names {
+        world.pod_until(name, |pod| pod["spec"]["nodeName"].is_null());
+        let binding = json!({"metadata": {"name": name}, "target": {"name": "edge-7"}});
+        world.send("POST", &format!("{PODS}/{name}/binding"), &binding).ok();
+        wait_until_pending(&mut world, name, "didn't match");
+    }
+
+    world.kill();
+    world.start();
+    for name in names {
+        wait_until_pending(&mut world, name, "didn't match");
+        assert_eq!(world.pod(name).expect("a pod")["spec"]["nodeName"], "edge-7");
+    }
+
+    world.send("PATCH", NODE, &json!({"metadata": {"labels": {"disk": "ssd"}}})).ok();
+    for name in names {
+        world.wait_until_running(name);
+    }
+}
+
+#[test]
+fn mounted_token_names_the_node() {
+    let mut world = World::new(&[]);
+    world.create("web", &shell("cat /var/run/secrets/kubernetes.io/serviceaccount/token; echo; sleep 1000"));
+    let token = world.until("the token", |world| world.container_log("web", "app").filter(|log| log.starts_with("ey")));
+
+    let review = json!({"spec": {"token": token.trim()}});
+    let review = world.send("POST", "/apis/authentication.k8s.io/v1/tokenreviews", &review).ok();
+    let extra = &review["status"]["user"]["extra"];
+    let node = world.get(NODE).expect("a response").ok();
+    for field in ["name", "uid"] {
+        assert_eq!(extra[format!("authentication.kubernetes.io/node-{field}")][0], node["metadata"][field]);
+    }
+}

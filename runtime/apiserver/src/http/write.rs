@@ -115,10 +115,20 @@ pub(crate) async fn evict(api: &Api, req: &ObjectRequest, body: Body) -> Result<
         options.dry_run = Some(vec!["All".into()]);
     }
     api.registry().evict(req.location.namespace(), req.name(), options).await?;
+    Ok(created_status())
+}
+
+/// Assigns a pod to a node.
+pub(crate) async fn bind(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
+    let warnings = api.registry().bind(req.target(), &body.object()?, &write_options(req, "CreateOptions")?).await?;
+    Ok(respond::with_warnings(created_status(), &warnings))
+}
+
+fn created_status() -> Response {
     let status = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201,
     });
-    Ok(respond::json(201, &status))
+    respond::json(201, &status)
 }
 
 fn response(req: &ObjectRequest, written: &Written) -> Result<Response, ApiError> {

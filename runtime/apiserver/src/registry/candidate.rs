@@ -109,14 +109,19 @@ pub(super) async fn candidate(
     (resource.strategy.default)(&mut object);
     canonicalize(Type::from_resource(resource), &mut object, Stage::Stored);
 
-    // Metadata that is written through the status must pass the same checks as through the object itself.
-    let changes_metadata = endpoint == Endpoint::Status && object["metadata"] != old["metadata"];
+    // Metadata that is written through the status or a binding must pass the checks of the object itself.
+    let changes_metadata =
+        (endpoint == Endpoint::Status || target.is_binding()) && object["metadata"] != old["metadata"];
     let subresource = target.subresource.filter(|_| !changes_metadata).map_or("", |subresource| subresource.name);
     Admission { registry, resource, subresource, object: &mut object, old: Some(old), warnings: &mut warnings }
         .run()
         .await?;
-    if let Some(generation) = old["metadata"]["generation"].as_i64().filter(|_| object["spec"] != old["spec"]) {
+    let is_new_generation = object["spec"] != old["spec"] && !target.is_binding();
+    if let Some(generation) = old["metadata"]["generation"].as_i64().filter(|_| is_new_generation) {
         object["metadata"]["generation"] = (generation + 1).into();
+    }
+    if target.subresource.is_none_or(|subresource| subresource.name == "scale") {
+        warnings.append(&mut husk_api::internal::warnings::for_write(&object, Some(old)));
     }
     if object == *old {
         return Ok((object, owners, warnings));
@@ -125,7 +130,7 @@ pub(super) async fn candidate(
     let validate = |endpoint| (resource.strategy.validate_update)(old, &object, endpoint, registry.node_info());
     let mut errors: Vec<_> = reading.refused.into_iter().filter(|error| !known_refused.contains(error)).collect();
     errors.extend(validate(endpoint));
-    if changes_metadata && errors.is_empty() {
+    if changes_metadata && endpoint == Endpoint::Status && errors.is_empty() {
         errors = validate(Endpoint::Main);
     }
     if errors.is_empty() {

@@ -3,6 +3,7 @@
 //! The HTTP handlers and the controllers both write through the [`Registry`]. Nothing in this module depends on HTTP.
 
 mod admission;
+mod binding;
 pub(crate) mod budgets;
 mod candidate;
 mod create;
@@ -69,6 +70,11 @@ impl<'a> ObjectRef<'a> {
         Self { resource, namespace, name, subresource: None }
     }
 
+    /// Returns whether the reference is to the `binding` of a pod.
+    pub(crate) fn is_binding(self) -> bool {
+        self.subresource.is_some_and(|subresource| subresource.name == Subresource::BINDING.name)
+    }
+
     fn key(self) -> Key {
         self.resource.key(self.namespace, self.name)
     }
@@ -93,7 +99,7 @@ pub struct WriteOptions {
 pub struct Written {
     /// The object as stored.
     pub object: Shared,
-    /// Warnings about fields that are unknown or have no effect.
+    /// Warnings about fields that are unknown, have no effect or are probably mistakes.
     pub warnings: Vec<String>,
     /// Whether the object is new.
     pub is_created: bool,

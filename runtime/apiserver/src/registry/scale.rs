@@ -61,8 +61,9 @@ impl Registry {
             warnings.get_or_init(|| found);
             Ok(desired)
         };
-        let written = Box::pin(update::change(self, target, options, desired)).await?;
-        let warnings = warnings.into_inner().unwrap_or_default();
+        let written = Box::pin(update::change(self, target, options, &desired)).await?;
+        let mut warnings: Vec<String> = warnings.into_inner().unwrap_or_default();
+        warnings.extend(written.warnings);
         Ok(Written { object: Shared::new(scale_of(&written.object)), warnings, is_created: false })
     }
 

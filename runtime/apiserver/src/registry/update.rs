@@ -41,7 +41,8 @@ pub(super) async fn replace(
     options: &WriteOptions,
 ) -> Result<Written, ApiError> {
     let raw = || RawObject { value: decoded.value.clone(), repeated: decoded.repeated.clone() };
-    change(registry, target, options, |_| Ok(Desired { raw: raw(), ownership: Ownership::Updated(Origin::Body) })).await
+    let desired = |_: &Live| Ok(Desired { raw: raw(), ownership: Ownership::Updated(Origin::Body) });
+    change(registry, target, options, &desired).await
 }
 
 /// Replaces an object for a client.
@@ -84,7 +85,7 @@ pub(super) async fn patch(
             let raw = RawObject { value: patch.apply_to(target.resource, live.document())?, repeated: Vec::new() };
             Ok(Desired { raw, ownership: Ownership::Updated(Origin::Patch) })
         };
-        return change(registry, target, options, patched).await;
+        return change(registry, target, options, &patched).await;
     };
     if options.field_manager.is_none() {
         return Err(ApiError::missing_field_manager());
@@ -107,7 +108,7 @@ pub(super) async fn patch(
     }
     let merged =
         |live: &Live| apply(Some(live)).map(|(raw, owners)| Desired { raw, ownership: Ownership::Known(owners) });
-    change(registry, target, options, merged).await
+    change(registry, target, options, &merged).await
 }
 
 async fn exists(registry: &Registry, target: ObjectRef<'_>) -> Result<bool, ApiError> {
@@ -151,7 +152,7 @@ pub(super) async fn change(
     registry: &Registry,
     target: ObjectRef<'_>,
     options: &WriteOptions,
-    desired: impl Fn(&Live) -> Result<Desired, ApiError>,
+    desired: &(dyn Fn(&Live) -> Result<Desired, ApiError> + Sync),
 ) -> Result<Written, ApiError> {
     let (resource, key) = (target.resource, target.key());
     let updated = |object, warnings| Written { object, warnings, is_created: false };

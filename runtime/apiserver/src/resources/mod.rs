@@ -94,6 +94,7 @@ pub(crate) use network::items;
 pub use network_policies::NETWORK_POLICIES;
 pub use nodes::NODES;
 pub use pods::PODS;
+pub(crate) use pods::binding::BINDINGS;
 pub use pods::mirrors::{STATIC_POD_UID, node_pod_uid};
 pub(crate) use scheduling::ALPHA_POD_GROUPS;
 pub use scheduling::{COMPOSITE_POD_GROUPS, POD_GROUPS, PRIORITY_CLASSES, RUNTIME_CLASSES};

@@ -130,7 +130,8 @@ impl<'a> FieldManager<'a> {
         }
     }
 
-    fn record_update(self, live: &Value, object: &Value, owners: &mut Owners) {
+    /// Like [`update`](Self::update), and also for an untracked object.
+    pub(super) fn record_update(self, live: &Value, object: &Value, owners: &mut Owners) {
         convert::drop_other_groups(owners, self.resource);
         let manager = self.identity(Operation::Update(self.resource.api_version()));
         let before = owners.0.get(&manager).cloned();

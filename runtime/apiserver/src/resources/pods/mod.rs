@@ -1,6 +1,7 @@
 //! Definition of the `pods` resource for the generic request handlers: subresources, defaulting, validation and binding
 //! to the node.
 
+pub(super) mod binding;
 pub(crate) mod mirrors;
 mod strategy;
 
@@ -26,6 +27,7 @@ pub static PODS: Resource = Resource {
     categories: &["all"],
     subresources: &[
         endpoint("attach", Endpoint::Attach, &["create", "get"]),
+        Subresource::BINDING,
         endpoint("ephemeralcontainers", Endpoint::EphemeralContainers, &["get", "patch", "update"]),
         Subresource { name: "eviction", door: Endpoint::Eviction, kind: Some(EVICTION), verbs: &["create"] },
         endpoint("exec", Endpoint::Exec, &["create", "get"]),
@@ -158,7 +160,11 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo
         _ => husk_api::Subresource::None,
     };
     match (from_json::<Pod>(old), from_json::<Pod>(new)) {
-        (Ok(before), Ok(after)) => {
+        (Ok(mut before), Ok(after)) => {
+            // Only a binding may set the node.
+            if let (Endpoint::Eviction, Some(before), Some(after)) = (endpoint, &mut before.spec, &after.spec) {
+                before.node_name.clone_from(&after.node_name);
+            }
             let gates = gates_with_used(&before, &node.gates);
             let mut errors = mirrors::validate_update(old, new);
             errors.extend(validate_pod_update(&before, &after, subresource, &gates));

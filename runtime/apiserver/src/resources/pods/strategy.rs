@@ -18,6 +18,8 @@ const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
 pub(super) fn prepare_update(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
     match endpoint {
         Endpoint::Status => status(old, new),
+        // The registry has derived the new pod from a binding.
+        Endpoint::Eviction => Vec::new(),
         Endpoint::EphemeralContainers => {
             let mut containers = new["spec"]["ephemeralContainers"].take();
             append_new_containers(&old["spec"]["ephemeralContainers"], &mut containers);

@@ -1,5 +1,6 @@
 //! Access control: RBAC, impersonation, service account tokens and Pod Security.
 
+mod binding;
 mod http2;
 mod pod_security;
 mod proxy;
