@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 /// The JavaScript modules, each after those that it imports. They are concatenated, so their top-level names must be
 /// distinct and each `import` must be on one line.
 const MODULES: &[&str] =
-    &["dom", "format", "api", "chart", "timeline", "log", "pods", "sections", "overview", "pod", "main"];
+    &["dom", "format", "api", "chart", "timeline", "log", "pods", "sections", "workloads", "overview", "pod", "main"];
 
 /// The beginnings of the lines that the document omits: comments and imports.
 const OMITTED: &[&str] = &["//", "/**", "* ", "*/", "import "];

@@ -25,7 +25,8 @@ function createPod(name, script, fields = {}) {
 }
 
 async function signsInOnAPhone(page) {
-  assert.equal((await page.goto(`${origin}/ui/`)).status(), 401);
+  assert.equal((await page.goto(`${origin}/`)).status(), 401);
+  assert.equal(page.url(), `${origin}/ui/`);
   await expectText(page, "#sign-in", "Sign in");
   assert(!(await page.content()).includes("edge-7"));
   await screenshot(page, "phone-sign-in");
@@ -137,6 +138,29 @@ async function showsTheStateOfABoard(page) {
   await page.unroute("**/ui/status");
 }
 
+async function countsWorkloadsWithoutPods(page) {
+  await api("POST", "/api/v1/namespaces", { metadata: { name: "full" } });
+  await api("POST", "/api/v1/namespaces/full/resourcequotas", { metadata: { name: "none" }, spec: { hard: { pods: "0" } } });
+
+  const containers = [{ name: "app", image: "pause" }];
+  const create = (group, plural, name, spec) => api("POST", `/apis/${group}/v1/namespaces/full/${plural}`, { metadata: { name }, spec });
+  const selecting = (app) => ({ selector: { matchLabels: { app } }, template: { metadata: { labels: { app } }, spec: { containers } } });
+  const job = { template: { spec: { containers, restartPolicy: "Never" } } };
+  await create("apps", "deployments", "idle", { ...selecting("idle"), replicas: 0 });
+  await create("batch", "jobs", "idle", { ...job, suspend: true });
+  await create("batch", "jobs", "web", job);
+  for (const plural of ["deployments", "statefulsets", "daemonsets", "replicasets"]) await create("apps", plural, "web", selecting(plural));
+
+  for (const kind of ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Job"]) {
+    await expectText(page, "#summary li", `${kind} full/web: 0 of 1 pod`, "quota");
+  }
+  const listed = page.locator("#summary li", { hasText: " full/" });
+  assert.equal(await listed.count(), 5);
+
+  await api("DELETE", "/api/v1/namespaces/full");
+  await until("no workload is listed", async () => (await listed.count()) === 0);
+}
+
 async function boundsAFloodingLog(page) {
   await createPod("flood", "seq 20000; sleep 100000");
   await page.click("#pods a:has-text('flood')");
@@ -184,6 +208,8 @@ await withBrowser(async (browser) => {
   await screenshot(desktop, "desktop-crash-dark");
   await desktop.close();
 
-  const steps = [followsALog, keepsMarkupAsText, showsTheStateOfABoard, boundsAFloodingLog, recoversFromAnOutage, signsOut];
+  const steps = [
+    followsALog, keepsMarkupAsText, showsTheStateOfABoard, countsWorkloadsWithoutPods, boundsAFloodingLog, recoversFromAnOutage, signsOut,
+  ];
   for (const step of steps) await step(phone);
 });

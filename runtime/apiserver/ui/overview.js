@@ -6,15 +6,16 @@ import { card, control, h, link, list, show } from "./dom.js";
 import { ago, count, joined } from "./format.js";
 import { podKey, podList, podState } from "./pods.js";
 import { nodeSections } from "./sections.js";
+import { loadWorkloads, workloadProblems } from "./workloads.js";
 
 const MAX_WARNINGS = 8;
 /** Maximum number of pods that the summary names. */
 const MAX_NAMED_PODS = 3;
 
-/** @type {(sections: Section[], pods: Pod[]) => Child} */
-function summary(sections, pods) {
+/** @type {(parts: Problem[], pods: Pod[]) => Child} */
+function summary(parts, pods) {
   const unhealthy = ["bad", "warn"].flatMap((tone) => pods.filter((pod) => podState(pod)[0] === tone));
-  const troubled = sections.filter(({ problem }) => problem);
+  const troubled = parts.filter(({ problem }) => problem);
   const total = troubled.length + unhealthy.length;
   if (total === 0) {
     const running = pods.filter((pod) => podState(pod)[0] === "good").length;
@@ -49,12 +50,17 @@ function warningList(events, now) {
  * @param {Status} status
  */
 export async function loadOverview(status) {
-  /** @type {[{items: Pod[]}, {items: ApiEvent[]} | ApiError]} */
-  const [{ items: pods }, events] = await Promise.all([getJson("api/v1/pods"), tryJson("api/v1/events?fieldSelector=type%3DWarning")]);
+  /** @type {[{items: Pod[]}, {items: ApiEvent[]} | ApiError, Workload[]]} */
+  const [{ items: pods }, events, workloads] = await Promise.all([
+    getJson("api/v1/pods"),
+    tryJson("api/v1/events?fieldSelector=type%3DWarning"),
+    loadWorkloads(),
+  ]);
+  const lackingPods = workloadProblems(workloads, events instanceof ApiError ? [] : events.items);
   return () => {
     const sections = nodeSections(status, pods);
     const cpu = status.node.capacity?.cpu ?? "1";
-    show("summary", summary(sections, pods));
+    show("summary", summary([...sections, ...lackingPods], pods));
     show("pods", podList(pods, status, control("filter").value));
     show("usage", ...usageCharts(status.usage, parseFloat(cpu) / (cpu.endsWith("m") ? 1000 : 1), status.memory?.capacity));
     show("warnings", events instanceof ApiError ? h("p.muted", events.message) : warningList(events.items, status.now));

@@ -11,6 +11,8 @@ interface Section {
   title: string; state: string; tone: Tone; facts: Fact[]; note?: Child; action?: Child; problem?: string | false;
 }
 
+type Problem = Pick<Section, "tone" | "problem">;
+
 interface Space { available: number; capacity: number }
 /** Each point is its age in seconds, the number of busy CPUs, and the memory in bytes. The oldest is first. */
 interface Series { stepSeconds: number; points: [number, number, number][] }
@@ -80,9 +82,18 @@ interface Pod {
     ephemeralContainerStatuses?: ContainerStatus[];
   };
 }
+interface Workload {
+  kind: string;
+  metadata: Pod["metadata"];
+  spec: { replicas?: number; parallelism?: number; completions?: number; suspend?: boolean };
+  status?: {
+    replicas?: number; currentNumberScheduled?: number; desiredNumberScheduled?: number; active?: number; succeeded?: number;
+    uncountedTerminatedPods?: { succeeded?: string[] }; conditions?: Condition[];
+  };
+}
 interface ApiEvent {
   metadata: { creationTimestamp: string };
-  involvedObject: { kind?: string; name?: string };
+  involvedObject: { kind?: string; name?: string; uid?: string };
   reason?: string; message?: string; count?: number; lastTimestamp?: string;
 }
 

@@ -1,5 +1,6 @@
 //! The routes of the status page. The system tests in `browser` use the page itself.
 
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
 use husk_test_support::client::send_request_over;
@@ -17,6 +18,21 @@ fn page_is_served_with_a_policy() {
     }
     assert_eq!(world.send("POST", "/ui/", &json!({})).code, 405);
     assert_eq!(world.get("/ui/main.js").expect("a response").code, 404);
+}
+
+#[test]
+fn logged_address_leads_to_the_page() {
+    let mut world = World::with_empty_cache(&["--listen", "127.0.0.1:0"]);
+    let address = world.until("the agent logs its address", |world| {
+        Some(world.log().split_once(" url=http://")?.1.split_once('\n')?.0.to_owned())
+    });
+    TcpStream::connect(address).expect("the log has the allocated port");
+
+    for (accept, code) in [("text/html,*/*", 302), ("*/*", 302), ("application/json, */*", 404)] {
+        let stream = UnixStream::connect(world.path("husk.sock")).expect("connected");
+        let root = send_request_over(stream, &format!("Accept: {accept}\r\n"), "GET", "/", None).expect("a response");
+        assert_eq!((root.code, root.head.contains("location: ui/")), (code, code == 302), "{root:?}");
+    }
 }
 
 #[test]

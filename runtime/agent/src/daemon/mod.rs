@@ -8,6 +8,7 @@ mod open;
 mod start;
 pub(crate) mod tasks;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,6 +35,7 @@ use crate::state::records::RecordWriter;
 
 pub use self::config::{DaemonConfig, DaemonOptions, Reconfiguration, set_managed};
 pub use self::error::DaemonError;
+pub use self::start::open_objects;
 
 /// Time that a shutdown waits beyond the pods' grace period.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
@@ -56,6 +58,8 @@ pub struct Daemon {
     health: Arc<Health>,
     inspector: Arc<NodeInspector>,
     restarts: Restarts,
+    address: Option<SocketAddr>,
+    secure_address: Option<SocketAddr>,
 }
 
 /// Returns a future that resolves when the agent's process is to shut down and start again.
@@ -72,6 +76,18 @@ impl Daemon {
     /// Returns the API server.
     pub fn api(&self) -> &Api {
         &self.api
+    }
+
+    /// Returns the TCP address on which the API is served without authentication.
+    #[doc(hidden)]
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.address
+    }
+
+    /// Returns the TCP address on which the API is served with TLS.
+    #[doc(hidden)]
+    pub fn secure_address(&self) -> Option<SocketAddr> {
+        self.secure_address
     }
 
     /// Sets the configuration file that `/husk/diagnostics` returns. Only the first call has an effect.

@@ -15,7 +15,7 @@ use crate::state::upkeep::ProtectedFiles;
 use crate::state::{encryption, renamed_node, unreadable_records};
 
 /// Name of the store's file in the data directory.
-const STATE_FILE: &str = "state.redb";
+pub(super) const STATE_FILE: &str = "state.redb";
 
 /// Puts the peripherals into their safe state and opens the store.
 pub(super) async fn open_store(

@@ -75,18 +75,33 @@ pub(crate) async fn allows<B>(api: &Api, user: &User, request: &Request<B>) -> R
             let action = Attributes { verb: "list", resource: "pods", ..Attributes::default() };
             Ok(rbac::decide(api.objects(), user, &action).await?.is_allowed)
         }
-        Some(PageRoute::Diagnostics) | None => Ok(false),
+        Some(PageRoute::Diagnostics) => Ok(false),
+        None => Ok(redirect(request).is_some()),
     }
 }
 
-/// Returns the 401 response for a browser that opens the page without a valid token, or `None` for other requests.
-///
-/// A browser cannot send a bearer token when it opens a URL. The body is therefore the page, which asks for one.
-pub(crate) fn sign_in<B>(request: &Request<B>) -> Option<Response> {
-    if page_route(request) != Some(PageRoute::Page) || !accepts_html(request.headers()) {
+/// Returns a redirect to the page if a browser, or a program such as curl, requests `/`. API clients get none.
+pub(crate) fn redirect<B>(request: &Request<B>) -> Option<Response> {
+    let headers = request.headers();
+    let accepts_page = accepts_html(headers) || headers.get(header::ACCEPT).is_some_and(|value| value == "*/*");
+    if request.method() != Method::GET || request.uri().path() != "/" || !accepts_page {
         return None;
     }
-    let mut response = page(401);
+
+    let mut response = respond::bytes(302, "text/plain", Bytes::from_static(b"The status page is at /ui/.\n"));
+    // A relative location also works behind a proxy.
+    response.headers_mut().insert(header::LOCATION, HeaderValue::from_static("ui/"));
+    Some(response)
+}
+
+/// Returns the response for a browser that opens the page without a valid token, or `None` for other requests.
+///
+/// A browser cannot send a bearer token when it opens a URL. The body of the 401 is therefore the page, which asks for one.
+pub(crate) fn sign_in<B>(request: &Request<B>) -> Option<Response> {
+    if !accepts_html(request.headers()) {
+        return None;
+    }
+    let mut response = if page_route(request) == Some(PageRoute::Page) { page(401) } else { redirect(request)? };
     response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     Some(response)
@@ -181,6 +196,8 @@ mod tests {
         assert_eq!(code("GET", "/ui", "text/html"), Some(401));
         assert_eq!(code("GET", "/ui/", "application/json"), None);
         assert_eq!(code("GET", "/ui/status", "text/html"), None);
+        assert_eq!(code("GET", "/", "text/html"), Some(302));
+        assert_eq!(code("GET", "/", "*/*"), None);
         assert_eq!(code("POST", "/ui/", "text/html"), None);
     }
 }
