@@ -4,4 +4,5 @@
 mod cluster;
 mod config_files;
 mod containers;
+mod differential;
 mod static_pods;

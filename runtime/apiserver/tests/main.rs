@@ -1,6 +1,5 @@
 //! The integration tests of `husk-apiserver`.
 
-mod differential;
 mod it;
 mod manifest_reader;
 

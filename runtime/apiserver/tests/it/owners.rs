@@ -1,5 +1,5 @@
 //! Field management where Husk has needs of its own: objects from earlier releases, flash wear and manifest files.
-//! The test `differential` compares everything else with kube-apiserver.
+//! The agent's test `differential` compares everything else with kube-apiserver.
 
 use husk_apiserver::{DEPLOYMENTS, Resource, SERVICES};
 use serde_json::{Value, json};

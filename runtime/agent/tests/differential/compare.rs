@@ -44,7 +44,8 @@ impl Chosen {
                     .map(|field| entry[field].as_str().unwrap_or_default())
                     .join(",")
             };
-            for entry in entries {
+            // Only Husk records the author of a binding.
+            for entry in entries.into_iter().filter(|entry| entry["subresource"] != "binding") {
                 let name = identity(&entry);
                 let all = &mut body["metadata"]["managedFields"];
                 let key = if all.get(&name).is_some() { format!("{name} again") } else { name };

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::differential::servers::Connection;
 
-const TABLE: &str = include_str!("../../schema/fields.txt");
+const TABLE: &str = include_str!("../../../apiserver/schema/fields.txt");
 
 /// Returns the fields whose merge rules differ. Fields that only one side knows belong to another Kubernetes version.
 pub(crate) fn differences(upstream: &mut Connection) -> Vec<String> {

@@ -39,8 +39,6 @@ const AUTOSCALER_OWNERS: &str =
     "Husk renames the owned fields between an autoscaler's versions, and upstream converts the object";
 const SINGLE_STACK: &str = "a headless Service without a selector has only IPv4 in Husk, and both families upstream";
 const STATUS_RULES: &str = "Husk checks less of a status, whose consistency it leaves to the controller that writes it";
-const CONDITION_TIME: &str =
-    "Husk cannot decode a standard condition without its time, which upstream sometimes accepts";
 const AUTOSCALER_V1: &str = "`autoscaling/v1` hides the fields of `v2` in Husk, and has them in annotations upstream";
 
 /// Parts of the messages that [`INTERNAL_ERROR`] describes.
@@ -102,7 +100,6 @@ pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> 
         {
             STATUS_RULES
         }
-        (_, [400 | 422, _]) if husk_error.contains("missing field `lastTransitionTime`") => CONDITION_TIME,
         ("HorizontalPodAutoscaler", _) if uses_v1 && (has_more_than_cpu || only_paths(&["/written"])) => AUTOSCALER_V1,
         ("HorizontalPodAutoscaler", _) if uses_v1 && uses_v2 => AUTOSCALER_OWNERS,
         (_, [200, 200] | [201, 201])

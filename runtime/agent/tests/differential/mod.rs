@@ -1,5 +1,7 @@
-//! Sends the same seeded sequences of writes to Husk and to kube-apiserver, and compares status codes, objects and
-//! owners. `HUSK_SEEDS=0..10000` selects other seeds than the default ones. `known.rs` lists the differences that remain.
+//! Sends the same seeded sequences of writes to Husk and to kube-apiserver, and compares status codes, objects, owners,
+//! warnings and watch events. Husk uses the agent's store, which keeps a part of many objects only in memory.
+//!
+//! `HUSK_SEEDS=0..10000` selects other seeds than the default ones. `known.rs` lists the differences that remain.
 
 mod compare;
 mod known;
@@ -7,9 +9,12 @@ mod patches;
 mod random;
 mod run;
 mod schema;
+mod scripted;
 mod sequence;
 mod servers;
 mod template;
+mod warnings;
+mod watch;
 
 use std::collections::BTreeMap;
 
@@ -25,9 +30,9 @@ use crate::differential::servers::Servers;
 const MAX_REPORTS: usize = 50;
 
 /// Seeds beyond the first 300 that have each shown a difference of their own.
-const REGRESSIONS: [u64; 27] = [
-    339, 366, 557, 570, 673, 1089, 1485, 2813, 2980, 3049, 3228, 3504, 3662, 4648, 5222, 5457, 6208, 7244, 7424, 7756,
-    8193, 8288, 8820, 8891, 9152, 9723, 9810,
+const REGRESSIONS: [u64; 28] = [
+    339, 359, 366, 557, 570, 673, 1089, 1485, 2813, 2980, 3049, 3228, 3504, 3662, 4648, 5222, 5457, 6208, 7244, 7424,
+    7756, 8193, 8288, 8820, 8891, 9152, 9723, 9810,
 ];
 
 fn seeds() -> Vec<u64> {
@@ -62,6 +67,12 @@ fn writes_agree_with_kube_apiserver() {
     let mut runner = Runner::new(Servers::start(), &kinds);
 
     let mut reports = schema::differences(&mut runner.servers.connections[1]);
+    reports.extend(warnings::reports(&mut runner.servers, &kinds));
+
+    for (name, steps) in scripted::sequences() {
+        let kind = kinds.iter().find(|kind| kind.resource.kind == name).expect("a served kind");
+        reports.extend(runner.run(kind, &steps).err().map(|found| format!("scripted, {name}:\n{found}")));
+    }
 
     let mut known = BTreeMap::<_, usize>::new();
     let mut unknown = BTreeMap::<_, Vec<u64>>::new();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use husk_apiserver::{
-    Api, ApiError, Attached, Backend, BoxFuture, Exit, Listener, LogSource, Memory, NodeInfo, Objects, Streams, Target,
+    Api, ApiError, Attached, Backend, BoxFuture, Exit, Listener, LogSource, NodeInfo, Streams, Target,
     serve_connections,
 };
 use husk_control_plane::{ControlPlane, Options};
@@ -21,7 +21,11 @@ trait Stream: Read + Write {}
 impl<T: Read + Write> Stream for T {}
 
 /// An HTTP/1.1 connection.
-pub(crate) struct Connection(BufReader<Box<dyn Stream>>);
+pub(crate) struct Connection {
+    stream: BufReader<Box<dyn Stream>>,
+    /// The warnings of the latest response.
+    pub(crate) warnings: Vec<String>,
+}
 
 /// A status code and a body.
 pub(crate) type Reply = (u16, Value);
@@ -33,11 +37,11 @@ impl Connection {
     fn to_husk(address: SocketAddr) -> Self {
         let husk = TcpStream::connect(address).expect("a connection");
         husk.set_nodelay(true).and_then(|()| husk.set_read_timeout(Some(Duration::from_secs(180)))).expect("a socket");
-        Self(BufReader::new(Box::new(husk)))
+        Self { stream: BufReader::new(Box::new(husk)), warnings: Vec::new() }
     }
 
     fn to_upstream(plane: &ControlPlane) -> Self {
-        Self(BufReader::new(Box::new(plane.connect().expect("a connection"))))
+        Self { stream: BufReader::new(Box::new(plane.connect().expect("a connection"))), warnings: Vec::new() }
     }
 
     pub(crate) fn send(&mut self, method: &str, path: &str, media_type: &str, body: &str) {
@@ -46,16 +50,46 @@ impl Connection {
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\nUser-Agent: tester/1.0\r\n\
              Content-Type: application/{media_type}\r\nContent-Length: {length}\r\n\r\n{body}"
         );
-        self.0.get_mut().write_all(request.as_bytes()).expect("the server accepts the request");
+        self.stream.get_mut().write_all(request.as_bytes()).expect("the server accepts the request");
     }
 
-    pub(crate) fn receive(&mut self) -> Reply {
+    /// Returns the status code of a response, and the length of its body unless that is chunked.
+    pub(crate) fn receive_head(&mut self) -> (u16, Option<u64>) {
         let Some(code) = self.line().split(' ').nth(1).and_then(|code| code.parse().ok()) else {
-            return (NO_RESPONSE, Value::Null);
+            return (NO_RESPONSE, None);
         };
         let headers: Vec<_> = std::iter::from_fn(|| Some(self.line()).filter(|line| !line.is_empty())).collect();
         let length =
             headers.iter().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
+
+        let quoted = headers.iter().filter_map(|line| Some(line.split_once(": 299 - ")?.1));
+        self.warnings = quoted.map(|text| serde_json::from_str(text).expect("a quoted warning")).collect();
+        (code, length)
+    }
+
+    /// Returns the events of a watch, up to the one that `is_last` accepts.
+    pub(crate) fn receive_events(&mut self, is_last: impl Fn(&Value) -> bool) -> Vec<Value> {
+        let mut events: Vec<Value> = Vec::new();
+        let mut pending: Vec<u8> = Vec::new();
+        while !events.last().is_some_and(&is_last) {
+            if let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
+                events.push(serde_json::from_slice(pending.drain(..=end).as_slice()).expect("an event"));
+                continue;
+            }
+
+            let length = u64::from_str_radix(&self.line(), 16).expect("the length of a chunk");
+            assert!(length > 0, "the watch has ended after {events:?}");
+            self.read(length, &mut pending);
+            self.line();
+        }
+        events
+    }
+
+    pub(crate) fn receive(&mut self) -> Reply {
+        let (code, length) = self.receive_head();
+        if code == NO_RESPONSE {
+            return (code, Value::Null);
+        }
 
         let mut body = Vec::new();
         if let Some(length) = length {
@@ -73,7 +107,7 @@ impl Connection {
 
     fn line(&mut self) -> String {
         let mut line = String::new();
-        match self.0.read_line(&mut line) {
+        match self.stream.read_line(&mut line) {
             Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {}
             read => drop(read.expect("the server responds")),
         }
@@ -81,7 +115,7 @@ impl Connection {
     }
 
     fn read(&mut self, length: u64, body: &mut Vec<u8>) {
-        (&mut self.0).take(length).read_to_end(body).expect("the server sends the body");
+        (&mut self.stream).take(length).read_to_end(body).expect("the server sends the body");
     }
 }
 
@@ -106,12 +140,18 @@ impl Servers {
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let listener = runtime.block_on(Listener::tcp(([127, 0, 0, 1], 0).into())).expect("a port");
         let address = listener.address().expect("an address");
-        let api = Api::new(Objects::new(Arc::new(Memory::default())), Arc::new(NoNode), NodeInfo::default());
+        let objects = runtime.block_on(async { husk_agent::internal::open_objects(dir.path()) }).expect("a store");
+        let api = Api::new(objects, Arc::new(NoNode), NodeInfo::default());
         api.registry().expect_garbage_collector();
         runtime.spawn(serve_connections(api, vec![listener]));
 
         let connections = [Connection::to_husk(address), Connection::to_upstream(&plane)];
         Self { connections, address, _runtime: runtime, plane, _dir: dir }
+    }
+
+    /// Opens a further connection to each server.
+    pub(crate) fn connect(&self) -> [Connection; 2] {
+        [Connection::to_husk(self.address), Connection::to_upstream(&self.plane)]
     }
 
     /// Sends a request to both servers at once. Each gets its own body.
@@ -121,7 +161,7 @@ impl Servers {
         }
         let replies = self.connections.each_mut().map(Connection::receive);
         if replies.iter().any(|(code, _)| *code == NO_RESPONSE) {
-            self.connections = [Connection::to_husk(self.address), Connection::to_upstream(&self.plane)];
+            self.connections = self.connect();
         }
         replies
     }

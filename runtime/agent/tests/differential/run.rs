@@ -5,9 +5,10 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use crate::differential::compare::{Chosen, Difference, differences};
-use crate::differential::patches;
 use crate::differential::sequence::{CURRENT, Kind, Step, Verb};
 use crate::differential::servers::{Reply, Servers};
+use crate::differential::watch::Watches;
+use crate::differential::{patches, warnings};
 
 /// Maximum number of sequences that are tried to shrink one.
 const MAX_SHRINK_RUNS: usize = 80;
@@ -63,11 +64,13 @@ struct Object<'a> {
     chosen: [Chosen; 2],
     /// The latest resource version on each server.
     versions: [Value; 2],
+    /// The latest uid on each server.
+    uids: [Value; 2],
 }
 
 impl Kind {
     /// Returns the path of the collection. Each resource has its own namespace, so that quotas do not affect pods.
-    fn collection(&self, api_version: &str) -> String {
+    pub(crate) fn collection(&self, api_version: &str) -> String {
         let plural = self.resource.plural;
         let root = if api_version == "v1" { "api" } else { "apis" };
         let namespace = if self.resource.namespaced { format!("namespaces/{plural}/") } else { String::new() };
@@ -87,7 +90,9 @@ impl Runner {
     pub(crate) fn run(&mut self, kind: &Kind, steps: &[Step]) -> Result<(), Disagreement> {
         self.objects += 1;
         let name = format!("o{}", self.objects);
-        let mut object = Object { kind, name, chosen: Default::default(), versions: Default::default() };
+        let watches = Watches::start(&mut self.servers, &kind.collection(&kind.api_version), &name);
+        let mut object =
+            Object { kind, name, chosen: Default::default(), versions: Default::default(), uids: Default::default() };
         let get = Step::new(Verb::Get, "", Value::Null);
 
         let result = steps.iter().enumerate().try_for_each(|(index, step)| {
@@ -97,6 +102,7 @@ impl Runner {
             let result = result.and_then(|()| if needs_read { self.check(&mut object, &get) } else { Ok(()) });
             result.map_err(|found| Disagreement { steps: steps[..=index].to_vec(), ..found })
         });
+        let result = result.and_then(|()| self.check_events(&object, watches, steps));
 
         // Services hold ports, and the others hold the servers' memory.
         if object.versions.iter().any(Value::is_string) {
@@ -107,6 +113,27 @@ impl Runner {
             }
         }
         result
+    }
+
+    /// Compares the watch events of a whole sequence.
+    fn check_events(&mut self, object: &Object<'_>, watches: Watches, steps: &[Step]) -> Result<(), Disagreement> {
+        if object.uids.iter().any(Value::is_null) {
+            return Ok(());
+        }
+
+        let current = self.send(object, &Step::new(Verb::Get, "", Value::Null));
+        let differences = watches.differences(|side, event| {
+            let metadata = &event["object"]["metadata"];
+            match &current[side] {
+                (200, stored) => metadata["resourceVersion"] == stored["metadata"]["resourceVersion"],
+                _ => event["type"] == "DELETED" && metadata["uid"] == object.uids[side],
+            }
+        });
+
+        if differences.is_empty() {
+            return Ok(());
+        }
+        Err(Disagreement { steps: steps.to_vec(), differences, codes: [200; 2], messages: Default::default() })
     }
 
     fn check(&mut self, object: &mut Object<'_>, step: &Step) -> Result<(), Disagreement> {
@@ -120,6 +147,7 @@ impl Runner {
         for (side, (_, body)) in replies.iter().enumerate().filter(|_| !step.query.contains("dryRun")) {
             if let version @ Value::String(_) = &body["metadata"]["resourceVersion"] {
                 is_written[side] = std::mem::replace(&mut object.versions[side], version.clone()) != *version;
+                object.uids[side] = body["metadata"]["uid"].clone();
             }
         }
 
@@ -135,6 +163,12 @@ impl Runner {
                 upstream: Some(false.into()),
             });
         }
+        // By mistake, upstream warns about the previous template of an updated ReplicationController.
+        let has_valid_warnings =
+            codes[0] == 201 || codes[0] == 200 && object.kind.resource.kind != "ReplicationController";
+        if differences.is_empty() && has_valid_warnings {
+            differences.extend(warnings::difference(&self.servers, object.kind));
+        }
         if !differences.is_empty() {
             return Err(Disagreement { steps: Vec::new(), differences, codes, messages });
         }
@@ -149,9 +183,8 @@ impl Runner {
     fn send(&mut self, object: &Object<'_>, step: &Step) -> [Reply; 2] {
         let api_version = step.other_version.as_ref().unwrap_or(&object.kind.api_version);
         let mut path = object.kind.collection(api_version);
-        for part in
-            [&object.name, step.subresource].into_iter().filter(|part| step.verb != Verb::Create && !part.is_empty())
-        {
+        let is_collection = step.verb == Verb::Create && step.subresource.is_empty();
+        for part in [&object.name, step.subresource].into_iter().filter(|part| !is_collection && !part.is_empty()) {
             path = format!("{path}/{part}");
         }
 
@@ -210,9 +243,13 @@ impl Object<'_> {
     /// Returns the body for one server, with the object's identity.
     fn encode(&self, step: &Step, api_version: &str, mut body: Value, side: usize) -> String {
         if matches!(step.verb, Verb::Create | Verb::Update | Verb::Edit | Verb::Apply) {
-            let is_scale = step.subresource == "scale";
-            body["apiVersion"] = if is_scale { "autoscaling/v1" } else { api_version }.into();
-            body["kind"] = if is_scale { "Scale" } else { self.kind.resource.kind }.into();
+            let (api_version, kind) = match step.subresource {
+                "scale" => ("autoscaling/v1", "Scale"),
+                "binding" => (api_version, "Binding"),
+                _ => (api_version, self.kind.resource.kind),
+            };
+            body["apiVersion"] = api_version.into();
+            body["kind"] = kind.into();
             body["metadata"]["name"] = self.name.as_str().into();
         }
         if let Some(version) = body.pointer_mut("/metadata/resourceVersion").filter(|version| *version == CURRENT) {
