@@ -18,6 +18,7 @@ mod deny;
 mod dist;
 mod fuzz;
 pub mod guests;
+mod kubelet;
 mod languages;
 mod linter;
 mod macos;
@@ -69,6 +70,7 @@ const TASKS: &[Task] = &[
     languages::TASK,
     vectors::TASK,
     sim::TASK,
+    kubelet::TASK,
     soak::TASK,
     conformance::TASK,
     compat::TASK,
