@@ -72,17 +72,13 @@ impl Pod {
 
     /// Stops all but the readiness probes of a terminating pod (PROBE-05). Their runs in flight become stale.
     pub(super) fn stop_liveness_and_startup_probes(&mut self, context: &SyncContext<'_>) {
-        // A stopped startup probe counts as passed, which must not make its container ready.
-        for index in 0..self.slots.len() {
-            let slot = &self.slots[index];
-            if slot.is_live() && slot.started_up.is_none() && self.container(index).startup_probe.is_some() {
-                self.publish(index, ProbeKind::Readiness, Some(Verdict::Failure));
+        for slot in &mut self.slots {
+            let is_live = slot.is_live();
+            for task in slot.probes.iter_mut().filter(|task| task.prober.kind() != ProbeKind::Readiness) {
+                // Another evaluation would count as a success, and report a container that is still starting as started.
+                let keeps_verdict = is_live && task.prober.kind() == ProbeKind::Startup;
+                (task.due, task.asked) = ((!keeps_verdict).then_some(context.now), None);
             }
-        }
-
-        let tasks = self.slots.iter_mut().flat_map(|slot| &mut slot.probes);
-        for task in tasks.filter(|task| task.prober.kind() != ProbeKind::Readiness) {
-            (task.due, task.asked) = (Some(context.now), None);
         }
     }
 

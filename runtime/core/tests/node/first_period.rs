@@ -92,4 +92,5 @@ fn deletion_during_startup_does_not_make_the_container_ready() {
     world.run_until(30.0);
 
     assert!(world.is_running("a0") && !world.container("a0").ready);
+    assert!(!world.container("a0").started);
 }
