@@ -29,6 +29,9 @@ const CHECK_ALL: (u64, u64) = (64, 8);
 pub trait Watch {
     /// Called for each input to the core.
     fn input(&mut self, now: Instant, input: &Input);
+    /// Called before the actions of a step are drained, while a removed pod still has its final status.
+    #[doc(hidden)]
+    fn decided(&mut self, _now: Instant, _node: &Node) {}
     /// Called for each action from the core.
     fn action(&mut self, now: Instant, action: &Action);
     /// Called after all actions of a step have been drained.
@@ -302,6 +305,8 @@ impl<W: Watch, R: Records> Simulation<'_, W, R> {
 
     /// Drains and performs all actions. Returns `true` if there were any.
     fn drain(&mut self) -> Result<bool, Violation> {
+        self.watch.decided(self.now, &self.node);
+
         let mut any = false;
         loop {
             let action = self.node.poll_action();
