@@ -153,7 +153,7 @@ def readiness(rng: Random, pod: Pod) -> Json:
 
 def first_readiness(rng: Random, pod: Pod) -> Json:
     app = only_app(pod)
-    match rng.choice(["quick", "quick", "slow", "delayed", "after startup"]):
+    match rng.choice(["quick", "after startup", "slow", "delayed", "quick"]):
         case "quick":
             app.probe("readiness", {"fails": [{"since": "start", "to": 0.02}]}, periodSeconds=10)
         case "slow":
