@@ -1,5 +1,7 @@
 //! Precedence of flags, environment variables and the configuration file, and the log format.
 
+use std::os::unix::fs::DirBuilderExt as _;
+
 use husk_test_support::husk::command;
 use husk_test_support::world::{World, shell};
 use serde_json::Value;
@@ -10,6 +12,7 @@ fn json_log_has_only_json_lines() {
     // Cover several kinds of log line: a warning, a reload and the shutdown.
     std::fs::write(world.path("manifests/bad.yaml"), "kind: [nonsense\n").expect("written");
     world.start();
+    world.seed_code_cache();
     world.create("web", &shell("echo \"quotes\"; sleep 1000"));
     world.wait_until_running("web");
     world.until("the warning is logged", |world| world.log().contains("bad.yaml").then_some(()));
@@ -50,6 +53,12 @@ fn flags_override_environment_which_overrides_file() {
         let names = nodes["items"].as_array().expect("nodes").iter().map(|node| node["metadata"]["name"].to_string());
         names.collect()
     };
+    let shell = husk_test_support::world::compiled_shell();
+    for cache in [data_from_file.join("modules"), data_from_env.join("modules")] {
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&cache).expect("a directory");
+        std::fs::copy(&shell, cache.join(shell.file_name().expect("a name"))).expect("copied");
+    }
+
     // All settings come from the file, which `HUSK_CONFIG` names.
     world.configure(&config(&format!(", socket: {}", socket.display())));
     std::fs::write(pods.join("beacon.yaml"), crate::agent::static_pods::MANIFEST).expect("written");

@@ -55,6 +55,7 @@ fn systemd_gets_ready_watchdog_and_stopping() {
     slow["terminationGracePeriodSeconds"] = 120.into();
     slow["volumes"] = json!([{"name": "gate", "hostPath": {"path": world.path("gate"), "type": "DirectoryOrCreate"}}]);
     slow["containers"][0]["volumeMounts"] = json!([{"name": "gate", "mountPath": "/gate"}]);
+    world.seed_code_cache();
     world.create("slow", &slow);
     world.wait_for_trap("slow");
     // A reload does not stop the agent, so systemd is not notified.

@@ -43,6 +43,7 @@ fn file_modes_ignore_the_agents_umask() {
     let mut world = World::without_agent(&[]);
     world.wrapper = &["sh", "-c", "umask 077; exec \"$0\" \"$@\""];
     world.start();
+    world.seed_code_cache();
     let mut spec = with_data(shell("cat /etc/hosts > /data/hosts && cat /etc/hostname > /data/hostname; sleep 1000"));
     spec["securityContext"] = json!({"runAsUser": 1000, "fsGroup": 3000});
     world.create("web", &spec);
