@@ -40,18 +40,18 @@ pub(crate) fn local_endpoints_come_first(plane: &ControlPlane, device: &Device) 
 }
 
 pub(crate) fn localhost_server_is_unready_behind_a_service(plane: &ControlPlane, device: &Device) {
-    let mut pod = device.pod("private", "nc -lk -s 127.0.0.1 -p 8080");
+    let mut pod = device.pod("loopback", "nc -lk -s 127.0.0.1 -p 8080");
     pod["spec"]["containers"][0]["readinessProbe"] =
         json!({"tcpSocket": {"port": 8080}, "periodSeconds": 1, "timeoutSeconds": 60});
     plane.create(CLUSTER_PODS, &pod);
-    observe(plane, &pod_path("private"), is_ready);
+    observe(plane, &pod_path("loopback"), is_ready);
 
-    let spec = json!({"selector": {"app": "private"}, "ports": [{"port": 8080}]});
-    plane.create(&format!("{DEFAULT}/services"), &json!({"metadata": {"name": "private"}, "spec": spec}));
-    observe(plane, &pod_path("private"), |pod| !is_ready(pod));
+    let spec = json!({"selector": {"app": "loopback"}, "ports": [{"port": 8080}]});
+    plane.create(&format!("{DEFAULT}/services"), &json!({"metadata": {"name": "loopback"}, "spec": spec}));
+    observe(plane, &pod_path("loopback"), |pod| !is_ready(pod));
 
-    plane.request("DELETE", &format!("{DEFAULT}/services/private"), None);
-    observe(plane, &pod_path("private"), is_ready);
+    plane.request("DELETE", &format!("{DEFAULT}/services/loopback"), None);
+    observe(plane, &pod_path("loopback"), is_ready);
 }
 
 /// The device stores a limited number of Services, but all that are in the namespaces of its pods.
