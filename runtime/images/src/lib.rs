@@ -23,6 +23,7 @@ mod names;
 mod oci;
 mod parity;
 mod partials;
+mod pin;
 mod pull;
 mod recent_files;
 mod reference;
@@ -63,6 +64,7 @@ pub mod internal {
     pub use crate::bundle::migrate::{Compilers, migrate};
     pub use crate::bundle::settings::{Document, DocumentError, MAX_DOCUMENT_BYTES};
     pub use crate::bundle::trust::is_read_failure;
+    pub use crate::pin::ModulePin;
     pub use crate::registry::access::{Helpers, RegistryAccess};
     #[cfg(feature = "pull")]
     pub use crate::registry::post::Poster;

@@ -26,6 +26,7 @@ use crate::gc::Collected;
 use crate::lease::Lease;
 use crate::limiter::{ImageLocks, PullLimiter, RateLimits, Refusals, RegistryBackoff};
 use crate::names::{ImageTable, Resolution, is_agent_state};
+use crate::pin::ModulePin;
 use crate::reference::Reference;
 use crate::registry::{Keyring, Pull, PullErrorKind, PullFailure, Registries};
 use crate::signed_only;
@@ -178,13 +179,13 @@ impl Images {
         self.ensure_pinned(name, None, base, policy, context, cause).await
     }
 
-    /// Like [`ensure_with_cause`](Self::ensure_with_cause), but prefers the upload with the digest `pin` to the file
+    /// Like [`ensure_with_cause`](Self::ensure_with_cause), but prefers the upload that `pin` names to the file
     /// that `name` is the path of.
     #[doc(hidden)]
     pub async fn ensure_pinned(
         &self,
         name: &str,
-        pin: Option<Digest>,
+        pin: Option<ModulePin>,
         base: &Path,
         policy: PullPolicy,
         context: &PullContext,
@@ -246,9 +247,16 @@ impl Images {
 
         // Without an upload the file is used, because a client may record a digest without storing the module.
         if let Some(pin) = pin.filter(|_| ImageTable::is_path(name) && settings.table.user_mapping(name).is_none())
-            && let Some(held) = self.0.store.open_upload(Path::new(name), pin).map_err(|error| damaged(&error))?
+            && !pin.yields_to_file(&base.join(name), &self.0.store)
+            && let Some(held) =
+                self.0.store.open_upload(Path::new(name), pin.digest).map_err(|error| damaged(&error))?
         {
-            return here(ResolvedImage { id: pin.to_string(), image: held.image, pulled: None, _lease: held.lease });
+            return here(ResolvedImage {
+                id: pin.digest.to_string(),
+                image: held.image,
+                pulled: None,
+                _lease: held.lease,
+            });
         }
 
         let reference = match settings.table.classify(name, base) {
@@ -495,7 +503,7 @@ impl Settings {
 struct PullRequest {
     name: String,
     /// Digest of the upload that stands for the path `name`.
-    pin: Option<Digest>,
+    pin: Option<ModulePin>,
     base: PathBuf,
     policy: PullPolicy,
 }

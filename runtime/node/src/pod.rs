@@ -22,8 +22,8 @@ use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, Resources};
 use husk_engine::Log;
 use husk_engine::net::Published;
-use husk_images::internal::MODULES_ANNOTATION;
-use husk_images::{Digest, ResolvedImage};
+use husk_images::ResolvedImage;
+use husk_images::internal::{MODULES_ANNOTATION, ModulePin};
 use k8s_openapi::api::core::v1::{Container, HostIP, LifecycleHandler, LinuxContainerUser, Pod, PodIP, Probe};
 use tokio::sync::Notify;
 
@@ -154,11 +154,16 @@ impl LocalPod {
         all.filter_map(|container| container.image).chain(mounted)
     }
 
-    /// Returns the digest that `husk apply` has recorded for an image that is a path.
-    pub(crate) fn pinned_digest(&self, image: &str) -> Option<Digest> {
-        let annotation = self.pod.metadata.annotations.as_ref()?.get(MODULES_ANNOTATION)?;
-        let digests: serde_json::Value = serde_json::from_slice(annotation.as_bytes()).ok()?;
-        digests[image].as_str()?.parse().ok()
+    /// Returns the copy that `husk apply` has stored for an image that is a path.
+    pub(crate) fn module_pin(&self, image: &str) -> Option<ModulePin> {
+        let annotations = self.pod.metadata.annotations.as_ref()?;
+        let digests: serde_json::Value =
+            serde_json::from_slice(annotations.get(MODULES_ANNOTATION)?.as_bytes()).ok()?;
+        let digest = digests[image].as_str()?.parse().ok()?;
+
+        let restart = annotations.get("kubectl.kubernetes.io/restartedAt");
+        let restarted_at = restart.and_then(|time| time.parse().ok()).map(jiff::Timestamp::as_second);
+        Some(ModulePin { digest, restarted_at })
     }
 
     /// Returns the pod and its sandbox if it has volumes that must be kept up to date.

@@ -179,3 +179,25 @@ fn bad_and_interrupted_uploads_leave_nothing() {
     wait_for_staged(&mut world, 0);
     assert_eq!(count(&world, "blobs/sha256"), 0);
 }
+
+#[test]
+fn remote_apply_replaces_the_pod_of_another_client_only_if_it_lacks_its_module() {
+    let Some((mut world, _)) = tokens::start() else { return };
+    write_app(&world, "Pod", "v1");
+    husk(&world, &["create", "-f", "app.yaml"]).ok();
+    let first = world.wait_until_running("app");
+
+    write_app(&world, "Pod", "v2");
+    remote(&world, "edit", &["apply", "-f", "app.yaml"]).ok();
+    assert_eq!(world.wait_until_running("app")["metadata"]["uid"], first["metadata"]["uid"]);
+
+    world.kill();
+    fs::remove_file(world.path("app.wat")).expect("removed");
+    world.start();
+    world.event("app", "Failed", "app.wat");
+
+    write_app(&world, "Pod", "v2");
+    remote(&world, "edit", &["apply", "-f", "app.yaml"]).ok();
+    fs::remove_file(world.path("app.wat")).expect("removed");
+    world.wait_until_running("app");
+}

@@ -30,7 +30,7 @@ fn exec_probe_shares_container_files_and_environment() {
     let (_directory, mut run) = start_probed_pod(
         "until [ -e /probed ]; do sleep 0.1; done; touch /made; sleep 3600",
         "[ -e /made ] && [ $PLACE = edge ] && exit 0; touch /probed; echo $PLACE; exit 1",
-        "periodSeconds: 1, timeoutSeconds: 60",
+        "initialDelaySeconds: 1, periodSeconds: 1, timeoutSeconds: 60",
     );
     let event = run.wait_for(|o| o["reason"] == "Unhealthy");
     assert_eq!(event["message"], "Readiness probe failed: exit code 1: edge");
@@ -48,7 +48,7 @@ fn slow_exec_probe_fails_and_is_killed() {
     let (_directory, mut run) = start_probed_pod(
         "while true; do sleep 1; wc -l < /beats; done",
         "while true; do echo x >> /beats; sleep 0.1; done",
-        // The probe runs only once.
+        // The pauses between its runs double.
         "periodSeconds: 1000, timeoutSeconds: 2",
     );
     let event = run.wait_for(|o| o["reason"] == "Unhealthy");

@@ -337,6 +337,7 @@ fn start_uploads(config: &DaemonConfig, state: &State, api: &Api, node: &LocalNo
         bundles,
         objects: state.objects.clone(),
         retention,
+        claimed: 0.into(),
     };
     husk_apiserver::internal::set_uploads(api, Arc::new(uploads));
 }

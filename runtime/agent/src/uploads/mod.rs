@@ -5,6 +5,7 @@ pub(crate) mod retention;
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use husk_apiserver::internal::{Upload, UploadKind, Uploads};
 use husk_apiserver::{ApiError, Objects};
@@ -20,6 +21,9 @@ use crate::node_events::{self, NodeEvent};
 use crate::sources::bundles::inbox::{BundlesConfig, InboxEvent};
 use crate::sources::bundles::to_node_event;
 
+/// Disk space that uploads leave to the node's state.
+const STATE_RESERVE: u64 = 4 << 20;
+
 /// Serves the uploads of a node.
 pub(crate) struct NodeUploads {
     pub(crate) data_dir: PathBuf,
@@ -30,6 +34,20 @@ pub(crate) struct NodeUploads {
     pub(crate) signed_only: bool,
     pub(crate) objects: Objects,
     pub(crate) retention: Arc<Retention>,
+    /// Disk space that the uploads in progress have claimed.
+    pub(crate) claimed: AtomicU64,
+}
+
+/// Disk space that other uploads cannot count on until this is dropped.
+struct Claim<'a> {
+    total: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 impl Uploads for NodeUploads {
@@ -45,14 +63,14 @@ impl Uploads for NodeUploads {
             UploadKind::Bundle { .. } => false,
         };
         if !is_stored {
-            self.check_size(upload)?;
+            self.claim_space(upload)?;
         }
         Ok(json!({"stored": is_stored}))
     }
 
     fn import(&self, upload: &Upload, content: &mut dyn Read) -> Result<Value, ApiError> {
         self.check_policy(upload)?;
-        self.check_size(upload)?;
+        let _claim = self.claim_space(upload)?;
 
         let (format, digest) = match &upload.kind {
             UploadKind::Module(digest) => (UploadFormat::Module, digest),
@@ -87,7 +105,7 @@ impl NodeUploads {
         }
     }
 
-    fn check_size(&self, upload: &Upload) -> Result<(), ApiError> {
+    fn claim_space(&self, upload: &Upload) -> Result<Claim<'_>, ApiError> {
         let Upload { name, size, kind } = upload;
         let (limit, copies) = match kind {
             UploadKind::Module(_) => {
@@ -104,11 +122,14 @@ impl NodeUploads {
         }
 
         let needed = size * copies;
-        match self.store().free_space() {
+        let others = self.claimed.fetch_add(needed, Ordering::Relaxed);
+        let claim = Claim { total: &self.claimed, bytes: needed };
+
+        match self.store().free_space().map(|free| free.saturating_sub(others + STATE_RESERVE)) {
             Some(free) if free < needed => {
-                Err(disk_full(&format!("{name}: needs {needed} bytes, but {free} are free")))
+                Err(disk_full(&format!("{name}: needs {needed} bytes, but {free} are free for uploads")))
             }
-            _ => Ok(()),
+            _ => Ok(claim),
         }
     }
 

@@ -138,7 +138,10 @@ pub(crate) async fn attach(
         Ok(end.or_else(|| (status["containerID"] != container_id).then_some(Value::Null)))
     });
     let end = if may_have_detached(agent, &path(namespace, pod, ""), container, options).await {
-        let Ok(end) = tokio::time::timeout(EXIT_STATUS_TIMEOUT, end).await else { return Ok(()) };
+        let Ok(end) = tokio::time::timeout(EXIT_STATUS_TIMEOUT, end).await else {
+            crate::out::err(format_args!("detached at the end of the input; container {container} is still running"));
+            return Ok(());
+        };
         end?
     } else {
         end.await?

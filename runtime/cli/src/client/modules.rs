@@ -60,12 +60,13 @@ impl Modules {
         let recorded = live.and_then(recorded_digests);
         let has_changed = match (&recorded, live) {
             (Some(recorded), _) => recorded.iter().any(|(path, digest)| self.is_outdated(path, digest)),
+            // The path may name another file on a remote node, so pods that can open it are left alone.
+            (None, Some(live)) if self.server == Server::Remote => {
+                live["kind"] == "CronJob" || container_statuses(agent, live).await?.iter().any(|it| self.is_awaited(it))
+            }
             // Another client has created the object.
             (None, Some(live)) => {
-                let images = running_images(agent, live).await?;
-                let is_complete = live["status"]["completionTime"].is_string();
-                let awaits_upload = self.server == Server::Remote && !is_complete && !self.are_all_in(&images);
-                awaits_upload || images.iter().any(|(path, id)| self.is_outdated(path, id))
+                running_images(agent, live).await?.iter().any(|(path, id)| self.is_outdated(path, id))
             }
             (None, None) => false,
         };
@@ -105,6 +106,13 @@ impl Modules {
     fn is_outdated(&self, path: &str, digest: &str) -> bool {
         self.current.get(path).is_some_and(|current| current != digest)
             && self.ids.get(path).is_none_or(|id| id != digest)
+    }
+
+    /// Returns whether a container cannot start because the node lacks one of these modules.
+    fn is_awaited(&self, status: &Value) -> bool {
+        let reason = text(&status["state"]["waiting"]["reason"]);
+        self.current.contains_key(text(&status["image"]))
+            && matches!(reason, "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull")
     }
 
     fn are_all_in(&self, images: &[(String, String)]) -> bool {
@@ -167,6 +175,13 @@ fn set_annotation(object: &mut Value, value: &str) {
 
 /// Returns the name and the `imageID` of each started container of a pod, or of a workload's pods.
 async fn running_images(agent: &Agent, live: &Value) -> Result<Vec<(String, String)>, Failure> {
+    let statuses = container_statuses(agent, live).await?;
+    let images = statuses.iter().map(|status| (text(&status["image"]), text(&status["imageID"])));
+    Ok(images.filter(|(_, id)| !id.is_empty()).map(|(name, id)| (name.to_owned(), id.to_owned())).collect())
+}
+
+/// Returns the status of each container of a pod, or of a workload's pods.
+async fn container_statuses(agent: &Agent, live: &Value) -> Result<Vec<Value>, Failure> {
     let pods = match template_path(text(&live["kind"])) {
         Some(_) => selected_pods(agent, live).await?,
         None => vec![live.clone()],
@@ -174,8 +189,7 @@ async fn running_images(agent: &Agent, live: &Value) -> Result<Vec<(String, Stri
 
     let lists =
         pods.iter().flat_map(|pod| ["initContainerStatuses", "containerStatuses"].map(|list| &pod["status"][list]));
-    let images = lists.flat_map(items).map(|status| (text(&status["image"]), text(&status["imageID"])));
-    Ok(images.filter(|(_, id)| !id.is_empty()).map(|(name, id)| (name.to_owned(), id.to_owned())).collect())
+    Ok(lists.flat_map(items).cloned().collect())
 }
 
 /// Returns the pods of a workload. A CronJob has none that could be restarted.

@@ -38,7 +38,7 @@ impl Driver {
             PullPolicy::Always if self.deps.prepared.contains(&instance.pod) => PullPolicy::IfNotPresent,
             policy => policy,
         };
-        let pin = local.pinned_digest(&image);
+        let pin = local.module_pin(&image);
         let pull_context = self.pull_context(&instance, &image, local);
         let programs = local.container(&instance.container).map(exec_programs).unwrap_or_default();
         let (key, toolbox) = (instance.clone(), self.toolbox());
@@ -47,6 +47,13 @@ impl Driver {
             let mut cause = None;
             let found = async {
                 let found = images.ensure_pinned(&image, pin, &base, policy, &pull_context, &mut cause).await?;
+                if pin.is_some_and(|pin| pin.digest.to_string() != found.id) {
+                    let message =
+                        format!("Running the file {image}, not the module that was applied; run `husk apply`");
+                    let event =
+                        Input::Remark { instance: instance.clone(), reason: "ModuleNotApplied".into(), message };
+                    let _ = sender.send(TaskResult::Input(event));
+                }
                 if engine.needs_compilation(&found.image).await {
                     let message = format!("Compiling image \"{image}\"; the container starts when this is done");
                     let event =

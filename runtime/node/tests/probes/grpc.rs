@@ -129,8 +129,9 @@ async fn connection_is_retried_within_the_timeout() {
     let late_port = ports::reserve();
 
     let mut node = Node::start();
-    // The long period allows only one probe.
-    let once = format!("readinessProbe: {{periodSeconds: 1000, timeoutSeconds: 100, grpc: {{port: {late_port}}}}}");
+    // After the initial delay, every failed probe causes an event.
+    let timing = "initialDelaySeconds: 1, periodSeconds: 1000, timeoutSeconds: 100";
+    let once = format!("readinessProbe: {{{timing}, grpc: {{port: {late_port}}}}}");
     let pod = node.apply("late", &[("app", once)]);
     let at = SocketAddr::from((node.wait_for_address(&pod).await, late_port));
     let listener = TcpListener::bind(at).await.expect("a free port");

@@ -91,3 +91,29 @@ fn edit_pins_the_workload_of_another_client() {
     let output = image(&agent, &["rm", name]);
     assert!(output.code != 0 && output.err.contains("cannot be pulled again"), "{output:?}");
 }
+
+#[test]
+fn restart_runs_a_rebuilt_module_but_not_one_that_was_undone() {
+    let agent = TestAgent::start();
+    let Some(kubectl) = Kubectl::for_agent(&agent) else { return };
+    let project = Project::new();
+    let manifest = project.manifest(&[workload("Deployment")]);
+    let roll_out = |verb: &str, version: &str| {
+        // kubectl refuses a second restart within one second.
+        until(verb, || (kubectl.run(&["rollout", verb, "deployment/app"]).code == 0).then_some(()));
+        kubectl.run(&["rollout", "status", "deployment/app", "--timeout=170s"]).ok();
+        wait_for_only_pod(&agent, version);
+    };
+
+    for version in ["v1", "v2"] {
+        project.write("app.wasm", service(version));
+        submit(&agent, "apply", &manifest, &[]).ok();
+        wait_for_only_pod(&agent, version);
+    }
+    roll_out("undo", "v1");
+    roll_out("restart", "v1");
+
+    project.write("app.wasm", service("v3"));
+    roll_out("restart", "v3");
+    until("the event", || kubectl.run(&["get", "events"]).ok().contains("ModuleNotApplied").then_some(()));
+}
