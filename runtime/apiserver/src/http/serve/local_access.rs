@@ -70,7 +70,7 @@ impl Listeners {
             return Ok(*open);
         }
         if self.ports.len() >= MAX_LISTENERS {
-            return Err(io::Error::other("too many ports are open"));
+            return Err(io::Error::other("too many ports are open until the agent restarts"));
         }
 
         let token = self.token.get_or_insert_with(|| Uuid::new_v4().to_string());
