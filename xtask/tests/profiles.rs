@@ -19,7 +19,7 @@ fn shipped_binaries_are_fully_optimised() {
     assert_eq!(profiles["release"].get("package"), None, "every other profile would inherit the exceptions");
 
     for (profile, level, lto) in
-        [("release", r#""s""#, r#""off""#), ("dist", r#""s""#, r#""fat""#), ("board", r#""z""#, r#""fat""#)]
+        [("release", r#""s""#, r#""fat""#), ("dist", r#""s""#, r#""fat""#), ("board", r#""z""#, r#""fat""#)]
     {
         for package in ["husk", "husk-apiserver", "tokio"] {
             assert_eq!(setting(profiles, profile, package, "opt-level"), level, "{package} in {profile}");
