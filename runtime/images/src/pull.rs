@@ -5,36 +5,31 @@
 //! to the manifest. Only store images are pulled, because a local file is always current. They are pulled first from
 //! the local sources and then from the registry in the name.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod fetch;
+mod retention;
+
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::{self, Arc, PoisonError};
-use std::time::Duration;
 
 use husk_core::io::PodUid;
 use husk_core::reasons;
 use husk_core::spec::PullPolicy;
 use husk_engine::{Image, ImageError, Metering};
-use husk_util::internal::run_blocking;
 use tokio::task::JoinError;
-use tokio::time::{Instant, Interval, MissedTickBehavior};
 
+use self::fetch::SourceLookup;
 use crate::config::ImagesConfig;
-use crate::digest::Digest;
 use crate::error::StoreError;
-use crate::gc::Collected;
 use crate::lease::Lease;
 use crate::limiter::{ImageLocks, PullLimiter, RateLimits, Refusals, RegistryBackoff};
 use crate::names::{ImageTable, Resolution, is_agent_state};
 use crate::pin::ModulePin;
 use crate::reference::Reference;
-use crate::registry::{Keyring, Pull, PullErrorKind, PullFailure, Registries};
+use crate::registry::{Keyring, PullErrorKind, Registries};
 use crate::signed_only;
-use crate::source::SourceResult;
 use crate::store::{ImageStore, LeasedImage};
-
-/// Timeout for a registry to report whether it has a newer image when the node already has one.
-const UPDATE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The agent's image manager.
 #[derive(Clone, Debug)]
@@ -293,193 +288,6 @@ impl Images {
             table.guest(name, base)
         }
     }
-
-    /// Tries to pull from the local sources, and otherwise collects the available fallbacks.
-    fn pull_from_sources(
-        &self,
-        request: &PullRequest,
-        reference: &Reference,
-        settings: &Settings,
-    ) -> Result<SourceLookup, ImageUnavailable> {
-        let hold =
-            || self.open_permitted(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
-        let guest = self.guest(request, &settings.table);
-        let lookup = SourceLookup {
-            policy: request.policy,
-            fetched: None,
-            present: None,
-            damage: None,
-            guest,
-            source_errors: Vec::new(),
-        };
-        // Another task may have pulled the image meanwhile.
-        if request.policy == PullPolicy::IfNotPresent
-            && let Ok(Some((_, held))) = hold()
-        {
-            return Ok(SourceLookup { fetched: Some(fetched(reference, held)), ..lookup });
-        }
-        let mut source_errors = Vec::new();
-        for source in &settings.config.sources {
-            match source.pull(reference, &self.0.store) {
-                Ok(SourceResult::Pulled(digest)) => {
-                    return Ok(SourceLookup {
-                        fetched: Some(self.open_pulled(reference, digest, request.policy)?),
-                        ..lookup
-                    });
-                }
-                Ok(SourceResult::Unknown(errors)) => source_errors.extend(errors),
-                Err(error) => {
-                    return Err(ImageUnavailable { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() });
-                }
-            }
-        }
-        source_errors.iter().for_each(|why| tracing::warn!("image {reference}: source lookup failed: {why}"));
-        Ok(match hold() {
-            Ok(held) => SourceLookup { present: held.map(|(found, _)| found), source_errors, ..lookup },
-            Err(error) => SourceLookup { damage: Some(error.to_string()), source_errors, ..lookup },
-        })
-    }
-
-    /// Pulls from the registry in the image's name.
-    async fn pull_from_registry(
-        &self,
-        reference: &Reference,
-        registries: &Registries,
-        lookup: &SourceLookup,
-        context: &PullContext,
-    ) -> Result<ResolvedImage, PullFailure> {
-        // This constant check lets the compiler omit the rest from builds without pull support.
-        if !super::CAN_PULL {
-            return Err(PullFailure::new(PullErrorKind::Node, "this husk was built without the feature `pull`"));
-        }
-        let host = reference.registry();
-        let (store, named, settings, keys) =
-            (self.0.store.clone(), reference.clone(), registries.clone(), context.keys.clone());
-        let pull = blocking(move || Pull::new(&store, &named, &settings, &keys)).await?;
-        let pull = pull.with_trusted_keys(&self.0.store.trusted_keys().unwrap_or_default());
-        let mut pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
-        pull.refused = self.0.refusals.get(reference);
-        let account = (host.to_owned(), pull.users());
-        self.0.rate_limits.check(&account)?;
-        let pulled = match &registries.puller {
-            Some(puller) => puller.pull(&pull, &mut |_| {}).await,
-            None => pull.run_in_process().await,
-        };
-        let pulled = pulled.inspect_err(|failure| self.0.rate_limits.record(account, failure));
-        let pulled = pulled.inspect_err(|failure| self.0.refusals.record(reference, failure));
-        let pulled = pulled.map_err(|failure| failure.reported);
-        self.0.backoff.record(host, pulled.as_ref().err());
-        let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "pull failed: {error}"))?;
-        pulled.notes.iter().for_each(|note| tracing::warn!(image = %reference, "{note}"));
-        let (images, named, policy) = (self.clone(), reference.clone(), lookup.policy);
-        let held = move || {
-            images
-                .open_pulled(&named, pulled.digest, policy)
-                .map_err(|error| PullFailure::new(PullErrorKind::Node, error.message))
-        };
-        blocking(held).await
-    }
-
-    /// Opens a pulled image by digest, because its name may have been reassigned meanwhile.
-    fn open_pulled(
-        &self,
-        reference: &Reference,
-        digest: Digest,
-        policy: PullPolicy,
-    ) -> Result<ResolvedImage, ImageUnavailable> {
-        let held = self.open_permitted(&reference.with_digest(digest)).map_err(|error| damaged(&error))?;
-        let gone = || missing(policy, format!("{digest} was removed while it was pulled"));
-        held.map(|held| fetched(reference, held)).ok_or_else(gone)
-    }
-
-    /// Protects the stored images of a pod from removal, because the pod may be about to start.
-    pub fn reserve(&self, pod: &PodUid, names: Vec<String>) {
-        if !self.0.store.folder().exists() {
-            return;
-        }
-        self.reserved().entry(pod.clone()).or_default();
-        let (images, pod) = (self.clone(), pod.clone());
-        husk_engine::task::detach(move || match images.0.store.reserve(&names) {
-            Ok(leases) => {
-                // The pod may have been released meanwhile. Keep its earlier leases, because those images may still be
-                // running.
-                if let Some(reserved) = images.reserved().get_mut(&pod) {
-                    for lease in leases {
-                        if !reserved.iter().any(|known| Arc::ptr_eq(known, &lease)) {
-                            reserved.push(lease);
-                        }
-                    }
-                }
-            }
-            Err(error) => tracing::warn!("failed to reserve a pod's images: {error}"),
-        });
-    }
-
-    /// Releases the leases of a pod that has been removed.
-    pub fn release(&self, pod: &PodUid) {
-        self.reserved().remove(pod);
-    }
-
-    fn reserved(&self) -> sync::MutexGuard<'_, BTreeMap<PodUid, Vec<Arc<Lease>>>> {
-        self.0.reserved.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Runs image garbage collection.
-    pub async fn collect(&self, wanted: BTreeSet<String>) -> Result<Collected, StoreError> {
-        let images = self.clone();
-        let collect = move || images.0.store.collect(&images.settings().config, &wanted);
-        match run_blocking(collect).await {
-            Ok(collected) => collected,
-            Err(panic) => std::panic::resume_unwind(panic.into_panic()),
-        }
-    }
-
-    /// Removes all unused images under disk pressure. Returns the bytes freed. Blocks on disk I/O.
-    pub fn reclaim_unused(&self, wanted: &BTreeSet<String>) -> u64 {
-        match self.0.store.collect_all(&self.settings().config, wanted) {
-            Ok(collected) => collected.freed,
-            Err(error) => {
-                tracing::warn!("image garbage collection failed: {error}");
-                0
-            }
-        }
-    }
-
-    /// Runs image garbage collection and logs the result. On failure, returns the reason and message of a node event.
-    pub async fn collect_and_report(&self, wanted: BTreeSet<String>) -> Option<(&'static str, String)> {
-        match self.collect(wanted).await {
-            Ok(Collected { removed, freed, missing }) => {
-                if !removed.is_empty() {
-                    tracing::info!(images = removed.len(), bytes = freed, "removed unused images");
-                }
-                if missing == 0 {
-                    return None;
-                }
-                tracing::warn!(
-                    "disk usage exceeds imageGCLowThresholdPercent by {missing} bytes, and no image can be removed"
-                );
-                // This is the kubelet's message.
-                let message = format!(
-                    "Failed to garbage collect required amount of images. Attempted to free {} bytes, but only found {freed} bytes eligible to free.",
-                    freed.saturating_add(missing)
-                );
-                Some(("FreeDiskSpaceFailed", message))
-            }
-            Err(error) => {
-                tracing::warn!("image garbage collection failed: {error}");
-                Some(("ImageGCFailed", error.to_string()))
-            }
-        }
-    }
-
-    /// Returns the garbage collection interval. The first tick is delayed, because a restarted agent does not know its
-    /// pods yet.
-    pub fn gc_interval(&self) -> Interval {
-        let period = self.settings().config.gc_period.max(Duration::from_millis(1));
-        let mut gc_interval = tokio::time::interval_at(Instant::now() + period, period);
-        gc_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        gc_interval
-    }
 }
 
 impl From<ImageError> for ImageUnavailable {
@@ -515,46 +323,6 @@ enum LocalLookup {
     NeedsPull(Reference),
 }
 
-/// State of an image request after the local sources have been tried.
-struct SourceLookup {
-    policy: PullPolicy,
-    /// The image, if it has just been pulled.
-    fetched: Option<ResolvedImage>,
-    /// The image, if it was already in the store.
-    present: Option<ResolvedImage>,
-    /// The error, if the image was in the store but is damaged.
-    damage: Option<String>,
-    /// Path for a well-known name or a file next to the manifest, or a message with the remedy.
-    guest: Result<PathBuf, String>,
-    /// Errors of the sources that could not be searched.
-    source_errors: Vec<String>,
-}
-
-impl SourceLookup {
-    /// Returns the fallback when nothing could be pulled. A node whose sources are unreachable keeps using the image it
-    /// has.
-    fn fallback(self, failure: Option<PullFailure>) -> Result<ResolvedImage, ImageUnavailable> {
-        if let Some(found) = self.present {
-            return Ok(found);
-        }
-        let is_unknown = |failure: &PullFailure| failure.why == PullErrorKind::Unknown;
-        let message = match (self.damage, failure, self.guest) {
-            // A configured registry does not have this well-known image, so use the guest.
-            (None, Some(failure), Ok(path)) if is_unknown(&failure) => return open(path),
-            (Some(message), None, _) => return Err(ImageUnavailable { reason: reasons::IMAGE_INSPECT_ERROR, message }),
-            (damage, Some(failure), _) => damage.into_iter().chain([failure.message]).collect::<Vec<_>>().join("; "),
-            (None, None, Ok(path)) => return open(path),
-            (None, None, Err(message)) => message,
-        };
-        match self.source_errors.as_slice() {
-            [] => Err(missing(self.policy, message)),
-            source_errors => {
-                Err(missing(self.policy, format!("{message}; source lookup failed: {}", source_errors.join("; "))))
-            }
-        }
-    }
-}
-
 pub(super) fn open(path: PathBuf) -> Result<ResolvedImage, ImageUnavailable> {
     let image = super::recent_files::get_or_open(&path, || super::builtin::open(&path))?;
     Ok(ResolvedImage { id: image.id().to_owned(), image, pulled: None, _lease: None })
@@ -563,11 +331,6 @@ pub(super) fn open(path: PathBuf) -> Result<ResolvedImage, ImageUnavailable> {
 /// Describes a stored image that was already on the node.
 pub(super) fn present(reference: &Reference, held: LeasedImage) -> ResolvedImage {
     ResolvedImage { id: reference.image_id(held.digest), image: held.image, pulled: None, _lease: held.lease }
-}
-
-/// Describes a stored image that has just been pulled.
-fn fetched(reference: &Reference, held: LeasedImage) -> ResolvedImage {
-    ResolvedImage { pulled: Some(held.bytes), ..present(reference, held) }
 }
 
 fn missing(policy: PullPolicy, message: String) -> ImageUnavailable {

@@ -18,8 +18,11 @@
 //! so a killed agent holds none, and `husk image` can work on the store of a running agent.
 
 mod code;
+mod commit;
+mod open;
 pub(crate) mod other_engine;
 pub(crate) mod redundancy;
+mod removal;
 mod retained;
 mod revocation;
 pub(crate) mod uploads;
@@ -30,21 +33,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use husk_engine::internal::with_release_1_modules;
-use husk_engine::{ENGINE_VERSION, Image, ImageConfig, Metering};
+use husk_engine::{Image, Metering};
 
 use crate::code::{AcceptedCode, MAX_CODE};
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
-use crate::import::Staged;
+use crate::files;
 use crate::index::{BundleRecord, Index, Record};
 use crate::layer::LayerKind;
-use crate::layout::MAX_DOCUMENT;
 use crate::lease::{self, Lease};
-use crate::oci::{Descriptor, Manifest};
+use crate::oci::Descriptor;
 use crate::reference::Reference;
-use crate::staging::Staging;
-use crate::{files, partials, tree};
 
 /// The image store of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -173,253 +172,6 @@ impl ImageStore {
         Ok((printable(text), printable(config)))
     }
 
-    /// Removes a name from its image. Removing the last name also removes the image, and fails if it is in use. Given a
-    /// digest, removes the image with all its names.
-    pub fn remove(&self, name: &str) -> Result<Vec<String>, StoreError> {
-        let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
-        let digest = resolve(&index, name)?;
-        let names = index.names(digest);
-        let tagged = name.parse().ok().filter(Reference::has_tag).map(|name| name.tagged()).unwrap_or_default();
-        let removed = match names.len() > 1 && index.references.get(&tagged) == Some(&digest) {
-            true => {
-                index.references.remove(&tagged);
-                vec![tagged]
-            }
-            false => {
-                if lease::is_held(&self.leases(), digest) {
-                    return Err(StoreError::InUse(name.into()));
-                }
-                if self.retained_images(&index)?.contains(&digest) {
-                    return Err(StoreError::Retained(name.into()));
-                }
-                index.forget(digest);
-                names.into_iter().chain([digest.to_string()]).collect()
-            }
-        };
-        index.save(self.folder())?;
-        self.sweep(&index);
-        Ok(removed)
-    }
-
-    /// Removes the given images unless they are in use, are retained or belong to a bundle. Returns the removed images
-    /// and the bytes freed.
-    pub(crate) fn remove_unused(&self, digests: &[Digest]) -> Result<(Vec<Digest>, u64), StoreError> {
-        let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
-        let before = self.bytes();
-        let retained = self.retained_images(&index)?;
-        let removed: Vec<Digest> = digests
-            .iter()
-            .copied()
-            .filter(|digest| !retained.contains(digest))
-            // A bundle's pods hold no lease while the agent is down, and its images could not be pulled again.
-            .filter(|digest| !index.bundles.values().any(|bundle| bundle.images.contains(digest)))
-            .filter(|digest| index.images.contains_key(digest) && !lease::is_held(&self.leases(), *digest))
-            .collect();
-        removed.iter().for_each(|digest| index.forget(*digest));
-        if !removed.is_empty() {
-            index.save(self.folder())?;
-        }
-        self.sweep(&index);
-        Ok((removed, before.saturating_sub(self.bytes())))
-    }
-
-    /// Opens and leases the named image, if it exists. It stays in the store until the result is dropped.
-    pub(crate) fn open_leased(&self, reference: &Reference) -> Result<Option<LeasedImage>, StoreError> {
-        let lock = self.lock_shared()?;
-        let index = self.index()?;
-        let digest = index.resolve(reference);
-        let Some((digest, record)) = digest.and_then(|digest| Some((digest, index.images.get(&digest)?))) else {
-            return Ok(None);
-        };
-        let removed_key = self.removed_key(record);
-        let unsigned = removed_key.map(|_| Record { signed_by: None, code: Vec::new(), ..record.clone() });
-        let record = unsigned.as_ref().unwrap_or(record);
-
-        let (lease, bytes, is_signed) = (self.lease(digest)?, record.bytes, record.signed_by.is_some());
-        let known = self.opened().get(&digest).filter(|opened| opened.code == record.code).cloned();
-        if let Some(Opened { image, .. }) = known {
-            return Ok(Some(LeasedImage { image, digest, bytes, is_signed, removed_key, lease }));
-        }
-        let image = match self.open_image(digest, record)? {
-            Some(image) => image,
-            None => {
-                // The lease protects the image from removal while the lock is released.
-                drop(lock);
-                self.unpack_again(digest, record)?
-            }
-        };
-        self.opened().insert(digest, Opened { image: image.clone(), code: record.code.clone() });
-        Ok(Some(LeasedImage { image, digest, bytes, is_signed, removed_key, lease }))
-    }
-
-    /// Leases those of the named images that exist. They stay in the store until the result is dropped.
-    pub(crate) fn reserve(&self, names: &[String]) -> Result<Vec<Arc<Lease>>, StoreError> {
-        let _lock = self.lock_shared()?;
-        let index = self.index()?;
-        let digests = names.iter().filter_map(|name| resolve(&index, name).ok());
-        let leases: Vec<_> = digests.map(|digest| self.lease(digest)).collect::<Result<_, _>>()?;
-        Ok(leases.into_iter().flatten().collect())
-    }
-
-    /// Acquires a lease on an image. The store must be locked.
-    fn lease(&self, digest: Digest) -> Result<Option<Arc<Lease>>, StoreError> {
-        let mut leases = self.0.leases.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(lease) = leases.get(&digest).and_then(Weak::upgrade) {
-            lease.touch();
-            return Ok(Some(lease));
-        }
-        let lease = Lease::acquire(&self.leases(), digest).map_err(io_error_at(&self.leases()))?;
-        leases.retain(|_, lease| lease.strong_count() > 0);
-        leases.extend(lease.iter().map(|lease| (digest, Arc::downgrade(lease))));
-        Ok(lease)
-    }
-
-    /// Opens an image and verifies it against its recorded digests. Returns `None` if its files must be unpacked again.
-    fn open_image(&self, digest: Digest, record: &Record) -> Result<Option<Image>, StoreError> {
-        let (_, manifest) = self.manifest(digest)?;
-        let config = self.document(manifest.config.digest)?;
-        let stop_signal = crate::stop_signal::parse(&manifest, &config);
-        let config = manifest.image_config(&config).map_err(|detail| StoreError::damaged(digest, detail))?;
-        let config = ImageConfig { code: self.code(record), ..config };
-
-        let path = match manifest.only_module() {
-            Some(module) => self.checked_blob(module.digest)?,
-            None if tree::digest(&self.root(digest)).is_ok_and(|found| Some(found) == record.files) => {
-                self.root(digest)
-            }
-            None => return Ok(None),
-        };
-        let image = Image::open_with(path, config)?.with_stop_signal(stop_signal);
-        Ok(Some(with_release_1_modules(image, &self.release_1_modules(record))))
-    }
-
-    fn unpack_again(&self, digest: Digest, record: &Record) -> Result<Image, StoreError> {
-        tracing::warn!("files of image {digest} are missing or damaged; unpacking them again");
-        let staging = Staging::begin(self)?;
-        let (_, manifest) = self.manifest(digest)?;
-        let config = self.document(manifest.config.digest)?;
-        let config = manifest.image_config(&config).map_err(|detail| StoreError::damaged(digest, detail))?;
-        let layer = |layer: &Descriptor| self.checked_blob(layer.digest);
-        let found = staging.unpack(&manifest, config.working_dir.as_deref(), layer)?;
-        if record.files.is_some_and(|recorded| recorded != found) {
-            tracing::warn!("files of image {digest} differ from the original import, although its layers are intact");
-        }
-        let lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
-        staging.move_root_into_store(&self.root(digest), found)?;
-        if let Some(record) = index.images.get_mut(&digest).filter(|record| record.files != Some(found)) {
-            record.files = Some(found);
-            index.save(self.folder())?;
-        }
-        drop(lock);
-        let record = Record { files: Some(found), ..record.clone() };
-        let changed_error =
-            || StoreError::Damaged { what: "the root".into(), detail: "it changed during verification".into() };
-        self.open_image(digest, &record)?.ok_or_else(changed_error)
-    }
-
-    /// Verifies the digest of a blob and returns its path.
-    pub(crate) fn checked_blob(&self, digest: Digest) -> Result<PathBuf, StoreError> {
-        let path = self.repaired_blob(digest);
-        match Digest::of_file(&path) {
-            Ok(found) if found == digest => Ok(path),
-            Ok(found) => Err(StoreError::damaged(digest, format!("its content has the digest {found}"))),
-            Err(error) => Err(StoreError::damaged(digest, error.to_string())),
-        }
-    }
-
-    fn document(&self, digest: Digest) -> Result<Vec<u8>, StoreError> {
-        let bytes = files::read(&self.repaired_blob(digest), MAX_DOCUMENT);
-        let bytes = bytes.map_err(|error| StoreError::damaged(digest, error.to_string()))?;
-        match Digest::of(&bytes) {
-            found if found == digest => Ok(bytes),
-            found => Err(StoreError::damaged(digest, format!("its content has the digest {found}"))),
-        }
-    }
-
-    fn manifest(&self, digest: Digest) -> Result<(Vec<u8>, Manifest), StoreError> {
-        let text = self.document(digest)?;
-        let manifest = Manifest::parse(&text).map_err(|detail| StoreError::damaged(digest, detail))?;
-        Ok((text, manifest))
-    }
-
-    /// Commits staged images atomically. The first callback updates the index in the same commit. The second makes
-    /// dependent changes outside the store; if it fails, the commit is rolled back.
-    pub(crate) fn commit(
-        &self,
-        staged: Vec<Staged>,
-        update_index: impl FnOnce(&mut Index) -> Result<(), StoreError>,
-        after_commit: impl FnOnce() -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
-        let mut before = index.clone();
-        let digests: Vec<Digest> = staged.iter().map(|image| image.digest).collect();
-        for image in staged {
-            self.place(image, &mut index)?;
-        }
-        update_index(&mut index)?;
-        index.save(self.folder())?;
-        let result = after_commit();
-        if result.is_err() {
-            before.save(self.folder())?;
-            index = before;
-        }
-        digests.iter().for_each(|digest| drop(self.opened().remove(digest)));
-        self.sweep(&index);
-        self.add_parity(&index);
-        result
-    }
-
-    /// Commits a single image.
-    pub(crate) fn commit_one(&self, staged: Staged) -> Result<(), StoreError> {
-        self.commit(vec![staged], |_| Ok(()), || Ok(()))
-    }
-
-    /// Moves a staged image into the store and adds it to `index`, which the caller saves. The store must be locked.
-    fn place(&self, image: Staged, index: &mut Index) -> Result<(), StoreError> {
-        let Staged { staging, digest, files, names, index_names, mut code, mut signed_by, signers, .. } = image;
-        let known = index.images.get(&digest);
-        if let Some(known) = known.filter(|known| signed_by.is_none() && known.signed_by.is_some()) {
-            // The same image was imported from a signed bundle before, and that signature remains valid.
-            (code, signed_by) = (known.code.clone(), known.signed_by);
-        } else if let Some(known) = known {
-            // The system in the board's other slot may need this code.
-            let others = known.code.iter().filter(|old| old.engine != ENGINE_VERSION && !code.contains(old));
-            code.extend(others.cloned().collect::<Vec<_>>());
-        }
-        let imported = known.map_or_else(unix_seconds, |known| known.imported);
-        let manifest = staging.move_into_store(self, digest, files)?;
-        code.retain(|code| self.blob(code.blob).is_file());
-        let manifest_blobs = manifest.blobs().map(|blob| blob.digest);
-        let code_blobs = code.iter().map(|code| code.blob);
-        let blobs: BTreeSet<Digest> = std::iter::once(digest).chain(manifest_blobs).chain(code_blobs).collect();
-        let size = |blob: &Digest| fs::metadata(self.blob(*blob)).map_or(0, |metadata| metadata.len());
-        let bytes = blobs.iter().map(size).sum::<u64>() + files::dir_size(&self.root(digest));
-        let blobs = blobs.into_iter().collect();
-
-        let earlier = known.into_iter().flat_map(|known| known.also_signed_by.iter().copied().chain(known.signed_by));
-        let also_signed_by = earlier.chain(signers).filter(|key| Some(*key) != signed_by).collect();
-        index.images.insert(digest, Record { imported, bytes, blobs, files, signed_by, also_signed_by, code });
-        index.references.extend(names.into_iter().chain(index_names).map(|name| (name, digest)));
-        Ok(())
-    }
-
-    /// Updates the bundle and inbox records of the index, and any dependent files outside the store, under the
-    /// exclusive lock.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Index) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
-        let (bundles, inbox) = (index.bundles.clone(), index.inbox.clone());
-        let changed = change(&mut index)?;
-        if (&index.bundles, &index.inbox) != (&bundles, &inbox) {
-            index.save(self.folder())?;
-        }
-        Ok(changed)
-    }
-
     /// Returns the digests of the bundles that were processed from the inbox, by file name.
     pub(crate) fn inbox(&self) -> Result<BTreeMap<String, Digest>, StoreError> {
         let _lock = self.lock_shared()?;
@@ -463,36 +215,6 @@ impl ImageStore {
 
     fn signed_only_path(&self) -> PathBuf {
         self.folder().join("signed-only")
-    }
-
-    /// Adds names to a stored image.
-    pub(crate) fn add_names(&self, digest: Digest, names: &[String]) -> Result<(), StoreError> {
-        let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
-        if names.iter().all(|name| index.references.get(name) == Some(&digest)) {
-            return Ok(());
-        }
-        index.references.extend(names.iter().map(|name| (name.clone(), digest)));
-        index.save(self.folder())
-    }
-
-    /// Removes unreferenced files, left by a power loss or by a removed image. The store must be locked.
-    fn sweep(&self, index: &Index) {
-        let blobs: BTreeSet<String> = index.images.values().flat_map(|record| &record.blobs).map(Digest::hex).collect();
-        let images: BTreeSet<String> = index.images.keys().map(Digest::hex).collect();
-        for (folder, referenced) in
-            [(self.blobs(), &blobs), (self.parity(), &blobs), (self.roots(), &images), (self.leases(), &images)]
-        {
-            for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
-                let is_referenced = entry.file_name().to_str().is_some_and(|name| referenced.contains(name));
-                if !is_referenced && let Err(error) = files::remove(&entry.path()) {
-                    tracing::warn!("failed to remove {}: {error}", entry.path().display());
-                }
-            }
-        }
-        Staging::sweep(&self.staging());
-        partials::sweep(&self.partials(), false);
-        self.opened().retain(|digest, _| index.images.contains_key(digest));
     }
 
     fn describe(&self, index: &Index, digest: Digest, record: &Record) -> StoredImage {
@@ -547,10 +269,6 @@ impl ImageStore {
         fs::OpenOptions::new().create(true).append(true).open(&path).map(drop).map_err(io_error_at(&path))
     }
 
-    fn bytes(&self) -> u64 {
-        files::dir_size(&self.blobs()) + files::dir_size(&self.roots())
-    }
-
     pub(crate) fn blob(&self, digest: Digest) -> PathBuf {
         self.blobs().join(digest.hex())
     }
@@ -601,10 +319,6 @@ fn resolve(index: &Index, name: &str) -> Result<Digest, StoreError> {
     let reference: Reference = name.parse()?;
     let digest = index.resolve(&reference);
     digest.filter(|digest| index.images.contains_key(digest)).ok_or_else(unknown)
-}
-
-fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 /// Returns the maximum size of a layer in bytes.
