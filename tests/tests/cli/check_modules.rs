@@ -25,6 +25,7 @@ fn check_rejects_what_run_rejects() {
     let directory = tempfile::tempdir().expect("a directory");
     for (file, content) in [
         ("program", "\x7fELF\x02\x01\x01\0\0\0"),
+        ("MyProgram", "\x7fELF\x02\x01\x01\0\0\0"),
         ("empty.wasm", ""),
         ("cut.wasm", "\0asm\x01\0\0\0\x01\x20\x01"),
         ("syntax.wat", "(module (func"),
@@ -47,6 +48,7 @@ fn check_rejects_what_run_rejects() {
     for (image, message) in [
         ("./program", "not a Wasm file"),
         ("program", "not a Wasm file"),
+        ("MyProgram", "not a Wasm file"),
         ("empty.wasm", "empty.wasm: "),
         ("cut.wasm", "truncated"),
         ("syntax.wat", "expected"),
@@ -76,11 +78,16 @@ fn image_that_may_exist_elsewhere_is_no_error() {
         fs::create_dir(directory.path().join(unrelated)).expect("created");
     }
 
-    for (image, warning) in [("./unbuilt.wasm", "does not exist"), ("sensor", "no Wasm module")] {
+    for (image, warning) in [
+        ("./unbuilt.wasm", "does not exist"),
+        ("/on/the/node.wasm", "does not exist on this machine"),
+        ("sensor", "no Wasm module"),
+        ("MyApp", "must be lowercase"),
+    ] {
         let output = husk("check", directory.path(), image);
         assert!(output.code == 0 && output.err.contains(warning), "{image}: {output:?}");
     }
-    for image in ["./app.wat", "/on/the/node.wasm", "nginx", "registry.example.com/app:1"] {
+    for image in ["./app.wat", "nginx", "registry.example.com/app:1"] {
         let output = husk("check", directory.path(), image);
         assert!(output.code == 0 && output.err.is_empty(), "{image}: {output:?}");
     }

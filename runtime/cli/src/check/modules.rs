@@ -7,7 +7,7 @@ use husk_api::Problem;
 use husk_api::manifest::{Manifest, template_path};
 use husk_engine::internal::check_runnable;
 use husk_engine::{Image, ImageError, check_support};
-use husk_images::ImageTable;
+use husk_images::{ImageTable, ResolveError};
 
 /// The problems of the images of a manifest.
 #[derive(Default)]
@@ -28,14 +28,24 @@ pub(crate) fn check(manifest: &Manifest, path: &Path) -> Findings {
     for_each_image(manifest, path, &|image, base| {
         let file = base.join(image);
         let is_path = ImageTable::is_path(image);
-        // `husk run` also finds a file beside the manifest by its bare name.
-        if !is_path && (!file.exists() || names.resolve(image, base).ok()? != file) {
-            return None;
+        if !is_path {
+            // `husk run` also finds a file beside the manifest by its bare name, which need not be a valid reference.
+            match names.resolve(image, base) {
+                Ok(resolved) if resolved == file => {}
+                // Validation reports an empty name.
+                Err(ResolveError::InvalidName(_)) if image.is_empty() => return None,
+                Err(ResolveError::InvalidName(_)) if file.exists() => {}
+                Err(ResolveError::InvalidName(cause)) => {
+                    return Some(Finding::Warning(format!("{cause}; correct it, or map it to a file with --image")));
+                }
+                _ => return None,
+            }
         }
 
         match Image::open(&file).and_then(|opened| check_runnable(&opened)).err()? {
-            // An absolute path may exist only on the node.
-            ImageError::NotFound { .. } if image.starts_with('/') => None,
+            ImageError::NotFound { .. } if image.starts_with('/') => Some(Finding::Warning(format!(
+                "{image} does not exist on this machine; correct the path, unless the node has the file"
+            ))),
             ImageError::NotFound { .. } => Some(Finding::Warning(format!(
                 "{image} does not exist; build it, or correct the path, which is relative to the manifest"
             ))),
