@@ -61,6 +61,7 @@ pub mod internal {
     pub use crate::container::log_store::format::saved_raw_lines;
     pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
     pub use crate::kubelet::{engine, prepare, remote, start_trusting};
+    pub use crate::pod::annotations::annotation_errors;
     pub use crate::pod::job::JOB_NAME_LABEL;
     pub use crate::pod::preparation::Prepared;
     pub use crate::remote::{Remote, RemoteSockets};

@@ -1,5 +1,6 @@
 //! The kubelet's state for one pod: the object and the resources created for it.
 
+pub(crate) mod annotations;
 pub mod directory;
 pub(crate) mod env_sources;
 pub(crate) mod job;

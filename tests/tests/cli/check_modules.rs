@@ -1,4 +1,4 @@
-//! `husk check` and `husk run` agree about local modules.
+//! `husk check` and `husk run` agree about local modules and annotations.
 
 use std::fs;
 use std::path::Path;
@@ -66,6 +66,31 @@ fn check_rejects_what_run_rejects() {
             let output = husk(subcommand, directory.path(), image);
             let is_reported = output.err.contains("error: spec.containers[0].image") && output.err.contains(message);
             assert!(output.code == BAD_INPUT && is_reported, "{subcommand} {image}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn invalid_annotations_are_reported() {
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::write(directory.path().join("app.wat"), VALID).expect("written");
+    let manifest = directory.path().join("job.json");
+
+    for (key, value) in [
+        ("husk.dev/tls", "[{host: broker.example.com, port: 8883, volume: absent}]"),
+        ("husk.dev/udp", "5353"),
+        ("husk.dev/http-concurrency", "0"),
+        ("husk.dev/preopen-order.app", "root"),
+    ] {
+        let spec = json!({"restartPolicy": "Never", "containers": [{"name": "app", "image": "app.wat"}]});
+        let spec = json!({"template": {"metadata": {"annotations": {key: value}}, "spec": spec}});
+        let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "app"}, "spec": spec});
+        fs::write(&manifest, job.to_string()).expect("written");
+
+        for (subcommand, code) in [("check", 0), ("run", BAD_INPUT)] {
+            let output = CommandOutput::new(command().arg(subcommand).arg(&manifest).output().expect("husk starts"));
+            let is_reported = output.err.contains("spec.template.metadata.annotations") && output.err.contains(key);
+            assert!(output.code == code && is_reported, "{subcommand} {key}: {output:?}");
         }
     }
 }

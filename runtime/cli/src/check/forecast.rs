@@ -30,7 +30,22 @@ pub(super) fn warnings(manifest: &Manifest, path: &Path) -> Vec<Problem> {
     let file = path.display().to_string();
     warnings.extend(manifest.entries.iter().filter_map(|entry| missing_token(entry, &file)));
     warnings.extend(manifest.entries.iter().filter_map(|entry| unmatched_selector(entry, &file)));
+    #[cfg(target_os = "linux")]
+    warnings.extend(manifest.entries.iter().flat_map(|entry| invalid_annotations(entry, &file)));
     warnings
+}
+
+/// Returns a warning for each annotation that the API accepts and a node rejects.
+#[cfg(target_os = "linux")]
+fn invalid_annotations(entry: &Entry, file: &str) -> Vec<Problem> {
+    let prefix = template_path(entry.kind).map(|path| format!("{path}.")).unwrap_or_default();
+    let errors = entry.pod.iter().flat_map(husk_node::internal::annotation_errors);
+
+    let problems = errors.map(|error| {
+        let message = format!("the pod cannot start: {}", error.message);
+        entry.written.problem(file, &format!("{prefix}{}", error.field), message)
+    });
+    problems.collect()
 }
 
 /// Returns a warning if a bare Pod projects a token, which it gets only through the API.

@@ -1,7 +1,6 @@
 //! Checks for problems that can be detected before a pod is started.
 
 use std::path::Path;
-use std::sync::Weak;
 
 use husk_core::spec::PullPolicy;
 use husk_engine::Engine;
@@ -9,7 +8,7 @@ use husk_images::{Images, PullContext};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 use crate::container::ephemeral::ephemeral_containers;
-use crate::net::{tls, udp};
+use crate::pod::annotations::annotation_errors;
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::NodeDeps;
 use crate::process::Process;
@@ -45,14 +44,7 @@ pub(crate) async fn check(
     let mounted = MountedImages::ensure_pulled(spec, base, &deps.images, &pull_context).await;
     let mut found: Vec<PreflightError> =
         Volumes::check(deps.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
-    if let Err(error) = tls::destinations(pod, &Weak::new()) {
-        let field = format!("metadata.annotations[{}]", tls::ANNOTATION);
-        found.push(PreflightError { field, message: error.to_string() });
-    }
-    if let Err(error) = udp::grants(pod) {
-        let field = format!("metadata.annotations[{}]", udp::ANNOTATION);
-        found.push(PreflightError { field, message: error.to_string() });
-    }
+    found.append(&mut annotation_errors(pod));
 
     let ephemeral: Vec<_> = ephemeral_containers(Some(spec)).collect();
     let lists = [

@@ -1,0 +1,39 @@
+//! Validates the annotations that a node reads when it starts a container.
+
+use std::sync::Weak;
+
+use husk_engine::internal::Conventions;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::preflight::PreflightError;
+use crate::net::{server, tls, udp};
+
+/// Returns the errors in a pod's annotations that would keep a container from starting on any node.
+pub fn annotation_errors(pod: &Pod) -> Vec<PreflightError> {
+    let mut found = Vec::new();
+    let (Some(annotations), Some(spec)) = (&pod.metadata.annotations, &pod.spec) else { return found };
+    let mut add = |field: String, message: String| {
+        let error = PreflightError { field, message };
+        if !found.contains(&error) {
+            found.push(error);
+        }
+    };
+
+    if let Err(error) = tls::destinations(pod, &Weak::new()) {
+        add(format!("metadata.annotations[{}]", tls::ANNOTATION), error.to_string());
+    }
+    if let Err(error) = udp::grants(pod) {
+        add(format!("metadata.annotations[{}]", udp::ANNOTATION), error.to_string());
+    }
+
+    // These messages name their annotation.
+    for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
+        if let Err(message) = server::config(pod, container) {
+            add("metadata.annotations".into(), message);
+        }
+        if let Err(error) = Conventions::from_annotations(annotations, &container.name) {
+            add("metadata.annotations".into(), error.to_string());
+        }
+    }
+    found
+}
