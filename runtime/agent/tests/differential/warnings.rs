@@ -25,7 +25,8 @@ const IGNORED: [&str; 5] = [
 
 /// Returns the warnings that only one server has sent with its latest response.
 pub(crate) fn difference(servers: &Servers, kind: &Kind) -> Option<Difference> {
-    let is_compared = has_pod(kind) || ["PersistentVolumeClaim", "Service"].contains(&kind.resource.kind);
+    let is_compared =
+        has_pod(kind) || ["PersistentVolumeClaim", "Service", "ServiceAccount"].contains(&kind.resource.kind);
     let [husk, upstream] = [0, 1].map(|side| latest(servers, side));
 
     (is_compared && husk != upstream).then(|| Difference {

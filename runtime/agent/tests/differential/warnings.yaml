@@ -102,6 +102,10 @@ objects:
   - {kind: CronJob, spec: {jobTemplate: {spec: *large}}}
   - {kind: StatefulSet, spec: {revisionHistoryLimit: -1, volumeClaimTemplates: [{metadata: {name: a}, spec: *claim}]}}
   - {kind: PersistentVolumeClaim, metadata: {annotations: {volume.beta.kubernetes.io/storage-class: a}}, spec: *claim}
+  - kind: PersistentVolume
+    metadata: {annotations: {volume.beta.kubernetes.io/storage-class: a}}
+    spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /srv}}
+  - {kind: ServiceAccount, metadata: {annotations: {kubernetes.io/enforce-mountable-secrets: "true"}}}
   - {kind: Service, spec: {clusterIP: None, externalIPs: [192.0.2.1], loadBalancerIP: 192.0.2.2, sessionAffinity: ClientIP}}
   - {kind: Service, spec: {type: ExternalName, externalName: example.com, externalIPs: [192.0.2.1]}}
   - kind: Service

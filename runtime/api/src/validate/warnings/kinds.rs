@@ -7,6 +7,7 @@ use crate::internal::json::text;
 use crate::manifest::template_path;
 use crate::validate::names;
 
+const MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 
 /// Returns the warnings about a create, or about an update of `old`.
@@ -30,6 +31,8 @@ pub(super) fn check(value: &Value, old: Option<&Value>) -> Warnings {
         "CronJob" if is_new_generation => job(&object.get("spec.jobTemplate.spec"), &mut warnings),
         "StatefulSet" => stateful_set(&object.get("spec"), &mut warnings),
         "PersistentVolumeClaim" => claim(&object, &mut warnings),
+        "PersistentVolume" => storage_class(&object, &mut warnings),
+        "ServiceAccount" => service_account(&object, old, &mut warnings),
         "Service" => service(&object, &mut warnings),
         _ => {}
     }
@@ -72,9 +75,20 @@ fn stateful_set(spec: &Field<'_>, warnings: &mut Warnings) {
 }
 
 fn claim(claim: &Field<'_>, warnings: &mut Warnings) {
-    let class = claim.get("metadata.annotations").entry("volume.beta.kubernetes.io/storage-class");
-    warnings.deprecated(&class, "deprecated since v1.8; use \"storageClassName\" attribute instead");
+    storage_class(claim, warnings);
     volumes::claim_size(claim, warnings);
+}
+
+fn storage_class(object: &Field<'_>, warnings: &mut Warnings) {
+    let class = object.get("metadata.annotations").entry("volume.beta.kubernetes.io/storage-class");
+    warnings.deprecated(&class, "deprecated since v1.8; use \"storageClassName\" attribute instead");
+}
+
+fn service_account(account: &Field<'_>, old: Option<&Value>, warnings: &mut Warnings) {
+    if old.is_none_or(|old| old["metadata"]["annotations"][MOUNTABLE_SECRETS].is_null()) {
+        let message = "deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets";
+        warnings.deprecated(&account.get("metadata.annotations").entry(MOUNTABLE_SECRETS), message);
+    }
 }
 
 fn service(service: &Field<'_>, warnings: &mut Warnings) {
