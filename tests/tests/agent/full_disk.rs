@@ -17,7 +17,7 @@ use crate::agent::static_pods::{MANIFEST, write_manifest};
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// A disk that the test can fill.
-enum Disk {
+pub(super) enum Disk {
     /// A dedicated tmpfs.
     Mounted(PathBuf),
     /// Fallback without permission to mount: a file size limit of 0 makes the agent's writes fail like an exhausted
@@ -147,7 +147,7 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     writer["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
     writer["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     world.create("writer", &writer);
-    world.create("loops", &shell("sleep 1; exit 1"));
+    world.create("loops", &shell("echo x > /tmp/x; sleep 1; exit 1"));
     std::fs::create_dir(world.path("shared")).expect("a directory");
     std::fs::write(world.path("shared/ready"), "yes").expect("written");
     let mut readiness_toggler = shell("sleep 100000");
@@ -169,10 +169,10 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     assert!(message.contains("free space on this disk") && message.contains("was not stored"), "{refused}");
     assert!(!message.contains("tried again"), "{refused}");
 
-    // Running containers continue. A container that has to start waits for space and reports why.
-    world.pod_until("loops", |pod| {
-        let waiting = pod["status"]["containerStatuses"][0]["state"]["waiting"]["message"].as_str().unwrap_or_default();
-        ["No space left on device", "File too large"].iter().any(|output| waiting.contains(output))
+    // Running containers continue. Others start, and their writes fail with the cause.
+    world.until("a failed write", |world| {
+        let log = world.container_log("loops", "app")?;
+        ["No space left on device", "File too large"].iter().any(|output| log.contains(output)).then_some(())
     });
     let after = world.pod("loops").expect("the pod exists");
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "late"}, "spec": shell("sleep 100000")});
@@ -230,7 +230,7 @@ fn wait_for_disk_pressure(world: &mut World, status: &str) {
 }
 
 /// Starts an agent on a small file system of its own. Returns `None` if none can be mounted.
-fn on_small_disk() -> Option<(World, Disk)> {
+pub(super) fn on_small_disk() -> Option<(World, Disk)> {
     let mut world = World::without_agent(&[]);
     let disk = Disk::new(&world.path("disk"));
     if !matches!(disk, Disk::Mounted(_)) {

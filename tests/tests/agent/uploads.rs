@@ -47,11 +47,13 @@ fn count(world: &World, dir: &str) -> usize {
 
 /// Sends the head of a module's upload, and the start of its body.
 fn begin(world: &World, query: &str, length: usize, body: &[u8]) -> UnixStream {
+    post(world, &format!("/husk/modules?{query}&digest={EMPTY_MODULE_DIGEST}"), length, body)
+}
+
+fn post(world: &World, target: &str, length: usize, body: &[u8]) -> UnixStream {
     let mut stream = UnixStream::connect(world.path("husk.sock")).expect("connected");
-    let head = format!(
-        "POST /husk/modules?{query}&digest={EMPTY_MODULE_DIGEST} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-         Content-Length: {length}\r\n\r\n"
-    );
+    let head =
+        format!("POST {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
     stream.write_all(&[head.as_bytes(), body].concat()).expect("sent");
     stream
 }
@@ -200,4 +202,36 @@ fn remote_apply_replaces_the_pod_of_another_client_only_if_it_lacks_its_module()
     remote(&world, "edit", &["apply", "-f", "app.yaml"]).ok();
     fs::remove_file(world.path("app.wat")).expect("removed");
     world.wait_until_running("app");
+}
+
+#[test]
+fn unused_images_make_way_only_for_a_bundle_that_then_fits() {
+    let Some((mut world, _disk)) = super::full_disk::on_small_disk() else { return };
+    let data = world.data.to_string_lossy().into_owned();
+    let has_unused = |world: &World| husk(world, &["image", "ls", "--data-dir", &data]).ok().contains("unused:1");
+
+    // A custom section of 2 MiB.
+    let module = [EMPTY_MODULE, &[0, 0x80, 0x80, 0x80, 1], &vec![0; 2 << 20]].concat();
+    fs::write(world.path("unused.wasm"), module).expect("written");
+    husk(&world, &["image", "import", "--name", "unused:1", "--data-dir", &data, "unused.wasm"]).ok();
+
+    // Less than the reserve stays free.
+    let disk = rustix::fs::statvfs(&world.data).expect("a file system");
+    let excess = disk.f_bavail * disk.f_frsize - (7 << 19);
+    fs::write(world.path("disk/filler"), vec![1; excess as usize]).expect("written");
+
+    let bundle = fs::read(build(&world, "edge.tar", &["web"], &[])).expect("read");
+    for (query, body, code, remains) in [
+        ("size=3000000", &[][..], "507", true),
+        ("size=20000&dryRun=All", &[], "200", true),
+        ("", &bundle, "200", false),
+    ] {
+        let mut response = String::new();
+        let mut stream = post(&world, &format!("/husk/bundles?name=edge.tar&{query}"), body.len(), body);
+        stream.read_to_string(&mut response).expect("a response");
+
+        assert!(response.starts_with(&format!("HTTP/1.1 {code}")), "{query}: {response}");
+        assert_eq!(has_unused(&world), remains, "{query}");
+    }
+    world.wait_until_running("web-edge-7");
 }

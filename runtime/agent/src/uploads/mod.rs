@@ -38,6 +38,13 @@ pub(crate) struct NodeUploads {
     pub(crate) claimed: AtomicU64,
 }
 
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// A dry run, which removes nothing.
+    Check,
+    Import,
+}
+
 /// Disk space that other uploads cannot count on until this is dropped.
 struct Claim<'a> {
     total: &'a AtomicU64,
@@ -63,14 +70,14 @@ impl Uploads for NodeUploads {
             UploadKind::Bundle { .. } => false,
         };
         if !is_stored {
-            self.claim_space(upload)?;
+            self.claim_space(upload, Purpose::Check)?;
         }
         Ok(json!({"stored": is_stored}))
     }
 
     fn import(&self, upload: &Upload, content: &mut dyn Read) -> Result<Value, ApiError> {
         self.check_policy(upload)?;
-        let _claim = self.claim_space(upload)?;
+        let _claim = self.claim_space(upload, Purpose::Import)?;
 
         let (format, digest) = match &upload.kind {
             UploadKind::Module(digest) => (UploadFormat::Module, digest),
@@ -105,7 +112,7 @@ impl NodeUploads {
         }
     }
 
-    fn claim_space(&self, upload: &Upload) -> Result<Claim<'_>, ApiError> {
+    fn claim_space(&self, upload: &Upload, purpose: Purpose) -> Result<Claim<'_>, ApiError> {
         let Upload { name, size, kind } = upload;
         let (limit, copies) = match kind {
             UploadKind::Module(_) => {
@@ -125,12 +132,28 @@ impl NodeUploads {
         let others = self.claimed.fetch_add(needed, Ordering::Relaxed);
         let claim = Claim { total: &self.claimed, bytes: needed };
 
-        match self.store().free_space().map(|free| free.saturating_sub(others + STATE_RESERVE)) {
-            Some(free) if free < needed => {
-                Err(disk_full(&format!("{name}: needs {needed} bytes, but {free} are free for uploads")))
-            }
-            _ => Ok(claim),
+        let store = self.store();
+        let lacking = || store.free_space().map_or(0, |free| (needed + others + STATE_RESERVE).saturating_sub(free));
+
+        // As in a local import, unused images make way for a bundle. They stay if that would not be enough.
+        if matches!(kind, UploadKind::Bundle { .. }) && lacking() > 0 && lacking() <= self.unused_bytes()? {
+            match purpose {
+                Purpose::Check => return Ok(claim),
+                Purpose::Import => store.prune().map_err(store_error)?,
+            };
         }
+
+        match lacking() {
+            0 => Ok(claim),
+            lacking => Err(disk_full(&format!("{name}: needs {needed} bytes, and the disk lacks {lacking}"))),
+        }
+    }
+
+    fn unused_bytes(&self) -> Result<u64, ApiError> {
+        self.retention.refresh().map_err(store_error)?;
+
+        let images = self.store().list().map_err(store_error)?;
+        Ok(images.iter().filter(|image| !image.in_use).map(|image| image.bytes).sum())
     }
 
     /// Reads the node's trusted keys.

@@ -17,6 +17,9 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before a failed update of the list is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
+/// The image store retains every upload while the list has other characters than those of digests, such as spaces.
+const UNKNOWN: &str = "some objects are unreadable\n";
+
 const DIGEST_PREFIX: &str = "sha256:";
 const DIGEST_LENGTH: usize = DIGEST_PREFIX.len() + 64;
 
@@ -68,6 +71,10 @@ impl Retention {
 
 /// Returns the digests in the annotations of all pods and pod templates, one per line.
 fn referenced_digests(store: &Store) -> String {
+    if husk_store::internal::is_incomplete(store) {
+        return UNKNOWN.to_owned();
+    }
+
     let has_pods = |kind: &str| matches!(kind, "Pod" | "ControllerRevision") || template_path(kind).is_some();
 
     let mut digests = BTreeSet::new();
