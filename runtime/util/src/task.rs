@@ -21,6 +21,15 @@ pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
     let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
-    let working = tokio::task::spawn_blocking(work);
+    let working = spawn_boxed(work);
     async { working.await.map(|done| *done.downcast().expect("the box holds the closure's return type")) }
+}
+
+fn spawn_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
+    tokio::task::spawn_blocking(|| {
+        let output = work();
+        // Periodic work keeps some of the pool's threads alive.
+        crate::stack::trim_stack_if_due();
+        output
+    })
 }

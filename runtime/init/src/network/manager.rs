@@ -111,6 +111,7 @@ impl Manager {
             let wake = expiries.chain(retry).chain(warn_at).chain(self.trial.deadline()).min();
             let timeout = wake.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
             drop(step);
+            husk_util::internal::trim_stack();
 
             if let Ok(event) = events.recv_timeout(timeout) {
                 self.handle(event);
