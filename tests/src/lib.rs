@@ -2,5 +2,6 @@
 
 #![forbid(unsafe_code)]
 
+pub mod card;
 pub mod tutorial;
 pub mod vectors;
