@@ -1,6 +1,7 @@
 //! `cargo xtask soak`: exposes real agents to overlapping faults, and checks that they recover by themselves.
 
 use std::ops::Range;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use pico_args::Arguments;
@@ -12,18 +13,19 @@ pub(crate) const TASK: Task = Task {
     name: "soak",
     summary: "Expose real agents to overlapping faults and check that they recover",
     help: "\
-Usage: cargo xtask soak [--seeds N | --seeds FIRST..END | --seed S] [--jobs N] [--speed N]
+Usage: cargo xtask soak [--seeds N | --seeds FIRST..END | --seed S] [--jobs N] [--speed N] [--husk FILE]
        cargo xtask soak --site [--seeds N | --seeds FIRST..END | --seed S]
 
-Runs one agent per seed, on an ext4 loop device in its own network namespace. Agents with an
-odd seed join a real control plane. Needs root. Without --seeds or --seed, one seed of the
-demo site follows.
+Runs one agent per seed, on a simulated SD card in its own network namespace, and restores its
+backup on an empty node. Agents with an odd seed join a real control plane. Needs root and
+/dev/fuse. Without --seeds, --seed or --husk, one seed of the demo site follows.
 
   --seeds   the number of seeds, or a range without its end (default: 200)
   --seed    one seed
   --jobs    agents that run at once, at most 100 (default: 8 per CPU)
   --speed   factor by which the agents' timers are shortened, at most 100 (default: 20);
             with 1 they keep their defaults, and a seed takes over half an hour
+  --husk    test this binary, such as a build without a fix; it must link glibc dynamically
   --site    run only the demo site, with 20 power cuts per seed (default: 1 seed); needs no root
 
 A failure prints its seed and schedule, and leaves the agent's log in tmp/soak in the target
@@ -50,22 +52,31 @@ fn soak(mut arguments: Arguments) -> Result<()> {
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = arguments.opt_value_from_str("--jobs")?.unwrap_or(MAX_JOBS.min(8 * cpus));
     let speed = arguments.opt_value_from_str("--speed")?.unwrap_or(20);
+    let husk = arguments.opt_value_from_fn("--husk", parse_binary)?;
     reject_extra_args(arguments)?;
     ensure!((1..=MAX_JOBS).contains(&jobs), "--jobs must be between 1 and {MAX_JOBS}");
     ensure!((1..=MAX_SPEED).contains(&speed), "--speed must be between 1 and {MAX_SPEED}");
 
     setup::install_all()?;
     guests::build_all()?;
-    build("husk")?;
+    if husk.is_none() {
+        build("husk")?;
+    }
 
     let mut test = workspace("test");
     test.args(["--test", "e2e", "--", "--nocapture", "soak::"]);
     test.env("HUSK_SEEDS", format!("{:?}", seeds.clone().unwrap_or(AGENT_SEEDS)));
     test.env("HUSK_SOAK_JOBS", jobs.to_string()).env("HUSK_SOAK_SPEED", speed.to_string());
+    test.envs(husk.iter().map(|path| ("HUSK_SOAK_BINARY", path)));
     // A missing prerequisite must fail the run instead of skipping it.
     run(test.env("CI", "true"))?;
 
-    if seeds.is_none() { site::soak(SITE_SEEDS) } else { Ok(()) }
+    if seeds.is_none() && husk.is_none() { site::soak(SITE_SEEDS) } else { Ok(()) }
+}
+
+fn parse_binary(text: &str) -> Result<PathBuf> {
+    let path = std::fs::canonicalize(text).ok().filter(|path| path.is_file());
+    path.context("no such file; --husk takes the path of a husk binary")
 }
 
 fn parse_seeds(text: &str) -> Result<Range<u64>> {

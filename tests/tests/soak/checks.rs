@@ -6,11 +6,12 @@ use serde_json::Value;
 
 use crate::soak::adapter::Adapter;
 use crate::soak::api::{Api, text};
-use crate::soak::node::Node;
+use crate::soak::node::{Claims, Node};
 use crate::soak::workloads::{ARCHIVE, CRON, JOB, METER, ONCE, PASSWORD, READING, UPLINK, runs};
 
 /// Checks that the node is Ready and runs exactly the desired pods, in its own view and in the cluster's.
 pub(crate) fn health(node: &Node) -> Result<()> {
+    ensure!(node.init.is_settled(), "the card is unusable or has stopped writing: {:?}", node.init.mounted);
     node.local.get("/livez?verbose")?;
     node.local.get("/readyz?verbose")?;
 
@@ -37,7 +38,8 @@ fn view(node: &Node, api: &Api, desired: &[String]) -> Result<()> {
     let object = api.get(&format!("/api/v1/nodes/{}", api.node))?;
     ensure!(is_ready(&object), "the Node is not Ready");
     for condition in object["status"]["conditions"].as_array().into_iter().flatten() {
-        let is_problem = ["Pressure", "Lost", "Loss"].iter().any(|end| text(condition, "/type").ends_with(end));
+        let is_problem =
+            ["Pressure", "Lost", "Loss", "Filesystem"].iter().any(|end| text(condition, "/type").ends_with(end));
         ensure!(!is_problem || condition["status"] == "False", "the Node has the condition {condition}");
     }
     let addresses = object["status"]["addresses"].to_string();
@@ -60,7 +62,7 @@ fn view(node: &Node, api: &Api, desired: &[String]) -> Result<()> {
         Ok(())
     };
     expect_log(UPLINK, PASSWORD)?;
-    if node.cluster.is_none() { expect_log(ARCHIVE, READING) } else { Ok(()) }
+    if node.claims == Claims::Intact { expect_log(ARCHIVE, READING) } else { Ok(()) }
 }
 
 fn is_deleted(object: &Value) -> bool {

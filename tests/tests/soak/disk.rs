@@ -1,166 +1,158 @@
-//! An ext4 file system on a loop device, which can fill up, lose power and be damaged.
+//! A card on a loop device, and the mounts of its ext4 file system.
 
+use std::ffi::CString;
 use std::fs::{self, File};
+use std::io;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use fastrand::Rng;
 use husk_control_plane::wait_for;
-use husk_prerequisites::find_program;
 use husk_test_support::hosts::check;
+use husk_tests::card::{BLOCK_SIZE, Card, tool};
 
-use crate::soak::schedule::Space;
+use crate::soak::fuse;
 
-const SIZE: u64 = 96 << 20;
-const INODES: usize = 1024;
-const SECTOR: usize = 4096;
-/// `EXT4_IOC_SHUTDOWN`, and its argument that discards the journal and all data that have not been flushed.
-const SHUTDOWN: libc::Ioctl = 0x8004_587d;
-const NO_LOG_FLUSH: u32 = 2;
+/// The size makes two block groups, so that the superblock has a copy as on a board.
+const SIZE: u64 = 160 << 20;
+pub(crate) const INODES: usize = 1024;
+/// The request that empties the page cache of a block device.
+const BLKFLSBUF: libc::Ioctl = 0x1261;
 
 pub(crate) struct Disk {
-    mount_point: PathBuf,
-    device: String,
+    pub(crate) card: Card,
+    pub(crate) mount_point: PathBuf,
+    pub(crate) device: String,
     /// Keeps the loop device attached while it is not mounted.
-    _open: File,
+    open: File,
+    /// The current mount points, oldest first.
+    mounts: Vec<CString>,
 }
 
 impl Disk {
-    pub(crate) fn mount_new(mount_point: PathBuf) -> Self {
-        // In memory, the flushes of one agent do not delay the others.
+    /// Creates an empty file system, which is not mounted yet.
+    pub(crate) fn new(mount_point: PathBuf, seed: u64) -> Self {
         let image = tempfile::NamedTempFile::new_in("/dev/shm").expect("a file");
         image.as_file().set_len(SIZE).expect("a size");
-        let options = format!("-q -b {SECTOR} -m 0 -N {INODES} -E lazy_itable_init=0");
+        let options = format!("-q -b {BLOCK_SIZE} -m 0 -N {INODES} -J size=4 -E lazy_itable_init=0");
         output_of(tool("mkfs.ext4").args(options.split(' ')).arg(image.path()));
 
+        let card = Card::from_image(image.path(), seed);
+        fuse::mount(card.clone(), image.path());
         let device = output_of(tool("losetup").args(["--find", "--show"]).arg(image.path()));
         let open = File::open(&device).expect("a loop device");
-        // The kernel defers this until the last use ends, so no device is left behind even if the test is killed.
+
+        // The kernel defers both until the last use ends, so nothing is left behind even if the test is killed.
         output_of(tool("losetup").args(["--detach", &device]));
-
-        fs::create_dir(&mount_point).expect("a directory");
-        let disk = Self { mount_point, device, _open: open };
-        disk.mount();
-        disk.free();
-        disk
+        unmount(&c_string(image.path()), libc::MNT_DETACH).expect("detached");
+        Self { card, mount_point, device, open, mounts: Vec::new() }
     }
 
-    /// Takes all that is free of a resource.
-    pub(crate) fn fill(&self, space: Space) {
-        let dir = self.mount_point.join("filler");
-        let existing = dir.read_dir().expect("a directory").count();
+    /// Mounts the file system read-write.
+    pub(crate) fn mount(&mut self) -> io::Result<()> {
+        self.mount_at(&self.mount_point.clone(), "ext4", 0, "errors=remount-ro")
+    }
 
-        match space {
-            // ext4 may commit its journal three times for a failed allocation, which would count as the agent's wear.
-            // Each attempt therefore asks only for what is free, in a new file that needs no block for its extents.
-            Space::Blocks => {
-                for name in existing..existing + 4 {
-                    let free @ 1.. = self.free_bytes() else { return };
-                    let Ok(file) = File::create(dir.join(name.to_string())) else { return };
-                    // SAFETY: The descriptor is open, and the call takes no pointers.
-                    unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, free.cast_signed()) };
-                }
-            }
-            Space::Inodes => {
-                let failed = (existing..INODES).find(|name| File::create(dir.join(name.to_string())).is_err());
-                assert!(failed.is_some(), "the inodes did not run out");
-            }
+    /// Mounts the file system read-only, under an overlay that keeps changes in memory.
+    pub(crate) fn mount_with_overlay(&mut self) -> io::Result<()> {
+        let lower = self.mount_point.with_extension("lower");
+        self.mount_at(&lower, "ext4", libc::MS_RDONLY, "")
+            .or_else(|_| self.mount_at(&lower, "ext4", libc::MS_RDONLY, "norecovery"))?;
+
+        let changes = self.mount_point.with_extension("changes");
+        self.mount_at(&changes, "tmpfs", 0, "mode=0755")?;
+        ["upper", "work"].into_iter().try_for_each(|name| fs::create_dir(changes.join(name)))?;
+
+        let changes = changes.display();
+        let layers =
+            format!("lowerdir={},upperdir={changes}/upper,workdir={changes}/work,redirect_dir=on", lower.display());
+        self.mount_at(&self.mount_point.clone(), "overlay", 0, &layers)
+    }
+
+    /// Mounts an empty tmpfs in place of the file system.
+    pub(crate) fn mount_memory(&mut self) {
+        self.mount_at(&self.mount_point.clone(), "tmpfs", 0, "mode=0755").expect("a tmpfs");
+    }
+
+    pub(crate) fn unmount(&mut self) {
+        while let Some(target) = self.mounts.last() {
+            // A child process of the agent may still be exiting.
+            wait_for("the unmount", || unmount(target, 0).ok());
+            self.mounts.pop();
         }
     }
 
-    /// Returns what [`fill`](Self::fill) has taken.
-    pub(crate) fn free(&self) {
-        let dir = self.mount_point.join("filler");
-        let _ = fs::remove_dir_all(&dir);
-        self.sync();
-
-        fs::create_dir(&dir).expect("a directory");
-        self.sync();
+    /// Discards everything that the card has not flushed, and leaves the file system unmounted.
+    pub(crate) fn cut_power(&mut self) {
+        self.card.medium().power_off();
+        self.unmount();
+        self.forget_blocks();
+        self.card.medium().power_on();
     }
 
-    pub(crate) fn sync(&self) {
-        let root = File::open(&self.mount_point).expect("a directory");
+    /// Empties the kernel's cache of the unmounted device. Linux would do that if the device were not held open.
+    pub(crate) fn forget_blocks(&self) {
+        // This consumes any write error, which the next program to open the device would get otherwise.
+        let _ = self.open.sync_all();
+        // SAFETY: The descriptor is open, and the request has no argument.
+        check(unsafe { libc::ioctl(self.open.as_raw_fd(), BLKFLSBUF, 0) });
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        let root = File::open(&self.mount_point)?;
         // SAFETY: The descriptor is open, and the call takes no pointers.
-        check(unsafe { libc::syncfs(root.as_raw_fd()) });
+        to_result(unsafe { libc::syncfs(root.as_raw_fd()) })
     }
 
-    /// Discards all writes that have not reached the device, and mounts it again.
-    pub(crate) fn cut_power(&self) {
-        let root = File::open(&self.mount_point).expect("a directory");
-        // SAFETY: The descriptor is open, and the request reads one `u32`.
-        check(unsafe { libc::ioctl(root.as_raw_fd(), SHUTDOWN, &NO_LOG_FLUSH) });
-        drop(root);
+    fn mount_at(&mut self, target: &Path, kind: &str, flags: libc::c_ulong, options: &str) -> io::Result<()> {
+        fs::create_dir_all(target)?;
+        let target = c_string(target);
+        let [source, kind, options] = [self.device.as_str(), kind, options].map(c_string);
+        let flags = flags | libc::MS_NOATIME;
 
-        // A child process of the agent may still be exiting.
-        let unmount = || tool("umount").arg(&self.mount_point).output().ok().filter(|output| output.status.success());
-        wait_for("the unmount", unmount);
-        self.mount();
-    }
-
-    /// Returns the device's counter of written bytes.
-    pub(crate) fn written(&self) -> u64 {
-        let stat = fs::read_to_string(self.device.replace("/dev", "/sys/block") + "/stat").expect("statistics");
-        512 * stat.split_whitespace().nth(6).and_then(|sectors| sectors.parse::<u64>().ok()).expect("a count")
-    }
-
-    fn free_bytes(&self) -> u64 {
-        let root = File::open(&self.mount_point).expect("a directory");
-        // SAFETY: All zeroes are a valid `statvfs`, and the call writes only to it.
-        unsafe {
-            let mut usage: libc::statvfs = std::mem::zeroed();
-            check(libc::fstatvfs(root.as_raw_fd(), &raw mut usage));
-            usage.f_bavail * usage.f_frsize
-        }
-    }
-
-    fn mount(&self) {
-        output_of(tool("mount").args(["-t", "ext4", "-o", "noatime", &self.device]).arg(&self.mount_point));
+        // SAFETY: All strings end with NUL.
+        let result =
+            unsafe { libc::mount(source.as_ptr(), target.as_ptr(), kind.as_ptr(), flags, options.as_ptr().cast()) };
+        to_result(result).map(|()| self.mounts.push(target))
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        let _ = tool("umount").arg("--lazy").arg(&self.mount_point).output();
+        for target in self.mounts.iter().rev() {
+            let _ = unmount(target, libc::MNT_DETACH);
+        }
     }
 }
 
-/// Damages one used sector of a file in the data directory, other than a claim's, and describes the damage.
-pub(crate) fn damage_sector(data: &Path, rng: &mut Rng) -> String {
-    // Half of the damage hits the top level, which has the store.
-    let depth = if rng.bool() { "1" } else { "99" };
-    let filter = ["-maxdepth", depth, "-type", "f", "-not", "-path", "./volumes/*"];
-    let listing = output_of(Command::new("find").current_dir(data).args(filter));
-    let mut names: Vec<_> = listing.lines().collect();
-    names.sort_unstable();
-    rng.shuffle(&mut names);
-
-    let damaged = names.into_iter().find_map(|name| Some(format!("{name}: {}", damage_file(&data.join(name), rng)?)));
-    damaged.expect("a file with content")
-}
-
-fn damage_file(path: &Path, rng: &mut Rng) -> Option<String> {
-    let mut bytes = fs::read(path).expect("a file");
-    let used = bytes.chunks_mut(SECTOR).enumerate().filter(|(_, sector)| sector.iter().any(|byte| *byte != 0));
-    let (index, sector) = rng.choice(used.collect::<Vec<_>>())?;
-
-    let kind = rng.choice(["a flipped bit", "zeroes", "noise"])?;
-    match kind {
-        "zeroes" => sector.fill(0),
-        "noise" => rng.fill(sector),
-        _ => sector[rng.usize(..sector.len())] ^= 1 << rng.u8(..8),
+/// Drops the files below a directory from the page cache, so that their next read reaches the card.
+pub(crate) fn forget_files(dir: &Path) {
+    for entry in dir.read_dir().into_iter().flatten().map_while(Result::ok) {
+        let Ok(kind) = entry.file_type() else { continue };
+        if kind.is_dir() {
+            forget_files(&entry.path());
+        } else if kind.is_file()
+            && let Ok(file) = File::open(entry.path())
+        {
+            // SAFETY: The descriptor is open, and the call takes no pointers.
+            unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+        }
     }
-
-    let file = File::options().write(true).open(path).expect("a file");
-    let modified = file.metadata().and_then(|metadata| metadata.modified()).expect("a time");
-    file.write_all_at(sector, (index * SECTOR) as u64).expect("written");
-    file.set_modified(modified).and_then(|()| file.sync_all()).expect("flushed");
-    Some(format!("{kind} in sector {index}"))
 }
 
-fn tool(name: &str) -> Command {
-    Command::new(find_program(name).unwrap_or_else(|| panic!("{name} is not installed; run `cargo xtask setup`")))
+fn unmount(target: &CString, flags: libc::c_int) -> io::Result<()> {
+    // SAFETY: The string ends with NUL.
+    to_result(unsafe { libc::umount2(target.as_ptr(), flags) })
+}
+
+fn c_string(text: impl AsRef<Path>) -> CString {
+    CString::new(text.as_ref().as_os_str().as_bytes()).expect("no NUL")
+}
+
+/// Converts the return value of a system call.
+pub(crate) fn to_result(value: libc::c_int) -> io::Result<()> {
+    if value < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Runs a command, asserts that it succeeds and returns its trimmed output.

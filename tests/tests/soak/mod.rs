@@ -1,21 +1,28 @@
 //! The soak test: real agents go through overlapping faults, and must then recover with no other action.
 //!
-//! `cargo xtask soak` sets `HUSK_SEEDS`, `HUSK_SOAK_JOBS` and `HUSK_SOAK_SPEED`. Without them, a few seeds run.
+//! `cargo xtask soak` sets `HUSK_SEEDS`, `HUSK_SOAK_JOBS`, `HUSK_SOAK_SPEED` and `HUSK_SOAK_BINARY`. Without them, a few
+//! seeds run.
 
 mod adapter;
 mod api;
+mod binary;
+mod boot;
+mod bridge;
 mod checks;
 mod clock;
-mod disk;
+pub(crate) mod disk;
 mod faults;
+mod filler;
+mod fuse;
+mod init;
 mod ledger;
 mod node;
+mod replacement;
 mod run;
 mod schedule;
 mod site;
 mod workloads;
 
-use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -31,11 +38,11 @@ const STAGGER: Duration = Duration::from_secs(2);
 fn nodes_recover_from_overlapping_faults() {
     let Some(cluster) = Cluster::start() else { return };
     let speed = setting("HUSK_SOAK_SPEED").unwrap_or(20);
-    let total = seeds().count();
+    let total = seeds().len();
     let jobs = (1..=setting("HUSK_SOAK_JOBS").unwrap_or(4)).take(total);
-    husk_test_support::world::compiled_shell();
+    binary::compile_guests();
 
-    let remaining = Mutex::new(seeds());
+    let remaining = Mutex::new(seeds().into_iter());
     let next_seed = || remaining.lock().expect("no panic").next();
     let job = |number: u8| -> Vec<u64> {
         thread::sleep(STAGGER * u32::from(number - 1));
@@ -61,8 +68,9 @@ fn passes(seed: u64, speed: u32, site: &Site, cluster: &Cluster) -> bool {
         Err(panic) => {
             let cause =
                 panic.downcast_ref::<String>().and_then(|message| message.lines().next()).unwrap_or("see above");
+            let husk = env::var(binary::VARIABLE).map(|path| format!(" --husk {path}")).unwrap_or_default();
             println!(
-                "seed {seed} FAILED: {cause}\n{schedule}log:     {}\nrepeat:  cargo xtask soak --seed {seed} --speed {speed}",
+                "seed {seed} FAILED: {cause}\n{schedule}log:     {}\nrepeat:  cargo xtask soak --seed {seed} --speed {speed}{husk}",
                 node::saved_log(seed).display()
             );
         }
@@ -70,10 +78,12 @@ fn passes(seed: u64, speed: u32, site: &Site, cluster: &Cluster) -> bool {
     result.is_ok()
 }
 
-fn seeds() -> Range<u64> {
-    let Ok(range) = env::var("HUSK_SEEDS") else { return 0..4 };
-    let (first, end) = range.split_once("..").expect("HUSK_SEEDS is FIRST..END");
-    first.parse().expect("a first seed")..end.parse().expect("an end")
+fn seeds() -> Vec<u64> {
+    let parse = |range: &str| {
+        let (first, end) = range.split_once("..").expect("HUSK_SEEDS is a list of FIRST..END");
+        first.parse::<u64>().expect("a first seed")..end.parse().expect("an end")
+    };
+    env::var("HUSK_SEEDS").unwrap_or("0..4".into()).split(',').flat_map(parse).collect()
 }
 
 fn setting<T: std::str::FromStr>(name: &str) -> Option<T> {

@@ -1,4 +1,4 @@
-//! The course of one seed: set-up, faults, recovery and budgets.
+//! The course of one seed: set-up, faults, recovery, replacement and budgets.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -6,10 +6,12 @@ use std::{fmt, thread};
 
 use anyhow::Result;
 
-use super::{faults, workloads};
+use super::{faults, replacement, workloads};
+use crate::soak::boot::Mounted;
+use crate::soak::bridge::{self, Broker};
 use crate::soak::checks::{self, Activity};
 use crate::soak::ledger::Ledger;
-use crate::soak::node::Node;
+use crate::soak::node::{Claims, Node};
 use crate::soak::schedule::Schedule;
 use crate::soak::site::{Cluster, Site};
 
@@ -31,11 +33,14 @@ const QUIET_WEAR_BUDGET: u64 = 1 << 20;
 const MEMORY_BUDGET: u64 = 12 << 20;
 
 /// Text in the agent's log that shows a defect, even though the node has recovered.
-const DEFECTS: [&str; 2] = ["panicked", "made no progress"];
+const DEFECTS: [&str; 3] = ["panicked", "exited by itself", "made no progress"];
 
 /// The measurements of one seed.
 pub(crate) struct Figures {
     recovery_seconds: u64,
+    card_errors: u64,
+    reboots: u32,
+    mounted: Mounted,
     acknowledged: usize,
     wear_per_hour: u64,
     quiet_wear: u64,
@@ -46,34 +51,28 @@ pub(crate) struct Figures {
 pub(crate) fn run(schedule: &Schedule, speed: u32, site: &Site, cluster: &Cluster) -> Figures {
     let mut node = Node::new(schedule, speed, site, cluster);
     node.commission();
-    eventually(&node, "set-up", || workloads::apply(&node));
-    eventually(&node, "set-up", || checks::health(&node));
+    eventually(&mut node, "set-up", workloads::apply);
+    eventually(&mut node, "set-up", checks::health);
+    if node.claims == Claims::Intact {
+        eventually(&mut node, "set-up", bridge::publish);
+    }
 
-    node.disk.sync();
-    let began_at = node.clock.now();
-    let written_before = node.disk.written();
-    let memory_before = node.memory();
-    let ledger = play_while_writing(&mut node, schedule);
-
-    let ended_at = node.clock.now();
-    let activity = Activity::sample(&node);
-    eventually(&node, "recovery", || activity.has_continued(&node).and_then(|()| checks::health(&node)));
-    let recovered_at = node.clock.now();
-
-    node.disk.sync();
-    let written_after = node.disk.written();
-    let activity = Activity::sample(&node);
-    node.clock.sleep(QUIET);
-    let figures = Figures {
-        recovery_seconds: recovered_at - ended_at,
-        acknowledged: ledger.acknowledged,
-        wear_per_hour: (written_after - written_before) * 3600 / (recovered_at - began_at),
-        quiet_wear: node.disk.written() - written_after,
-        memory_growth: node.memory().saturating_sub(memory_before),
-    };
-
-    eventually(&node, "after the recovery", || activity.has_continued(&node).and_then(|()| checks::health(&node)));
+    let (figures, ledger) = endure(&mut node, schedule);
     ledger.verify().expect("every acknowledged write is kept");
+
+    let pods = eventually(&mut node, "backup", |node| {
+        checks::health(node)?;
+        replacement::back_up(node, schedule.backup)?;
+        replacement::running_pods(node)
+    });
+    deliver(&mut node, "delivery");
+
+    replacement::replace(&mut node, schedule);
+    recover(&mut node, "after the restore");
+    eventually(&mut node, "after the restore", |node| replacement::has_same_pods(node, &pods));
+    ledger.verify().expect("every acknowledged write is restored");
+    deliver(&mut node, "delivery after the restore");
+
     for line in node.world.log().lines() {
         assert!(!DEFECTS.iter().any(|defect| line.contains(defect)), "the agent logged: {line}");
     }
@@ -85,9 +84,60 @@ pub(crate) fn run(schedule: &Schedule, speed: u32, site: &Site, cluster: &Cluste
     figures
 }
 
+/// Takes a healthy node through the faults and the recovery.
+fn endure<'a>(node: &mut Node<'a>, schedule: &Schedule) -> (Figures, Ledger<'a>) {
+    let written = |node: &Node| node.disk.card.medium().written();
+
+    node.disk.sync().expect("the card is healthy");
+    let began_at = node.clock.now();
+    let written_before = written(node);
+    let memory_before = node.memory();
+    let ledger = play_while_writing(node, schedule);
+
+    // ext4 writes its metadata back in real time, and notices a worn block only then.
+    let _ = node.disk.sync();
+    let ended_at = node.clock.now();
+    recover(node, "recovery");
+    let recovered_at = node.clock.now();
+
+    let _ = node.disk.sync();
+    let written_after = written(node);
+    let activity = Activity::sample(node);
+    node.run_for(QUIET);
+    let quiet_wear = written(node) - written_after;
+    eventually(node, "after the recovery", |node| checks::health(node).and_then(|()| activity.has_continued(node)));
+
+    let card_errors = node.disk.card.medium().errors();
+    let figures = Figures {
+        recovery_seconds: recovered_at - ended_at,
+        card_errors,
+        reboots: node.init.reboots,
+        mounted: node.init.mounted.expect("a healthy node has booted"),
+        acknowledged: ledger.acknowledged,
+        wear_per_hour: (written_after - written_before) * 3600 / (recovered_at - began_at),
+        quiet_wear,
+        memory_growth: node.memory().saturating_sub(memory_before),
+    };
+    (figures, ledger)
+}
+
+/// Waits until the node is healthy and has done its periodic work.
+fn recover(node: &mut Node, phase: &str) {
+    let activity = Activity::sample(node);
+    eventually(node, phase, |node| checks::health(node).and_then(|()| activity.has_continued(node)));
+}
+
+/// Waits until the bridge has delivered its queue, if that should be intact.
+fn deliver(node: &mut Node, phase: &str) {
+    if node.claims == Claims::Intact {
+        let mut broker = Broker::listen(node);
+        eventually(node, phase, |_| broker.collect());
+    }
+}
+
 /// Plays the faults, while a client on another thread writes to the API.
 fn play_while_writing<'a>(node: &mut Node<'a>, schedule: &Schedule) -> Ledger<'a> {
-    let mut ledger = Ledger::new(node, schedule.seed);
+    let mut ledger = Ledger::new(node, schedule);
     let interval = WRITE_INTERVAL / node.clock.speed;
 
     thread::scope(|scope| {
@@ -107,17 +157,21 @@ fn play_while_writing<'a>(node: &mut Node<'a>, schedule: &Schedule) -> Ledger<'a
 }
 
 /// Repeats a check until it passes, and panics with its last error after the timeout.
-fn eventually(node: &Node, phase: &str, check: impl Fn() -> Result<()>) {
+fn eventually<T>(node: &mut Node, phase: &str, mut check: impl FnMut(&Node) -> Result<T>) -> T {
     let deadline = node.clock.now() + RECOVERY_TIMEOUT + REAL_MARGIN * u64::from(node.clock.speed);
 
-    while let Err(error) = check() {
-        assert!(node.clock.now() < deadline, "{phase}: {error:#}");
-        node.clock.sleep(POLL_INTERVAL);
+    loop {
+        match check(node) {
+            Ok(value) => return value,
+            Err(error) => assert!(node.clock.now() < deadline, "{phase}: {error:#}"),
+        }
+        node.run_for(POLL_INTERVAL);
     }
 }
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} I/O errors, {} reboots, {:?}, ", self.card_errors, self.reboots, self.mounted)?;
         write!(f, "recovered in {} s, {} writes acknowledged, ", self.recovery_seconds, self.acknowledged)?;
         write!(f, "wear {} KiB/h and then {} KiB, ", self.wear_per_hour >> 10, self.quiet_wear >> 10)?;
         write!(f, "memory +{} KiB", self.memory_growth >> 10)

@@ -5,11 +5,14 @@ use std::path::Path;
 use std::process::Command;
 
 use husk_control_plane::{ControlPlane, Options};
-use husk_prerequisites::{LOOP_DEVICE, MOUNTS};
+use husk_prerequisites::{LOOP_DEVICE, MOUNTS, Prerequisite};
 use husk_test_support::hosts::{CLUSTER, Host, Link, has_tun, ip, public_address};
 use husk_test_support::husk::root;
 
 use crate::soak::disk::output_of;
+use crate::soak::fuse;
+
+const FUSE: Prerequisite = Prerequisite { name: fuse::DEVICE, remedy: "load the module fuse" };
 
 pub(crate) struct Cluster {
     pub(crate) plane: ControlPlane,
@@ -21,7 +24,11 @@ impl Cluster {
     pub(crate) fn start() -> Option<Self> {
         // SAFETY: The call takes no pointers, and affects only this thread and what it starts.
         let is_isolated = unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWNS) } == 0;
-        if !MOUNTS.check(is_isolated) || !LOOP_DEVICE.check(Path::new("/dev/loop-control").exists()) || !has_tun() {
+        if !MOUNTS.check(is_isolated)
+            || !LOOP_DEVICE.check(Path::new("/dev/loop-control").exists())
+            || !FUSE.check(Path::new(fuse::DEVICE).exists())
+            || !has_tun()
+        {
             return None;
         }
         output_of(Command::new("mount").args(["--make-rprivate", "/"]));

@@ -7,6 +7,7 @@ use husk_test_support::world::shell;
 use serde_json::{Value, json};
 
 use crate::soak::api::{Api, Server};
+use crate::soak::bridge;
 use crate::soak::node::Node;
 
 /// The name of the Secret, and of the Deployment that prints it.
@@ -15,6 +16,8 @@ pub(crate) const PASSWORD: &str = "correct horse";
 /// The Deployment that prints a file in a claim. The Job has written that file.
 pub(crate) const ARCHIVE: &str = "archive";
 pub(crate) const READING: &str = "42 kWh";
+/// The Deployment of `mqtt-bridge`, and its claim.
+pub(crate) const BRIDGE: &str = "bridge";
 /// The static pod that writes to the serial adapter.
 pub(crate) const METER: &str = "meter";
 pub(crate) const JOB: &str = "job";
@@ -23,7 +26,7 @@ pub(crate) const ONCE: &str = "once";
 /// A CronJob that runs every minute.
 pub(crate) const CRON: &str = "cron";
 
-/// Creates those objects that do not exist yet. A claim and a CronJob are only for standalone nodes.
+/// Creates those objects that do not exist yet. Claims and a CronJob are only for standalone nodes.
 pub(crate) fn apply(node: &Node) -> Result<()> {
     let api = &node.owner;
     let namespace = json!({"metadata": {"name": api.node}});
@@ -44,7 +47,7 @@ pub(crate) fn apply(node: &Node) -> Result<()> {
     if node.cluster.is_some() {
         mount(&mut job, "claim", json!({"emptyDir": {}}));
     } else {
-        mount(&mut job, "claim", claim_volume());
+        mount(&mut job, "claim", claim_volume(ARCHIVE));
         apply_standalone(node)?;
     }
     api.ensure("jobs", &json!({"metadata": {"name": JOB}, "spec": {"template": template(api, JOB, "0", job)}}))?;
@@ -60,11 +63,14 @@ pub(crate) fn apply(node: &Node) -> Result<()> {
 
 fn apply_standalone(node: &Node) -> Result<()> {
     let api = &node.local;
-    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
-    api.ensure("persistentvolumeclaims", &json!({"metadata": {"name": ARCHIVE}, "spec": claim}))?;
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "4Mi"}}});
+    for name in [ARCHIVE, BRIDGE] {
+        api.ensure("persistentvolumeclaims", &json!({"metadata": {"name": name}, "spec": claim}))?;
+    }
+    api.ensure("deployments", &deployment(api, BRIDGE, "0", bridge::spec(claim_volume(BRIDGE))))?;
 
     let mut archive = shell("until grep . /claim/reading; do sleep 10; done; sleep 1000000");
-    mount(&mut archive, "claim", claim_volume());
+    mount(&mut archive, "claim", claim_volume(ARCHIVE));
     api.ensure("deployments", &deployment(api, ARCHIVE, "0", archive))?;
 
     let job = json!({"spec": {"template": template(api, CRON, "0", counted(node, CRON, "true"))}});
@@ -104,12 +110,12 @@ fn template(api: &Api, app: &str, version: &str, mut spec: Value) -> Value {
     json!({"metadata": {"labels": {"app": app, "version": version}}, "spec": spec})
 }
 
-fn claim_volume() -> Value {
-    json!({"persistentVolumeClaim": {"claimName": ARCHIVE}})
+fn claim_volume(name: &str) -> Value {
+    json!({"persistentVolumeClaim": {"claimName": name}})
 }
 
 /// Mounts a volume at `/NAME`.
-fn mount(spec: &mut Value, name: &str, mut volume: Value) {
+pub(crate) fn mount(spec: &mut Value, name: &str, mut volume: Value) {
     let push = |list: &mut Value, item| *list = list.as_array().into_iter().flatten().cloned().chain([item]).collect();
 
     volume["name"] = name.into();

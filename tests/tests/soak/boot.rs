@@ -1,0 +1,147 @@
+//! Checks and mounts a disk by the rules of a board, which are in `runtime/init/src/storage`.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+
+use husk_tests::card::{BLOCK_SIZE, tool};
+
+use crate::soak::clock::Clock;
+use crate::soak::disk::Disk;
+
+/// Seconds between the checks that rewrite nothing unreadable, while the card returns errors.
+const RETRY_DELAYS: [u64; 4] = [10, 20, 40, 80];
+/// Number of blocks that are sampled before a forced repair, and the maximum number of them that may be unreadable.
+const SAMPLES: usize = 64;
+const MAX_BAD_SAMPLES: usize = 2;
+/// Maximum number of consecutive boots after which a repaired file system is written to again.
+const MAX_REPAIRS: u8 = 3;
+/// The position of the superblock's magic number and state, and their bytes if there are no errors.
+const MAGIC_AND_STATE: usize = 1024 + 0x38;
+const CLEAN: [u8; 4] = [0x53, 0xef, 1, 0];
+
+/// The file system under the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mounted {
+    /// The card, read-write.
+    Partition,
+    /// The card, read-only under an overlay in memory.
+    ReadOnly,
+    /// An empty tmpfs.
+    Damaged,
+}
+
+/// The progress of a boot. It never sleeps, because faults begin and end in the meantime.
+#[derive(Default)]
+pub(crate) struct Boot {
+    /// Number of checks that have failed in this boot.
+    failed_checks: usize,
+    next_check: u64,
+    /// Number of consecutive boots that needed a repair.
+    repairs: u8,
+    /// The output of `e2fsck` that has not been logged yet.
+    pub(crate) output: String,
+}
+
+impl Boot {
+    /// Abandons the current boot.
+    pub(crate) fn reset(&mut self) {
+        *self = Self { repairs: self.repairs, ..Self::default() };
+    }
+
+    /// Continues the boot. Returns `None` while it waits for the errors of the card to pass.
+    pub(crate) fn advance(&mut self, disk: &mut Disk, clock: Clock) -> Option<Mounted> {
+        if clock.now() < self.next_check {
+            return None;
+        }
+
+        let errors = disk.card.medium().errors();
+        if self.failed_checks == 0 && is_clean(disk) && self.mount_and_verify(disk, 0) {
+            return Some(Mounted::Partition);
+        }
+
+        let is_repaired = self.check(disk, "-p");
+        let has_new_errors = disk.card.medium().errors() > errors;
+        if let Some(delay) = RETRY_DELAYS.get(self.failed_checks).filter(|_| !is_repaired && has_new_errors) {
+            self.failed_checks += 1;
+            self.next_check = clock.now() + delay;
+            return None;
+        }
+
+        if (is_repaired || self.force(disk)) && self.mount_and_verify(disk, self.repairs + 1) {
+            return Some(Mounted::Partition);
+        }
+
+        disk.forget_blocks();
+        if disk.mount_with_overlay().is_ok() {
+            return Some(Mounted::ReadOnly);
+        }
+
+        disk.mount_memory();
+        Some(Mounted::Damaged)
+    }
+
+    fn mount_and_verify(&mut self, disk: &mut Disk, repairs: u8) -> bool {
+        disk.forget_blocks();
+        // Replaying the journal may reveal an error that had not reached the superblock.
+        let is_recorded = disk.mount().is_ok() && is_clean(disk) && can_log(disk, "boot\n");
+        if is_recorded {
+            self.repairs = repairs;
+        }
+
+        let is_usable = is_recorded && repairs <= MAX_REPAIRS;
+        if !is_usable {
+            disk.unmount();
+        }
+        is_usable
+    }
+
+    /// Repairs the file system at the cost of its damaged and unreadable metadata, unless the whole card is failing.
+    fn force(&mut self, disk: &Disk) -> bool {
+        let mut medium = disk.card.medium();
+        let samples = (0..medium.size()).step_by(medium.size() / SAMPLES);
+        if samples.filter(|offset| medium.read(*offset, BLOCK_SIZE).is_err()).count() > MAX_BAD_SAMPLES {
+            return false;
+        }
+
+        // `e2fsck` restores the superblock and the group descriptors if they are invalid, but not if they are unreadable.
+        for offset in [0, BLOCK_SIZE] {
+            if medium.read(offset, BLOCK_SIZE).is_err() {
+                let _ = medium.write(offset, &[0; BLOCK_SIZE]).and_then(|()| medium.flush());
+            }
+        }
+
+        drop(medium);
+        self.check(disk, "-y")
+    }
+
+    fn check(&mut self, disk: &Disk, repairs: &str) -> bool {
+        disk.forget_blocks();
+        let output = tool("e2fsck").args(["-f", repairs, &disk.device]).output().expect("e2fsck starts");
+
+        let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+        self.output += &format!("e2fsck -f {repairs}: {}\n", output.status);
+        self.output.extend(text.lines().filter(|line| !line.is_empty()).take(100).map(|line| format!("  {line}\n")));
+        matches!(output.status.code(), Some(0..4))
+    }
+}
+
+/// Appends to a log on the disk, which is how init detects that ext4 has stopped writing. Empty text causes no wear.
+pub(crate) fn can_log(disk: &Disk, text: &str) -> bool {
+    let path = disk.mount_point.join("messages");
+    let append = || {
+        let mut file = File::options().create(true).append(true).open(&path)?;
+        if text.is_empty() { Ok(()) } else { file.write_all(text.as_bytes()).and_then(|()| file.sync_data()) }
+    };
+
+    match append() {
+        // The cause may be one bad block in this file.
+        Err(error) => {
+            error.kind() == io::ErrorKind::StorageFull || fs::rename(&path, path.with_extension("old")).is_ok()
+        }
+        Ok(()) => true,
+    }
+}
+
+fn is_clean(disk: &Disk) -> bool {
+    disk.card.medium().read(MAGIC_AND_STATE, CLEAN.len()).is_ok_and(|bytes| bytes == CLEAN)
+}
