@@ -11,7 +11,8 @@ use crate::{Options, example, output, program};
 
 /// The built-in images that the manifests use, and the toolbox for `kubectl exec`.
 const BUILT_IN_IMAGES: [&str; 4] = ["modbus", "mqtt-bridge", "device-tool", "toolbox"];
-const PARTITION_SIZE: &str = "128M";
+/// The size makes two block groups, so that the superblock has a copy.
+const PARTITION_SIZE: &str = "160M";
 
 /// Creates the partition with native code for the machine, and a kubeconfig for `api_port`. Returns the partition's path.
 pub(crate) fn make(options: &Options, machine: &Machine, api_port: u16) -> Result<PathBuf> {
@@ -20,8 +21,9 @@ pub(crate) fn make(options: &Options, machine: &Machine, api_port: u16) -> Resul
         fs::create_dir_all(data.join(name))?;
     }
     fs::write(data.join("config.yaml"), agent_config(machine)?)?;
-    // On a busy machine, the emulator may stall for longer than the default watchdog timeout.
-    fs::write(data.join("board.yaml"), "hostname: gateway\nwatchdog: {timeoutSeconds: 45}\n")?;
+    // On a busy machine, the emulator may stall for longer than the default watchdog timeout. The early reboot
+    // shortens the wait after a fault of the card.
+    fs::write(data.join("board.yaml"), "hostname: gateway\nwatchdog: {timeoutSeconds: 45, rebootAfterSeconds: 90}\n")?;
 
     let husk = |args: &[&str]| output(Command::new(&options.husk).args(args).current_dir(&options.dir));
     let server = format!("https://127.0.0.1:{api_port}");

@@ -96,10 +96,15 @@ impl Site {
         wait_until("the board's API", || Ok(output(&mut self.husk(&["get", "nodes"])).is_ok()))
     }
 
+    /// Waits until the board has imported the bundle of images, during the first boot of a card.
+    pub fn wait_for_images(&self) -> Result<()> {
+        wait::wait_for_log(&self.board.console(), "images.tar: bundle images")
+    }
+
     /// Applies the broker's credentials and the [`MANIFESTS`] during the first boot, each after `edit` has changed its text.
     pub fn deploy(&self, edit: impl Fn(String) -> String) -> Result<()> {
         // The pods would otherwise start with a failed pull.
-        wait::wait_for_log(&self.board.console(), "images.tar: bundle images")?;
+        self.wait_for_images()?;
 
         self.apply(&self.broker.secret())?;
         for name in MANIFESTS {

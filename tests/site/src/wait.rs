@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use husk_test_support::wait::Wait;
 
-/// Timeout for any wait. It is generous enough for an emulated board on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout for any wait. It is generous enough for an emulated board on a busy machine,
+/// including a reboot and the repair of its card.
+const TIMEOUT: Duration = Duration::from_secs(480);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Polls until the condition holds or fails. `what` names the awaited thing in the error after a timeout.

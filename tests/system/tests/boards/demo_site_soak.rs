@@ -1,11 +1,15 @@
-//! The demo site under overlapping outages, re-plugging and power cuts. `HUSK_SEEDS=FIRST..END` selects the schedules.
+//! The demo site under overlapping outages, re-plugging, power cuts and errors of its card.
+//! `HUSK_SEEDS=FIRST..END` selects the schedules.
 //!
 //! The pods reach the bridge through a [`Witness`], so the test knows exactly which messages were acknowledged. A power
 //! cut discards every write that the board has not flushed.
 
+mod nbd;
+mod schedule;
+
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -13,86 +17,38 @@ use fastrand::Rng;
 use husk_prerequisites::built;
 use husk_site::{Forward, Options, Site, output, wait_until};
 use husk_test_support::ports;
+use husk_test_support::wait::Wait;
+use husk_test_support::world::is_ready;
+use husk_tests::card::{Access, Card, Damage, Extent, Region};
 use serde_json::Value;
 
+use self::nbd::Export;
+use self::schedule::{Step, Uplink};
 use crate::boards::witness::Witness;
-use crate::boards::write_log::{PLAIN_WRITES, WriteLog, drive_options};
 
-const POWER_CUTS: usize = 20;
+/// Time for which errors last after the first one. It exceeds the quick retries of the store and the bridge.
+const ERROR_TIME: Duration = Duration::from_secs(25);
+/// Maximum wait for the first error. A board need not access the failing blocks.
+const FIRST_ERROR_TIMEOUT: Duration = Duration::from_secs(60);
 /// The witness's address as the board sees it.
 const WITNESS: &str = "10.0.2.101:1883";
 const METER: &str = "modbus/meter ";
 const CAN: &str = "can/";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Uplink {
-    Working,
-    /// Connections are closed.
-    Refusing,
-    /// Connections stay open, and their data is dropped.
-    Silent,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Step {
-    Uplink(Uplink),
-    Unplug,
-    Plug,
-    /// Waits until the bridge has acknowledged new messages of each connected source.
-    Collect,
-    /// Waits until the broker has everything that is acknowledged.
-    Deliver,
-    Pause(Duration),
-    /// Cuts the power at the moment of the next acknowledgement, and restores it.
-    CutAtAcknowledgement,
-    /// Cuts the power and restores it.
-    Cut,
-}
-
-/// Draws steps with [`POWER_CUTS`] cuts. Faults of the uplink and the adapter last across them.
-fn schedule(seed: u64) -> Vec<Step> {
-    let mut rng = Rng::with_seed(seed);
-    let mut steps = Vec::new();
-
-    for _ in 0..POWER_CUTS {
-        if rng.u8(..5) == 0 {
-            // A cut during the boot or the recovery.
-            steps.extend([Step::Pause(Duration::from_millis(rng.u64(..15_000))), Step::Cut]);
-            continue;
-        }
-
-        steps.push(Step::Collect);
-        for _ in 0..rng.u8(1..4) {
-            match rng.u8(..7) {
-                0 => steps.extend([Step::Uplink(Uplink::Working), Step::Deliver]),
-                1 => steps.push(Step::Uplink(Uplink::Working)),
-                2 => steps.push(Step::Uplink(Uplink::Refusing)),
-                3 => steps.push(Step::Uplink(Uplink::Silent)),
-                4 => steps.extend([Step::Unplug, Step::Collect]),
-                _ => steps.extend([Step::Unplug, Step::Plug, Step::Collect]),
-            }
-        }
-
-        steps.push(Step::Pause(Duration::from_millis(rng.u64(..2_000))));
-        steps.push(if rng.bool() { Step::CutAtAcknowledgement } else { Step::Cut });
-    }
-
-    steps.extend([Step::Uplink(Uplink::Working), Step::Plug, Step::Collect, Step::Deliver]);
-    steps
-}
-
 struct Soak {
     site: Site,
     witness: Witness,
-    /// The disk as it was at the last power-on.
-    flushed_disk: PathBuf,
-    write_log: PathBuf,
+    card: Card,
+    export: Export,
+    rng: Rng,
+    /// The backlog during read errors in the claim. The bridge skips unreadable messages and delivers them later.
+    unordered: HashSet<String>,
     /// Sum over all power cuts of the messages that were acknowledged, but had not reached the broker.
     at_risk: usize,
 }
 
 impl Soak {
-    fn start(dir: &Path) -> Self {
+    fn start(dir: &Path, seed: u64) -> Self {
         let mut site = Site::new(Options {
             dir: dir.to_owned(),
             machine: std::env::var_os("HUSK_BOARD").expect("a description of a board").into(),
@@ -107,11 +63,10 @@ impl Soak {
         site.board.forwards.push(Forward::FromBoard { from: WITNESS, to: witness.port });
         site.board.forwards.push(Forward::ToBoard { from: bridge, to: 1883 });
 
-        let write_log = dir.join("writes");
-        site.board.drive_options = Some(drive_options(&site.board.disk, &write_log));
-        site.board.extra_args.extend(PLAIN_WRITES.split(' ').map(String::from));
-
-        let mut soak = Self { site, witness, flushed_disk: dir.join("flushed.ext4"), write_log, at_risk: 0 };
+        let card = Card::from_image(&site.board.disk, seed);
+        let export = Export::start(card.clone());
+        let rng = Rng::with_seed(seed);
+        let mut soak = Self { site, witness, card, export, rng, unordered: HashSet::new(), at_risk: 0 };
         soak.power_on();
         soak.site.wait_for_api().expect("the board boots");
 
@@ -125,28 +80,100 @@ impl Soak {
     }
 
     fn power_on(&mut self) {
-        let mut copy = std::process::Command::new("cp");
-        output(copy.arg("--sparse=always").arg(&self.site.board.disk).arg(&self.flushed_disk)).expect("a copy");
-
-        // An empty log starts with a sector of zeroes.
-        fs::write(&self.write_log, [0; 512]).expect("written");
+        self.card.medium().power_on();
+        self.site.board.drive_options = Some(self.export.drive_options());
         self.site.board.power_on().expect("the emulator starts");
     }
 
-    fn cut_power(&mut self) {
+    fn power_off(&mut self) {
         self.site.board.power_off();
+        self.export.wait_until_idle();
+        self.card.medium().power_off();
+
         self.at_risk += self.undelivered().len();
         self.assert_no_crash();
 
-        let disk = File::options().write(true).open(&self.flushed_disk).expect("a disk");
-        WriteLog::read(&self.write_log).replay_flushed(&disk);
-        fs::rename(&self.flushed_disk, &self.site.board.disk).expect("renamed");
+        let console = self.site.board.console();
+        let earlier = File::options().create(true).append(true).open(console.with_file_name("earlier-boots.log"));
+        earlier.and_then(|mut log| std::io::copy(&mut File::open(console)?, &mut log)).expect("copied");
+    }
+
+    fn cut_power(&mut self) {
+        self.power_off();
         self.power_on();
+    }
+
+    /// Powers the board on if it is off, and fails requests for a while.
+    fn pass_errors(&mut self, access: Access, extent: Extent) {
+        let before = self.card.medium().errors();
+        self.card.begin_errors(access, extent);
+        self.power_on();
+
+        let first_error = || (self.card.medium().errors() > before).then_some(());
+        if Wait::DEFAULT.timeout(FIRST_ERROR_TIMEOUT).try_until(first_error).is_some() {
+            sleep(ERROR_TIME);
+        }
+
+        self.card.end_errors(access);
+        println!("    {} requests failed", self.card.medium().errors() - before);
+    }
+
+    fn lose_block(&mut self, region: Region, damage: Damage) {
+        self.power_off();
+        self.card.replay_journal();
+
+        // The bridge has one copy of its queue.
+        if let Some(block) = self.card.used_blocks(region, &mut self.rng).find(|block| !block.holds_claim()) {
+            println!("    {block}");
+            self.card.medium().damage(block.number, damage);
+        }
+        self.power_on();
+    }
+
+    /// Backs the board up, and restores it on a new card, which has only the configuration and the bundle of images.
+    fn replace(&mut self, seed: u64) {
+        let mut pods = Vec::new();
+        let are_all_ready = || {
+            pods = self.ready_pods().unwrap_or_default();
+            Ok(!pods.is_empty())
+        };
+        wait_until("ready pods", are_all_ready).expect("the pods run");
+
+        let file = self.site.board.disk.with_file_name("backup.tar.gz");
+        let claims = (seed % 2 == 1).then_some("--claims");
+        output(self.site.husk(&["backup"]).arg(&file).args(claims)).expect("a complete backup");
+
+        self.power_off();
+        self.card = Card::from_image(&self.site.board.disk, seed);
+        self.export = Export::start(self.card.clone());
+        self.power_on();
+        self.site.wait_for_api().expect("the replacement boots");
+        self.site.wait_for_images().expect("the bundle is imported");
+
+        // The old card takes with it what the bridge has acknowledged since the last delivery.
+        self.witness.forget();
+        output(self.site.husk(&["restore"]).arg(&file)).expect("the backup is restored");
+        wait_until("the same pods", || Ok(self.ready_pods().as_ref() == Some(&pods))).expect("the pods are restored");
+        self.collect();
+        self.deliver();
+
+        let events = output(&mut self.site.husk(&["get", "events"])).expect("events");
+        assert!(!events.contains("VolumeLost"), "the restore did not create the claim's directory: {events}");
+    }
+
+    /// Returns the UIDs of the pods that have not ended, if all of them are ready.
+    fn ready_pods(&self) -> Option<Vec<Value>> {
+        let list: Value = output(&mut self.site.husk(&["get", "pods", "-o", "json"])).ok()?.parse().ok()?;
+        let is_active = |pod: &&Value| !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+        let pods = list["items"].as_array()?.iter().filter(is_active);
+        pods.map(|pod| is_ready(pod).then(|| pod["metadata"]["uid"].clone())).collect()
     }
 
     fn assert_no_crash(&self) {
         let console = String::from_utf8_lossy(&fs::read(self.site.board.console()).expect("a console")).into_owned();
-        assert!(!console.contains("the agent exited") && !console.contains("Kernel panic"), "{console}");
+        // With the code 75, the agent requests a restart: for a restore, or when its files are readable again.
+        let has_crashed = console.lines().any(|line| line.contains("the agent exited") && !line.contains("code 75;"));
+        assert!(!has_crashed && !console.contains("Kernel panic"), "{console}");
     }
 
     fn perform(&mut self, step: Step) {
@@ -164,6 +191,18 @@ impl Soak {
                 self.cut_power();
             }
             Step::Cut => self.cut_power(),
+            Step::ReadErrors(extent) => {
+                self.power_off();
+                if extent == Extent::All(Region::Claims) {
+                    self.unordered.extend(self.undelivered());
+                }
+                self.pass_errors(Access::Read, extent);
+            }
+            Step::WriteErrors(extent) => self.pass_errors(Access::Write, extent),
+            Step::LoseBlock(region, damage) => self.lose_block(region, damage),
+            Step::WearBlocks(region, count) => {
+                self.card.wear_blocks(region, count, &mut self.rng).iter().for_each(|block| println!("    {block}"));
+            }
         }
     }
 
@@ -203,7 +242,8 @@ impl Soak {
             assert!(payload.parse::<Value>().is_ok_and(|reading| reading.get("time").is_some()), "{message}");
         }
 
-        let acknowledged = self.witness.acknowledged();
+        let mut acknowledged = self.witness.acknowledged();
+        acknowledged.retain(|message| !self.unordered.contains(message));
         for source in [METER, CAN] {
             let common = |messages: &[String], others: &[String]| {
                 let mut others: HashSet<String> = others.iter().cloned().collect();
@@ -218,6 +258,10 @@ impl Soak {
 impl Drop for Soak {
     fn drop(&mut self) {
         if std::thread::panicking() {
+            if let Ok(image) = File::create(self.site.board.disk.with_file_name("failed.ext4")) {
+                self.card.medium().save(&image);
+            }
+
             for args in [&["describe", "pods"][..], &["get", "events"]] {
                 eprintln!("{}", output(&mut self.site.husk(args)).unwrap_or_else(|error| error.to_string()));
             }
@@ -239,8 +283,8 @@ fn no_acknowledged_reading_is_lost() {
         fs::create_dir_all(&dir).expect("a directory");
         println!("seed {seed}: logs are in {}; repeat with `cargo xtask soak --site --seed {seed}`", dir.display());
 
-        let mut soak = Soak::start(&dir);
-        for step in schedule(seed) {
+        let mut soak = Soak::start(&dir, seed);
+        for step in schedule::draw(seed) {
             println!("  {step:?}");
             soak.perform(step);
         }
@@ -251,10 +295,15 @@ fn no_acknowledged_reading_is_lost() {
 
         let delivered = soak.site.broker.messages();
         let repeated = delivered.len() - delivered.iter().collect::<HashSet<_>>().len();
-        println!(
-            "seed {seed} passed: {} messages acknowledged, none lost, {repeated} repeated; backlog at the cuts: {}",
+        let figures = format!(
+            "{} messages acknowledged, none lost, {repeated} repeated; backlog at the cuts: {}; {} I/O errors",
             soak.witness.acknowledged().len(),
-            soak.at_risk
+            soak.at_risk,
+            soak.card.medium().errors()
         );
+
+        soak.replace(seed);
+        soak.assert_no_crash();
+        println!("seed {seed} passed: {figures}");
     }
 }

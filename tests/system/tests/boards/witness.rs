@@ -45,6 +45,11 @@ impl Witness {
         self.record.messages.lock().expect("no panic").clone()
     }
 
+    /// Discards the record of the messages so far.
+    pub(crate) fn forget(&self) {
+        self.record.messages.lock().expect("no panic").clear();
+    }
+
     /// Returns at the moment of the next acknowledgement.
     pub(crate) fn wait_for_acknowledgement(&self) {
         let messages = self.record.messages.lock().expect("no panic");

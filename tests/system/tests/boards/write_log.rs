@@ -100,14 +100,6 @@ impl WriteLog {
         self.entries[request].range.contains(&(self.data_start + SUPERBLOCK_MIDDLE))
     }
 
-    /// Applies only the writes that were flushed to a copy of the original disk.
-    pub(crate) fn replay_flushed(&self, disk: &File) {
-        let flushed = self.entries.iter().rposition(|entry| entry.range.is_empty()).unwrap_or_default();
-        for entry in &self.entries[..flushed] {
-            disk.write_all_at(&self.bytes(entry), entry.range.start).expect("written");
-        }
-    }
-
     fn bytes(&self, Entry { position, range }: &Entry) -> Vec<u8> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
         self.file.read_exact_at(&mut bytes, *position).expect("the bytes of a write");
