@@ -121,3 +121,43 @@ async fn flags_of_a_synchronized_file_can_be_changed() {
         (call $exit (call $set_flags (i32.load (i32.const 1024)) (i32.const 17)))";
     assert_eq!(run_with(&tree(&[]), body).await, Outcome::Code(0));
 }
+
+#[tokio::test]
+async fn core_module_syncs_directories() {
+    const BADF: i32 = 8;
+    const INVAL: i32 = 28;
+    let volume = tree(&["sys/"]);
+    let opened = "(i32.load (i32.const 1024))";
+    // procfs has no `fsync`, so its error shows that the call reaches the kernel.
+    let cases = [
+        (volume.path(), opened, 0),
+        (volume.path(), "(i32.const 4)", 0),
+        (volume.path(), "(i32.const 99)", BADF),
+        (Path::new("/proc"), opened, INVAL),
+    ];
+
+    for function in ["fd_sync", "fd_datasync"] {
+        for (host, fd, errno) in cases {
+            let import =
+                format!(r#"(import "wasi_snapshot_preview1" "{function}" (func $sync (param i32) (result i32)))"#);
+            let body = format!(
+                "(drop (call $open (i32.const 4) (i32.const 0) (i32.const 3) (i32.const 2) (i32.const 0)))
+                (call $exit (call $sync {fd}))"
+            );
+            let (mut config, _file) = from_text(&with_path(&import, "sys", &body));
+            config.mounts = vec![Mount::new(host, "/data", true)];
+            assert_eq!(start(config).await.wait().await.exit_code(), errno, "{function} {fd} in {host:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn toolbox_syncs_directories() {
+    for toolbox in ["toolbox", "toolbox.p1"] {
+        let volume = tree(&["d/"]);
+        let mounts = vec![Mount::new(volume.path(), "/data", false), Mount::new("/proc/sys", "/procfs", true)];
+        let command = words(&["sh", "-c", "sync / /tmp /data /data/d && ! sync /procfs"]);
+        let container = start(ContainerConfig { mounts, command, ..config(toolbox) }).await;
+        assert_eq!(container.wait().await, Outcome::Code(0), "{toolbox}");
+    }
+}

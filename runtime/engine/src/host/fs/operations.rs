@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::sync::Arc;
 
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
 use rustix::io::Errno;
 use tokio::sync::OwnedRwLockReadGuard;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, NewTimestamp};
@@ -38,6 +38,13 @@ pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Errno> + Send + 'static,
 ) -> FsResult<T> {
     spawn_blocking(work).await.map_err(to_error)
+}
+
+/// Makes the entries of a directory durable.
+pub(super) async fn sync_directory(dir: Arc<std::fs::File>) -> FsResult<()> {
+    // `fsync` rejects a descriptor that was opened with `O_PATH`.
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    blocking(move || rustix::fs::fsync(rustix::fs::openat(&dir, c".", flags, Mode::empty())?)).await
 }
 
 /// Like [`blocking`], with the instance's view of the namespace.

@@ -16,7 +16,7 @@ use wiggle::{GuestMemory, GuestPtr};
 
 use super::{directory, function, readdir};
 use crate::host::fs::streams::Stream;
-use crate::host::fs::{FsState, FsView, Opened, quota};
+use crate::host::fs::{FsState, FsView, Opened, operations, quota};
 use crate::limits::scheduler;
 
 /// Maximum number of buffers in one write, as on Linux.
@@ -57,6 +57,19 @@ pub(super) fn add_to_linker<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Resu
             // The times of a device belong to the host.
             Filetype::CharacterDevice => Ok(()),
             _ => guest.wasi.fd_filestat_set_times(memory, fd.into(), read, written, flags).await,
+        }
+    });
+    // wasmtime-wasi accepts only files in these two.
+    function!(linker, "fd_sync", |guest, memory, fd: u32| {
+        match directory(guest, fd).ok() {
+            Some(dir) => Ok(operations::sync_directory(dir.dir).await?),
+            None => guest.wasi.fd_sync(memory, fd.into()).await,
+        }
+    });
+    function!(linker, "fd_datasync", |guest, memory, fd: u32| {
+        match directory(guest, fd).ok() {
+            Some(dir) => Ok(operations::sync_directory(dir.dir).await?),
+            None => guest.wasi.fd_datasync(memory, fd.into()).await,
         }
     });
     function!(linker, "fd_readdir", |guest, memory, fd: u32, buffer: u32, room: u32, cookie: u64, result: u32| {
