@@ -25,10 +25,20 @@ fn unknown_options_are_errors() {
 #[test]
 fn invalid_modes_and_owners_are_errors() {
     check(&[
-        ("touch f; chown no-such-user f", "", 1),
+        ("touch f; chown '1 2' f", "", 1),
         ("touch f; chgrp 4294967295 f", "", 1),
         ("touch f; chmod u+r, f || chmod 17777 f || chmod z+r f", "", 1),
         ("find . -perm 9", "", 1),
+    ]);
+}
+
+#[test]
+fn unknown_owners_are_warnings() {
+    check(&[
+        ("mkdir d; chown -R no-app:no-app d && chown no-app: d && chown no-app.no-app d && chgrp no-app d", "", 0),
+        ("touch f; install -o no-app -g no-app f g && install -d -o no-app d && ls", "d\nf\ng\n", 0),
+        ("touch f; chown no-app f 2>&1", "chown: ignoring the unknown user no-app; use a numeric ID\n", 0),
+        ("chown no-app missing", "", 1),
     ]);
 }
 

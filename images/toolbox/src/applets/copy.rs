@@ -6,7 +6,7 @@ use std::path::Path;
 use super::context::about;
 use super::fs::{self, Kind};
 use super::mode::Change;
-use super::ownership::Owner;
+use super::ownership::{Owner, warn_if_refused};
 use super::walk::{Entry, Follow, Walk};
 use super::{Context, Failure, Status, files};
 use crate::cmdline::{self, FLAG, OPTIONAL, Parsed, VALUE};
@@ -145,10 +145,11 @@ pub(super) fn install(context: &mut Context<'_>) -> Status {
     let long = [("directory", 'd'), ("mode", 'm'), ("owner", 'o'), ("group", 'g'), ("target-directory", 't')];
     let options = cmdline::parse(context.operands(), "cdDpvTm:o:g:t:", &long)?;
     let mode = Change::parse(options.value("m").unwrap_or("755"))?;
-    let owner = Owner::new(options.value("o"), options.value("g"))?;
+    let owner = Owner::new(context, options.value("o"), options.value("g"))?;
     let finish = |path: &Path| {
-        permissions::set_mode(path, mode.apply(0, options.has("d"), 0))?;
-        owner.apply(context, path, true)
+        let name = path.to_string_lossy();
+        warn_if_refused(context, &name, permissions::set_mode(path, mode.apply(0, options.has("d"), 0)))?;
+        warn_if_refused(context, &name, owner.apply(context, path, true))
     };
 
     if options.has("d") {

@@ -49,7 +49,8 @@ pub(super) fn mkdir(context: &mut Context<'_>) -> Status {
             false => std::fs::create_dir(path)?,
         }
         if let Some(mode) = &mode {
-            permissions::set_mode(path, mode.apply(0o777, true, context.shell.umask))?;
+            let changed = permissions::set_mode(path, mode.apply(0o777, true, context.shell.umask));
+            super::ownership::warn_if_refused(context, name, changed)?;
         }
         if options.has("v") { context.print(&format!("created directory: '{name}'")) } else { Ok(()) }
     })

@@ -1,4 +1,7 @@
 //! `chmod`, `chown` and `chgrp`.
+//!
+//! Scripts call these commands to grant access, and in early releases they always succeeded. An unknown name and a change
+//! that the container may not make are therefore warnings.
 
 use std::cell::Cell;
 use std::io;
@@ -26,22 +29,22 @@ pub(super) struct Owner {
 
 impl Owner {
     /// Looks up the names or numbers of a user and a group.
-    pub(super) fn new(user: Option<&str>, group: Option<&str>) -> Result<Self, String> {
+    pub(super) fn new(context: &Context<'_>, user: Option<&str>, group: Option<&str>) -> Result<Self, String> {
         Ok(Self {
-            user: user.map(|user| Accounts::users().id(user)).transpose()?,
-            group: group.map(|group| Accounts::groups().id(group)).transpose()?,
+            user: user.map_or(Ok(None), |user| look_up(context, &Accounts::users(), user))?,
+            group: group.map_or(Ok(None), |group| look_up(context, &Accounts::groups(), group))?,
             ..Self::default()
         })
     }
 
     /// Parses `USER`, `USER:GROUP`, `:GROUP`, or `USER:` for the user's primary group.
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(context: &Context<'_>, text: &str) -> Result<Self, String> {
         let Some((user, group)) = text.split_once(':').or_else(|| text.split_once('.')) else {
-            return Self::new(Some(text), None);
+            return Self::new(context, Some(text), None);
         };
 
         let [user, group] = [user, group].map(|name| Some(name).filter(|name| !name.is_empty()));
-        let mut owner = Self::new(user, group)?;
+        let mut owner = Self::new(context, user, group)?;
         if group.is_none() {
             owner.group = owner.user.map(|user| Accounts::users().primary_group(user).unwrap_or(user));
         }
@@ -63,6 +66,36 @@ impl Owner {
             }
             changed => changed,
         }
+    }
+}
+
+/// Returns the ID for a name or a number, or `None` after a warning if the container does not know the name.
+fn look_up(context: &Context<'_>, accounts: &Accounts, name: &str) -> Result<Option<u32>, String> {
+    let is_number = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
+    let is_name = !is_number && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.$".contains(&byte));
+
+    match accounts.id(name) {
+        Err(why) if is_name => {
+            context.print_error(format_args!("ignoring the {why}"));
+            Ok(None)
+        }
+        id => id.map(Some),
+    }
+}
+
+/// Returns whether a change has failed because the container's user, the mount or the file system does not allow it.
+fn is_refused(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EPERM | libc::EACCES | libc::EROFS | libc::EINVAL | libc::ENOTSUP))
+}
+
+/// Turns a refused change of a mode or an owner into a warning.
+pub(super) fn warn_if_refused(context: &Context<'_>, name: &str, changed: io::Result<()>) -> io::Result<()> {
+    match changed {
+        Err(error) if is_refused(&error) => {
+            context.print_error(format_args!("{name}: {}", super::strerror(&error)));
+            Ok(())
+        }
+        changed => changed,
     }
 }
 
@@ -105,7 +138,8 @@ pub(super) fn chown(context: &mut Context<'_>) -> Status {
     let long = [&LONG[..], &[("no-dereference", 'h')]].concat();
     let options = cmdline::parse(context.operands(), "RhHLPfcv", &long)?;
     let text = options.required()?[0];
-    let owner = if context.name() == "chgrp" { Owner::new(None, Some(text)) } else { Owner::parse(text) }?;
+    let owner =
+        if context.name() == "chgrp" { Owner::new(context, None, Some(text)) } else { Owner::parse(context, text) }?;
 
     let follow = match (options.has("R"), options.has("h")) {
         (true, _) => Follow::from_flags(&options, Follow::Never),
@@ -152,10 +186,23 @@ fn for_each_file(
             if !options.has("R") {
                 walk.prune();
             }
-            match act(&entry) {
-                Ok(()) => {}
-                Err(_) if options.has("f") => status = 1,
-                Err(error) => context.report(&entry.name, &error),
+
+            let mut changed = act(&entry);
+            // The walk would fail at a directory of another user, such as `lost+found`.
+            if options.has("R")
+                && entry.info.is_dir()
+                && !entry.is_leaving
+                && let Err(error) = permissions::access(&entry.path, 0o5)
+                && error.raw_os_error() == Some(libc::EACCES)
+            {
+                walk.prune();
+                changed = changed.and(Err(error));
+            }
+
+            if !options.has("f") {
+                context.check(&entry.name, warn_if_refused(context, &entry.name, changed));
+            } else if changed.is_err_and(|error| !is_refused(&error)) {
+                status = 1;
             }
         }
     }

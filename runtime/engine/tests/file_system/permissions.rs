@@ -164,3 +164,20 @@ async fn node_without_owners_reports_that_chown_has_no_effect() {
     let lines = run(config("toolbox"), privileges, &tree(&[]), script).await;
     assert_eq!(lines, ["chown: owners are unchanged: on this node, all pods use the agent's user", "7:8"]);
 }
+
+#[tokio::test]
+async fn refused_changes_do_not_fail_a_script() {
+    if !is_root() {
+        return;
+    }
+
+    let volume = tree(&["file=", "lost+found/"]);
+    fs::set_permissions(volume.path().join("lost+found"), fs::Permissions::from_mode(0o700)).expect("changed");
+    let before = on_host(&volume, "file");
+    let script = "set -e; chown -R app:app .; chown -R 1000:1000 .; chmod -R 777 .; chmod -f +x /config/file
+        install -d -o 5 /data; echo prepared";
+
+    let lines = run(as_user(1000, &[]), FilePrivileges::default(), &volume, script).await;
+    assert_eq!(lines.last().map(String::as_str), Some("prepared"), "{lines:?}");
+    assert_eq!(on_host(&volume, "file"), before);
+}
