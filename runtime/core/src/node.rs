@@ -28,6 +28,7 @@ use crate::admission::NodeState;
 use crate::backoff::BackoffConfig;
 use crate::deletion::Deletion;
 use crate::disruption::BudgetAllowance;
+use crate::event::EventKind;
 use crate::eviction::Pressure;
 use crate::io::{Action, Input, InstanceRef, PodUid};
 use crate::pod::{DeferredKey, Pod, ProbeResult, SyncContext};
@@ -143,6 +144,21 @@ impl Node {
             }
         }
         self.retry_pending(now);
+    }
+
+    /// Handles the failure of a pod's volume. If the pod may restart, an [`Action::SetUp`] follows without a teardown.
+    #[doc(hidden)]
+    pub fn volume_failed(&mut self, now: Instant, pod: &PodUid, message: String) {
+        let now = self.update_clock(now);
+        self.with_pod(now, pod, |pod, context| pod.volume_failed(message, context));
+        self.retry_pending(now);
+    }
+
+    /// Records a warning event about a pod as a whole.
+    #[doc(hidden)]
+    pub fn warn(&mut self, now: Instant, pod: &PodUid, reason: &'static str, message: String) {
+        let now = self.update_clock(now);
+        self.with_pod(now, pod, |pod, context| pod.event(context, None, EventKind::Warning, reason, message));
     }
 
     /// Advances time to `now` and processes all timers that are due.

@@ -20,6 +20,7 @@ mod stopping;
 mod suspending;
 mod sync;
 mod termination;
+mod volume_failure;
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;

@@ -222,7 +222,7 @@ impl Pod {
 
     /// Drops the instances of init containers so that they run again, because a reboot loses their effects unless those
     /// were on disk (INIT-06).
-    fn forget_init_containers(&mut self) {
+    pub(super) fn forget_init_containers(&mut self) {
         for slot in self.slots.iter_mut().filter(|slot| slot.kind == ContainerKind::Init) {
             let newest = self.runtime.newest(&slot.name);
             if newest.is_some_and(|i| i.state == InstanceState::Exited && i.exit_code == 0 && i.stopped_for.is_none()) {

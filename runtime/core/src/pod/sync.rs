@@ -99,6 +99,7 @@ impl Pod {
 
     /// Computes and applies the actions of a pod that is not terminating.
     fn apply_actions(&mut self, context: &mut SyncContext<'_>) {
+        self.leave_failed_sandbox(context);
         if !self.restart_all && actions::restart_all_wanted(&self.spec, &self.runtime, &self.status) {
             self.restart_all = true;
             // Publish the container states before removing the instances. Otherwise the restart would look like lost

@@ -10,3 +10,4 @@ mod property;
 mod readmission;
 mod resize;
 mod support;
+mod volume_failure;
