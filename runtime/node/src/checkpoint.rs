@@ -60,6 +60,12 @@ pub trait Checkpointer: Send + Sync {
         self.flush()
     }
 
+    /// Returns `false` if records of the previous run may be unreadable. The logs of unknown pods are then kept.
+    #[doc(hidden)]
+    fn has_all_records(&self) -> bool {
+        true
+    }
+
     /// Returns the budget that the records share with the kubelet's files.
     #[doc(hidden)]
     fn write_budget(&self) -> WriteBudget {

@@ -15,6 +15,7 @@ mod readmission;
 mod restore;
 mod sandboxes;
 mod saved_logs;
+mod shutdown;
 mod views;
 
 use std::collections::hash_map::Entry;
@@ -51,7 +52,6 @@ use crate::net::NodeNetwork;
 use crate::net::addresses::Addresses;
 use crate::net::host_addresses::AddressMonitor;
 use crate::net::publisher::Publisher;
-use crate::pod::directory::{pod_dir, remove};
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::upkeep::Updating;
 use crate::pod::{LocalPod, SandboxOperation};
@@ -61,9 +61,7 @@ use crate::stats::metrics::Metrics;
 use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
-
-/// Time that the kubelet waits for its guests at shutdown. A killed guest exits at its next preemption check.
-const SHUTDOWN_TIMEOUT: time::Duration = time::Duration::from_secs(10);
+use crate::volumes::VolumeHistory;
 
 /// A request from the kubelet's owner to the driver.
 pub(crate) enum Command {
@@ -88,6 +86,8 @@ pub(crate) enum Command {
     SetEvictions(EvictionConfig),
     /// Drop the deferred records of static pods that no manifest has claimed.
     ForgetUnclaimed,
+    /// Keep a record until its pod is applied.
+    DeferRecord(Box<husk_core::record::PodRecord>),
     /// Reply immediately, to show that the driver is responsive.
     Ping(oneshot::Sender<()>),
     /// Reply with the states of all pods.
@@ -104,7 +104,15 @@ enum TaskResult {
     Image { instance: InstanceRef, found: ResolvedImage },
     /// The result of setting up a pod's sandbox. `version` is that of the referenced ConfigMaps and Secrets when the
     /// setup began, so that a change made meanwhile is not missed.
-    SetUp { pod: PodUid, attempt: u32, version: u64, result: Result<Sandbox, (&'static str, String)> },
+    SetUp {
+        pod: PodUid,
+        attempt: u32,
+        version: u64,
+        result: Result<Sandbox, (&'static str, String)>,
+        history: VolumeHistory,
+    },
+    /// A volume of a pod has failed.
+    VolumeFailed { pod: PodUid, message: String },
     /// The result of running a hook.
     Hook { instance: InstanceRef, hook: Hook, result: Result<Option<HookWarning>, String> },
     /// The result of creating an instance. It runs only after the core knows of it, so that a stop request can
@@ -381,6 +389,7 @@ impl Driver {
             Command::CollectImages => self.collect_images(),
             Command::SetEvictions(config) => self.set_evictions(config),
             Command::ForgetUnclaimed => self.forget_unclaimed(),
+            Command::DeferRecord(record) => self.defer_record(*record),
             // The caller may have stopped waiting.
             Command::Ping(reply) => drop(reply.send(())),
             Command::ListPods(reply) => {
@@ -418,7 +427,9 @@ impl Driver {
                 }
                 self.handle_input(Input::ImageReady { instance, image_id, pulled });
             }
-            TaskResult::SetUp { pod, attempt, version, result } => {
+            TaskResult::VolumeFailed { pod, message } => self.node.volume_failed(self.now(), &pod, message),
+            TaskResult::SetUp { pod, attempt, version, result, history } => {
+                self.keep_volume_history(&pod, history);
                 self.handle_setup_result(pod, attempt, version, result)
             }
             TaskResult::Created { instance, version, result } => self.handle_create_result(instance, version, result),
@@ -555,39 +566,6 @@ impl Driver {
         husk_engine::task::detach(move || {
             let _ = sender.send(work());
         });
-    }
-
-    /// Kills all guests and cleans up after the pods when the driver stops.
-    async fn kill_all_and_clean_up(mut self) {
-        self.hooks.drain().for_each(|(_, task)| task.abort());
-        self.pulls.drain().for_each(|(_, task)| task.abort());
-        for slot in self.instances.values_mut() {
-            match slot {
-                Slot::Starting { kill } => *kill = true,
-                Slot::Running(running) => running.kill(),
-            }
-        }
-        let idle = async {
-            while self.is_busy() {
-                // Actions that the core returns from here on are not executed.
-                let Some(result) = self.results.recv().await else { break };
-                self.handle_task_result(result);
-            }
-        };
-        if tokio::time::timeout(SHUTDOWN_TIMEOUT, idle).await.is_err() {
-            tracing::warn!("guests are still running after being killed");
-        }
-        self.close_saved_logs().await;
-        // Keep the volumes if the pods will be restored.
-        if self.checkpointer.is_none() {
-            for pod in self.pods.keys() {
-                remove(&pod_dir(&self.config.data_dir, pod));
-            }
-        }
-    }
-
-    fn is_busy(&self) -> bool {
-        !self.instances.is_empty() || self.pods.values().any(|local| !matches!(local.operation, SandboxOperation::None))
     }
 }
 

@@ -37,7 +37,7 @@ use crate::stats::metrics::Metrics;
 use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
-use crate::volumes::MemoryVolumes;
+use crate::volumes::{Drives, MemoryVolumes};
 
 /// Delay after startup before the files left by the containers of a killed agent are removed.
 const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
@@ -177,6 +177,7 @@ impl Kubelet {
             users,
             memory,
             claims: Default::default(),
+            drives: restored.as_ref().map(|_| Drives::new(path)).unwrap_or_default(),
             stop_signals: Default::default(),
             prepared: Default::default(),
         };
@@ -332,6 +333,12 @@ impl Kubelet {
     /// Runs image garbage collection immediately.
     pub fn collect_images(&self) {
         let _ = self.commands.send(Command::CollectImages);
+    }
+
+    /// Adds a record of the previous run that was not available at the start. It is restored when its pod is applied.
+    #[doc(hidden)]
+    pub fn defer_record(&self, record: husk_core::record::PodRecord) {
+        let _ = self.commands.send(Command::DeferRecord(Box::new(record)));
     }
 
     /// Drops the records of the previous run's static pods that have not been applied again.

@@ -35,6 +35,7 @@ use crate::net::{NodeAddresses, PodNetwork};
 use crate::pod::sandbox::Sandbox;
 use crate::pod::start::{Start, Target};
 use crate::pod::upkeep::RefreshTarget;
+use crate::volumes::VolumeHistory;
 
 /// A pod on this node.
 pub(crate) struct LocalPod {
@@ -50,8 +51,10 @@ pub(crate) struct LocalPod {
     pub(crate) images: BTreeMap<String, Box<ResolvedImage>>,
     /// The user of each container that this run of the agent has started.
     pub(crate) users: BTreeMap<String, LinuxContainerUser>,
-    /// The address that the pod had in the agent's previous run.
-    pub(crate) reserved: Option<Address>,
+    /// The address that the pod had in the agent's previous run, or in a failed sandbox.
+    pub(crate) reserved: Option<Arc<Address>>,
+    /// The state of the volumes between setups.
+    pub(crate) volume_history: VolumeHistory,
     /// The pod's sandbox, once it is set up.
     pub(crate) sandbox: Option<Arc<Sandbox>>,
     /// The pod's place in the network, from the setup of its sandbox until it has terminated.
@@ -102,6 +105,7 @@ impl LocalPod {
             images: BTreeMap::new(),
             users: BTreeMap::new(),
             reserved: None,
+            volume_history: VolumeHistory::default(),
             sandbox: None,
             attached: None,
             share: None,

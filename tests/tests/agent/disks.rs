@@ -3,9 +3,10 @@
 use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-/// Returns the spec of a pod with `restartPolicy: Always` that mounts a host directory.
+/// Returns the spec of a pod with `restartPolicy: Never` that mounts a host directory.
 fn with_host_path(directory: &std::path::Path) -> Value {
     let mut spec = shell("while true; do sleep 1; done");
+    spec["restartPolicy"] = "Never".into();
     spec["containers"][0]["volumeMounts"] = json!([{"name": "disk", "mountPath": "/disk"}]);
     spec["volumes"] = json!([{"name": "disk", "hostPath": {"path": directory, "type": "Directory"}}]);
     spec

@@ -65,7 +65,7 @@ use self::intent::At;
 pub(crate) use self::modules::add_to_modules;
 pub(crate) use self::namespace::{Namespace, NamespaceConfig};
 pub(crate) use self::positions::Preopen;
-pub(crate) use self::root::{Places, Root};
+pub(crate) use self::root::{Places, Root, TemplateUsers};
 use self::route::Route;
 pub(crate) use self::state::{FsState, FsView, WithGuest};
 use self::streams::Stream;

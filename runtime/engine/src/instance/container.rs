@@ -113,7 +113,7 @@ impl Container {
         options: ContainerOptions,
         log: Log,
     ) -> Result<Self, StartError> {
-        let ContainerOptions { conventions, privileges, command_source, mailbox, deferred_files } = options;
+        let ContainerOptions { conventions, privileges, command_source, mailbox, deferred_files, memory_dir } = options;
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
@@ -121,8 +121,8 @@ impl Container {
         }
         let acts_as = config.owner.as_ref().map(|owner| engine.owners().threads_for(owner)).transpose()?;
         let agent = AgentThreads(config.owner.as_ref().map(|_| engine.threads().clone()));
-        let mut scratch = ContainerDirs::new(engine.scratch().clone(), &config, agent.clone())?;
-        let message_file = scratch.prepare(&mut config)?;
+        let (scratch, message_file) =
+            ContainerDirs::create(engine.scratch(), &mut config, &agent, memory_dir.as_deref())?;
         config.env.shrink_to_fit();
         config.mounts.shrink_to_fit();
         let warnings = Warnings::default();

@@ -162,7 +162,7 @@ impl ExecContext {
 
     /// Gives the container its own root if a program could change a shared one without naming a path.
     pub(crate) fn prepare_root(&self, program: &Program) -> Result<(), StartError> {
-        if !program.sets_descriptor_times {
+        if !program.sets_descriptor_times || !self.namespace.root.has_common_template() {
             return Ok(());
         }
 

@@ -1,6 +1,8 @@
 //! The settings of a container that only the kubelet makes.
 
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use super::toolbox::ToolboxSource;
 use crate::host::fs::DeferredFile;
@@ -21,6 +23,14 @@ pub struct ContainerOptions {
     pub mailbox: Option<Mailbox>,
     /// The files that mounts name, and that need not exist.
     pub deferred_files: Vec<Arc<DeferredFile>>,
+    /// The place for the container's initial root while the disk accepts no files. Without it, the container waits.
+    pub memory_dir: Option<Arc<dyn MemoryDir>>,
+}
+
+/// A directory on a tmpfs that is created on demand. Guests cannot add data to it.
+pub trait MemoryDir: fmt::Debug + Send + Sync {
+    /// Creates the directory unless it exists, and returns its path.
+    fn create(&self) -> io::Result<PathBuf>;
 }
 
 impl From<Conventions> for ContainerOptions {

@@ -1,6 +1,6 @@
 //! The directory in which an engine keeps the root directories of its containers.
 //!
-//! An engine starts without it on a full disk, and creates it when a container needs it.
+//! An engine starts without it on a full or failing disk, and creates it when a container needs it.
 
 mod dir;
 mod templates;
@@ -19,7 +19,7 @@ use rustix::process::{Resource, getrlimit};
 pub(crate) use self::dir::Scratch;
 pub(crate) use self::templates::ContainerDirs;
 use self::templates::Templates;
-use husk_util::internal::{Shortage, remove_tree};
+use husk_util::internal::{refuses_writes, remove_tree};
 
 /// Name prefix of an engine's scratch directory. The PID and boot ID follow.
 const PREFIX: &str = "husk-";
@@ -44,7 +44,7 @@ pub(crate) struct ScratchArea {
 }
 
 impl ScratchArea {
-    /// Opens the area in `place`, or in the system's temporary directory. A full disk is not an error.
+    /// Opens the area in `place`, or in the system's temporary directory. A full or failing disk is not an error.
     ///
     /// Directories abandoned by engines that died are removed in the background after `removed_after`. A node that boots
     /// after a power failure has more urgent disk I/O, and some file systems create files slowly just after many were
@@ -63,7 +63,7 @@ impl ScratchArea {
         };
 
         match area.dir() {
-            Err(error) if Shortage::from_error(&error).is_none() => Err(error),
+            Err(error) if is_misconfigured(&error) => Err(error),
             _ => Ok(area),
         }
     }
@@ -95,13 +95,25 @@ impl ScratchArea {
         self.templates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the scratch directory, and creates it if it is missing.
-    fn dir(&self) -> io::Result<PathBuf> {
-        if is_nearly_full(&self.place) {
+    /// Removes the unused directories if the disk is nearly full, and returns whether it was.
+    fn reclaim_if_full(&self) -> bool {
+        let is_full = is_nearly_full(&self.place);
+        if is_full {
             // The receiver is gone if nothing remains to be removed.
             let _ = self.remove_now.send(());
             let _removed = self.templates().remove_idle(0);
         }
+        is_full
+    }
+
+    /// Returns whether a root is unlikely to be created on the disk now.
+    fn is_unusable(&self) -> bool {
+        self.reclaim_if_full() || refuses_writes(&self.place)
+    }
+
+    /// Returns the scratch directory, and creates it if it is missing.
+    fn dir(&self) -> io::Result<PathBuf> {
+        self.reclaim_if_full();
 
         let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(dir) = &*own
@@ -111,9 +123,21 @@ impl ScratchArea {
         }
 
         fs::create_dir_all(&self.place)?;
-        let dir = Scratch::new(&format!("{PREFIX}{}-{}-", std::process::id(), boot_id()), &self.place)?;
+        let dir = Scratch::new(&own_prefix(), &self.place)?;
         Ok(own.insert(dir).path().to_owned())
     }
+}
+
+/// Returns the name prefix of the directories that count as abandoned when this process has exited.
+fn own_prefix() -> String {
+    format!("{PREFIX}{}-{}-", std::process::id(), boot_id())
+}
+
+/// Returns whether an error is caused by the choice of a path, and not by the state of its disk.
+fn is_misconfigured(error: &io::Error) -> bool {
+    use io::ErrorKind::{AlreadyExists, InvalidFilename, InvalidInput, NotADirectory, NotFound, PermissionDenied};
+
+    matches!(error.kind(), AlreadyExists | InvalidFilename | InvalidInput | NotADirectory | NotFound | PermissionDenied)
 }
 
 /// Returns whether the file system of `dir` has few blocks or inodes left. One without such a limit reports a total of 0.

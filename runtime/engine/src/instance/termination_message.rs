@@ -65,7 +65,7 @@ impl TerminationMessageFile {
     /// is kept, and a guest that runs as another user must create the file itself, subject to its permissions.
     pub(crate) fn prepare(
         config: &mut ContainerConfig,
-        scratch: &Path,
+        scratch: Option<&Path>,
         scratch_dirs: &mut Vec<Arc<Scratch>>,
     ) -> Result<Option<Self>, RootError> {
         let Some(path) = config.last_words.clone() else { return Ok(None) };
@@ -80,6 +80,7 @@ impl TerminationMessageFile {
             create_dir_all_nofollow(&mount.host, &dir).map_err(failed)?;
             (Self { host: mount.host.clone(), dir, name, owner, initial_version: None }, false)
         } else if !dir.as_os_str().is_empty() && is_empty_or_missing(&mount.host, &dir) {
+            let Some(scratch) = scratch else { return Ok(None) };
             let new_dir = Scratch::new("last-words-", scratch).map_err(failed)?;
             let host = new_dir.path().to_path_buf();
             scratch_dirs.push(Arc::new(new_dir));

@@ -21,7 +21,7 @@ use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
 use crate::instance::debugging::Debugging;
 pub use crate::instance::debugging::{Profiler, profile_container};
-pub use crate::instance::options::ContainerOptions;
+pub use crate::instance::options::{ContainerOptions, MemoryDir};
 pub use crate::spec::conventions::{Conventions, InvalidOrder, Warning};
 pub use crate::spec::privileges::{FilePrivileges, IdMap};
 

@@ -1,18 +1,20 @@
-//! Monitors the disks that hold volumes. A pod fails when one of its volumes becomes inaccessible (PHASE-10).
+//! Monitors the disks that hold volumes. A pod is stopped when one of its volumes becomes inaccessible (PHASE-10).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use husk_core::Input;
 use husk_core::io::PodUid;
 
 use super::{Driver, TaskResult};
+use crate::pod::directory::remove_stale;
 use crate::pod::sandbox::Sandbox;
 use crate::volumes::DiskNumber;
 
 /// Interval at which all disks are checked.
 pub(super) const PERIOD: Duration = Duration::from_secs(5);
+/// Number of checks between two retries of failed writes.
+const CHECKS_PER_RETRY: u32 = 6;
 
 /// The shared state of the disk checks.
 #[derive(Clone, Debug, Default)]
@@ -26,11 +28,17 @@ struct CheckState {
     suspects: HashMap<DiskNumber, HashSet<PodUid>>,
     /// Pods whose failure has been reported.
     reported: HashSet<PodUid>,
+    /// Number of checks since the last retry of failed writes.
+    checks: u32,
 }
 
 impl Driver {
     /// Checks the disks of all pods, each in its own background thread, so that a hung disk blocks nothing else.
-    pub(super) fn check_disks(&self) {
+    pub(super) fn check_disks(&mut self) {
+        if self.disks.is_retry_due() {
+            self.retry_writes();
+        }
+
         let mut by_disk: BTreeMap<DiskNumber, Vec<(PodUid, Weak<Sandbox>)>> = BTreeMap::new();
         for (uid, local) in &self.pods {
             let Some(sandbox) = &local.sandbox else { continue };
@@ -49,17 +57,36 @@ impl Driver {
                     |(pod, sandbox): (PodUid, Weak<Sandbox>)| Some((pod, sandbox.upgrade()?.volumes.failed_on(disk)?));
                 for (pod, message) in disks.finish_check(disk, pods.into_iter().filter_map(failing).collect()) {
                     // If the driver is gone, so are its pods.
-                    let _ = sender.send(TaskResult::Input(Input::LimitExceeded { pod, message }));
+                    let _ = sender.send(TaskResult::VolumeFailed { pod, message });
                 }
             });
+        }
+    }
+
+    /// Repeats the removals and the updates of volumes that the disk did not accept.
+    fn retry_writes(&mut self) {
+        remove_stale();
+        if self.pods.values().filter_map(|local| local.sandbox.as_ref()).any(|sandbox| sandbox.volumes.is_outdated()) {
+            self.update_volumes();
         }
     }
 }
 
 impl Disks {
+    /// Counts a check, and returns whether failed writes are retried with it.
+    fn is_retry_due(&self) -> bool {
+        let mut state = self.state();
+        state.checks = (state.checks + 1) % CHECKS_PER_RETRY;
+        state.checks == 0
+    }
+
     /// Lets a further failure be reported for a pod that starts again.
     pub(super) fn forget(&self, pod: &PodUid) {
-        self.state().reported.remove(pod);
+        let mut state = self.state();
+        state.reported.remove(pod);
+        for suspects in state.suspects.values_mut() {
+            suspects.remove(pod);
+        }
     }
 
     /// Drops the state of disks and pods that no longer exist.

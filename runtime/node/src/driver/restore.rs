@@ -1,5 +1,7 @@
 //! Restores the pods of the agent's previous run from their records (TERM-11).
 
+use std::sync::Arc;
+
 use husk_api::{core_meta, core_spec};
 use husk_core::Input;
 use husk_core::io::PodUid;
@@ -21,10 +23,12 @@ impl Driver {
     /// Takes over the pods of the previous run.
     pub(crate) fn restore(&mut self, state: RestoredState) {
         let RestoredState { after, pods, deferred, keeper: checkpointer, .. } = state;
+        let has_all_records = checkpointer.has_all_records();
         self.checkpointer = Some(checkpointer);
         self.deferred =
             deferred.into_iter().map(|record| (record.uid().clone(), DeferredRecord { record, after })).collect();
         let known = pods.iter().map(|pod| pod.record.uid()).chain(self.deferred.keys()).cloned().collect();
+        let known = has_all_records.then_some(known);
         self.saved_logs = self.logs.store().map(|store| SavedLogs::start(store.clone(), self.histories.clone(), known));
         if !pods.is_empty() {
             self.node.spread_probes(self.now());
@@ -50,6 +54,13 @@ impl Driver {
             }
             deletion.into_iter().for_each(|deletion| self.handle_input(deletion));
             self.reserve_previous_address(&uid);
+        }
+    }
+
+    /// Keeps a record until its pod is applied, unless the pod is already on the node.
+    pub(super) fn defer_record(&mut self, record: PodRecord) {
+        if !self.pods.contains_key(record.uid()) {
+            self.deferred.insert(record.uid().clone(), DeferredRecord { record, after: Interruption::Reboot });
         }
     }
 
@@ -80,7 +91,7 @@ impl Driver {
         let status = self.node.status(uid).filter(|_| is_active);
         let ip = status.and_then(|status| status.pod_ips.first()?.parse().ok());
         if let (Some(ip), Some(local)) = (ip, self.pods.get_mut(uid)) {
-            local.reserved = self.addresses.claim_address(ip).ok();
+            local.reserved = self.addresses.claim_address(ip).ok().map(Arc::new);
         }
     }
 }

@@ -8,6 +8,7 @@ use husk_core::io::PodUid;
 use husk_core::quantity::Quantity;
 use husk_core::resources::pod_limits;
 use husk_core::spec::ResourceList;
+use husk_engine::internal::Warning;
 use husk_images::PullContext;
 use tokio::sync::Notify;
 
@@ -18,16 +19,25 @@ use crate::pod::sandbox::Sandbox;
 use crate::pod::upkeep::{self, RefreshTarget, Updating};
 use crate::pod::{LocalPod, SandboxOperation};
 use crate::shares;
-use crate::volumes::{Limits, MountedImages};
+use crate::volumes::{Limits, MountedImages, VolumeHistory};
 use crate::write_budget::{DIRECTORY_BYTES, WriteSource};
 
 impl Driver {
     pub(super) fn set_up(&mut self, pod: PodUid, attempt: u32) {
+        self.detach(&pod);
         let Some(local) = self.pods.get_mut(&pod) else { return };
+        let mut history = std::mem::take(&mut local.volume_history);
+        let failed = local.sandbox.take();
+        if let Some(failed) = &failed {
+            history.disks = failed.volumes.placement();
+            local.reserved = Some(failed.address.clone());
+            local.share = None;
+        }
+
         let cancelled = Arc::new(Notify::new());
         local.operation = SandboxOperation::SettingUp { then_tear_down: None, cancelled: cancelled.clone() };
         let (object, base) = (local.pod.clone(), local.base.clone());
-        let (addresses, reserved) = (self.addresses.clone(), local.reserved.take());
+        let (addresses, reserved) = (self.addresses.clone(), local.reserved.clone());
         let (dir, deps) = (pod_dir(&self.config.data_dir, &pod), self.deps.clone());
         let network = self.network.clone();
         self.spawn_task(async move {
@@ -45,13 +55,29 @@ impl Driver {
                 () = cancelled.notified() => MountedImages::default(),
             };
             let make = move || {
-                let address = || reserved.map_or_else(|| addresses.allocate(), Ok);
-                Sandbox::create(&object, images, &deps, address, &network.resolv_conf(&object), &dir)
+                if let Some(failed) = failed {
+                    failed.volumes.close();
+                }
+
+                let address = || reserved.map_or_else(|| addresses.allocate().map(Arc::new), Ok);
+                let resolv_conf = network.resolv_conf(&object);
+                (Sandbox::create(&object, images, &deps, address, &resolv_conf, &dir, &mut history), history)
             };
-            let result = husk_engine::task::spawn_blocking(make).await;
-            let result = result.unwrap_or_else(|error| Err(("FailedCreatePodSandBox", error.to_string())));
-            TaskResult::SetUp { pod, attempt, version, result }
+            let made = husk_engine::task::spawn_blocking(make).await;
+            let (result, history) = made
+                .unwrap_or_else(|error| (Err(("FailedCreatePodSandBox", error.to_string())), VolumeHistory::default()));
+            TaskResult::SetUp { pod, attempt, version, result, history }
         });
+    }
+
+    /// Records the warnings of a setup, and keeps the rest of its history for the next one.
+    pub(super) fn keep_volume_history(&mut self, pod: &PodUid, mut history: VolumeHistory) {
+        for Warning { reason, message } in std::mem::take(&mut history.warnings) {
+            self.node.warn(self.now(), pod, reason, message);
+        }
+        if let Some(local) = self.pods.get_mut(pod) {
+            local.volume_history = history;
+        }
     }
 
     pub(super) fn tear_down(&mut self, pod: PodUid, attempt: u32) {
@@ -64,6 +90,8 @@ impl Driver {
         }
         local.operation = SandboxOperation::TearingDown;
         let sandbox = local.sandbox.take();
+        local.reserved = None;
+        let users = self.deps.users.clone();
         local.share = None;
         let (dir, memory) = (pod_dir(&self.config.data_dir, &pod), self.deps.memory.clone());
         self.spawn_blocking_task(move || {
@@ -72,6 +100,7 @@ impl Driver {
             }
             memory.remove(&pod);
             remove(&dir);
+            users.release(&dir);
             // Release the address only after everything else of the pod is gone.
             drop(sandbox);
             TaskResult::Input(Input::TornDown { pod, attempt })
@@ -100,6 +129,8 @@ impl Driver {
             Ok(sandbox) => {
                 let ips = local.set_addresses(&self.network.current_addresses());
                 local.sandbox = Some(Arc::new(sandbox));
+                local.reserved = None;
+                self.disks.forget(&pod);
                 local.share = self.node.spec(&pod).map(|spec| {
                     let share = self.engine.pod(shares::of_pod(spec), shares::pod_memory_limit(spec));
                     share.reserve_memory(self.config.limits.memory_qos.reservation(spec));

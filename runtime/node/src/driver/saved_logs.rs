@@ -25,8 +25,8 @@ pub(super) struct SavedLogs {
 }
 
 impl SavedLogs {
-    /// Starts writing, and deletes the logs of all pods except `restored`.
-    pub(super) fn start(store: LogStore, histories: Histories, restored: HashSet<PodUid>) -> Self {
+    /// Starts writing, and deletes the logs of all pods except `restored`, if those are known.
+    pub(super) fn start(store: LogStore, histories: Histories, restored: Option<HashSet<PodUid>>) -> Self {
         Self { writer: store.spawn_writer(histories, restored), store, exits: Vec::new() }
     }
 }
@@ -108,6 +108,7 @@ fn is_logged(event: &Event) -> bool {
         "Killing" => event.message.contains(" failed "),
         "Failed" if event.message.contains(" failed with exit code ") => true,
         "Failed" => event.kind == EventKind::Warning && event.count.is_power_of_two(),
+        "VolumeFailed" | "VolumeLost" => true,
         "OOMKilling" | "FailedPostStartHook" | "FailedPreStopHook" | EVICTED | DEADLINE_EXCEEDED => true,
         _ => false,
     }

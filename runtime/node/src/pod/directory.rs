@@ -1,21 +1,70 @@
 //! The directory of a pod in the data directory.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use husk_core::io::PodUid;
 
 use crate::security::users::PODS_DIR;
+use crate::volumes::markers;
+
+/// The directories of terminated pods that could not be removed, as on a read-only disk.
+static STALE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+/// Held while stale directories are removed.
+static REMOVING: Mutex<()> = Mutex::new(());
 
 /// Returns the path of a pod's directory in the data directory.
 pub fn pod_dir(data_dir: &Path, pod: &PodUid) -> PathBuf {
     data_dir.join(PODS_DIR).join(pod.0.as_ref())
 }
 
-/// Removes a pod's directory and logs a failure.
+/// Removes a pod's directory. A failure is logged, and a running kubelet retries the removal.
 pub fn remove(folder: &Path) {
-    if let Err(error) = husk_engine::remove_tree(folder)
-        && error.kind() != std::io::ErrorKind::NotFound
-    {
+    markers::forget(folder);
+    if let Err(error) = try_remove(folder) {
+        stale().push(folder.to_owned());
         tracing::warn!(folder = %folder.display(), %error, "can't remove the pod's directory");
     }
+}
+
+/// Returns whether a directory is that of a terminated pod.
+pub(crate) fn is_stale(dir: &Path) -> bool {
+    stale().iter().any(|stale| stale.file_name() == dir.file_name())
+}
+
+/// Retries the failed removals in the background.
+pub(crate) fn remove_stale() {
+    if stale().is_empty() {
+        return;
+    }
+
+    husk_engine::task::detach(|| {
+        let Ok(_removing) = REMOVING.try_lock() else { return };
+        let dirs = stale().clone();
+        for dir in dirs.iter().filter(|dir| try_remove(dir).is_ok()) {
+            stale().retain(|stale| stale != dir);
+        }
+    });
+}
+
+/// Ends the retries for a directory that a pod with the same uid is about to use, after a last attempt.
+pub(crate) fn reuse(dir: &Path) {
+    if !stale().iter().any(|stale| stale == dir) {
+        return;
+    }
+
+    let _removing = REMOVING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _ = try_remove(dir);
+    stale().retain(|stale| stale != dir);
+}
+
+fn try_remove(dir: &Path) -> std::io::Result<()> {
+    match husk_engine::remove_tree(dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn stale() -> MutexGuard<'static, Vec<PathBuf>> {
+    STALE.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -78,6 +78,7 @@ mod tests {
             devices: crate::host::peripherals::Peripherals::default(),
             users: crate::security::users::Users::new(Path::new("/nowhere"), crate::security::users::IDS_PER_POD),
             memory: crate::volumes::MemoryVolumes::none(),
+            drives: Default::default(),
             claims: Default::default(),
         };
         Process::new(pod, container, &Sources::new(pod, &deps, None)).map_err(|error| error.to_string())

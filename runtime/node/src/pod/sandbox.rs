@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use husk_engine::Quota;
+use husk_engine::internal::MemoryDir;
 use husk_images::{Images, Keyring};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -17,7 +18,10 @@ use crate::net::node_files::NodeFiles;
 use crate::references::{References, references_for};
 use crate::security::users::{UserRange, Users, VolumeOwner};
 use crate::service_accounts::{AccountDir, accounts_for, is_automounted};
-use crate::volumes::{MemoryVolumes, MountedClaims, MountedImages, VolumeContext, VolumeError, Volumes, quota_usage};
+use crate::volumes::{
+    Drives, MemoryVolumes, MountedClaims, MountedImages, VolumeContext, VolumeError, VolumeHistory, Volumes,
+    quota_usage,
+};
 
 /// Maximum size to which containers can grow the node-provided files while those are in memory.
 const MAX_FILES_IN_MEMORY: u64 = 256 << 10;
@@ -26,7 +30,7 @@ const MAX_FILES_IN_MEMORY: u64 = 256 << 10;
 #[derive(Debug)]
 pub(crate) struct Sandbox {
     /// The pod's address.
-    pub(crate) address: Address,
+    pub(crate) address: Arc<Address>,
     /// The pod's volumes.
     pub(crate) volumes: Volumes,
     /// The images that the pod mounts as volumes.
@@ -39,6 +43,8 @@ pub(crate) struct Sandbox {
     files_quota: Option<Arc<Quota>>,
     /// The directory with the token of the pod's ServiceAccount.
     pub(crate) account: Option<AccountDir>,
+    /// The place for the initial roots of containers while the disk accepts no files.
+    pub(crate) roots: Arc<dyn MemoryDir>,
     /// Whether the pod has a directory on the disk.
     pub(crate) is_on_disk: bool,
     /// The mailboxes of the containers.
@@ -64,6 +70,8 @@ pub(crate) struct NodeDeps {
     pub(crate) prepared: super::preparation::PreparedPods,
     /// The claims that pods have mounted.
     pub(crate) claims: MountedClaims,
+    /// The drives that the node expects.
+    pub(crate) drives: Drives,
     /// The effective stop signals of the containers.
     pub(crate) stop_signals: StopSignals,
 }
@@ -83,6 +91,7 @@ impl NodeDeps {
             machine: &self.machine,
             memory: &self.memory,
             claims: &self.claims,
+            drives: &self.drives,
         }
     }
 
@@ -117,19 +126,22 @@ impl Sandbox {
         pod: &Pod,
         images: MountedImages,
         deps: &NodeDeps,
-        address: impl FnOnce() -> io::Result<Address>,
+        address: impl FnOnce() -> io::Result<Arc<Address>>,
         resolv_conf: &str,
         dir: &Path,
+        history: &mut VolumeHistory,
     ) -> Result<Self, (&'static str, String)> {
         let failed = |message: String| ("FailedCreatePodSandBox", message);
         // The steps below would fall back to the disk, or omit a file, for the rest of the pod's life.
         husk_engine::internal::check_descriptors()
             .map_err(|error| failed(format!("cannot open files for the pod: {error}; raise the agent's limit")))?;
 
+        super::directory::reuse(dir);
         let users = deps.users.range(pod, dir);
         let users = users.map_err(|error| failed(format!("cannot allocate user IDs for the pod: {error}")))?;
         let (volume_context, owner) = (deps.volume_context(pod, &images), VolumeOwner::of(pod, users));
-        let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner).map_err(VolumeError::into_event)?;
+        let volumes =
+            Volumes::make(volume_context, &dir.join("volumes"), owner, history).map_err(VolumeError::into_event)?;
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
         let accounts = accounts_for(pod, deps.references_for(pod));
         let is_automounted = is_automounted(pod, accounts.as_deref());
@@ -153,6 +165,7 @@ impl Sandbox {
             files,
             files_quota,
             account,
+            roots: deps.memory.roots(pod),
             mailboxes: Default::default(),
             is_on_disk: dir.exists(),
         })

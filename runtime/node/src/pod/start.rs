@@ -17,7 +17,7 @@ use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
 use crate::pod::user_file;
 use crate::process::Process;
-use crate::{security, shares};
+use crate::{security, shares, volumes};
 
 /// The inputs for starting an instance.
 pub(crate) struct Start {
@@ -127,8 +127,14 @@ impl Start {
         let mailboxes = sandbox.mailboxes.get_or_init(|| Mailboxes::new(containers.map(|it| it.name.as_str())));
         let mailbox = Some(mailboxes.of(&container.name));
 
+        // A pod that has only one attempt waits for the disk, unless it needs no writable root or may free the disk.
+        let runs_once = pod.spec.as_ref().is_some_and(|spec| spec.restart_policy.as_deref() == Some("Never"));
+        let starts_without_disk = !runs_once || config.read_only_root || volumes::may_free_space(&pod);
+        let memory_dir = starts_without_disk.then(|| sandbox.roots.clone());
+
         let deferred_files = sandbox.files.deferred();
-        let options = ContainerOptions { conventions, privileges, command_source: None, mailbox, deferred_files };
+        let options =
+            ContainerOptions { conventions, privileges, command_source: None, mailbox, deferred_files, memory_dir };
         Ok(Prepared { config, attachment, options, view, user: run_as.shown })
     }
 }

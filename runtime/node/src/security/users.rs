@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_engine::Owner;
 use husk_engine::internal::{IdMap, Shortage};
+use husk_util::internal::is_disk_fault;
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 use rustix::fs::{MemfdFlags, memfd_create};
 
@@ -37,8 +38,8 @@ pub(crate) struct Users {
     /// Whether the agent can change file ownership, which requires root. Otherwise all files belong to the agent's
     /// user.
     can_chown: bool,
-    /// Serialises the allocation of ranges.
-    allocation_lock: Arc<Mutex<()>>,
+    /// Serialises the allocation of ranges, and holds those that the disk did not accept, by pod directory.
+    unrecorded: Arc<Mutex<Vec<(PathBuf, UserRange)>>>,
 }
 
 /// The range of host IDs of one pod.
@@ -71,7 +72,7 @@ impl Users {
     /// Creates the allocator for the pods in the given data directory.
     pub(crate) fn new(data_dir: &Path, ids_per_pod: u32) -> Self {
         let can_chown = rustix::process::geteuid().is_root() && can_chown(data_dir, ids_per_pod);
-        Self { pods: data_dir.join(PODS_DIR), ids_per_pod, can_chown, allocation_lock: Arc::default() }
+        Self { pods: data_dir.join(PODS_DIR), ids_per_pod, can_chown, unrecorded: Arc::default() }
     }
 
     /// Returns whether a pod requests its own IDs and the node can provide them.
@@ -85,21 +86,41 @@ impl Users {
         if self.assigns_range(pod) { self.allocate(dir).map(Some) } else { Ok(None) }
     }
 
+    /// Frees the range of a terminated pod if it is not recorded on the pod's directory.
+    pub(crate) fn release(&self, dir: &Path) {
+        self.unrecorded.lock().unwrap_or_else(PoisonError::into_inner).retain(|(known, _)| known != dir);
+    }
+
     fn allocate(&self, dir: &Path) -> io::Result<UserRange> {
-        let _guard = self.allocation_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        fs::create_dir_all(dir)?;
+        let mut unrecorded = self.unrecorded.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(existing) = UserRange::of(dir)? {
             return Ok(existing);
         }
-        let mut taken = Vec::new();
-        for entry in fs::read_dir(&self.pods)? {
-            taken.extend(UserRange::of(&entry?.path())?);
+
+        let range = match unrecorded.iter().position(|(known, _)| known == dir) {
+            Some(index) => unrecorded.swap_remove(index).1,
+            None => self.free_range(unrecorded.iter().map(|(_, range)| *range).collect())?,
+        };
+        match fs::create_dir_all(dir).and_then(|()| lchown(dir, Some(range.first), Some(range.last))) {
+            Err(error) if Shortage::from_error(&error) == Some(Shortage::DiskFull) || is_disk_fault(&error) => {
+                unrecorded.push((dir.to_owned(), range));
+            }
+            recorded => recorded?,
         }
+        Ok(range)
+    }
+
+    /// Returns a range that is neither in `taken` nor recorded on a pod's directory.
+    fn free_range(&self, mut taken: Vec<UserRange>) -> io::Result<UserRange> {
+        if self.pods.try_exists()? {
+            for entry in fs::read_dir(&self.pods)? {
+                taken.extend(UserRange::of(&entry?.path())?);
+            }
+        }
+
         let ranges = (1..).map_while(|n| UserRange::new(n, self.ids_per_pod));
         let free = ranges.into_iter().find(|range| !taken.iter().any(|other| range.overlaps(*other)));
-        let free = free.ok_or_else(|| io::Error::other("all user ID ranges are in use by other pods"))?;
-        lchown(dir, Some(free.first), Some(free.last))?;
-        Ok(free)
+        free.ok_or_else(|| io::Error::other("all user ID ranges are in use by other pods"))
     }
 
     /// Returns the IDs in which a container that has requested `user` reads and changes the owners of files.
@@ -222,12 +243,17 @@ fn parse_image_user(written: &str) -> Result<(i64, Option<i64>), &str> {
 fn can_chown(data_dir: &Path, ids_per_pod: u32) -> bool {
     let chowned =
         UserRange::new(1, ids_per_pod).ok_or_else(|| io::Error::other("idsPerPod is too large")).and_then(|range| {
-            match tempfile::tempdir_in(data_dir) {
-                // The result lasts for the whole run, and a full disk must not make pods run as root. Only the privilege is tested then.
-                Err(error) if Shortage::from_error(&error).is_some() => {
-                    fchown(memfd_create("probe", MemfdFlags::CLOEXEC)?, Some(range.first), Some(range.last))
+            // The result lasts for the whole run, and a full or failing disk must not make pods run as root. Only the
+            // privilege is tested then.
+            let in_memory = || fchown(memfd_create("probe", MemfdFlags::CLOEXEC)?, Some(range.first), Some(range.last));
+            match tempfile::tempdir_in(data_dir).map(|probe| lchown(probe.path(), Some(range.first), Some(range.last)))
+            {
+                Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+                    Err(error)
                 }
-                probe => lchown(probe?.path(), Some(range.first), Some(range.last)),
+                Err(_) => in_memory(),
+                Ok(Err(error)) if is_disk_fault(&error) => in_memory(),
+                Ok(changed) => changed,
             }
         });
     chowned

@@ -1,10 +1,7 @@
 //! `persistentVolumeClaim` and `ephemeral` volumes.
-//!
-//! A pod that mounts a claim records this as an empty file in its own directory, named after the claim's uid. These
-//! markers survive a restart, so a restored pod keeps a `ReadWriteOncePod` claim and a claim that is being deleted.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -16,13 +13,11 @@ use k8s_openapi::api::core::v1::{Pod, Volume};
 
 use super::bound::{BoundClaim, ClaimError};
 use super::fs_group::{self, ChangePolicy};
-use super::host_path::HostPath;
-use super::{FieldError, VolumeContext, create_private_dir, empty_dir, host_path, usage};
+use super::host_path::{HostPath, Origin};
+use super::{FieldError, VolumeContext, VolumeHistory, create_private_dir, empty_dir, host_path, lost, markers, usage};
 use crate::references::References;
-use crate::security::users::{PODS_DIR, VolumeOwner};
+use crate::security::users::VolumeOwner;
 
-/// Subdirectory of a pod's directory that holds the markers of its claims.
-const MARKERS_DIR: &str = "claims";
 /// Start of the messages about a pod that upstream's scheduler would not schedule.
 pub(super) const UNSCHEDULABLE: &str = "0/1 nodes are available: ";
 
@@ -34,6 +29,8 @@ type QuotasByClaim = BTreeMap<(String, String), Weak<Quota>>;
 
 /// A claim that one pod has mounted.
 pub(super) struct MountedClaim {
+    /// The path as the volume specifies it.
+    pub(super) source: PathBuf,
     pub(super) path: PathBuf,
     /// The descriptor to which `path` refers, if any.
     pub(super) held: Option<Arc<OwnedFd>>,
@@ -52,20 +49,6 @@ impl MountedClaims {
     fn lock(&self) -> MutexGuard<'_, QuotasByClaim> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Returns whether a pod in the data directory has mounted the claim with this uid and has not been torn down.
-pub fn is_claim_mounted(data_dir: &Path, claim_uid: &str) -> bool {
-    is_marked_in(&data_dir.join(PODS_DIR), claim_uid)
-}
-
-fn is_marked_in(pods_dir: &Path, claim_uid: &str) -> bool {
-    let mut pods = match fs::read_dir(pods_dir) {
-        Ok(pods) => pods.flatten(),
-        // The data of a claim that may be mounted must not be deleted.
-        Err(error) => return error.kind() != io::ErrorKind::NotFound,
-    };
-    !claim_uid.is_empty() && pods.any(|pod| pod.path().join(MARKERS_DIR).join(claim_uid).exists())
 }
 
 /// Returns whether a volume refers to a claim.
@@ -121,7 +104,7 @@ pub(crate) fn has_claims(pod: &Pod) -> bool {
 pub(crate) fn claim_problem(pod: &Pod, references: &dyn References, pod_dir: &Path) -> Option<String> {
     let check = |volume: &Volume| {
         let claim = resolve(volume, pod, references)?;
-        let is_acquired = pod_dir.join(MARKERS_DIR).join(&claim.uid).exists();
+        let is_acquired = markers::exists(pod_dir, &claim.uid);
         if is_acquired { Ok(()) } else { check_available(&claim, volume, pod, pod_dir) }
     };
     super::volumes(pod.spec.as_ref())
@@ -150,22 +133,29 @@ pub(super) fn mount(
     context: VolumeContext<'_>,
     volumes_dir: &Path,
     owner: VolumeOwner,
+    history: &mut VolumeHistory,
 ) -> Result<MountedClaim, FieldError> {
     let failed = |path: &Path, error: io::Error| ("", format!("cannot prepare {}: {error}", path.display()));
-    let (HostPath { path, held }, size) = if is_pod_owned(volume, context.references) {
+    let (source, HostPath { path, held }, size) = if is_pod_owned(volume, context.references) {
         let path = volumes_dir.join(&volume.name);
         let created =
             create_private_dir(volumes_dir).and_then(|()| empty_dir::create(&path, &Default::default(), owner));
         created.map_err(|error| failed(&path, error))?;
-        (HostPath { path, held: None }, template_bytes(volume))
+        (path.clone(), HostPath { path, held: None }, template_bytes(volume))
     } else {
         let claim = resolve(volume, context.pod, context.references)?;
         let pod_dir = volumes_dir.parent().unwrap_or(volumes_dir);
         // After a restart of the agent, the files keep the modes that the pod has given them.
-        let is_repeated = pod_dir.join(MARKERS_DIR).join(&claim.uid).exists();
+        let is_repeated = markers::exists(pod_dir, &claim.uid);
         let policy = if is_repeated { ChangePolicy::OnRootMismatch } else { ChangePolicy::from_pod(context.pod) };
 
         acquire(&claim, volume, context, pod_dir)?;
+        let source = PathBuf::from(&claim.source.path);
+        context.drives.check_mounted(&source, &source, context.pod, history.waited()).map_err(|why| ("", why))?;
+        if claim.origin == Origin::Node {
+            history.warnings.extend(lost::replace_if_missing(&source).map_err(|error| failed(&source, error))?);
+        }
+
         let HostPath { path, held } = host_path::create(&claim.source, claim.origin).map_err(|(_, why)| ("", why))?;
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
         if let Some(group) = owner.host_group().filter(|_| claim.applies_fs_group && !is_read_only) {
@@ -173,11 +163,11 @@ pub(super) fn mount(
                 .and_then(|()| owner.claim_for_range(&path))
                 .map_err(|error| failed(&path, error))?;
         }
-        (HostPath { path, held }, claim.capacity)
+        (source, HostPath { path, held }, claim.capacity)
     };
     let resolved = fs::canonicalize(&path).map_err(|error| failed(&path, error))?;
     let quota = resolved.is_dir().then(|| shared_quota(volume, context, &resolved, size));
-    Ok(MountedClaim { path: if held.is_some() { path } else { resolved }, held, quota })
+    Ok(MountedClaim { source, path: if held.is_some() { path } else { resolved }, held, quota })
 }
 
 /// Applies the current capacity of a volume's claim.
@@ -195,19 +185,18 @@ fn template_bytes(volume: &Volume) -> u64 {
 
 /// Checks that the pod may use the claim, and writes its marker.
 fn acquire(claim: &BoundClaim, volume: &Volume, context: VolumeContext<'_>, pod_dir: &Path) -> Result<(), FieldError> {
-    let markers = pod_dir.join(MARKERS_DIR);
-    let marker = markers.join(&claim.uid);
-    {
-        // The lock keeps two pods from acquiring an exclusive claim at the same time.
-        let _guard = context.claims.lock();
-        if marker.exists() {
-            return Ok(());
-        }
-        check_available(claim, volume, context.pod, pod_dir)?;
-        fs::create_dir_all(&markers).and_then(|()| File::create(&marker))
+    // The lock keeps two pods from acquiring an exclusive claim at the same time.
+    let guard = context.claims.lock();
+    if markers::exists(pod_dir, &claim.uid) {
+        return Ok(());
     }
-    .and_then(|file| file.sync_all())
-    .map_err(|error| ("", format!("cannot create {}: {error}", marker.display())))
+    check_available(claim, volume, context.pod, pod_dir)?;
+    let file = markers::create(pod_dir, &claim.uid);
+    drop(guard);
+
+    // After an error, the marker still counts until the next boot, and the pod then acquires the claim again.
+    let _ = file.map(|file| file.sync_all());
+    Ok(())
 }
 
 /// Checks that a pod which has no marker for the claim may start to use it.
@@ -217,7 +206,7 @@ fn check_available(claim: &BoundClaim, volume: &Volume, pod: &Pod, pod_dir: &Pat
         let (_, name) = claim_of(volume, pod);
         return Err(unschedulable(&format!("persistentvolumeclaim {name:?} is being deleted")));
     }
-    if claim.is_exclusive && is_marked_in(pod_dir.parent().unwrap_or(pod_dir), &claim.uid) {
+    if claim.is_exclusive && markers::is_marked_in(pod_dir.parent().unwrap_or(pod_dir), &claim.uid) {
         return Err(unschedulable(
             "1 node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use \
                  by another pod",

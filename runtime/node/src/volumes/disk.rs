@@ -1,64 +1,114 @@
-//! Remembers which disk a volume was created on, and detects when that disk fails, is unmounted or becomes read-only
-//! (PHASE-10).
+//! Remembers which disk a volume was created on, and detects when that disk fails, is unmounted, is covered by another
+//! or becomes read-only (PHASE-10).
 
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use husk_api::containers;
 use husk_engine::internal::Shortage;
+use husk_util::internal::{is_disk_fault, refuses_writes};
 use k8s_openapi::api::core::v1::{Pod, Volume};
-use rustix::fs::StatVfsMountFlags;
+use rustix::fs::{AtFlags, CWD, StatVfsMountFlags, StatxFlags};
 
+use super::drives::{is_mount_point, mount_point, nearest_dir};
 use crate::container::ephemeral::ephemeral_containers;
 
 /// The device number of a disk, which is stable for as long as it is mounted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct DiskNumber(pub(crate) u64);
 
-/// A disk that can fail.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Disk {
+/// The disk of one volume.
+#[derive(Clone, Debug)]
+pub(crate) struct Disk {
     pub(super) number: DiskNumber,
+    pub(super) volume: String,
+    /// The path as it is configured. Unlike a resolved or an open one, it leads to a disk that is mounted later.
+    source: PathBuf,
+    location: Location,
+    /// The disk's mount point, unless it is the node's own disk.
+    pub(super) drive: Option<PathBuf>,
     /// Whether the disk must stay writable: it is not the node's own disk, a container mounts it read-write, and it was
     /// writable at first.
     needs_write: bool,
 }
 
+/// The identity of a directory. That of a file is not used, because overlayfs changes it at the first write.
+#[derive(Clone, Copy, Debug)]
+struct Location {
+    device: u64,
+    /// The mount's ID, or 0 before Linux 5.8.
+    mount: u64,
+    inode: u64,
+}
+
+impl Location {
+    fn from_path(path: &Path) -> io::Result<Self> {
+        let stat = rustix::fs::statx(CWD, nearest_dir(path)?, AtFlags::empty(), StatxFlags::INO | StatxFlags::MNT_ID)?;
+        let device = rustix::fs::makedev(stat.stx_dev_major, stat.stx_dev_minor);
+        Ok(Self { device, mount: stat.stx_mnt_id, inode: stat.stx_ino })
+    }
+
+    fn is_on_same_disk(self, other: Self) -> bool {
+        self.device == other.device && (self.mount == other.mount || self.inode == other.inode)
+    }
+}
+
 impl Disk {
     /// Identifies the disk of a newly created volume. The last argument is the directory for the pod's own volumes, on
-    /// the node's disk. If that disk becomes read-only, as during a remount, it is the node's problem and terminates no
-    /// pod.
-    pub(super) fn for_volume(path: &Path, volume: &Volume, pod: &Pod, volumes_dir: &Path) -> io::Result<Self> {
-        let number = DiskNumber(fs::metadata(path)?.dev());
+    /// the node's disk. If that disk returns errors or becomes read-only, it is the node's problem and stops no pod.
+    pub(super) fn for_volume(source: &Path, volume: &Volume, pod: &Pod, volumes_dir: &Path) -> io::Result<Self> {
+        let location = Location::from_path(source)?;
         let above = volumes_dir.ancestors().find_map(|volumes_dir| fs::metadata(volumes_dir).ok());
-        let is_node_disk = above.is_some_and(|above| above.dev() == number.0);
+        let is_node_disk = above.is_some_and(|above| above.dev() == location.device);
+        let dir = nearest_dir(source)?;
+
         let all = containers(pod.spec.as_ref()).cloned().chain(ephemeral_containers(pod.spec.as_ref()));
         let mut mounts = all.flat_map(|container| container.volume_mounts.unwrap_or_default());
         let is_mounted_writable = mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true));
-        Ok(Self { number, needs_write: is_mounted_writable && !is_node_disk && !is_read_only(path)? })
+        Ok(Self {
+            number: DiskNumber(location.device),
+            volume: volume.name.clone(),
+            source: source.to_owned(),
+            location,
+            drive: (!is_node_disk).then(|| mount_point(dir).to_owned()),
+            needs_write: is_mounted_writable && !is_node_disk && !refuses_writes(dir),
+        })
     }
 
-    /// Checks that the volume is still usable: a directory can be listed and a file exists. Permission errors and
-    /// shortages are ignored, because they do not show that the disk has failed.
-    pub(super) fn check(self, path: &Path) -> io::Result<()> {
-        match self.probe(path) {
+    /// Checks that the volume is still usable at `path`: a directory can be listed and a file exists.
+    pub(super) fn check(&self, path: &Path) -> Result<(), String> {
+        self.judge(Location::from_path(&self.source).and_then(|now| match now.is_on_same_disk(self.location) {
+            true => self.probe(path),
+            false => Err(io::Error::other("the disk is not mounted any more, or was replaced")),
+        }))
+    }
+
+    /// Checks that the volume can be set up again, on this disk or on one in its place.
+    pub(super) fn check_recovered(&self) -> Result<(), String> {
+        if let Some(drive) = self.drive.as_ref().filter(|drive| !is_mount_point(drive)) {
+            return Err(format!("the disk at {} is not mounted; mount it, or create the pod again", drive.display()));
+        }
+
+        // The setup creates or reports a missing path.
+        self.judge(nearest_dir(&self.source).and_then(|dir| self.probe(dir)))
+    }
+
+    /// Ignores the errors that do not show that the volume's disk has failed.
+    fn judge(&self, result: io::Result<()>) -> Result<(), String> {
+        match result {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             Err(error) if Shortage::from_error(&error).is_some() => Ok(()),
-            result => result,
+            Err(error) if self.drive.is_none() && is_disk_fault(&error) => Ok(()),
+            result => result.map_err(|error| format!("{}: {error}", self.source.display())),
         }
     }
 
-    fn probe(self, path: &Path) -> io::Result<()> {
-        let metadata = fs::metadata(path)?;
-        if metadata.is_dir() {
-            // Check only directories, because an overlayfs file changes its device number when it is first written.
-            if metadata.dev() != self.number.0 {
-                return Err(io::Error::other("the disk is not mounted any more, or was replaced"));
-            }
+    fn probe(&self, path: &Path) -> io::Result<()> {
+        if fs::metadata(path)?.is_dir() {
             fs::read_dir(path)?.next().transpose()?;
         }
-        if self.needs_write && is_read_only(path)? {
+        if self.needs_write && refuses_writes(nearest_dir(&self.source)?) {
             return Err(io::Error::other("the disk has become read-only"));
         }
         Ok(())

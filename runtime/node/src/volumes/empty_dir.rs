@@ -8,11 +8,40 @@ use std::sync::atomic::Ordering;
 
 use husk_core::quantity::Quantity;
 use husk_engine::Quota;
+use husk_engine::internal::Shortage;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, PodSpec};
 
 use super::usage::{quota_usage, usage};
-use super::{VolumeContext, Volumes, volumes};
+use super::{VolumeContext, Volumes, create_private_dir, may_free_space, volumes};
 use crate::security::users::VolumeOwner;
+
+/// Size of a volume that is in memory only because the disk is full.
+const SUBSTITUTE_BYTES: u64 = 1 << 20;
+
+/// Creates the directory of a disk-backed volume. On a full disk, the pod of a Job that may free it gets a small one in
+/// memory instead, whose quota is returned.
+pub(super) fn create_or_substitute(
+    volumes_dir: &Path,
+    name: &str,
+    source: &EmptyDirVolumeSource,
+    context: VolumeContext<'_>,
+    owner: VolumeOwner,
+) -> io::Result<Option<Arc<Quota>>> {
+    let on_disk = volumes_dir.join(name);
+    let earlier = context.memory.find(context.pod, name).filter(|_| !is_memory_backed(source));
+    let dir = match earlier {
+        Some(dir) => dir,
+        None => match create_private_dir(volumes_dir).and_then(|()| create(&on_disk, source, owner)) {
+            Err(error) if Shortage::from_error(&error) == Some(Shortage::DiskFull) && may_free_space(context.pod) => {
+                context.memory.create_for_job(context.pod, &on_disk, name).ok_or(error)?
+            }
+            created => return created.map(|()| None),
+        },
+    };
+
+    create(&dir, source, owner)?;
+    Ok(Some(Arc::new(Quota::new(fs::canonicalize(dir)?, SUBSTITUTE_BYTES, quota_usage))))
+}
 
 /// Returns the path for a memory-backed volume. Returns `None`, so that the volume is on disk, if memory is unavailable
 /// or the volume already exists on disk.

@@ -5,11 +5,13 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use husk_engine::internal::Warning;
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
-use super::FieldError;
 use super::allowed::Beneath;
+use super::{FieldError, VolumeContext, drives};
 
 /// Who has chosen a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +31,29 @@ pub(super) struct HostPath {
 
 fn limit(path: &Path, origin: Origin) -> Result<Option<Beneath<'_>>, FieldError> {
     if origin == Origin::User { Beneath::find(path) } else { Ok(None) }
+}
+
+/// Fails if a path without a type must wait for its drive. Returns the warning for one that may yet get a drive.
+pub(super) fn check_drive(
+    source: &HostPathVolumeSource,
+    context: VolumeContext<'_>,
+    waited: Duration,
+) -> Result<Option<Warning>, FieldError> {
+    let path = Path::new(&source.path);
+    // A pod that mounts the mount point itself has always run without the drive.
+    let Some(parent) = path.parent().filter(|_| kind(source).is_empty()) else { return Ok(None) };
+    limit(path, Origin::User)?;
+    context.drives.check_mounted(path, parent, context.pod, waited).map_err(|why| ("hostPath.path", why))?;
+
+    Ok(drives::vacant_mount_point(path).map(|dir| Warning {
+        reason: "HostPathCreated",
+        message: format!(
+            "Created the missing hostPath {}. A disk that is mounted at {} later will hide its files; set type: \
+             Directory to wait for that disk",
+            path.display(),
+            dir.display()
+        ),
+    }))
 }
 
 /// Creates the path if its `type` requires that, then checks and returns it.

@@ -15,10 +15,12 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use husk_core::io::PodUid;
+use husk_engine::internal::MemoryDir;
 use husk_engine::remove_tree_in;
 use k8s_openapi::api::core::v1::Pod;
 use rustix::fs::{CWD, Dir, Mode, OFlags};
@@ -36,6 +38,8 @@ const AGENTS_DIR: &str = "husk-memory";
 const ID_FILE: &str = "memory-id";
 /// The tmpfs that holds Secret volumes if there is no runtime directory in memory.
 const SHARED_MEMORY: &str = "/dev/shm";
+/// Name of the directory, among a pod's volumes, for the initial roots of its containers. It is not a valid volume name.
+const ROOTS_DIR: &str = ".roots";
 
 /// Flags that open a directory but not a symlink in its place.
 const DIR_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
@@ -100,12 +104,30 @@ impl MemoryVolumes {
     }
 
     /// Returns a path in memory for files of a Job's pod that can be written again, unless they exist at `on_disk`.
-    /// Half of the tmpfs is left to the volumes that must be there.
     pub(crate) fn create_for_job(&self, pod: &Pod, on_disk: &Path, name: &str) -> Option<PathBuf> {
         job_name(pod).filter(|_| !on_disk.exists())?;
+        self.create_if_spare(pod, name)
+    }
+
+    /// Returns a path in memory for files that belong on the disk. Half of the tmpfs is left to the volumes that must be
+    /// there.
+    pub(super) fn create_if_spare(&self, pod: &Pod, name: &str) -> Option<PathBuf> {
         let dir = self.create_for_secrets(pod.metadata.uid.as_deref()?).and_then(fs::canonicalize).ok()?;
         let tmpfs = rustix::fs::statvfs(&dir).ok()?;
         (tmpfs.f_bavail >= tmpfs.f_blocks / 2).then(|| dir.join(name))
+    }
+
+    /// Returns the path of a pod's volume, if that exists in the agent's directory.
+    pub(super) fn find(&self, pod: &Pod, name: &str) -> Option<PathBuf> {
+        let path = self.own.as_ref().ok()?.path.join(pod.metadata.uid.as_deref()?).join(name);
+        path.exists().then_some(path)
+    }
+
+    /// Returns the place for the initial roots of a pod's containers, and removes those of a killed agent.
+    pub(crate) fn roots(&self, pod: &Pod) -> Arc<dyn MemoryDir> {
+        // What remains is removed with the pod.
+        let _ = self.find(pod, ROOTS_DIR).map(|dir| husk_engine::remove_tree(&dir));
+        Arc::new(Roots { memory: self.clone(), pod: pod.metadata.uid.clone().unwrap_or_default() })
     }
 
     /// Removes a pod's directory.
@@ -127,6 +149,21 @@ impl MemoryVolumes {
             }
         }
         left
+    }
+}
+
+/// The place for the initial roots of one pod's containers.
+#[derive(Debug)]
+struct Roots {
+    memory: MemoryVolumes,
+    pod: String,
+}
+
+impl MemoryDir for Roots {
+    fn create(&self) -> io::Result<PathBuf> {
+        let dir = self.memory.create_for_secrets(&self.pod)?.join(ROOTS_DIR);
+        fs::create_dir_all(&dir)?;
+        Ok(dir)
     }
 }
 
@@ -186,16 +223,25 @@ impl RuntimeDir {
 }
 
 /// Returns the name of the agent's directory. It is random, so that a new data directory never inherits the files of an
-/// old one.
+/// old one. While it cannot be read or stored, a name is derived from the data directory's inode.
 fn id(data_dir: &Path) -> io::Result<String> {
-    let file = data_dir.join(ID_FILE);
+    let derived = |_| fs::metadata(data_dir).map(|dir| Uuid::from_u64_pair(dir.dev(), dir.ino()));
+    Ok(stored_id(&data_dir.join(ID_FILE)).or_else(derived)?.to_string())
+}
+
+/// Reads the ID, and replaces one that is missing or invalid. An unreadable file is left alone.
+fn stored_id(file: &Path) -> io::Result<Uuid> {
+    let bytes = match fs::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read?,
+    };
     // Accept only a UUID, so that the file's content cannot name another path.
-    let known = fs::read_to_string(&file).ok().and_then(|text| Uuid::parse_str(text.trim()).ok());
-    if let Some(known) = known {
-        return Ok(known.to_string());
+    if let Ok(known) = Uuid::try_parse_ascii(bytes.trim_ascii()) {
+        return Ok(known);
     }
-    let new = Uuid::new_v4().to_string();
-    fs::write(file, &new)?;
+
+    let new = Uuid::new_v4();
+    fs::write(file, new.to_string())?;
     Ok(new)
 }
 

@@ -14,11 +14,14 @@ mod bound;
 mod claims;
 mod confined;
 mod disk;
+mod drives;
 mod empty_dir;
 mod files;
 mod fs_group;
 mod host_path;
 mod image;
+mod lost;
+pub(crate) mod markers;
 pub(crate) mod memory;
 mod secrets;
 mod usage;
@@ -29,16 +32,17 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use husk_core::expansion::{ByteBudget, expand};
+use husk_engine::internal::Warning;
 use husk_engine::{Mount, Quota};
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, HostPathVolumeSource, Pod, PodSpec, Volume, VolumeMount,
 };
 
-use self::disk::Disk;
 use self::files::Files;
 use self::host_path::{HostPath, Origin};
 use crate::host::machine::ThisMachine;
@@ -47,12 +51,13 @@ use crate::security::users::VolumeOwner;
 
 pub use self::bound::{BoundClaim, ClaimError};
 pub(crate) use self::bound::{Claims, bind_standalone};
-pub use self::claims::is_claim_mounted;
 pub(crate) use self::claims::{MountedClaims, claim_problem, has_claims};
-pub(crate) use self::disk::DiskNumber;
 pub use self::disk::is_read_only;
+pub(crate) use self::disk::{Disk, DiskNumber};
+pub(crate) use self::drives::Drives;
 pub(crate) use self::empty_dir::Limits;
 pub(crate) use self::image::MountedImages;
+pub use self::markers::is_claim_mounted;
 pub use self::memory::MemoryVolumes;
 pub(crate) use self::usage::{DiskUsage, quota_usage};
 
@@ -65,6 +70,8 @@ pub(crate) struct Volumes {
     closed: Mutex<bool>,
     /// Size of the memory-backed volumes at the last measurement, in bytes.
     memory: AtomicU64,
+    /// Whether the last update failed to write a file.
+    is_outdated: AtomicBool,
     owner: VolumeOwner,
     /// The size limits of the claims and the memory-backed volumes, by volume name.
     quotas: BTreeMap<String, Arc<Quota>>,
@@ -98,6 +105,25 @@ pub(crate) struct VolumeContext<'a> {
     pub(crate) memory: &'a MemoryVolumes,
     /// The claims that the node's pods have mounted.
     pub(crate) claims: &'a MountedClaims,
+    /// The drives that the node expects.
+    pub(crate) drives: &'a Drives,
+}
+
+/// The state of a pod's volumes that outlives a failed sandbox or setup.
+#[derive(Debug, Default)]
+pub(crate) struct VolumeHistory {
+    /// The disks of the previous sandbox, for which the next one waits.
+    pub(crate) disks: Vec<Disk>,
+    /// The warnings that have not been recorded as events.
+    pub(crate) warnings: Vec<Warning>,
+    first_setup: Option<Instant>,
+}
+
+impl VolumeHistory {
+    /// Returns the time since the first call.
+    fn waited(&mut self) -> Duration {
+        self.first_setup.get_or_insert_with(Instant::now).elapsed()
+    }
 }
 
 /// An error in a volume, with its field and a remedy.
@@ -125,14 +151,27 @@ enum Kind<'a> {
 impl Volumes {
     /// Creates the volumes of a pod. Those that the pod owns are placed in the given directory, which is private to the
     /// agent.
-    pub(crate) fn make(context: VolumeContext<'_>, dir: &Path, owner: VolumeOwner) -> Result<Self, VolumeError> {
-        let (mut made, mut quotas) = (BTreeMap::new(), BTreeMap::new());
+    pub(crate) fn make(
+        context: VolumeContext<'_>,
+        dir: &Path,
+        owner: VolumeOwner,
+        history: &mut VolumeHistory,
+    ) -> Result<Self, VolumeError> {
+        let mut all = Self { owner, ..Self::default() };
         for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
-            let one = make(volume, context, dir, owner, &mut quotas)
-                .map_err(|field_error| VolumeError::new(n, volume, field_error))?;
-            made.insert(volume.name.clone(), one);
+            let failed = |field_error| VolumeError::new(n, volume, field_error);
+            if let Some(disk) = history.disks.iter().find(|disk| disk.volume == volume.name) {
+                disk.check_recovered().map_err(|why| failed(("", why)))?;
+            }
+
+            let one = make(volume, context, dir, &mut all, history).map_err(failed)?;
+            if let Some(drive) = one.disk.as_ref().and_then(|disk| disk.drive.as_ref()) {
+                context.drives.remember(drive);
+            }
+            all.created.insert(volume.name.clone(), one);
         }
-        Ok(Self { created: made, closed: Mutex::default(), memory: AtomicU64::new(0), owner, quotas })
+        history.disks.clear();
+        Ok(all)
     }
 
     /// Returns all the errors that `make` would report, without creating anything.
@@ -149,17 +188,25 @@ impl Volumes {
         if *closed {
             return;
         }
+        self.is_outdated.store(false, Ordering::Relaxed);
         for volume in volumes(context.pod.spec.as_ref()) {
             if let Some(quota) = self.quotas.get(&volume.name).filter(|_| claims::is_claim(volume)) {
                 claims::update(volume, context, quota);
             }
             let (Some(made), Ok(Kind::Files(files))) = (self.created.get(&volume.name), kind(volume)) else { continue };
-            let updated = files.collect(context).and_then(|files| write(&made.path, &files, self.owner));
+            let updated = files.collect(context).and_then(|files| {
+                write(&made.path, &files, self.owner).inspect_err(|_| self.is_outdated.store(true, Ordering::Relaxed))
+            });
             if let Err(why) = updated {
                 let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
                 tracing::debug!(pod, volume = volume.name, why, "volume not updated");
             }
         }
+    }
+
+    /// Returns whether an update must be repeated, because the disk did not accept it.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Relaxed)
     }
 
     /// Returns whether any of the volumes must be kept up to date.
@@ -174,15 +221,20 @@ impl Volumes {
 
     /// Returns the disks that hold the volumes and can fail.
     pub(crate) fn disks(&self) -> BTreeSet<DiskNumber> {
-        self.created.values().filter_map(|made| Some(made.disk?.number)).collect()
+        self.created.values().filter_map(|made| Some(made.disk.as_ref()?.number)).collect()
+    }
+
+    /// Returns the disk of each volume that has one.
+    pub(crate) fn placement(&self) -> Vec<Disk> {
+        self.created.values().filter_map(|made| made.disk.clone()).collect()
     }
 
     /// Returns a message if one of the volumes on this disk has failed (PHASE-10).
     pub(crate) fn failed_on(&self, disk: DiskNumber) -> Option<String> {
         self.created.iter().find_map(|(name, made)| {
-            let disk = made.disk.filter(|made| made.number == disk)?;
+            let disk = made.disk.as_ref().filter(|made| made.number == disk)?;
             let error = disk.check(&made.path).err()?;
-            Some(format!("The disk of volume {name:?} failed: {}: {error}. ", made.path.display()))
+            Some(format!("The disk of volume {name:?} failed: {error}. "))
         })
     }
 
@@ -261,6 +313,11 @@ fn volumes(spec: Option<&PodSpec>) -> impl Iterator<Item = &Volume> {
     spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten())
 }
 
+/// Returns whether a pod mounts files that outlive it, and could therefore delete some from a full disk.
+pub(crate) fn may_free_space(pod: &Pod) -> bool {
+    volumes(pod.spec.as_ref()).any(|volume| volume.persistent_volume_claim.is_some() || volume.host_path.is_some())
+}
+
 fn kind(volume: &Volume) -> Result<Kind<'_>, FieldError> {
     if let Some(source) = &volume.empty_dir {
         return Ok(Kind::EmptyDir(source));
@@ -285,13 +342,15 @@ fn make(
     volume: &Volume,
     context: VolumeContext<'_>,
     dir: &Path,
-    owner: VolumeOwner,
-    quotas: &mut BTreeMap<String, Arc<Quota>>,
+    all: &mut Volumes,
+    history: &mut VolumeHistory,
 ) -> Result<CreatedVolume, FieldError> {
+    let owner = all.owner;
+    let quotas = &mut all.quotas;
     let kind = kind(volume)?;
     // A pod whose volumes are all in memory gets no directory on the disk.
     let create_parent = |path: &Path| match path.starts_with(dir) {
-        true => create_private_dir(dir).map_err(|error| ("", format!("can't make {}: {error}", dir.display()))),
+        true => create_private_dir(dir).map_err(|error| format!("can't make {}: {error}", dir.display())),
         false => Ok(()),
     };
     let own_dir = dir.join(&volume.name);
@@ -303,25 +362,36 @@ fn make(
         Kind::EmptyDir(source) => {
             let in_memory = empty_dir::in_memory(&own_dir, source, context);
             let path = in_memory.clone().unwrap_or(own_dir);
-            create_parent(&path)?;
-            let quota = empty_dir::create(&path, source, owner)
-                .and_then(|()| empty_dir::quota(&path, source))
-                .map_err(|error| ("", format!("can't make {}: {error}", path.display())))?;
+            let failed = |error: io::Error| ("", format!("can't make {}: {error}", path.display()));
+            if in_memory.is_some() {
+                empty_dir::create(&path, source, owner).map_err(failed)?;
+            } else if let Some(quota) =
+                empty_dir::create_or_substitute(dir, &volume.name, source, context, owner).map_err(failed)?
+            {
+                let path = quota.root().to_owned();
+                quotas.insert(volume.name.clone(), quota);
+                return Ok(CreatedVolume { path, held: None, disk: None, read_only: false, tracks_objects: false });
+            }
+
+            let quota = empty_dir::quota(&path, source).map_err(failed)?;
             quotas.extend(quota.map(|quota| (volume.name.clone(), quota)));
             let disk =
                 if in_memory.is_some() { None } else { Some(disk_of(&path).map_err(|field_error| ("", field_error))?) };
             Ok(CreatedVolume { path, held: None, disk, read_only: false, tracks_objects: false })
         }
         Kind::HostPath(source) => {
+            let warning = host_path::check_drive(source, context, history.waited())?;
             let HostPath { path, held } = host_path::create(source, Origin::User)?;
-            let disk = disk_of(&path).map_err(|field_error| ("hostPath.path", field_error))?;
+            history.warnings.extend(warning);
+            let disk = disk_of(Path::new(&source.path)).map_err(|field_error| ("hostPath.path", field_error))?;
             Ok(CreatedVolume { path, held, disk: Some(disk), read_only: false, tracks_objects: false })
         }
         Kind::Claim => {
-            let claims::MountedClaim { path, held, quota } = claims::mount(volume, context, dir, owner)?;
+            let claims::MountedClaim { source, path, held, quota } =
+                claims::mount(volume, context, dir, owner, history)?;
             quotas.extend(quota.map(|quota| (volume.name.clone(), quota)));
             let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
-            let disk = disk_of(&path).map_err(|why| ("", why))?;
+            let disk = disk_of(&source).map_err(|why| ("", why))?;
             Ok(CreatedVolume { path, held, disk: Some(disk), read_only, tracks_objects: false })
         }
         Kind::Image => Ok(CreatedVolume {
@@ -332,20 +402,24 @@ fn make(
             tracks_objects: false,
         }),
         Kind::Files(files) => {
-            let own_dir = if files.has_secrets() {
+            let mut own_dir = if files.has_secrets() {
                 secrets::location(own_dir, &volume.name, context)
             } else {
                 context.memory.create_for_job(context.pod, &own_dir, &volume.name).unwrap_or(own_dir)
             };
             let files = files.collect(context).map_err(|why| ("", why))?;
-            create_parent(&own_dir)?;
-            if let Err(why) = write(&own_dir, &files, owner) {
-                if !atomic::is_populated(&own_dir) {
-                    return Err(("", why));
+            if let Err(why) = create_parent(&own_dir).and_then(|()| write(&own_dir, &files, owner)) {
+                // A full or failing disk must not keep a pod from starting.
+                let in_memory = context.memory.create_if_spare(context.pod, &volume.name);
+                match in_memory.filter(|dir| write(dir, &files, owner).is_ok()) {
+                    Some(dir) => own_dir = dir,
+                    None if atomic::is_populated(&own_dir) => {
+                        all.is_outdated.store(true, Ordering::Relaxed);
+                        let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
+                        tracing::warn!(pod, volume = volume.name, why, "volume keeps its previous files");
+                    }
+                    None => return Err(("", why)),
                 }
-                // A full disk must not keep a pod from being restored. `Volumes::update` retries the write.
-                let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
-                tracing::warn!(pod, volume = volume.name, why, "volume keeps its previous files");
             }
             Ok(CreatedVolume { path: own_dir, held: None, disk: None, read_only: true, tracks_objects: true })
         }

@@ -29,11 +29,19 @@ pub(crate) struct Root {
 #[derive(Debug)]
 pub(crate) struct Places {
     pub(crate) template: PathBuf,
+    pub(crate) users: TemplateUsers,
     /// The path of the copy.
     pub(crate) own: PathBuf,
     pub(crate) agent: AgentThreads,
     /// Counts the directories that the engine has created.
     pub(crate) created: Arc<AtomicU32>,
+}
+
+/// The containers that use a template.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum TemplateUsers {
+    One,
+    Many,
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +61,11 @@ impl Root {
 
     pub(super) fn is_shared(&self) -> bool {
         self.places.is_some() && !matches!(*self.state(), State::Own)
+    }
+
+    /// Returns whether the root has a template that other containers can see.
+    pub(crate) fn has_common_template(&self) -> bool {
+        self.places.as_ref().is_some_and(|places| places.users == TemplateUsers::Many)
     }
 
     /// Returns the current place of a path of the host that may be in the template.
@@ -134,6 +147,10 @@ impl Root {
 impl Places {
     /// Copies the template, and opens the counterpart of each descriptor that is still open.
     fn copy(&self, descriptors: Vec<(Weak<File>, PathBuf)>) -> io::Result<Vec<(Arc<File>, OwnedFd)>> {
+        if self.users == TemplateUsers::One {
+            // The disk may have been unwritable ever since the engine started.
+            self.own.parent().map_or(Ok(()), fs::create_dir_all)?;
+        }
         copy_template(&self.template, &self.own)?;
 
         let open = descriptors.into_iter().filter_map(|(file, rest)| Some((file.upgrade()?, rest)));
@@ -186,7 +203,13 @@ mod tests {
         fs::create_dir_all(dir.join("template/dev")).expect("created");
         fs::write(dir.join("template/dev/log"), "").expect("created");
         let agent = AgentThreads::default();
-        Root::shared(Places { template: dir.join("template"), own: dir.join("own"), agent, created: Arc::default() })
+        Root::shared(Places {
+            template: dir.join("template"),
+            users: TemplateUsers::Many,
+            own: dir.join("own"),
+            agent,
+            created: Arc::default(),
+        })
     }
 
     fn inode(file: &File) -> u64 {

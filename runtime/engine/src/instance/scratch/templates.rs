@@ -2,18 +2,22 @@
 //!
 //! Creating and removing a root costs ext4 more writes than all the records of a short run. Containers with the same
 //! layout therefore share one template, until they [change it](crate::host::fs::Root).
+//!
+//! While the disk accepts no files, a container gets a template in memory. Its copy still belongs on the disk, so the
+//! container's writes fail with the disk's error, and succeed once the disk has recovered.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::{ScratchArea, is_nearly_full};
+use super::{ScratchArea, is_nearly_full, own_prefix};
 use crate::error::RootError;
-use crate::host::fs::{AgentThreads, Places, Root};
+use crate::host::fs::{AgentThreads, Places, Root, TemplateUsers};
 use crate::host::peripherals::poll_file;
 use crate::instance::config::ContainerConfig;
+use crate::instance::options::MemoryDir;
 use crate::instance::root::{self, find_mount};
 use crate::instance::scratch::Scratch;
 use crate::instance::termination_message::TerminationMessageFile;
@@ -82,8 +86,8 @@ impl Template {
 pub(crate) struct ContainerDirs {
     area: Arc<ScratchArea>,
     template: Option<Arc<Template>>,
-    /// The engine's scratch directory.
-    parent: PathBuf,
+    /// The engine's scratch directory, or `None` if the container has started without the disk.
+    parent: Option<PathBuf>,
     /// The directories that are mounted. The first is the private root or its template, unless the container mounts one.
     mounted: Vec<Arc<Scratch>>,
     /// The copy of the template, which need not exist.
@@ -94,38 +98,85 @@ pub(crate) struct ContainerDirs {
 }
 
 impl ContainerDirs {
-    /// Finds or creates a root directory, unless the container mounts one.
-    pub(crate) fn new(
-        area: Arc<ScratchArea>,
-        config: &ContainerConfig,
-        agent: AgentThreads,
-    ) -> Result<Self, RootError> {
-        let failed = |source| RootError::Root { dir: area.place.clone(), source };
-        let mut dirs = Self {
+    /// Creates the directories of a container and its termination message file, and adds their mounts to `config`.
+    pub(crate) fn create(
+        area: &Arc<ScratchArea>,
+        config: &mut ContainerConfig,
+        agent: &AgentThreads,
+        memory: Option<&dyn MemoryDir>,
+    ) -> Result<(Self, Option<TerminationMessageFile>), RootError> {
+        let in_memory =
+            |config: &mut ContainerConfig| Self::in_memory(area, config, agent, memory?).ok()?.prepare(config).ok();
+        if memory.is_some()
+            && area.is_unusable()
+            && let Some(created) = in_memory(config)
+        {
+            return Ok(created);
+        }
+
+        let on_disk = Self::on_disk(area, config, agent).and_then(|dirs| dirs.prepare(config));
+        on_disk.or_else(|error| in_memory(config).ok_or(error))
+    }
+
+    fn empty(area: &Arc<ScratchArea>, config: &ContainerConfig, parent: Option<PathBuf>) -> Self {
+        Self {
             area: area.clone(),
             template: None,
-            parent: area.dir().map_err(failed)?,
+            parent,
             mounted: Vec::new(),
             copy: None,
             has_private_root: find_mount("/", &config.mounts).is_none(),
             root: Arc::default(),
             max_idle: usize::MAX,
-        };
+        }
+    }
+
+    /// Finds or creates a root directory, unless the container mounts one.
+    fn on_disk(area: &Arc<ScratchArea>, config: &ContainerConfig, agent: &AgentThreads) -> Result<Self, RootError> {
+        let failed = |source| RootError::Root { dir: area.place.clone(), source };
+        let parent = area.dir().map_err(failed)?;
+        let mut dirs = Self::empty(area, config, Some(parent.clone()));
         if !dirs.has_private_root {
             return Ok(dirs);
         }
 
         if !config.read_only_root {
-            area.check_space(&dirs.parent).map_err(failed)?;
+            area.check_space(&parent).map_err(failed)?;
         }
         match area.shares_roots {
-            true => dirs.share_root(config, agent).map_err(failed)?,
-            false => dirs.mounted.push(dirs.create_root(config).map_err(failed)?),
+            true => dirs.share_root(config, &parent, agent).map_err(failed)?,
+            false => dirs.mounted.push(dirs.create_root(config, &parent).map_err(failed)?),
         }
         Ok(dirs)
     }
 
-    fn share_root(&mut self, config: &ContainerConfig, agent: AgentThreads) -> std::io::Result<()> {
+    /// Creates a template in memory, unless the container mounts a root.
+    fn in_memory(
+        area: &Arc<ScratchArea>,
+        config: &ContainerConfig,
+        agent: &AgentThreads,
+        memory: &dyn MemoryDir,
+    ) -> std::io::Result<Self> {
+        let mut dirs = Self::empty(area, config, None);
+        if dirs.has_private_root {
+            let template = Arc::new(root::create(config, &memory.create()?)?);
+            let path = template.path().to_string_lossy();
+            let random = path.rsplit('-').next().unwrap_or_default();
+            let own = area.place.join(own_prefix() + random);
+            dirs.use_template(&template, TemplateUsers::One, own, agent);
+        }
+        Ok(dirs)
+    }
+
+    fn use_template(&mut self, dir: &Arc<Scratch>, users: TemplateUsers, own: PathBuf, agent: &AgentThreads) {
+        let created = self.area.new_roots.clone();
+        let places = Places { template: dir.path().into(), users, own: own.clone(), agent: agent.clone(), created };
+        self.root = Arc::new(Root::shared(places));
+        self.copy = Some(Scratch::at(own));
+        self.mounted.push(dir.clone());
+    }
+
+    fn share_root(&mut self, config: &ContainerConfig, parent: &Path, agent: &AgentThreads) -> std::io::Result<()> {
         static COPIES: AtomicU64 = AtomicU64::new(0);
 
         let layout = Layout::new(config);
@@ -133,38 +184,39 @@ impl ContainerDirs {
         let template = match known.filter(|template| template.dir.path().is_dir()) {
             Some(template) => template,
             None => {
-                let template = Arc::new(Template { dir: self.create_root(config)?, last_used: Instant::now().into() });
+                let template =
+                    Arc::new(Template { dir: self.create_root(config, parent)?, last_used: Instant::now().into() });
                 // The template of a concurrent start is replaced, and lasts as long as its container.
                 let _replaced = self.area.templates().0.insert(layout, template.clone());
                 template
             }
         };
 
-        let own = self.parent.join(format!("container-own-{}", COPIES.fetch_add(1, Ordering::Relaxed)));
-        let created = self.area.new_roots.clone();
-        self.root =
-            Arc::new(Root::shared(Places { template: template.dir.path().into(), own: own.clone(), agent, created }));
-        self.copy = Some(Scratch::at(own));
-        self.mounted.push(template.dir.clone());
+        let own = parent.join(format!("container-own-{}", COPIES.fetch_add(1, Ordering::Relaxed)));
+        self.use_template(&template.dir, TemplateUsers::Many, own, agent);
         self.template = Some(template);
         Ok(())
     }
 
-    fn create_root(&self, config: &ContainerConfig) -> std::io::Result<Arc<Scratch>> {
-        let dir = root::create(config, &self.parent)?;
+    fn create_root(&self, config: &ContainerConfig, parent: &Path) -> std::io::Result<Arc<Scratch>> {
+        let dir = root::create(config, parent)?;
         self.area.new_roots.fetch_add(1, Ordering::Relaxed);
         Ok(Arc::new(dir))
     }
 
+    /// Completes the directories. After an error, `config` is unchanged.
+    fn prepare(mut self, config: &mut ContainerConfig) -> Result<(Self, Option<TerminationMessageFile>), RootError> {
+        let original = (config.mounts.clone(), config.last_words.clone());
+        let message_file = self.mount(config).inspect_err(|_| (config.mounts, config.last_words) = original)?;
+        Ok((self, message_file))
+    }
+
     /// Mounts the root, and creates the working directory and the termination message file for the container's user.
-    pub(crate) fn prepare(
-        &mut self,
-        config: &mut ContainerConfig,
-    ) -> Result<Option<TerminationMessageFile>, RootError> {
+    fn mount(&mut self, config: &mut ContainerConfig) -> Result<Option<TerminationMessageFile>, RootError> {
         let _preparing = self.template.as_deref().map(Template::last_used);
 
         root::add(config, &self.mounted)?;
-        let message_file = TerminationMessageFile::prepare(config, &self.parent, &mut self.mounted)?;
+        let message_file = TerminationMessageFile::prepare(config, self.parent.as_deref(), &mut self.mounted)?;
         if let Some(owner) = &config.owner {
             root::chown_all(&self.mounted, owner)?;
         }
@@ -190,7 +242,7 @@ impl Drop for ContainerDirs {
         *template.last_used() = Instant::now();
         drop(template);
 
-        let max_idle = if is_nearly_full(&self.parent) { 0 } else { self.max_idle };
+        let max_idle = if is_nearly_full(&self.area.place) { 0 } else { self.max_idle };
         // They are deleted after the lock is released.
         let _removed = self.area.templates().remove_idle(max_idle);
     }

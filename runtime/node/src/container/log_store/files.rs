@@ -13,13 +13,14 @@ mod retention;
 use std::collections::HashSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use husk_core::io::PodUid;
 use husk_engine::Stream;
 use husk_engine::internal::RawLine;
+use husk_util::internal::is_disk_fault;
 
 use super::format::{self, SavedLog};
 use super::policy::{LogPersistence, LogPolicy};
@@ -58,6 +59,8 @@ pub(super) struct Writer {
     policy: LogPolicy,
     /// An upper bound of the disk space in use, once it has been measured.
     used: Option<u64>,
+    /// The log files at whose end the disk has returned an error. Their output continues in new files.
+    faulty: Vec<PathBuf>,
     /// Estimate of the bytes that were written to flash and have not been charged to the budget.
     pub(super) cost: u64,
 }
@@ -79,7 +82,7 @@ impl Directory {
         let (mut log, id) = (None, file_id(id));
         for file in self.files(pod, container).iter().filter(|file| file.id == id) {
             // The file may have been rotated out since it was listed.
-            if let Ok(bytes) = fs::read(&file.path) {
+            if let Ok(bytes) = read_past_errors(&file.path) {
                 log.get_or_insert_with(SavedLog::default).append_file(&bytes);
             }
         }
@@ -100,6 +103,8 @@ impl Directory {
     /// Returns the paths of the timelines of removed pods, oldest first.
     pub(super) fn removed_timelines(&self) -> Vec<PathBuf> {
         let mut paths = entries(&self.0.join(REMOVED));
+        // A file whose age is unreadable must not be deleted as the oldest.
+        paths.retain(|path| path.exists());
         paths.sort_by_cached_key(|path| stat(path).0);
         paths
     }
@@ -107,7 +112,7 @@ impl Directory {
 
 impl Writer {
     pub(super) fn new(directory: Directory, policy: LogPolicy) -> Self {
-        Self { directory, policy, used: None, cost: 0 }
+        Self { directory, policy, used: None, faulty: Vec::new(), cost: 0 }
     }
 
     /// Writes a chunk, rotating as necessary. After an error, the chunk holds the part that was not written.
@@ -115,13 +120,22 @@ impl Writer {
         let dir = self.directory.of_pod(pod);
         let id = file_id(&chunk.id);
         while !chunk.lines.is_empty() || chunk.exit.is_some() {
+            // With an incomplete listing, a new file would be numbered, and deleted, as the oldest.
+            ignore_missing(fs::read_dir(&dir).and_then(|mut all| all.try_for_each(|entry| entry.map(drop))))?;
             let last = self.directory.files(pod, &chunk.container).pop();
-            let size = last.as_ref().filter(|last| last.id == id).map(|last| stat(&last.path).1);
+            let current = last.as_ref().filter(|last| last.id == id && !self.faulty.contains(&last.path));
+            let size = current.map(|last| stat(&last.path).1);
             let size = size.filter(|size| *size < self.policy.max_file_size);
             let number = last.map_or(0, |last| last.number.saturating_add(u64::from(size.is_none())));
             let (bytes, count) = self.encode(chunk, self.policy.max_file_size - size.unwrap_or(0));
             let path = dir.join(format!("{}.{number}.{id}.log", chunk.container));
-            self.write(&path, &bytes, size.is_none().then_some((pod, &*chunk.container)))?;
+            if let Err(error) = self.write(&path, &bytes, size.is_none().then_some((pod, &*chunk.container))) {
+                if size.is_some() && is_disk_fault(&error) {
+                    self.faulty.retain(|known| known.exists());
+                    self.faulty.push(path);
+                }
+                return Err(error);
+            }
             chunk.lines.drain(..count);
             chunk.skipped = 0;
             if chunk.lines.is_empty() {
@@ -252,6 +266,22 @@ fn log_files(dir: &Path) -> Vec<LogFile> {
     let mut files: Vec<LogFile> = entries(dir).into_iter().filter_map(parse).collect();
     files.sort_unstable_by(|one, other| (&one.container, one.number).cmp(&(&other.container, other.number)));
     files
+}
+
+/// Reads a log file, with a line break in place of each unreadable page.
+fn read_past_errors(path: &Path) -> io::Result<Vec<u8>> {
+    fs::read(path).or_else(|_| {
+        let file = File::open(path)?;
+        let mut bytes = Vec::new();
+        let mut page = [0; PAGE as usize];
+        for number in 0..file.metadata()?.len().div_ceil(PAGE) {
+            match file.read_at(&mut page, number * PAGE) {
+                Ok(length) => bytes.extend_from_slice(&page[..length]),
+                Err(_) => bytes.push(b'\n'),
+            }
+        }
+        Ok(bytes)
+    })
 }
 
 fn entries(dir: &Path) -> Vec<PathBuf> {

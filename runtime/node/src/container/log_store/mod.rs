@@ -159,9 +159,9 @@ impl LogStore {
         self.0.directory.removed_timelines().iter().filter_map(|path| read(path)).collect()
     }
 
-    /// Starts the writer, which first deletes the logs of all pods except `restored`. It exits after
+    /// Starts the writer, which first deletes the logs of all pods except `restored`, if those are known. It exits after
     /// [`close`](Self::close).
-    pub(crate) fn spawn_writer(&self, histories: Histories, restored: HashSet<PodUid>) -> JoinHandle<()> {
+    pub(crate) fn spawn_writer(&self, histories: Histories, restored: Option<HashSet<PodUid>>) -> JoinHandle<()> {
         husk_engine::task::spawn(inherit(monitor("saved-logs", writing::run(self.clone(), histories, restored))))
     }
 

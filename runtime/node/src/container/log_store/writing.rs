@@ -22,10 +22,11 @@ struct Task {
 }
 
 /// Runs until the store is closed.
-pub(super) async fn run(store: LogStore, histories: Histories, restored: HashSet<PodUid>) {
+pub(super) async fn run(store: LogStore, histories: Histories, restored: Option<HashSet<PodUid>>) {
     let writer = Writer::new(store.0.directory.clone(), store.0.policy);
     let task = Task { store: store.clone(), histories, writer, is_failing: false };
-    let mut next = task.run_blocking(move |task| task.writer.remove_others(&restored)).await;
+    let mut next =
+        task.run_blocking(move |task| restored.iter().for_each(|pods| task.writer.remove_others(pods))).await;
     while let Some(task) = next {
         let is_closing = store.state().is_closing;
         if is_closing {

@@ -35,7 +35,8 @@ impl Writer {
             let containers = logs.chunk_by(|one, other| one.container == other.container);
             let older: Vec<_> = containers.flat_map(|files| files.iter().rev().skip(1)).collect();
             for path in entries(&dir) {
-                let (modified, size) = stat(&path);
+                // A file whose age is unreadable must not be deleted as the oldest.
+                let (Some(modified), size) = stat(&path) else { continue };
                 let size = size.next_multiple_of(PAGE);
                 used += size;
                 candidates.push((older.iter().all(|file| file.path != path), modified, size, path));
