@@ -5,6 +5,7 @@ mod bundle_pods;
 mod document;
 mod line;
 mod listener;
+mod ownership;
 mod pods;
 mod session;
 mod sockets;
@@ -19,7 +20,7 @@ use anyhow::{Context as _, Result, bail};
 use async_trait::async_trait;
 use ed25519_dalek::{Signer as _, SigningKey};
 use husk_api::WallClockEpoch;
-use husk_apiserver::{Backend, NodeReport, NodeUsage, Objects, Shared};
+use husk_apiserver::{Backend, NodeCondition, NodeReport, NodeReportOptions, NodeUsage, Objects, Shared, StorageError};
 use husk_mcu_wire::Board;
 use husk_mcu_wire::bundle::DIGEST;
 use husk_mcu_wire::message::Subject;
@@ -94,6 +95,12 @@ impl Handle {
 
     fn line(&self) -> Result<(Line, WallClockEpoch)> {
         self.live().line.clone().context("the board does not respond")
+    }
+
+    /// Supplies the seed of the gateway's key.
+    #[doc(hidden)]
+    pub fn set_key(&self, seed: &[u8; 32]) {
+        self.live().key = Some(SigningKey::from_bytes(seed));
     }
 
     /// Returns a receiver that holds `None` while the node is not ready.
@@ -174,6 +181,9 @@ pub struct BoardNode {
     remote: Remote,
     /// The last status of the Node.
     report: NodeReport,
+    /// The last reported condition about unknown pods.
+    condition: Option<NodeCondition>,
+    ownership: ownership::Ownership,
     documents: document::Documents,
 }
 
@@ -181,13 +191,25 @@ impl BoardNode {
     /// Runs the pods in `objects` on the board. Never returns.
     pub async fn run(settings: Settings, handle: Handle, objects: Objects, remote: Remote) {
         let Settings { name, mut connection, id, key } = settings;
-        handle.live().key = key.map(|seed| SigningKey::from_bytes(&seed));
+        if let Some(seed) = &key {
+            handle.set_key(seed);
+        }
         handle.live().remote = Some(remote.clone());
 
         let info =
             [("operatingSystem", "none"), ("architecture", "unknown")].map(|(key, value)| (key.into(), value.into()));
         let report = NodeReport { name: name.clone(), info: info.into(), ..NodeReport::default() };
-        let mut node = Self { name, id, handle, objects, remote, report, documents: Default::default() };
+        let mut node = Self {
+            name,
+            id,
+            handle,
+            objects,
+            remote,
+            report,
+            condition: None,
+            ownership: Default::default(),
+            documents: Default::default(),
+        };
 
         let mut cause = String::from("the board has not connected yet");
         let mut deadline = Instant::now() + GRACE_PERIOD;
@@ -218,6 +240,17 @@ impl BoardNode {
         }
     }
 
+    /// Writes the status of the Node.
+    async fn publish(&mut self) -> Result<(), StorageError> {
+        let condition = self.ownership.condition();
+        let mut options = NodeReportOptions::default();
+        options.conditions = std::slice::from_ref(&condition);
+
+        self.objects.report_node_with_options(&self.report, options).await?;
+        self.condition = Some(condition);
+        Ok(())
+    }
+
     /// Waits for `work`, and marks the node as not ready if the deadline passes first. Its pods stay as they are.
     async fn while_silent<T>(&mut self, work: impl Future<Output = T>, deadline: Instant, cause: &str) -> T {
         let mut work = std::pin::pin!(work);
@@ -231,7 +264,7 @@ impl BoardNode {
             tracing::warn!(node = self.name, "the board is not ready: {cause}");
         }
         self.report.not_ready = Some(cause.to_owned());
-        if let Err(error) = self.objects.report_node(&self.report).await {
+        if let Err(error) = self.publish().await {
             tracing::debug!(%error, "cannot report that a board is not ready");
         }
         self.handle.live().usage = None;

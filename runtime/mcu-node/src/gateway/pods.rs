@@ -1,9 +1,11 @@
 //! Keeps the pods in a board's places equal to those in its API.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use husk_api::internal::json::{has_finished, is_terminating, items};
+use husk_api::internal::placeholder::is_placeholder;
 use husk_apiserver::{Involved, Key, NODES, PODS, Scope, Shared};
 use husk_core::event::EventKind;
 use husk_mcu_wire::admission::Resource;
@@ -35,6 +37,11 @@ struct Pass {
 /// Returns the uid under which the board knows a pod.
 fn id_of(resident: &Resident) -> String {
     format!("p{}", resident.serial)
+}
+
+/// Returns the uid of a resident's object, unless its place is damaged.
+fn uid_of<'a>(labels: &'a BTreeMap<u32, String>, resident: &Resident) -> Option<&'a str> {
+    Some(labels.get(&resident.serial)?.split_once(' ')?.0)
 }
 
 fn is_wanted(resident: &Resident) -> bool {
@@ -70,8 +77,7 @@ impl Session<'_> {
     }
 
     fn is_of(&self, resident: &Resident, pod: &Value) -> bool {
-        let uid = self.labels.get(&resident.serial).and_then(|label| label.split_once(' ')).map(|(uid, _)| uid);
-        resident.state != State::Unusable && uid == Some(meta(pod, "uid"))
+        resident.state != State::Unusable && uid_of(&self.labels, resident) == Some(meta(pod, "uid"))
     }
 
     pub(super) async fn reconcile(&mut self, residents: Vec<Resident>) -> Result<()> {
@@ -79,12 +85,7 @@ impl Session<'_> {
         pods.retain(|pod| !is_of_bundle(pod));
         pods.sort_by(|one, other| meta(one, "creationTimestamp").cmp(meta(other, "creationTimestamp")));
         self.publish_numbers(&residents, &pods);
-
-        for resident in &residents {
-            if is_wanted(resident) && !pods.iter().any(|pod| self.is_of(resident, pod)) {
-                self.remove(resident, None).await?;
-            }
-        }
+        self.remove_deleted(&residents, &pods).await?;
 
         let mut pass = Pass { residents, needs_room: false, unplaced: Vec::new() };
         let outcomes = self.node.objects.list(&Scope { resource: OUTCOMES.into(), namespace: None }).await?.items;
@@ -110,6 +111,23 @@ impl Session<'_> {
         self.exits.retain(|uid, _| pods.iter().any(|pod| meta(pod, "uid") == uid));
         self.node.documents.retain(&pass.unplaced);
         if pass.needs_room { self.make_room(&pass.residents, &pods).await } else { Ok(()) }
+    }
+
+    /// Removes the pods whose objects were deleted by force.
+    async fn remove_deleted(&mut self, residents: &[Resident], pods: &[Shared]) -> Result<()> {
+        let in_api: Vec<&str> = pods.iter().map(|pod| meta(pod, "uid")).collect();
+        let on_board: Vec<&str> =
+            residents.iter().filter(|it| is_wanted(it)).filter_map(|it| uid_of(&self.labels, it)).collect();
+        let BoardNode { ownership, objects, name, .. } = &mut *self.node;
+        ownership.update(objects, name, &in_api, &on_board).await?;
+
+        for resident in residents {
+            let uid = uid_of(&self.labels, resident);
+            if is_wanted(resident) && uid.is_none_or(|uid| self.node.ownership.owns(uid) && !in_api.contains(&uid)) {
+                self.remove(resident, None).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Tells the logs and the sockets which object each number stands for. A pod whose object is gone keeps its last one.
@@ -197,7 +215,8 @@ impl Session<'_> {
 
         let current = own.into_iter().rfind(is_wanted);
         let is_current = current.is_some_and(|resident| self.labels.get(&resident.serial) == Some(&label(pod)));
-        if has_finished(pod) || is_current {
+        // The placeholder of an unreadable object has no spec, and must not replace the running pod.
+        if has_finished(pod) || is_current || is_placeholder(pod) {
             return Ok(());
         }
         let Some(pod) = self.bind(pod).await? else { return Ok(()) };

@@ -37,6 +37,10 @@ pub(super) struct Session<'a> {
     pub(super) hello: Option<Hello>,
     /// The reason why the board takes no pods from this gateway.
     pub(super) refusal: Option<String>,
+    /// Whether the gateway had its key at the start of the session.
+    had_key: bool,
+    /// Whether this session has marked the node as ready.
+    is_announced: bool,
     next_event: u64,
     /// The revision of each record that has been published, by the uid on the board.
     revisions: BTreeMap<String, u32>,
@@ -64,8 +68,7 @@ pub(super) async fn run(node: &mut BoardNode, transport: Transport) -> anyhow::E
 async fn work(node: &mut BoardNode, line: &Line) -> Result<Infallible> {
     let mut session = Session::open(node, line).await?;
     let mut changes = session.node.objects.watch_from_now(PODS.scope(None))?;
-    session.pass().await?;
-    session.announce().await?;
+    session.synchronize().await?;
 
     let changed = Notify::new();
     let BoardNode { handle, remote, objects, name, .. } = &*session.node;
@@ -96,13 +99,7 @@ async fn work(node: &mut BoardNode, line: &Line) -> Result<Infallible> {
             tokio::time::sleep(MIN_INTERVAL).await;
             changes = session.node.objects.watch_from_now(PODS.scope(None))?;
 
-            match session.pass().await {
-                // A full disk must not take the network from the guests.
-                Err(error) if error.is::<husk_apiserver::StorageError>() => {
-                    tracing::debug!(%error, "cannot store a board's pods")
-                }
-                result => result?,
-            }
+            session.synchronize().await?;
         }
     };
     tokio::select! {
@@ -148,6 +145,8 @@ impl<'a> Session<'a> {
             wall,
             hello,
             refusal,
+            had_key: own_key.is_some(),
+            is_announced: false,
             next_event: 0,
             revisions,
             exits,
@@ -155,6 +154,26 @@ impl<'a> Session<'a> {
             graces,
             warned,
         })
+    }
+
+    /// Runs a pass, and then brings the Node's status up to date.
+    async fn synchronize(&mut self) -> Result<()> {
+        let result = match self.pass().await {
+            Ok(()) if !self.is_announced => self.announce().await,
+            Ok(()) if self.node.condition != Some(self.node.ownership.condition()) => {
+                self.node.publish().await.map_err(Into::into)
+            }
+            result => result,
+        };
+
+        match result {
+            // A full or read-only disk must not take the network from the guests.
+            Err(error) if error.is::<husk_apiserver::StorageError>() => {
+                tracing::debug!(%error, "cannot store a board's pods");
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     /// Marks the node as ready.
@@ -169,10 +188,11 @@ impl<'a> Session<'a> {
         let identity = self.hello.iter().flat_map(|it| [("systemUUID", hex(&it.id)), ("bootID", it.boot.to_string())]);
         report.info.extend(own.into_iter().chain(identity).map(|(field, text)| (field.to_owned(), text)));
 
-        self.node.objects.report_node(&report).await?;
         if std::mem::replace(&mut self.node.report, report).not_ready.is_some() {
             tracing::info!(node = self.node.name, "the board is ready");
         }
+        self.node.publish().await?;
+        self.is_announced = true;
 
         let hello = self.hello.as_ref().filter(|_| self.refusal.is_none());
         let boot = hello.map_or(0, |hello| hello.boot);
@@ -188,15 +208,16 @@ impl<'a> Session<'a> {
             && summary.now >= self.summary.now
             && generation(&summary) == generation(&self.summary);
         ensure!(is_same_boot, "the board has restarted");
+        ensure!(self.had_key || self.node.handle.live().key.is_none(), "the gateway's key has appeared");
         self.summary = summary;
 
         // A pod that is missing from this list has already reported its exit codes.
         let residents = self.residents().await?;
         self.publish_events().await?;
-        self.mirror_bundle().await?;
+        let mirrored = self.mirror_bundle().await;
         self.reconcile(residents).await?;
         self.measure();
-        Ok(())
+        mirrored
     }
 
     async fn publish_events(&mut self) -> Result<()> {

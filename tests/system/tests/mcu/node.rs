@@ -8,4 +8,5 @@ mod network;
 mod orders;
 mod pods;
 mod power_loss;
+mod replacement;
 mod rig;

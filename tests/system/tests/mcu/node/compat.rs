@@ -32,7 +32,7 @@ fn flash_store_and_signed_module_keep_working() {
     flash[board_type().key().end - 4096..].copy_from_slice(&kept);
     fs::write(board.path("flash.bin"), flash).expect("written");
 
-    // The gateway must have its store before it sees the board, or it would remove the pod.
+    // The gateway must have its store before it is configured for the board, or it would create a new one.
     let mut gateway = husk_test_support::site::Site::start_isolated("");
     gateway.kill();
     fs::rename(board.path("boards"), gateway.data.join("boards")).expect("moved");
