@@ -2,10 +2,12 @@
 
 pub(crate) mod state;
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::path::{Component, Path};
 
 use flate2::read::GzDecoder;
+use husk_images::Digest;
+use husk_images::internal::{SavedIndex, hash_output};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tar::{Archive, Entry, EntryType};
@@ -21,8 +23,15 @@ pub(crate) const SUMMARY: &str = "summary.json";
 
 pub(crate) const AUTHORITY: &str = "authority.pem";
 pub(crate) const CLUSTER: &str = "cluster";
+/// The directory with a subdirectory for each microcontroller.
+pub(crate) const BOARDS: &str = "boards";
+/// The file of a microcontroller that records its last firmware update.
+pub(crate) const FIRMWARE_RECORD: &str = "update.json";
+pub(crate) const INDEX: &str = "images/index.json";
+pub(crate) const BLOBS: &str = "images/blobs/sha256";
+pub(crate) const BUNDLE_PODS: &str = "bundle-pods";
 /// The directories of images and bundles.
-pub(crate) const IMAGE_DIRS: [&str; 2] = ["images", "bundle-pods"];
+pub(crate) const IMAGE_DIRS: [&str; 2] = ["images", BUNDLE_PODS];
 /// The directories that hold the data of claims.
 pub(crate) const CLAIM_DIRS: [&str; 2] = [husk_api::storage::VOLUMES_DIR, "claims"];
 
@@ -30,6 +39,8 @@ pub(crate) const CLAIM_DIRS: [&str; 2] = [husk_api::storage::VOLUMES_DIR, "claim
 const MAX_DOCUMENT: u64 = 1 << 20;
 /// Maximum size of the objects and records in bytes.
 const MAX_STATE: u64 = 1 << 30;
+/// Maximum size in bytes of the image index, and of all keys and manifests together.
+const MAX_SMALL_FILES: u64 = 64 << 20;
 
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Header {
@@ -49,23 +60,52 @@ pub struct BackupSummary {
     pub claims: bool,
     /// Describes data that is absent or may be inconsistent.
     pub warnings: Vec<String>,
+    /// Number of warnings, from the first on, that describe absent data.
+    #[serde(default)]
+    pub missing: usize,
     /// The reason why the agent could not complete the backup. The response's status was already sent by then.
     pub error: Option<String>,
 }
 
-/// Reads a whole backup, and checks its structure and its checksum.
-///
-/// # Errors
-/// Fails unless the input is a complete backup in a supported version.
-pub fn verify_backup(input: &mut dyn Read) -> io::Result<BackupSummary> {
-    read(input, |_| Ok(())).map(|(summary, _)| summary)
+/// A verified backup, without the files of claims and images.
+pub(crate) struct Contents {
+    pub(crate) summary: BackupSummary,
+    /// The attachments include the keys and the pods of bundles.
+    pub(crate) state: State,
+    pub(crate) index: Option<SavedIndex>,
+    /// The blobs that match their digests.
+    pub(crate) intact_blobs: Vec<Digest>,
 }
 
-/// Like [`verify_backup`], and passes each file to `visit`. The files can be trusted only once this has succeeded.
-pub(crate) fn read<R: Read>(
-    input: R,
-    mut visit: impl FnMut(&mut Entry<'_, GzDecoder<R>>) -> io::Result<()>,
-) -> io::Result<(BackupSummary, State)> {
+pub(crate) type BackupEntry<'a, 'b> = Entry<'a, GzDecoder<&'b mut dyn Read>>;
+
+/// Receives the files of claims and images.
+pub(crate) trait Destination {
+    fn unpack_claim_entry(&mut self, name: &Path, entry: &mut BackupEntry<'_, '_>) -> io::Result<()>;
+
+    fn create_image_file(&mut self, name: &Path) -> io::Result<Box<dyn Write>>;
+}
+
+impl Destination for io::Sink {
+    fn unpack_claim_entry(&mut self, _: &Path, _: &mut BackupEntry<'_, '_>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn create_image_file(&mut self, _: &Path) -> io::Result<Box<dyn Write>> {
+        Ok(Box::new(*self))
+    }
+}
+
+/// Reads a whole backup, and checks its structure, its checksum and the digests of its images.
+///
+/// # Errors
+/// Fails unless the input is a whole backup in a supported version. The summary lists damaged images as absent data.
+pub fn verify_backup(input: &mut dyn Read) -> io::Result<BackupSummary> {
+    read(input, &mut io::sink()).map(|contents| contents.summary)
+}
+
+/// Like [`verify_backup`], and passes files to `destination`. They can be trusted only once this has succeeded.
+pub(crate) fn read(input: &mut dyn Read, destination: &mut dyn Destination) -> io::Result<Contents> {
     let mut archive = Archive::new(GzDecoder::new(input));
     let mut entries = archive.entries()?;
     let mut next = || entries.next().unwrap_or_else(|| Err(invalid("it is truncated")));
@@ -76,41 +116,103 @@ pub(crate) fn read<R: Read>(
     if version != VERSION {
         return Err(invalid(format!("it has format version {version}, which needs a newer husk")));
     }
-    let state = State::decode(&content(next()?, STATE, MAX_STATE)?)?;
+    let mut state = State::decode(&content(next()?, STATE, MAX_STATE)?)?;
+    state.attachments.iter().try_for_each(|(name, bytes)| check_attachment(name, bytes))?;
 
-    let summary: BackupSummary = loop {
+    let mut index = None;
+    let mut intact_blobs = Vec::new();
+    let mut room = MAX_SMALL_FILES;
+    let mut summary: BackupSummary = loop {
         let mut entry = next()?;
         let path = entry.path()?.into_owned();
         if path == Path::new(SUMMARY) {
             break document(entry, SUMMARY)?;
         }
-        if !is_allowed(&path, entry.header().entry_type()) {
+
+        let kind = entry.header().entry_type();
+        let is_link_in_claims = kind == EntryType::Link
+            && is_inside_claim(&path)
+            && entry.link_name()?.is_some_and(|target| is_inside_claim(&target));
+        if !is_link_in_claims && !is_allowed(&path, kind) {
             return Err(invalid(format!("it has the unexpected entry {path:?}")));
         }
-        visit(&mut entry)?;
+
+        if CLAIM_DIRS.iter().any(|dir| path.starts_with(dir)) {
+            destination.unpack_claim_entry(&path, &mut entry)?;
+        } else if kind == EntryType::Directory {
+            // The other directories are created for their files.
+        } else if path == Path::new(INDEX) {
+            index = Some(SavedIndex::parse(content(entry, INDEX, MAX_SMALL_FILES)?));
+        } else if path.starts_with("images") {
+            let mut file = destination.create_image_file(&path)?;
+            let digest = hash_output(&mut file, &mut |output| io::copy(&mut entry, output).map(drop))?;
+            intact_blobs.extend((path == Path::new(BLOBS).join(digest.hex())).then_some(digest));
+        } else {
+            let name = path.to_string_lossy();
+            let bytes = content(entry, &name, room)?;
+            room -= bytes.len() as u64;
+            state.attachments.push((name.into(), bytes.into()));
+        }
     };
 
     // The decoder verifies the checksum at the end of its input.
     if io::copy(&mut archive.into_inner().take(MAX_DOCUMENT), &mut io::sink())? == MAX_DOCUMENT {
         return Err(invalid("it has data after its end"));
     }
-    match summary.error {
-        Some(error) => Err(invalid(format!("the agent could not complete it: {error}"))),
-        None => Ok((summary, state)),
+    if let Some(error) = summary.error {
+        return Err(invalid(format!("the agent could not complete it: {error}")));
+    }
+
+    // The agent of release 3 has copied images without verifying them.
+    let damaged = match &index {
+        Some(Ok(index)) => index.damaged_images(&intact_blobs),
+        Some(Err(error)) => vec![format!("the images and bundles in {INDEX:?}, which is unusable: {error}")],
+        None => Vec::new(),
+    };
+    summary.missing = summary.missing.min(summary.warnings.len());
+    for message in damaged {
+        if !summary.warnings.contains(&message) {
+            summary.warnings.insert(summary.missing, message);
+            summary.missing += 1;
+        }
+    }
+    Ok(Contents { summary, state, index: index.and_then(Result::ok), intact_blobs })
+}
+
+/// Splits the name of an attachment into that of its microcontroller and the path in that board's directory.
+pub(crate) fn split_board_path(name: &str) -> Option<(&str, &str)> {
+    name.strip_prefix(BOARDS)?.strip_prefix('/')?.split_once('/')
+}
+
+fn check_attachment(name: &str, bytes: &[u8]) -> io::Result<()> {
+    let is_plain = name.split('/').all(|part| !["", ".", ".."].contains(&part));
+    match split_board_path(name).filter(|_| is_plain) {
+        Some((_, STATE)) => State::decode(bytes).map(drop),
+        Some((_, file)) if file == FIRMWARE_RECORD || Path::new(file).parent() == Some(Path::new(CLUSTER)) => Ok(()),
+        _ => Err(invalid(format!("it has the unexpected entry {name:?}"))),
     }
 }
 
-/// Returns whether a backup may contain an entry. Only claims contain symlinks, which the agent never follows there.
+/// Returns whether a path is below the directory of a claim.
+pub(crate) fn is_inside_claim(path: &Path) -> bool {
+    is_plain(path) && path.components().count() > 2 && CLAIM_DIRS.iter().any(|dir| path.starts_with(dir))
+}
+
+fn is_plain(path: &Path) -> bool {
+    path.components().all(|part| matches!(part, Component::Normal(_)))
+}
+
+/// Returns whether a backup may contain an entry other than a hard link. Only claims contain symlinks, which the agent
+/// never follows there.
 fn is_allowed(path: &Path, kind: EntryType) -> bool {
     let is_in = |dirs: &[&str]| dirs.iter().any(|dir| path.starts_with(dir));
-    let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
     let depth = path.components().count();
     let is_in_known_dir = is_in(&CLAIM_DIRS) || is_in(&IMAGE_DIRS) || is_in(&[CLUSTER]);
-    is_plain
+    is_plain(path)
         && match kind {
             EntryType::Directory => is_in_known_dir,
             EntryType::Regular => (is_in_known_dir && depth > 1) || path == Path::new(AUTHORITY),
-            EntryType::Symlink => is_in(&CLAIM_DIRS) && depth > 2,
+            EntryType::Symlink | EntryType::GNUSparse => is_inside_claim(path),
             _ => false,
         }
 }
@@ -146,5 +248,17 @@ mod tests {
             assert!(!is_allowed(Path::new(path), EntryType::Symlink), "{path}");
         }
         assert!(!is_allowed(Path::new("volumes/pvc-1/a"), EntryType::Link));
+    }
+
+    #[test]
+    fn links_and_attachments_stay_in_their_directories() {
+        for target in ["state", "volumes/pvc-1_claim", "volumes/pvc-1/../../id", "/volumes/pvc-1/a", "images/blobs/a"] {
+            assert!(!is_inside_claim(Path::new(target)), "{target}");
+        }
+
+        assert!(check_attachment("boards/chip/cluster/kubeconfig", b"").is_ok());
+        for name in ["id", "boards/../update.json", "boards//update.json", "boards/a/state.key", "boards/a/state"] {
+            assert!(check_attachment(name, b"").is_err(), "{name}");
+        }
     }
 }

@@ -6,9 +6,8 @@
 mod cluster;
 mod firmware;
 
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use husk_api::Gates;
@@ -23,6 +22,8 @@ use husk_store::{Opened, Options};
 use tokio::sync::watch;
 
 use crate::ClusterConfig;
+use crate::backup::boards::{self, BoardStores};
+use crate::backup_format::BOARDS;
 use crate::config::microcontrollers::{MicrocontrollerEntry, MicrocontrollersSection};
 use crate::daemon::tasks::{Tasks, named, restartable};
 use crate::health::Health;
@@ -37,6 +38,8 @@ use crate::state::wear::{self, Wear};
 const MAX_EVENT_BYTES: usize = 256 << 10;
 /// Delay before a board's store is opened again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// Interval between attempts to read the gateway's key.
+const KEY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The parts of the agent that its boards use.
 #[derive(Clone)]
@@ -47,51 +50,92 @@ pub(crate) struct Gateway {
     pub(crate) gates: Gates,
     /// `husk.network.caFiles`, for downloads of firmware.
     pub(crate) ca_files: Vec<PathBuf>,
+    pub(crate) stores: BoardStores,
     pub(crate) cluster: Option<(ClusterConfig, watch::Receiver<Membership>)>,
 }
 
 impl Gateway {
     /// Starts the tasks of all boards. A fault in their settings affects only them.
     pub(crate) fn start(self, section: MicrocontrollersSection, tasks: &mut Tasks) {
-        let key = section.key.filter(|_| !section.nodes.is_empty()).and_then(|path| {
-            let key =
-                PrivateKey::read(&path).inspect_err(|error| tracing::error!("husk.microcontrollers.key: {error}"));
-            key.ok().as_ref().map(husk_images::internal::key_seed)
+        let path = section.key.filter(|_| !section.nodes.is_empty());
+        let key = path.as_deref().and_then(|path| {
+            read_key(path).inspect_err(|error| tracing::error!("husk.microcontrollers.key: {error}")).ok()
         });
-        let mut listener = section.listen.zip(key).map(|(address, key)| Listener::new(address, &key));
 
+        let mut handles = Vec::new();
+        let mut on_ethernet = Vec::new();
         for (position, entry) in (0..).zip(section.nodes) {
-            let id = entry.id_bytes();
             let connection = match entry.device.as_deref().and_then(|device| device.split_once(':')) {
                 _ if entry.name == self.node.node_name() => None,
                 Some(("serial", path)) => Some(Connection::Serial(path.into())),
                 Some((_, address)) => Some(Connection::Tcp(address.into())),
-                None => listener.as_mut().zip(id).map(|(listener, id)| listener.expect(id)),
+                None if path.is_some() => {
+                    on_ethernet.push((position, entry));
+                    continue;
+                }
+                None => None,
             };
             let Some(connection) = connection else {
                 tracing::error!("ignoring the board {}: it has the gateway's own name, or needs its key", entry.name);
                 continue;
             };
-
-            let settings = Settings { name: entry.name.clone(), connection, id, key };
-            tasks.spawn(named("a microcontroller", self.clone().serve(entry, position, settings)));
+            handles.push(self.start_board(entry, position, connection, key, tasks));
         }
-        listener.into_iter().for_each(|listener| drop(tasks.spawn(named("the port for boards", listener.run()))));
+
+        let Some(path) = path else { return };
+        let start_ethernet = move |key: [u8; 32], tasks: &mut Tasks| {
+            let Some(mut listener) = section.listen.map(|address| Listener::new(address, &key)) else { return };
+            for (position, entry) in on_ethernet {
+                let Some(id) = entry.id_bytes() else { continue };
+                self.start_board(entry, position, listener.expect(id), Some(key), tasks);
+            }
+            tasks.spawn(named("the port for boards", listener.run()));
+        };
+        if let Some(key) = key {
+            return start_ethernet(key, tasks);
+        }
+
+        tasks.spawn(named("a microcontroller", async move {
+            let key = wait_for_key(path).await;
+            handles.iter().for_each(|handle| handle.set_key(&key));
+
+            let mut tasks = Tasks::new();
+            start_ethernet(key, &mut tasks);
+            if tasks.join_next().await.is_none() {
+                std::future::pending::<()>().await;
+            }
+        }));
+    }
+
+    fn start_board(
+        &self,
+        entry: MicrocontrollerEntry,
+        position: u16,
+        connection: Connection,
+        key: Option<[u8; 32]>,
+        tasks: &mut Tasks,
+    ) -> Handle {
+        let settings = Settings { name: entry.name.clone(), connection, id: entry.id_bytes(), key };
+        let handle = Handle::default();
+
+        self.stores.set(&entry.name, Weak::new());
+        tasks.spawn(named("a microcontroller", self.clone().serve(entry, position, settings, handle.clone())));
+        handle
     }
 
     /// Runs the tasks of one board, until one of them ends.
-    async fn serve(self, entry: MicrocontrollerEntry, position: u16, settings: Settings) {
-        let dir = self.data_dir.join("boards").join(&entry.name);
+    async fn serve(self, entry: MicrocontrollerEntry, position: u16, settings: Settings, handle: Handle) {
+        let dir = self.data_dir.join(BOARDS).join(&entry.name);
         let (on_change, version) = watch::channel(0);
         let Opened { store, now, .. } = retry(&entry.name, || open(dir.clone(), on_change.clone())).await;
 
         let (store, clock) = (Arc::new(store), Clock::starting_at(now));
+        self.stores.set(&entry.name, Arc::downgrade(&store));
         let wear = Wear::new(wear::budget(None, 0), &store, clock);
         let storage = StoreStorage::new(store.clone(), clock, version, Arc::new(Health::default()), wear.clone());
         let objects = Objects::new(Arc::new(storage)).with("events", Arc::new(evicting_memory(MAX_EVENT_BYTES)));
         let references = Arc::new(StoredReferences::new(store.clone(), &dir));
 
-        let handle = Handle::default();
         let agent_version = env!("CARGO_PKG_VERSION").to_owned();
         let info = NodeInfo { node_name: entry.name.clone(), agent_version, gates: self.gates };
         let api = Api::new(objects.clone(), board_backend(handle.clone(), objects.clone()), info);
@@ -108,6 +152,7 @@ impl Gateway {
 
         let mut tasks = Tasks::new();
         tasks.spawn(named("the pods", BoardNode::run(settings, handle.clone(), objects.clone(), remote)));
+        tasks.spawn(named("the unreadable state", crate::state::salvage::run(store.clone(), None)));
         tasks.spawn(named("the references", references.follow(objects.clone())));
         tasks.spawn(named("the controllers", husk_apiserver::controllers::run(registry.clone())));
         let updates = firmware::run(handle.clone(), objects, entry.name.clone(), dir.clone(), self.ca_files.clone());
@@ -132,13 +177,28 @@ impl Gateway {
 }
 
 async fn open(dir: PathBuf, on_change: watch::Sender<u64>) -> Result<Opened, String> {
-    let open = move |dir: &Path| {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| error.to_string())?;
+    let open = move || {
         let on_change = Box::new(move |version| on_change.send_modify(|known| *known = version));
-        let options = Options { on_change, ..Options::new(boot()) };
-        encryption::open(&dir.join("state.db"), options, husk_update::is_on_trial()).map_err(|error| error.to_string())
+        boards::open(&dir, Options { on_change, ..Options::new(boot()) }).map_err(|error| error.to_string())
     };
-    spawn_blocking(move || open(&dir)).await.map_err(|error| error.to_string())?
+    spawn_blocking(open).await.map_err(|error| error.to_string())?
+}
+
+fn read_key(path: &Path) -> Result<[u8; 32], String> {
+    PrivateKey::read(path).map(|key| husk_images::internal::key_seed(&key)).map_err(|error| error.to_string())
+}
+
+/// Returns the gateway's key once it can be read.
+async fn wait_for_key(path: PathBuf) -> [u8; 32] {
+    loop {
+        tokio::time::sleep(KEY_INTERVAL).await;
+
+        let path = path.clone();
+        if let Ok(Ok(key)) = spawn_blocking(move || read_key(&path)).await {
+            tracing::info!("husk.microcontrollers.key can be read now");
+            return key;
+        }
+    }
 }
 
 async fn retry<T, F: Future<Output = Result<T, String>>>(name: &str, attempt: impl Fn() -> F) -> T {

@@ -72,6 +72,7 @@ pub mod internal {
     pub use crate::registry::push::{Pushed, push_with_deltas};
     #[cfg(feature = "pull")]
     pub use crate::registry::update::open_update;
+    pub use crate::store::export::{BlobSource, Export, SavedIndex, hash_output};
     pub use crate::store::other_engine::{ImageForEngine, images_for_engine};
     pub use crate::store::redundancy::protect_images;
     pub use crate::store::uploads::{

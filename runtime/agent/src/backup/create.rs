@@ -1,53 +1,69 @@
-//! Writes a backup. It needs no space on the node's disk.
+//! Writes a backup. It needs no write to the node's disk, and continues after read errors.
 
-use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use husk_apiserver::internal::Claims;
+use husk_store::Store;
+use husk_store::internal::{LOSS_FACT, is_incomplete};
 
-use super::NodeBackups;
-use super::tree::TreeWriter;
+use super::writer::Writer;
+use super::{NodeBackups, boards, images, tree};
 use crate::backup_format::state::State;
-use crate::backup_format::{AUTHORITY, BackupSummary, CLAIM_DIRS, CLUSTER, HEADER, Header, STATE, SUMMARY, VERSION};
-
-/// The files from which the rest of the image store is created again.
-const IMAGE_PATHS: [&str; 3] = ["images/index.json", "images/blobs", "bundle-pods"];
+use crate::backup_format::{AUTHORITY, BackupSummary, CLUSTER, HEADER, Header, STATE, SUMMARY, VERSION};
 
 pub(super) fn write(node: &NodeBackups, claims: Claims, output: &mut dyn Write) -> io::Result<()> {
-    let state = State::capture(&*node.store()?);
-    let locked = node.store()?.locked_secrets();
-    let created = format!("{:.0}", jiff::Timestamp::now());
+    let mut compressed = GzEncoder::new(output, Compression::new(2));
+    write_archive(node, claims, Writer::new(&mut compressed, &node.data_dir))?;
+    compressed.finish()?.flush()
+}
 
-    let mut writer = TreeWriter::new(GzEncoder::new(output, Compression::new(2)));
-    writer.warnings.extend(locked.map(|locked| format!("some Secrets are not included: {locked}")));
+fn write_archive(node: &NodeBackups, claims: Claims, mut writer: Writer<'_>) -> io::Result<()> {
+    let created = format!("{:.0}", jiff::Timestamp::now());
+    let mut state = capture(&mut writer, &*node.store()?, &node.node_name);
+    state.attachments = boards::capture(&mut writer, &node.boards)?;
+
     writer.add_bytes(HEADER, &serde_json::to_vec(&Header { version: VERSION })?)?;
     writer.add_bytes(STATE, &state.encode()?)?;
-    let error = add_files(&mut writer, &node.data_dir, claims).err().map(|error| error.to_string());
 
+    // Claims come first, so that they are as close in time to the objects as possible.
+    if claims != Claims::Omitted {
+        tree::add_claims(&mut writer, claims)?;
+    }
+    let mut keys = writer.list(CLUSTER);
+    keys.push(AUTHORITY.into());
+    writer.add_files(&keys)?;
+    images::add(&mut writer)?;
+
+    let mut warnings = writer.missing.take();
+    let missing = warnings.len();
+    warnings.extend(writer.warnings.take());
     let summary = BackupSummary {
         node: node.node_name.clone(),
         created,
         objects: state.objects.len(),
-        claims: claims == Claims::Included,
-        warnings: std::mem::take(&mut writer.warnings),
-        error,
+        claims: claims != Claims::Omitted,
+        warnings,
+        missing,
+        error: None,
     };
     writer.add_bytes(SUMMARY, &serde_json::to_vec(&summary)?)?;
-    writer.finish()?.finish()?.flush()
+    writer.archive.finish()
 }
 
-fn add_files(writer: &mut TreeWriter<impl Write>, data_dir: &Path, claims: Claims) -> io::Result<()> {
-    // Claims come first, so that they are as close in time to the objects as possible.
-    if claims == Claims::Included {
-        CLAIM_DIRS.iter().try_for_each(|path| writer.add_tree(data_dir, path))?;
+/// Returns the contents of a node's store, and records the parts that are unavailable.
+pub(super) fn capture(writer: &mut Writer<'_>, store: &Store, node: &str) -> State {
+    // These checks come first, because the store can become complete at any time.
+    if is_incomplete(store) {
+        writer.missing.push(format!("objects of node {node}, because a part of its store cannot be read"));
     }
-    [AUTHORITY, CLUSTER].iter().try_for_each(|path| writer.add_tree(data_dir, path))?;
+    if let Some(locked) = store.locked_secrets() {
+        writer.missing.push(format!("Secrets of node {node}: {locked}"));
+    }
+    if store.fact(LOSS_FACT).is_some() {
+        writer.warnings.push(format!("node {node} had lost state before this backup; keep the earlier backups"));
+    }
 
-    // The readers' lock keeps the blobs that the index names.
-    let lock = File::open(data_dir.join("images/lock")).ok();
-    lock.iter().try_for_each(File::lock_shared)?;
-    IMAGE_PATHS.iter().try_for_each(|path| writer.add_tree(data_dir, path))
+    State::capture(store)
 }

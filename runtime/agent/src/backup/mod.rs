@@ -4,10 +4,20 @@
 //! replaces at the next start, when no container is running.
 
 pub(crate) mod apply;
+pub(crate) mod boards;
+#[cfg(feature = "controllers")]
+mod claims;
 mod create;
+mod files;
+mod images;
+mod retry;
+mod salvage;
+mod sparse;
 mod stage;
 mod state;
 mod tree;
+mod unpack;
+mod writer;
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -20,10 +30,14 @@ use husk_store::Store;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
+use self::boards::BoardStores;
+
 /// The directory into which a backup is unpacked.
 const UNPACKING_DIR: &str = "restore.new";
 /// The name of that directory once it is complete.
 const STAGED_DIR: &str = "restore";
+/// The directory for the files that an incomplete backup has replaced, and for those that cannot be removed.
+const KEPT_DIR: &str = "restore.old";
 /// Name of the fact that holds the outcome of the last restore, as JSON.
 const OUTCOME_FACT: &str = "node.restore";
 /// Time for the response to reach the client before the agent restarts.
@@ -34,14 +48,25 @@ pub(crate) struct NodeBackups {
     store: Weak<Store>,
     data_dir: PathBuf,
     node_name: String,
-    /// Held while a backup is unpacked.
-    staging: Mutex<()>,
+    /// A random ID, from which a client learns that the agent has restarted.
+    instance: String,
+    boards: BoardStores,
+    /// Whether this process has staged a restore. It is locked while a backup is unpacked.
+    has_staged: Mutex<bool>,
     staged: Notify,
 }
 
 impl NodeBackups {
-    pub(crate) fn new(store: &Arc<Store>, data_dir: PathBuf, node_name: String) -> Self {
-        Self { store: Arc::downgrade(store), data_dir, node_name, staging: Mutex::new(()), staged: Notify::new() }
+    pub(crate) fn new(store: &Arc<Store>, data_dir: PathBuf, node_name: String, boards: BoardStores) -> Self {
+        Self {
+            store: Arc::downgrade(store),
+            data_dir,
+            node_name,
+            instance: uuid::Uuid::new_v4().to_string(),
+            boards,
+            has_staged: Mutex::new(false),
+            staged: Notify::new(),
+        }
     }
 
     /// Resolves when the agent has to restart to complete a restore.
@@ -61,21 +86,23 @@ impl Backups for NodeBackups {
     }
 
     fn restore(&self, existing: Existing, input: &mut dyn Read) -> Result<Value, ApiError> {
-        let lock = self.staging.try_lock().ok().filter(|_| !apply::is_restore_staged(&self.data_dir));
-        let _lock =
+        let lock = self.has_staged.try_lock().ok().filter(|has_staged| !**has_staged);
+        let mut has_staged =
             lock.ok_or_else(|| ApiError::new(409, "Conflict", "another restore is in progress; wait for it"))?;
 
-        let id = uuid::Uuid::new_v4().to_string();
+        let id =
+            apply::new_id(&*self.store().map_err(|error| ApiError::new(503, "ServiceUnavailable", error.to_string()))?);
         let staged = stage::stage(self, &id, existing, input);
-        let _ = husk_engine::remove_tree(&self.data_dir.join(UNPACKING_DIR));
-        let warnings = staged?;
+        files::discard(&self.data_dir, UNPACKING_DIR);
+        let stage::Staged { warnings, missing } = staged?;
 
+        *has_staged = true;
         self.staged.notify_one();
-        Ok(json!({"id": id, "warnings": warnings}))
+        Ok(json!({"id": id, "warnings": warnings, "missing": missing, "instance": self.instance}))
     }
 
     fn status(&self) -> Value {
         let Ok(store) = self.store() else { return json!({}) };
-        json!({"last": apply::outcome(&store), "conflict": stage::conflict(&store)})
+        json!({"last": apply::outcome(&store), "conflict": stage::conflict(&store), "instance": self.instance})
     }
 }

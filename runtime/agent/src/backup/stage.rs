@@ -1,45 +1,78 @@
 //! Unpacks and verifies a backup, without changing the node's state.
 
-use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, lchown};
+use std::fs;
+use std::io::{self, Read, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
 use husk_apiserver::ApiError;
 use husk_apiserver::internal::Existing;
-use husk_store::internal::{contents, seal};
+use husk_store::internal::{contents, is_incomplete, seal};
 use husk_store::{Object, Store};
+use serde_json::Value;
 
-use super::apply::ID_FILE;
-use super::{NodeBackups, STAGED_DIR, UNPACKING_DIR};
-use crate::backup_format::{self as format, CLAIM_DIRS, CLUSTER, IMAGE_DIRS, STATE, invalid};
+use super::apply::{self, ID_FILE, INCOMPLETE_FILE};
+use super::retry::Retries;
+use super::unpack::Unpacker;
+use super::{KEPT_DIR, NodeBackups, STAGED_DIR, UNPACKING_DIR, files};
+use crate::backup_format::state::State;
+use crate::backup_format::{
+    self as format, BUNDLE_PODS, CLAIM_DIRS, CLUSTER, Contents, INDEX, STATE, invalid, split_board_path,
+};
 use crate::status::pod_object::is_mirror_pod;
 
-/// Prepares a restore for the next start, and returns warnings for the user.
+/// The file whose presence shows that a node has joined a cluster.
+const KUBECONFIG: &str = "cluster/kubeconfig";
+
+/// The messages for the user about a staged restore.
+pub(super) struct Staged {
+    pub(super) warnings: Vec<String>,
+    /// Descriptions of the data that the backup lacks.
+    pub(super) missing: Vec<String>,
+}
+
+/// Prepares a restore for the next start.
 pub(super) fn stage(
     node: &NodeBackups,
     id: &str,
     existing: Existing,
     input: &mut dyn Read,
-) -> Result<Vec<String>, ApiError> {
+) -> Result<Staged, ApiError> {
     if existing == Existing::Keep
         && let Some(message) = node.store().ok().and_then(|store| conflict(&store))
     {
         return Err(ApiError::new(409, "Conflict", message));
     }
 
-    prepare(node, id, input).map_err(|error| match error.kind() {
+    let contents = unpack(&node.data_dir, input).map_err(rejection)?;
+    if existing == Existing::Keep
+        && let Some(message) = board_conflict(node, &contents.state).map_err(rejection)?
+    {
+        return Err(ApiError::new(409, "Conflict", message));
+    }
+
+    prepare(node, id, contents).map_err(rejection)
+}
+
+fn rejection(error: io::Error) -> ApiError {
+    match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             ApiError::new(507, "InsufficientStorage", "the backup does not fit beside the node's data; free some space")
         }
         _ => ApiError::bad_request(format!("cannot restore the backup: {error}; the node is unchanged")),
-    })
+    }
 }
 
 /// Returns the reason why a restore needs confirmation, if the node has workloads or data of its own.
 pub(super) fn conflict(store: &Store) -> Option<String> {
+    if is_incomplete(store) {
+        return Some("the node has objects that it cannot read at present; use --force to give them up".into());
+    }
+
+    let is_of_file =
+        |pod: Value| is_mirror_pod(&pod) || pod["metadata"]["annotations"]["husk.dev/board-bundle"].is_string();
     let is_own = |object: &Object| match object.key.resource() {
-        "pods" => !serde_json::from_slice(&object.body).is_ok_and(|pod| is_mirror_pod(&pod)),
+        "pods" => !serde_json::from_slice(&object.body).is_ok_and(is_of_file),
         "configmaps" => object.key.name() != "kube-root-ca.crt",
         "services" => object.key.name() != husk_api::KUBERNETES_SERVICE,
         "secrets" | "persistentvolumeclaims" | "persistentvolumes" | "replicationcontrollers" => true,
@@ -49,71 +82,122 @@ pub(super) fn conflict(store: &Store) -> Option<String> {
     Some(format!("the node has objects of its own, such as {}; use --force to replace all of them", object.key))
 }
 
-fn prepare(node: &NodeBackups, id: &str, input: &mut dyn Read) -> io::Result<Vec<String>> {
-    let dir = node.data_dir.join(UNPACKING_DIR);
-    DirBuilder::new().mode(0o700).create(&dir)?;
-    let dir = dir.canonicalize()?;
-    let (summary, mut state) = format::read(input, |entry| unpack(entry, &dir))?;
+/// Like [`conflict`], for the microcontrollers whose objects a backup would replace.
+fn board_conflict(node: &NodeBackups, state: &State) -> io::Result<Option<String>> {
+    let mut retries = Retries::default();
+    for (name, _) in &state.attachments {
+        let Some((board, STATE)) = split_board_path(name) else { continue };
+        let store = match retries.run(|| node.boards.get(&node.data_dir, board)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            store => store.map_err(|error| io::Error::other(format!("board {board}: {error}")))?,
+        };
 
-    let is_joined = |dir: &Path| dir.join(CLUSTER).join("kubeconfig").exists();
+        if let Some(message) = conflict(&store) {
+            return Ok(Some(format!("board {board}: {message}")));
+        }
+    }
+    Ok(None)
+}
+
+fn unpack(data_dir: &Path, input: &mut dyn Read) -> io::Result<Contents> {
+    files::discard(data_dir, UNPACKING_DIR);
+    let dir = data_dir.canonicalize()?.join(UNPACKING_DIR);
+    fs::DirBuilder::new().mode(0o700).create(&dir)?;
+
+    let mut unpacker = Unpacker::new(&dir);
+    let contents = format::read(input, &mut unpacker)?;
+    unpacker.finish().map(|()| contents)
+}
+
+fn prepare(node: &NodeBackups, id: &str, mut contents: Contents) -> io::Result<Staged> {
+    let data_dir = &node.data_dir;
+    let dir = data_dir.join(UNPACKING_DIR);
     let mut warnings = Vec::new();
-    if summary.node != node.node_name {
-        let old = &summary.node;
-        if is_joined(&dir) {
+
+    let old = &contents.summary.node;
+    if *old != node.node_name {
+        if contents.state.attachments.iter().any(|(name, _)| **name == *KUBECONFIG) {
             return Err(invalid(format!("it is from the cluster's node {old}, so give this node that name first")));
         }
-        state.rename_node(old, &node.node_name);
+        contents.state.rename_node(old, &node.node_name);
         warnings.push(format!("the objects of node {old} move to {}; static pods start as new pods", node.node_name));
     }
+    warnings.extend(stage_images(&mut contents, &dir, data_dir)?);
 
-    // The node's own certificate is newer than that in the backup.
-    if is_joined(&node.data_dir) || !is_joined(&dir) {
-        discard(&dir, &[CLUSTER])?;
+    let Contents { summary, state, .. } = contents;
+    let mut missing = summary.warnings;
+    missing.truncate(summary.missing);
+    if !missing.is_empty() {
+        files::create(&dir.join(INCOMPLETE_FILE))?;
+        if CLAIM_DIRS.iter().chain(&[INDEX]).any(|name| dir.join(name).exists() && data_dir.join(name).exists()) {
+            let kept = data_dir.join(KEPT_DIR);
+            warnings
+                .push(format!("the replaced files move to {}; remove them once you have checked them", kept.display()));
+        }
     }
-    if !dir.join("images/index.json").exists() {
-        discard(&dir, &IMAGE_DIRS)?;
-    } else if node.data_dir.join("images/signed-only").exists() {
-        discard(&dir, &IMAGE_DIRS)?;
-        warnings
-            .push("images are not restored, because the node accepts only signed bundles; deliver them again".into());
-    } else {
-        // The pods of bundles must match the index.
-        fs::create_dir_all(husk_images::bundle::pods_dir(&dir))?;
-    }
-    check_same_file_system(&dir, &node.data_dir)?;
 
-    // Secrets never reach the disk in plain text.
-    fs::write(dir.join(STATE), seal(&*node.store()?, state.encode()?)?)?;
+    stage_state(state, &*node.store()?, &dir, data_dir)?;
+    check_same_file_system(&dir, data_dir)?;
     fs::write(dir.join(ID_FILE), id)?;
-    let data_dir = File::open(&node.data_dir)?;
-    rustix::fs::syncfs(&data_dir)?;
-    fs::rename(dir, node.data_dir.join(STAGED_DIR))?;
-    data_dir.sync_all()?;
-    Ok(warnings)
+    files::sync(data_dir)?;
+
+    // A restore that an error has held up gives way to this one.
+    apply::remove_staged(data_dir);
+    fs::rename(dir, data_dir.join(STAGED_DIR))?;
+    husk_util::internal::sync_dir(data_dir).inspect_err(|_| apply::remove_staged(data_dir))?;
+    Ok(Staged { warnings, missing })
 }
 
-fn unpack(entry: &mut tar::Entry<'_, impl Read>, dir: &Path) -> io::Result<()> {
-    let name = entry.path()?.into_owned();
-    let path = dir.join(&name);
-    if path.ancestors().take_while(|step| *step != dir).any(Path::is_symlink) {
-        return Err(invalid(format!("its entry {name:?} is behind a symlink")));
-    }
-    entry.unpack_in(dir)?;
+/// Completes the unpacked image store, or discards it. Returns a warning if the node does not accept it.
+fn stage_images(contents: &mut Contents, dir: &Path, data_dir: &Path) -> io::Result<Option<String>> {
+    let warning = match contents.index.take() {
+        Some(_) if data_dir.join("images/signed-only").try_exists()? => {
+            Some("images are not restored, because the node accepts only signed bundles; deliver them again".into())
+        }
+        Some(mut index) => {
+            let attachments = &mut contents.state.attachments;
+            let found = index
+                .replace_lost_pods(data_dir, &|path| attachments.iter().any(|(name, _)| Path::new(&**name) == path));
+            for (name, pods) in found {
+                attachments.push((name.into(), pods.into()));
+            }
+            index.install(&contents.intact_blobs, dir, data_dir)?;
+            // The pods of bundles must match the index, even if there are none.
+            return files::create_dir(&dir.join(BUNDLE_PODS)).map(|()| None);
+        }
+        None => None,
+    };
 
-    let header = entry.header();
-    if CLAIM_DIRS.iter().any(|claims| name.starts_with(claims)) && name.components().count() > 1 {
-        // An unprivileged agent owns all files.
-        let _ = lchown(&path, header.uid()?.try_into().ok(), header.gid()?.try_into().ok());
+    contents.state.attachments.retain(|(name, _)| !name.starts_with(BUNDLE_PODS));
+    if dir.join("images").try_exists()? {
+        fs::remove_dir_all(dir.join("images"))?;
     }
-    match header.entry_type() {
-        // The set-group-ID bit of a directory implements `fsGroup`.
-        tar::EntryType::Directory => fs::set_permissions(&path, Permissions::from_mode(header.mode()? | 0o700)),
-        _ => Ok(()),
-    }
+    Ok(warning)
 }
 
-fn discard(dir: &Path, names: &[&str]) -> io::Result<()> {
-    names.iter().map(|name| dir.join(name)).filter(|path| path.exists()).try_for_each(fs::remove_dir_all)
+/// Writes the objects and the small files, encrypted with the device key.
+fn stage_state(mut state: State, store: &Store, dir: &Path, data_dir: &Path) -> io::Result<()> {
+    let all = std::mem::take(&mut state.attachments);
+    for (name, bytes) in &all {
+        let file = split_board_path(name).map_or(&**name, |(_, file)| file);
+        if file == STATE {
+            files::create(&dir.join(&**name))?.write_all(&seal(store, bytes.to_vec())?)?;
+            continue;
+        }
+
+        // The certificate of a node that has joined is newer than that in the backup.
+        if file.starts_with(CLUSTER) {
+            let kubeconfig = format!("{}{KUBECONFIG}", &name[..name.len() - file.len()]);
+            if data_dir.join(&kubeconfig).try_exists()? || all.iter().all(|(name, _)| **name != *kubeconfig) {
+                continue;
+            }
+        }
+
+        files::create_dir(husk_util::internal::parent_dir(&dir.join(&**name)))?;
+        state.attachments.push((name.clone(), bytes.clone()));
+    }
+
+    files::create(&dir.join(STATE))?.write_all(&seal(store, state.encode()?)?)
 }
 
 /// Checks that the unpacked files can be renamed into the data directory.

@@ -22,7 +22,10 @@ impl State {
             uid: object.uid.clone(),
             body: object.body.clone(),
         });
-        Self { objects: objects.collect(), records: contents.records, facts: contents.facts }
+
+        let mut facts = contents.facts;
+        facts.retain(|(name, _)| !name.starts_with("journal."));
+        Self { objects: objects.collect(), records: contents.records, facts, attachments: Vec::new() }
     }
 
     /// Moves the objects to a node with another name. Static pods are dropped, because their UIDs depend on it.

@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::backup_format::FIRMWARE_RECORD;
 use crate::node_events::{self, NodeEvent};
 use crate::system_update::node::{Request, event, request, set_status};
 
-const RECORD: &str = "update.json";
 /// Time for which a new firmware must answer without a restart before it is committed.
 const PROOF_TIME: Duration = Duration::from_secs(10);
 /// Delay after a failure of the store, and maximum delay before a failed transfer is repeated.
@@ -52,6 +52,8 @@ struct Updater {
     path: PathBuf,
     ca_files: Vec<PathBuf>,
     record: Record,
+    /// Whether the stored record could not be read. It may be all that keeps a broken firmware from another trial.
+    is_record_unread: bool,
     /// The reported reason why the current request is invalid.
     invalid: Option<String>,
     /// The request whose last attempt has failed, the cause, and the time of the next attempt.
@@ -73,10 +75,22 @@ pub(super) async fn run(handle: Handle, objects: Objects, name: String, dir: Pat
 
 impl Updater {
     fn new(handle: Handle, objects: Objects, name: String, dir: &Path, ca_files: Vec<PathBuf>) -> Self {
-        let path = dir.join(RECORD);
-        let record =
-            std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        Self { handle, objects, name, path, ca_files, record, invalid: None, failing: None, backoff: RETRY_DELAY }
+        let path = dir.join(FIRMWARE_RECORD);
+        let stored = read_record(&path);
+        let is_record_unread = stored.is_err();
+        let record = stored.unwrap_or_default();
+        Self {
+            handle,
+            objects,
+            name,
+            path,
+            ca_files,
+            record,
+            is_record_unread,
+            invalid: None,
+            failing: None,
+            backoff: RETRY_DELAY,
+        }
     }
 
     async fn follow(&mut self) -> Result<(), StorageError> {
@@ -131,6 +145,7 @@ impl Updater {
         if id.is_none() {
             self.record.request.clear();
             self.record.refusal = None;
+            self.is_record_unread = false;
         }
 
         let is_due =
@@ -186,6 +201,16 @@ impl Updater {
 
     async fn install(&mut self, install: &Install, firmware: &Firmware, mut status: Status) -> Result<(), Failure> {
         let transient = |error: &dyn std::fmt::Display| Failure::Transient(format!("{error:#}"));
+        if self.is_record_unread {
+            let path = self.path.clone();
+            let stored = spawn_blocking(move || read_record(&path)).await.map_err(|error| transient(&error))?;
+            self.record = stored.map_err(Failure::Transient)?;
+            self.is_record_unread = false;
+            if self.record.request == identify(install) {
+                return Ok(());
+            }
+        }
+
         if install.stage_only {
             return Err(Failure::Refused(
                 "a microcontroller cannot keep a staged update; remove that annotation".into(),
@@ -251,6 +276,14 @@ impl Updater {
     }
 }
 
+fn read_record(path: &Path) -> Result<Record, String> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::default()),
+        Err(error) => Err(format!("{}: {error}; to update regardless, remove {URL} and set it again", path.display())),
+    }
+}
+
 fn identify(install: &Install) -> String {
     let Install { url, allow_downgrade, stage_only } = install;
     husk_images::internal::digest(format!("{url:?} {allow_downgrade} {stage_only}").as_bytes()).hex()
@@ -311,6 +344,24 @@ mod tests {
             assert!(event["message"].to_string().contains(cause), "{event}");
             assert_eq!(updater.record.request, "rolled back");
         }
+    }
+
+    #[tokio::test]
+    async fn unreadable_record_does_not_repeat_an_update() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join(FIRMWARE_RECORD);
+        std::fs::create_dir(&path).expect("created");
+        let objects = Objects::new(Arc::new(Memory::default()));
+        let mut updater = Updater::new(Handle::default(), objects, "n".into(), dir.path(), Vec::new());
+
+        let install = Install { stage_only: true, ..Install::default() };
+        let firmware = Firmware { board: &MPS2_AN505, version: "1.0.0".into(), boot: 1, is_on_trial: Some(false) };
+        let idle = Status::new(firmware.board.name, "1.0.0".parse().expect("a version"), Slot::A);
+        assert!(matches!(updater.install(&install, &firmware, idle.clone()).await, Err(Failure::Transient(_))));
+
+        std::fs::remove_dir(&path).expect("removed");
+        std::fs::write(&path, json!({"request": identify(&install)}).to_string()).expect("written");
+        assert!(updater.install(&install, &firmware, idle).await.is_ok());
     }
 
     #[test]

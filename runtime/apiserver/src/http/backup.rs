@@ -2,6 +2,7 @@
 
 use std::io::{self, BufWriter, Read, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -16,17 +17,21 @@ use crate::access::user::{MASTERS, REQUESTER};
 use crate::http::api::Api;
 use crate::http::query::Query;
 use crate::http::respond::{self, Response};
-use crate::http::streamed_body::{STALL_TIMEOUT, consume};
+use crate::http::streamed_body::consume;
 use crate::status::ApiError;
 
 /// Size in bytes of the parts of a response.
 const CHUNK: usize = 32 << 10;
+/// Timeout for a client that does not receive. It may be writing to a tool that prompts for a passphrase.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Whether a backup has the data of PersistentVolumeClaims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claims {
     /// It has their objects and their files.
     Included,
+    /// Like `Included`, with entries for hard links and sparse files, which the client of release 3 rejects.
+    Compact,
     /// It has only their objects.
     Omitted,
 }
@@ -60,7 +65,12 @@ pub fn set_backups(api: &Api, backups: Arc<dyn Backups>) {
 /// Streams a backup. The method is POST, so that the audit log has the request.
 pub(crate) async fn back_up(api: &Api, request: &Request<Incoming>) -> Result<Response, ApiError> {
     let backups = authorize(api).await?;
-    let claims = if post_query(request)?.flag("claims") { Claims::Included } else { Claims::Omitted };
+    let query = post_query(request)?;
+    let claims = match (query.flag("claims"), query.flag("compact")) {
+        (true, true) => Claims::Compact,
+        (true, false) => Claims::Included,
+        (false, _) => Claims::Omitted,
+    };
 
     let (sender, receiver) = mpsc::channel(2);
     let mut output = BufWriter::with_capacity(CHUNK, Download { sender: Some(sender), runtime: Handle::current() });
