@@ -2,25 +2,32 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use husk_test_support::world::World;
+use husk_test_support::world::{World, sleeper};
 use serde_json::json;
 
 use crate::agent::ext4::Disk;
 use crate::agent::workload::{MAPS, assert_objects, assert_running, claim_dir, path, populate, runs};
 
 /// Runs a command that must fail, and returns its standard error.
-fn refusal(world: &World, arguments: &[&str]) -> String {
+pub(crate) fn refusal(world: &World, arguments: &[&str]) -> String {
     let output = world.husk(arguments).output().expect("husk starts");
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
+/// Starts an empty node, and restores a backup on it.
+pub(crate) fn replacement(file: &str) -> World {
+    let world = World::new(&[]);
+    world.husk_stdout(&["restore", file]);
+    world
+}
+
 /// Uploads a file without the client's checks, and returns the status code.
-fn upload(world: &World, bytes: &[u8]) -> String {
+pub(crate) fn upload(world: &World, bytes: &[u8]) -> String {
     let mut stream = UnixStream::connect(world.path("husk.sock")).expect("connected");
     let head =
         format!("POST /husk/restore?force=true HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", bytes.len());
@@ -103,6 +110,77 @@ fn only_an_intact_forced_restore_replaces_objects() {
     assert_eq!(later(&world), 404);
     assert_objects(&mut world);
     assert_eq!(runs(&mut world), "once job last ");
+    world.kill();
+
+    // On an empty node, the claim's directory exists before any pod needs it.
+    let mut new = replacement(&file);
+    assert_eq!(fs::metadata(claim_dir(&new)).expect("a directory").mode() & 0o777, 0o777);
+    assert_objects(&mut new);
+    assert_running(&mut new, "edge-7");
+    assert_eq!(runs(&mut new), "last ");
+}
+
+#[test]
+fn links_holes_modes_and_uploads_survive() {
+    let mut old = replacement(&husk_test_support::fixtures::path("../v3/backup.tar.gz").to_string_lossy());
+    let dir = claim_dir(&old);
+    let long = format!("sealed/{}", "n".repeat(200));
+    fs::create_dir(dir.join("sealed")).expect("created");
+    fs::hard_link(dir.join("reading"), dir.join(&long)).expect("linked");
+    fs::set_permissions(dir.join("sealed"), fs::Permissions::from_mode(0o555)).expect("changed");
+
+    // Thirty ranges need two extension headers.
+    let sparse = fs::File::create(dir.join("sparse")).expect("a file");
+    (1..=30).for_each(|step| sparse.write_all_at(b"data", step * 100_000).expect("written"));
+    fs::File::create(dir.join("hole")).and_then(|file| file.set_len(1 << 36)).expect("a file");
+
+    let spec = json!({"containers": [{"name": "app", "image": "./app.wat"}]});
+    let spec = json!({"selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}}, "spec": spec}});
+    let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "app"}, "spec": spec});
+    fs::write(old.path("app.yaml"), set.to_string()).expect("written");
+    fs::write(old.path("app.wat"), sleeper("uploaded")).expect("written");
+    old.husk_stdout(&["apply", "-f", &path(&old, "app.yaml")]);
+    fs::remove_file(old.path("app.wat")).expect("removed");
+
+    let file = path(&old, "backup.tar.gz");
+    old.husk_stdout(&["backup", "--claims", &file]);
+    old.kill();
+
+    let mut new = replacement(&file);
+    let restored = |name: &str| fs::metadata(claim_dir(&new).join(name)).expect("restored");
+    assert_eq!(restored("reading").ino(), restored(&long).ino());
+    assert_eq!(restored("sealed").mode() & 0o7777, 0o555);
+    assert!(restored("hole").len() == 1 << 36 && restored("hole").blocks() + restored("sparse").blocks() < 1000);
+    assert!(fs::read(claim_dir(&new).join("sparse")).ok() == fs::read(dir.join("sparse")).ok());
+    new.until("the upload runs", |new| new.container_log("app-0", "app"));
+    new.wait_until_running("app-0");
+}
+
+#[test]
+fn objects_of_boards_pass_through_an_unconfigured_gateway() {
+    const SECRETS: &str = "/husk/boards/chip/api/v1/namespaces/default/secrets";
+    let start_gateway = |world: &mut World| {
+        let device = format!("serial:{}", path(world, "absent"));
+        world.configure(&format!("husk: {{microcontrollers: {{nodes: [{{name: chip, device: '{device}'}}]}}}}"));
+        world.start();
+        world.until("the board has an API", |world| world.get(SECRETS).filter(|response| response.code == 200));
+    };
+
+    let mut old = World::without_agent(&[]);
+    start_gateway(&mut old);
+    let secret = old.send("POST", SECRETS, &json!({"metadata": {"name": "db"}, "data": {"key": "MQ=="}})).ok();
+    fs::create_dir_all(old.data.join("boards/chip/cluster")).expect("created");
+    fs::write(old.data.join("boards/chip/cluster/kubeconfig"), "clusters: []\nusers: []\n").expect("written");
+    let file = path(&old, "backup.tar.gz");
+    old.husk_stdout(&["backup", &file]);
+    assert!(refusal(&old, &["restore", &file]).contains("board chip"));
+
+    replacement(&file).husk_stdout(&["backup", &file]);
+    let mut new = replacement(&file);
+    assert!(new.data.join("boards/chip/cluster/kubeconfig").exists());
+    new.kill();
+    start_gateway(&mut new);
+    assert_eq!(new.get(&format!("{SECRETS}/db")).expect("a response").ok()["data"], secret["data"]);
 }
 
 #[test]
@@ -110,6 +188,7 @@ fn full_disk_allows_a_backup_and_refuses_a_restore() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world) else { return };
     world.start();
+    let node = |world: &World| world.get("/api/v1/nodes/edge-7").expect("a response").ok()["metadata"]["uid"].take();
     disk.fill_blocks();
     let file = path(&world, "backup.tar.gz");
     world.husk_stdout(&["backup", "--claims", &file]);
@@ -117,6 +196,7 @@ fn full_disk_allows_a_backup_and_refuses_a_restore() {
 
     disk.free();
     world.husk_stdout(&["restore", &file]);
+    assert_eq!(node(&replacement(&file)), node(&world));
 }
 
 #[test]
@@ -139,4 +219,6 @@ fn remote_backups_need_an_administrator() {
             }
         }
     }
+
+    replacement(&file).get("/apis/rbac.authorization.k8s.io/v1/clusterroles/urls").expect("a response").ok();
 }

@@ -1,16 +1,21 @@
 //! `husk backup` and `husk restore`.
 
+mod output;
+mod spool;
+mod stream;
+
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Seek as _, Write as _};
+use std::io::{self, Read, Seek as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use http_body_util::BodyExt as _;
 use husk_agent::internal::{BackupSummary, verify_backup};
 use serde_json::Value;
-use tempfile::NamedTempFile;
 
+use self::output::{Output, set_aside};
+use self::spool::Spool;
+use self::stream::{CopyError, copy_verified, download};
 use super::connection::{Agent, ApiRequest, Connection};
 use super::failure::Failure;
 use super::upload::{in_time, post_file};
@@ -22,11 +27,14 @@ const STDIO: &str = "-";
 /// Timeout for one request while the agent restarts.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Exit code for a usable backup that lacks some of the node's data.
+const INCOMPLETE: u8 = 3;
 
 /// Text that follows the options in `--help`.
 pub(super) const HELP: &str = "\
 A backup holds the node's objects, the state of its pods, its images and its bundles.
 It also holds all Secrets and the node's keys, unencrypted: store it like a password.
+The exit code is 3 if the backup is usable, but lacks data that the node could not read.
 
 Examples:
   husk backup pump-3.tar.gz --claims --kubeconfig pump-3.kubeconfig
@@ -36,7 +44,7 @@ Examples:
 /// Arguments of `husk backup`.
 #[derive(Args, Debug)]
 pub(crate) struct Backup {
-    /// The file to write, or - for standard output; it is replaced only by a complete backup
+    /// The file to write, or - for standard output; an earlier file is kept unless the new backup is complete
     file: PathBuf,
     /// Include the data of PersistentVolumeClaims
     #[arg(long)]
@@ -64,50 +72,42 @@ impl Backup {
     /// Runs the subcommand.
     pub(super) async fn run(self) -> Result<(), Failure> {
         let failed = |error| file_error(&self.file, &error);
-        let mut file = self.temporary_file().map_err(failed)?;
+        let mut output = Output::open(&self.file).map_err(failed)?;
 
-        let path = format!("/husk/backup?claims={}", self.claims);
+        let path = format!("/husk/backup?claims={}&compact=true", self.claims);
         let request = ApiRequest { method: "POST", ..ApiRequest::get(path) };
-        let mut body = in_time(self.connection.agent().open(request)).await?.map_err(explain)?.into_body();
-        while let Some(frame) = in_time(body.frame()).await? {
-            let frame = frame.map_err(|error| Failure::Other(format!("the download failed: {error}; try again")))?;
-            file.write_all(&frame.into_data().unwrap_or_default()).map_err(failed)?;
-        }
-        let incomplete = |error| Failure::Other(format!("the backup is unusable: {error}; see the agent's log"));
-        let summary = verify(file.as_file()).map_err(incomplete)?;
+        let body = in_time(self.connection.agent().open(request)).await?.map_err(explain)?.into_body();
+        let (copied, output) = download(body, move |input| (copy_verified(input, output.writer()), output)).await?;
+        let summary = copied.map_err(|error| match error {
+            CopyError::Input(error) => Failure::Other(format!("the backup is unusable: {error}; see the agent's log")),
+            CopyError::Output(error) => failed(error),
+        })?;
+        report(&summary);
 
-        if self.file == Path::new(STDIO) {
-            let mut stdout = io::stdout().lock();
-            return io::copy(&mut file, &mut stdout).and_then(|_| stdout.flush()).map_err(failed);
+        // The earlier backup may be the last copy of the data that this one lacks.
+        if summary.missing > 0
+            && let Some(kept) = set_aside(&self.file).map_err(failed)?
+        {
+            err(format_args!("the earlier file is kept as {}", kept.display()));
         }
-        file.as_file().sync_all().map_err(failed)?;
-        file.persist(&self.file).map_err(|error| failed(error.error))?;
-        out(format_args!("wrote {}: {}", self.file.display(), describe(&summary)));
-        Ok(())
-    }
+        output.commit(&self.file).map_err(failed)?;
 
-    fn temporary_file(&self) -> io::Result<NamedTempFile> {
-        match self.file == Path::new(STDIO) {
-            true if io::stdout().is_terminal() => Err(io::Error::other("standard output is a terminal; name a file")),
-            true => NamedTempFile::new(),
-            false if self.file.symlink_metadata().is_ok_and(|existing| !existing.is_file()) => {
-                Err(io::Error::other("it is not a regular file; name one, or use - for standard output"))
-            }
-            false => NamedTempFile::new_in(std::path::absolute(&self.file)?.with_file_name("")),
+        if self.file != Path::new(STDIO) {
+            out(format_args!("wrote {}: {}", self.file.display(), describe(&summary)));
         }
+        conclude(&summary)
     }
 }
 
 impl Restore {
     /// Runs the subcommand.
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let name = self.file.display();
-        let file = self.open().map_err(|error| file_error(&self.file, &error))?;
-        let unusable = |error| Failure::Other(format!("{name}: not a usable backup: {error}; use another file"));
-        let summary = verify(&file).map_err(unusable)?;
+        let (summary, file) = self.verify()?;
+        report(&summary);
         if self.check {
-            out(format_args!("{name} is intact: {}", describe(&summary)));
-            return Ok(());
+            let verdict = if summary.missing > 0 { "usable but incomplete" } else { "intact" };
+            out(format_args!("{} is {verdict}: {}", self.file.display(), describe(&summary)));
+            return conclude(&summary);
         }
 
         // The agent checks this too, but only after the upload has begun.
@@ -118,20 +118,42 @@ impl Restore {
         }
 
         let started =
-            post_file(&agent, &format!("{RESTORE_PATH}?force={}", self.force), "application/gzip", &file).await?;
+            post_file(&agent, &format!("{RESTORE_PATH}?force={}", self.force), "application/gzip", file).await?;
         started["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(warn);
         err("the agent has verified the backup, and restarts to apply it");
-        in_time(wait_for_outcome(&agent, &started["id"])).await??;
+        in_time(wait_for_outcome(&agent, &started)).await??;
         out(format_args!("restored {}", describe(&summary)));
-        Ok(())
+        conclude(&summary)
     }
 
-    /// Returns a file that can be read twice.
-    fn open(&self) -> io::Result<File> {
-        if self.file == Path::new(STDIO) {
-            let mut copy = tempfile::tempfile()?;
-            return io::copy(&mut io::stdin().lock(), &mut copy).map(|_| copy);
+    /// Verifies the backup. Returns its summary and, for an upload, its content.
+    fn verify(&self) -> Result<(BackupSummary, Box<dyn Read>), Failure> {
+        let name = self.file.display();
+        let unusable = |error| Failure::Other(format!("{name}: not a usable backup: {error}; use another file"));
+
+        if self.file != Path::new(STDIO) {
+            let failed = |error| file_error(&self.file, &error);
+            let mut file = self.open().map_err(failed)?;
+            let summary = verify_backup(&mut file).map_err(unusable)?;
+            file.rewind().map_err(failed)?;
+            return Ok((summary, Box::new(file)));
         }
+        if self.check {
+            return Ok((verify_backup(&mut io::stdin()).map_err(unusable)?, Box::new(io::empty())));
+        }
+
+        let dir = std::env::temp_dir();
+        let failed = |error| Failure::Other(format!("{}: {error}; set TMPDIR to another directory", dir.display()));
+        let mut spool = Spool::new_in(&dir).map_err(failed)?;
+        let summary = copy_verified(&mut io::stdin(), &mut spool).map_err(|error| match error {
+            CopyError::Input(error) => unusable(error),
+            CopyError::Output(error) => failed(error),
+        })?;
+        spool.rewind().map_err(failed)?;
+        Ok((summary, Box::new(spool)))
+    }
+
+    fn open(&self) -> io::Result<File> {
         match self.file.metadata()?.is_file() {
             true => File::open(&self.file),
             false => Err(io::Error::other("it is not a regular file; name one, or use - for standard input")),
@@ -139,12 +161,17 @@ impl Restore {
     }
 }
 
-async fn wait_for_outcome(agent: &Agent, id: &Value) -> Result<(), Failure> {
+async fn wait_for_outcome(agent: &Agent, started: &Value) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         match tokio::time::timeout(POLL_TIMEOUT, agent.json(ApiRequest::get(RESTORE_PATH))).await {
-            Ok(Ok(status)) if status["last"]["id"] == *id => {
+            Ok(Ok(status)) if status["last"]["id"] == started["id"] => {
                 return status["last"]["error"].as_str().map_or(Ok(()), |error| Err(Failure::other(error)));
+            }
+            Ok(Ok(status)) if status["instance"].is_string() && status["instance"] != started["instance"] => {
+                return Err(Failure::other(
+                    "the agent has restarted without applying the backup; check its log and its disk, and try again",
+                ));
             }
             Ok(Err(Failure::Server(status))) if matches!(status.code, 401 | 403) => {
                 return Err(Failure::other("the restored node does not accept these credentials; use the backup's"));
@@ -154,13 +181,20 @@ async fn wait_for_outcome(agent: &Agent, id: &Value) -> Result<(), Failure> {
     }
 }
 
-/// Verifies a backup, prints its warnings and rewinds the file.
-fn verify(mut file: &File) -> io::Result<BackupSummary> {
-    file.rewind()?;
-    let summary =
-        verify_backup(&mut file).map_err(|error| io::Error::other(printable(&error.to_string()).to_string()))?;
-    summary.warnings.iter().map(String::as_str).for_each(warn);
-    file.rewind().map(|()| summary)
+/// Prints the data that a backup lacks, and its other warnings.
+fn report(summary: &BackupSummary) {
+    let (missing, others) = summary.warnings.split_at(summary.missing);
+    missing.iter().for_each(|message| err(format_args!("Missing: {}", printable(message))));
+    others.iter().map(String::as_str).for_each(warn);
+}
+
+fn conclude(summary: &BackupSummary) -> Result<(), Failure> {
+    if summary.missing == 0 {
+        return Ok(());
+    }
+
+    warn("the backup lacks the data that is listed as missing; keep the old disk and earlier backups");
+    Err(Failure::Exit(INCOMPLETE))
 }
 
 fn describe(summary: &BackupSummary) -> String {

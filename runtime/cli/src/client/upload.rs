@@ -1,7 +1,7 @@
 //! Streams a file to the agent.
 
 use std::fs::File;
-use std::io::{Read as _, Seek as _};
+use std::io::{Read, Seek as _};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,14 +48,19 @@ impl Upload {
 }
 
 /// Posts the rest of a file, and returns the response.
-pub(super) async fn post_file(agent: &Agent, path: &str, content_type: &str, file: &File) -> Result<Value, Failure> {
+pub(super) async fn post_file(
+    agent: &Agent,
+    path: &str,
+    content_type: &str,
+    mut file: impl Read,
+) -> Result<Value, Failure> {
     let (sender, receiver) = mpsc::channel(2);
     let request = Request::post(path).header(HOST, "localhost").header(CONTENT_TYPE, content_type);
     let request = request.body(Payload::Stream(receiver)).map_err(Failure::other)?;
     let sending = async move {
         loop {
             let mut chunk = Vec::new();
-            if file.take(CHUNK).read_to_end(&mut chunk)? == 0
+            if file.by_ref().take(CHUNK).read_to_end(&mut chunk)? == 0
                 || in_time(sender.send(Bytes::from(chunk))).await?.is_err()
             {
                 drop(sender);
