@@ -1,11 +1,13 @@
 //! The first versions of the journal, of spares and parity files, and of backups.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use husk_test_support::fixtures;
 use husk_test_support::world::World;
 use serde_json::json;
 
+use crate::agent::backup_faults::missing;
 use crate::agent::workload::claim_dir;
 
 fn assert_contents(world: &mut World) {
@@ -37,4 +39,21 @@ fn backup_of_version_1_restores() {
     let mut world = World::with_empty_cache(&[]);
     world.husk_stdout(&["restore", &fixtures::path("../v3/backup.tar.gz").to_string_lossy()]);
     assert_contents(&mut world);
+}
+
+#[test]
+fn backup_with_a_board_links_and_holes_restores() {
+    let mut world = World::without_agent(&[]);
+    let device = format!("serial:{}", world.path("absent").display());
+    world.configure(&format!("husk: {{microcontrollers: {{nodes: [{{name: chip, device: '{device}'}}]}}}}"));
+    world.start();
+
+    let file = fixtures::path("../backup-gateway.tar.gz");
+    assert!(missing(&world, &["restore", &file.to_string_lossy()])[0].contains("volumes/moved"));
+    assert_contents(&mut world);
+
+    let [link, hole] = ["link", "hole"].map(|name| fs::metadata(claim_dir(&world).join(name)).expect("a file"));
+    assert_eq!((link.nlink(), hole.len(), hole.blocks()), (2, 1 << 30, 0));
+    let web = "/husk/boards/chip/api/v1/namespaces/default/pods/web";
+    world.until("the board has its pod", |world| world.get(web).filter(|response| response.code == 200));
 }
