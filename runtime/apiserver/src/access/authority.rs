@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
-use husk_util::internal::{Durability, FileMode, Replacement, pem};
+use husk_util::internal::{Durability, FileMode, Replacement, pem, spare};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
@@ -37,7 +37,7 @@ impl Authority {
 
     /// Reads a file that [`save`](Self::save) has written.
     pub fn read(path: &Path) -> io::Result<Self> {
-        let bytes = fs::read(path)?;
+        let bytes = spare::read(path)?;
         let key = PrivatePkcs8KeyDer::from_pem_slice(&bytes).ok().and_then(|der| KeyPair::try_from(&der).ok());
         // The pods' HTTPS client trusts this certificate, and fails for every server if it cannot parse it.
         let certificate = CertificateDer::from_pem_slice(&bytes).ok();

@@ -136,12 +136,16 @@ impl TokenFile {
     /// # Errors
     /// Returns an error that names the file if it cannot be read, unless it is unchanged since the last read.
     pub fn list(&self) -> io::Result<Vec<ListedToken>> {
-        self.list_with(|| fs::read(&self.path)).map_err(|error| self.named(&error))
+        self.list_with(|| husk_util::internal::spare::read(&self.path)).map_err(|error| self.named(&error))
     }
 
     fn list_with(&self, read: impl FnOnce() -> io::Result<Vec<u8>>) -> io::Result<Vec<ListedToken>> {
-        let metadata = fs::metadata(&self.path)?;
-        let revision = (metadata.ino(), metadata.size(), metadata.ctime(), metadata.ctime_nsec());
+        let revision = match fs::metadata(&self.path) {
+            Ok(metadata) => (metadata.ino(), metadata.size(), metadata.ctime(), metadata.ctime_nsec()),
+            // The spare has its inode in another block.
+            Err(error) if husk_util::internal::is_disk_fault(&error) => Revision::default(),
+            Err(error) => return Err(error),
+        };
         let bytes = read();
         let mut last_read = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
         match bytes {

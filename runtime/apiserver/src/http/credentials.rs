@@ -70,7 +70,8 @@ impl Credentials {
         let file_error =
             |file: &str, error: &dyn fmt::Display| io::Error::other(format!("{}: {error}", dir.join(file).display()));
         let read = |file: &str| {
-            husk_util::internal::read_file_limited(&dir.join(file), MAX_PEM_BYTES)
+            let path = dir.join(file);
+            husk_util::internal::spare::fallback(&path, husk_util::internal::read_file_limited(&path, MAX_PEM_BYTES))
                 .map(|bytes| husk_util::internal::pem::normalize(&bytes).into_bytes())
                 .map_err(|error| file_error(file, &error))
         };
