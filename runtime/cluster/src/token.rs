@@ -91,7 +91,12 @@ pub(crate) async fn maintain(context: Arc<Context>, request: TokenRequest, mut p
                 let stored = copies::get(context.objects(), CopyKind::Token, &name).await.ok().flatten();
                 let stored = stored.as_ref().map(|(_, copy)| &**copy);
                 let copy = renewed(&name, stored, text(&response["status"]["token"]), Timestamp::now().as_second());
-                copies::set_eventually(context.objects(), CopyKind::Token, &name, Some(&copy)).await;
+                if copies::set(context.objects(), CopyKind::Token, &name, Some(&copy)).await.is_err() {
+                    // The status needs no disk, so a pod's token does not expire while the disk fails.
+                    let mut volatile = stored.unwrap_or(&copy).clone();
+                    volatile["status"] = copy["status"].clone();
+                    copies::set_eventually(context.objects(), CopyKind::Token, &name, Some(&volatile)).await;
+                }
                 progress.ready();
                 backoff.reset();
                 jitter(renewal_age(&response, context.config.is_metered()), 0.02)

@@ -176,6 +176,10 @@ async fn adopt(
 ) -> bool {
     let trusted = &credentials.authorities;
     let issuer = issuer(credentials);
+    if let Err(error) = files::check_readable(&config.dir.join(AUTHORITIES)) {
+        log.warn(&format!("cannot follow the cluster's CAs: {error}"));
+        return false;
+    }
     let earlier = config.load().followed;
 
     // While the issuer is known, the node keeps asking for a certificate from the new CA.

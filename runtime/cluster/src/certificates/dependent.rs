@@ -48,6 +48,10 @@ fn join(board: &JoinConfig, gateway: &JoinConfig, tried: &mut Option<Vec<u8>>) -
         return Ok(true);
     }
 
+    if board.has_unreadable_credentials() {
+        return Err(Error::Invalid(format!("cannot read {}; check the disk", board.dir.display())));
+    }
+
     let paths = [Some(gateway.dir.join(RECOVERY)), gateway.bootstrap_kubeconfig.clone()];
     let found = paths.into_iter().flatten().find_map(|path| Some((read_file(&path).ok()?, path)));
     let (token, path) =

@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use husk_util::internal::{Durability, FileMode, Replacement, parent_dir, spare, sync_dir};
+use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, parent_dir, spare, sync_dir};
 
 use crate::Error;
 
@@ -23,8 +23,22 @@ const WITH_SPARE: [&str; 6] = [
     "cluster/recovery",
 ];
 
-/// Reads a small regular file.
+/// Reads a small regular file, or its spare if the file has a bad block.
 pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    spare::fallback(path, read_regular(path))
+}
+
+/// Fails if the disk does not return a file, which may then be neither ignored nor replaced.
+pub(super) fn check_readable(path: &Path) -> Result<(), Error> {
+    match read_file(path) {
+        Err(error) if is_disk_fault(&error) => {
+            Err(Error::Invalid(format!("{}: {error}; check the disk", path.display())))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn read_regular(path: &Path) -> io::Result<Vec<u8>> {
     // Opening a FIFO would block.
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
@@ -50,7 +64,11 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Like [`write_atomically`], with an error that names the file.
 pub(super) fn write(path: &Path, text: &[u8]) -> Result<(), Error> {
     let write = || write_atomically(path, text);
-    let written = if WITH_SPARE.iter().any(|name| path.ends_with(name)) { spare::update(path, write) } else { write() };
+    let written = if WITH_SPARE.iter().any(|name| path.ends_with(name)) {
+        spare::update(path, write)
+    } else {
+        spare::update_existing(path, write)
+    };
     written.map_err(|error| unwritable(path, &error))
 }
 

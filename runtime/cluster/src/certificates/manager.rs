@@ -20,6 +20,8 @@ const MAX_ISSUE_DELAY: Duration = Duration::from_secs(3600);
 const JOIN_HEAD_START: Duration = Duration::from_secs(10);
 /// Interval between attempts to write a certificate that is only in memory.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Maximum delay between attempts to read files that the disk has not returned.
+const MAX_READ_DELAY: Duration = Duration::from_secs(30);
 
 /// Credentials with a new certificate.
 struct Issued {
@@ -88,8 +90,13 @@ impl CertificateManager {
             let is_member = *self.membership.borrow() == Membership::Member;
             changes.update(config, is_member);
             let changed = async {
+                let mut rereads = Backoff::new(Duration::from_secs(1), MAX_READ_DELAY);
                 while config.load() == state {
-                    idle(changes.next()).await;
+                    // The recovery of a disk causes no event.
+                    match state.is_incomplete {
+                        true => idle(sleep(rereads.next_delay())).await,
+                        false => idle(changes.next()).await,
+                    }
                 }
             };
             // The futures are boxed so that a node outside any cluster does not hold their memory.
@@ -118,6 +125,8 @@ impl CertificateManager {
         match &state.credentials {
             // The file may be in the middle of an edit.
             Some(Err(_)) => {}
+            // The unreadable file may have newer CAs or a newer certificate than the others.
+            Some(Ok(_)) if state.is_incomplete && self.has_better_credentials() => {}
             Some(Ok(credentials)) if self.other_node(credentials).is_none() => {
                 self.client.set_credentials(Some(credentials.clone()));
             }
@@ -127,6 +136,12 @@ impl CertificateManager {
         if has_changed && membership == Membership::Left {
             tracing::info!("the node has left its cluster; `husk join` or a changed kubeconfig joins it again");
         }
+    }
+
+    fn has_better_credentials(&self) -> bool {
+        self.config.has_unreadable_credentials()
+            && self.client.credentials().borrow().is_some()
+            && !*self.client.rejected().borrow()
     }
 
     /// Returns the name of the node that the credentials belong to, if that is another node.
@@ -187,6 +202,10 @@ impl CertificateManager {
                 () = self.store_eventually(state, &issued) => return,
                 successor = successor => successor,
             };
+        }
+
+        if state.is_incomplete {
+            self.client.set_credentials(Some(issued.credentials));
         }
     }
 

@@ -122,7 +122,7 @@ impl Request<'_> {
     fn password(&self) -> Result<String, Error> {
         let path = self.key_file.with_file_name(NODE_PASSWORD);
         // After a failed read, another password would lock the node out.
-        if !matches!(path.try_exists(), Ok(false)) {
+        if !matches!(path.try_exists(), Ok(false)) || husk_util::internal::spare::is_held(&path) {
             let stored = read_file(&path).map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?;
             return Ok(String::from_utf8_lossy(&stored).trim().to_owned());
         }

@@ -14,6 +14,9 @@ use super::{Identity, digest, files, read_file};
 use crate::backoff::pause;
 use crate::{Backoff, Client, Error};
 
+/// Number of attempts to read a stored certificate from a failing disk, before another one is requested.
+const MAX_REREADS: usize = 30;
+
 /// Keeps a certificate from the signer `kubernetes.io/kubelet-serving` in `dir`, and publishes it in `current`.
 ///
 /// A new certificate is requested when the old one is due for rotation, or when the DNS names and addresses in `names`
@@ -52,6 +55,15 @@ async fn rotate(
 ) {
     let (file, key_file, log) = (dir.join(SERVING), dir.join(SERVING_KEY), LogOnce::default());
     let header = cluster.map(|cluster| format!("# cluster {cluster}\n"));
+
+    // A replacement may need an administrator's approval, so it is the last resort.
+    let mut rereads = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+    for _ in 0..MAX_REREADS {
+        let Err(error) = files::check_readable(&file) else { break };
+        log.warn(&error.to_string());
+        pause(rereads.next_delay()).await;
+    }
+
     let stored = read_file(&file).ok().filter(|text| header.as_ref().is_some_and(|h| text.starts_with(h.as_bytes())));
     let stored = stored.and_then(|text| Identity::from_pem(&text, &text).ok());
     // The certificates of k3s have the bare name.

@@ -73,6 +73,8 @@ pub(super) struct State {
     pub(super) recovery: Option<Result<Bootstrap, Error>>,
     pub(super) bootstrap: Option<Result<Bootstrap, Error>>,
     pub(super) has_left: bool,
+    /// Whether the disk has failed to return one of the files.
+    pub(super) is_incomplete: bool,
     pub(super) followed: Option<Followed>,
     /// The content for the file [`SOURCES`].
     sources: String,
@@ -126,6 +128,11 @@ impl JoinConfig {
         if !self.dir.exists() && self.load() == State::default() {
             return Ok(false);
         }
+        // A configured file is disabled by the digest of its content, which the agent may have recorded.
+        if read_file(&self.dir.join(SOURCES)).is_err() {
+            self.configured().try_for_each(|path| files::check_readable(path))?;
+        }
+
         let mut ignored = self.load().sources.into_bytes();
         ignored.extend([SOURCES, LEFT].iter().flat_map(|name| read_file(&self.dir.join(name)).unwrap_or_default()));
         files::remove(&self.dir.join(JOIN))?;
@@ -140,7 +147,19 @@ impl JoinConfig {
         doorbell::ring(parent_dir(&self.dir))
     }
 
+    /// Returns whether the disk fails to return the node's own certificate or the CAs that it has learned.
+    pub(super) fn has_unreadable_credentials(&self) -> bool {
+        [KUBECONFIG, AUTHORITIES].iter().any(|name| files::check_readable(&self.dir.join(name)).is_err())
+    }
+
+    fn configured(&self) -> impl Iterator<Item = &PathBuf> {
+        self.kubeconfig.iter().chain(&self.bootstrap_kubeconfig)
+    }
+
     pub(super) fn load(&self) -> State {
+        let paths = [KUBECONFIG, JOIN, RECOVERY, LEFT, AUTHORITIES].map(|name| self.dir.join(name));
+        let is_incomplete = paths.iter().chain(self.configured()).any(|path| files::check_readable(path).is_err());
+
         // An unreadable directory must not look like a node that has left.
         let left =
             read(&self.dir.join(LEFT)).and_then(Result::ok).map(|text| String::from_utf8_lossy(&text).into_owned());
@@ -190,6 +209,7 @@ impl JoinConfig {
             recovery,
             bootstrap,
             has_left: left.is_some(),
+            is_incomplete,
             followed,
             sources,
             request,
@@ -198,6 +218,9 @@ impl JoinConfig {
 
     /// Completes an interrupted `husk leave`, and records which files a later one must disable.
     pub(super) fn tidy(&self, state: &State) -> Result<(), Error> {
+        if state.is_incomplete {
+            return Ok(());
+        }
         if state.has_left && state.join.is_none() && state.bootstrap.is_none() && state.credentials.is_none() {
             return self.remove_credentials();
         }
@@ -214,6 +237,7 @@ impl JoinConfig {
     pub(super) fn store_bootstrapped(&self, credentials: &Credentials) -> Result<(), Error> {
         let own = self.dir.join(KUBECONFIG);
         // A file with a token may serve other nodes, and serves this one when its certificate has expired.
+        self.kubeconfig.as_deref().map_or(Ok(()), files::check_readable)?;
         let has_token = |path: &PathBuf| Credentials::read(path).is_ok_and(|it| is_for_bootstrap(&it));
         let path = self.kubeconfig.as_ref().filter(|path| !has_token(path)).unwrap_or(&own);
         if *path != own {

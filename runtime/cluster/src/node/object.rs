@@ -12,6 +12,9 @@ use crate::replica::json::{condition, fields, is_equivalent, items, pick, replac
 use crate::report::status::is_global;
 use crate::{KUBELET_API_FEATURES, KubeletEndpoint, ReplicaConfig};
 
+/// A condition that the node problem detector sets too, and the end of the node's own message for it.
+const READ_ONLY: &str = "ReadonlyFilesystem";
+const SIGNATURE: &str = " (reported by Husk)";
 /// The key of the label that the RuntimeClass selects, and of the taint that it tolerates.
 const RUNTIME: &str = "husk.dev/runtime";
 /// Fuel is not shared between containers, but the scheduler places a pod with a fuel limit only on a node that lists
@@ -76,6 +79,9 @@ pub(super) fn status(
         }
     }
     status["conditions"] = items(&local["conditions"]).iter().map(|each| pick(each, &CONDITION_FIELDS)).collect();
+    for own in status["conditions"].as_array_mut().into_iter().flatten().filter(|each| each["type"] == READ_ONLY) {
+        own["message"] = format!("{}{SIGNATURE}", text(&own["message"])).into();
+    }
     status["declaredFeatures"] = declared_features(config).into();
     if let Some(endpoint) = endpoint {
         status["daemonEndpoints"] = json!({"kubeletEndpoint": {"Port": endpoint.port}});
@@ -140,8 +146,16 @@ pub(super) fn patch(desired: &Value, current: &Value) -> Option<Value> {
         }
     }
     let differs = |new: &Value| !is_equivalent(new, &pick(condition(current, text(&new["type"])), &CONDITION_FIELDS));
-    if items(&desired["conditions"]).iter().any(differs) {
-        patch.insert("conditions".into(), desired["conditions"].clone());
+    let mut conditions = items(&desired["conditions"]).to_vec();
+    // The node omits this condition while its disk works, and a patch would leave it in the cluster.
+    if text(&condition(current, READ_ONLY)["message"]).ends_with(SIGNATURE) && condition(desired, READ_ONLY).is_null() {
+        let message = "the data directory is writable";
+        conditions.push(
+            json!({"type": READ_ONLY, "status": "False", "reason": "FilesystemIsNotReadOnly", "message": message}),
+        );
+    }
+    if conditions.iter().any(differs) {
+        patch.insert("conditions".into(), conditions.into());
     }
     (!patch.is_empty()).then_some(Value::Object(patch))
 }

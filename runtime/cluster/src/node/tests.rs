@@ -51,6 +51,21 @@ fn patch_touches_only_own_fields() {
 }
 
 #[test]
+fn recovered_disk_clears_its_condition() {
+    let desired = status(&ReplicaConfig::new("n"), &local(), &cpu("500m"), None, None);
+    let mut current = desired.clone();
+    current["conditions"].as_array_mut().expect("a list").push(json!({"type": "ReadonlyFilesystem", "status": "True"}));
+    assert_eq!(patch(&desired, &current), None, "another program has set it");
+
+    let mut failing = local();
+    failing["conditions"] = current["conditions"].take();
+    let mut current = status(&ReplicaConfig::new("n"), &failing, &cpu("500m"), None, None);
+    current["conditions"] = patch(&desired, &current).expect("a patch")["conditions"].take();
+    assert_eq!(current["conditions"][1]["status"], "False");
+    assert_eq!(patch(&desired, &current), None);
+}
+
+#[test]
 fn relayed_node_has_only_the_relay_address() {
     let mut config = ReplicaConfig::new("n");
     let direct = status(&config, &local(), &ResourceList::new(), None, None);
