@@ -79,6 +79,7 @@ impl Exporter {
             };
             if is_due {
                 next = Instant::now() + self.settings.interval;
+                self.queue.retry_unreadable().await;
             }
 
             self.take_logs();

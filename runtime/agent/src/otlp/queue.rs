@@ -55,12 +55,22 @@ struct Entry {
     number: u64,
     signal: Signal,
     size: u64,
+    /// Whether the file could not be read. It is passed over until the next retry.
+    is_unreadable: bool,
+}
+
+impl Entry {
+    fn is_waiting(&self, signal: Signal) -> bool {
+        self.signal == signal && !self.is_unreadable
+    }
 }
 
 pub(super) struct Queue {
     dir: PathBuf,
     limit: u64,
     entries: VecDeque<Entry>,
+    /// Whether the batches of earlier runs are known. Until then, a new one could overwrite them.
+    is_listed: bool,
     /// Number of batches that were lost in this run.
     pub(super) dropped: u64,
 }
@@ -68,35 +78,30 @@ pub(super) struct Queue {
 impl Queue {
     /// Lists the batches of earlier runs, and removes incomplete files. Blocks.
     pub(super) fn open(dir: PathBuf, limit: u64) -> Self {
-        let parse = |file: &fs::DirEntry| {
-            let name = file.file_name();
-            let (number, extension) = name.to_str()?.split_once('.')?;
-            let signal = [Signal::Logs, Signal::Metrics].into_iter().find(|signal| signal.name() == extension)?;
-            Some(Entry {
-                number: number.parse().ok()?,
-                signal,
-                size: file.metadata().ok()?.len().next_multiple_of(BLOCK),
-            })
-        };
+        let entries = list(&dir);
+        Self { dir, limit, is_listed: entries.is_ok(), entries: entries.unwrap_or_default(), dropped: 0 }
+    }
 
-        let mut entries = Vec::new();
-        for file in fs::read_dir(&dir).into_iter().flatten().flatten() {
-            match parse(&file) {
-                Some(entry) => entries.push(entry),
-                None => drop(fs::remove_file(file.path())),
-            }
+    /// Makes the batches available again that could not be listed or read.
+    pub(super) async fn retry_unreadable(&mut self) {
+        self.entries.iter_mut().for_each(|entry| entry.is_unreadable = false);
+
+        let dir = self.dir.clone();
+        if !self.is_listed
+            && let Ok(Ok(entries)) = spawn_blocking(move || list(&dir)).await
+        {
+            self.entries = entries;
+            self.is_listed = true;
         }
-        entries.sort();
-        Self { dir, limit, entries: entries.into(), dropped: 0 }
     }
 
     pub(super) fn has(&self, signal: Signal) -> bool {
-        self.entries.iter().any(|entry| entry.signal == signal)
+        self.entries.iter().any(|entry| entry.is_waiting(signal))
     }
 
     /// Appends a batch, and drops the oldest ones that no longer fit.
     pub(super) async fn push(&mut self, batch: Batch) {
-        let (path, evicted) = self.reserve(&batch);
+        let Some((path, evicted)) = self.reserve(&batch) else { return };
         let written = spawn_blocking(move || write(&path, &batch.body, &evicted)).await;
         if let Ok(Err(error)) = written {
             tracing::debug!(%error, "cannot queue an OTLP batch");
@@ -107,7 +112,7 @@ impl Queue {
 
     /// Like [`push`](Self::push), but blocks.
     pub(super) fn push_now(&mut self, batch: &Batch) {
-        let (path, evicted) = self.reserve(batch);
+        let Some((path, evicted)) = self.reserve(batch) else { return };
         // The agent is exiting, so nothing else can be done with the batch.
         let _ = write(&path, &batch.body, &evicted);
     }
@@ -115,7 +120,8 @@ impl Queue {
     /// Returns the oldest batch of a signal that is intact.
     pub(super) async fn front(&mut self, signal: Signal) -> Option<Batch> {
         loop {
-            let entry = *self.entries.iter().find(|entry| entry.signal == signal)?;
+            let index = self.entries.iter().position(|entry| entry.is_waiting(signal))?;
+            let entry = self.entries[index];
             let path = self.path(entry);
             let read = move || {
                 fs::read(path)
@@ -126,6 +132,10 @@ impl Queue {
                 Ok(Some(body)) => return Some(Batch { signal: entry.signal, body }),
                 // The node may be out of descriptors.
                 Err(error) if husk_util::internal::Shortage::from_error(&error).is_some() => return None,
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    self.entries[index].is_unreadable = true;
+                    continue;
+                }
                 Ok(None) | Err(_) => self.dropped += 1,
             }
             self.pop(signal).await;
@@ -133,7 +143,7 @@ impl Queue {
     }
 
     pub(super) async fn pop(&mut self, signal: Signal) {
-        let index = self.entries.iter().position(|entry| entry.signal == signal);
+        let index = self.entries.iter().position(|entry| entry.is_waiting(signal));
         if let Some(path) = index.and_then(|index| self.entries.remove(index)).map(|entry| self.path(entry)) {
             // A file that stays is sent again after the next start.
             let _ = spawn_blocking(move || fs::remove_file(path)).await;
@@ -141,9 +151,15 @@ impl Queue {
     }
 
     /// Adds the entry of a batch. Returns its path, and those of the batches that it displaces.
-    fn reserve(&mut self, batch: &Batch) -> (PathBuf, Vec<PathBuf>) {
+    fn reserve(&mut self, batch: &Batch) -> Option<(PathBuf, Vec<PathBuf>)> {
+        if !self.is_listed {
+            self.dropped += 1;
+            return None;
+        }
+
         let number = self.entries.back().map_or(0, |last| last.number.saturating_add(1));
-        let entry = Entry { number, signal: batch.signal, size: (batch.body.len() as u64).next_multiple_of(BLOCK) };
+        let size = (batch.body.len() as u64).next_multiple_of(BLOCK);
+        let entry = Entry { number, signal: batch.signal, size, is_unreadable: false };
         let mut total = self.entries.iter().map(|entry| entry.size).sum::<u64>() + entry.size;
 
         let mut evicted = Vec::new();
@@ -155,12 +171,37 @@ impl Queue {
             evicted.push(self.path(oldest));
         }
         self.entries.push_back(entry);
-        (self.path(entry), evicted)
+        Some((self.path(entry), evicted))
     }
 
     fn path(&self, entry: Entry) -> PathBuf {
         self.dir.join(format!("{:012}.{}", entry.number, entry.signal.name()))
     }
+}
+
+fn list(dir: &Path) -> io::Result<VecDeque<Entry>> {
+    let parse = |file: &fs::DirEntry| {
+        let name = file.file_name();
+        let (number, extension) = name.to_str()?.split_once('.')?;
+        let signal = [Signal::Logs, Signal::Metrics].into_iter().find(|signal| signal.name() == extension)?;
+        let size = file.metadata().map_or(BLOCK, |file| file.len().next_multiple_of(BLOCK));
+        Some(Entry { number: number.parse().ok()?, signal, size, is_unreadable: false })
+    };
+    let files = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(VecDeque::new()),
+        files => files?,
+    };
+
+    let mut entries = Vec::new();
+    for file in files {
+        let file = file?;
+        match parse(&file) {
+            Some(entry) => entries.push(entry),
+            None => drop(fs::remove_file(file.path())),
+        }
+    }
+    entries.sort();
+    Ok(entries.into())
 }
 
 fn write(path: &Path, body: &[u8], evicted: &[PathBuf]) -> io::Result<()> {
@@ -195,5 +236,26 @@ mod tests {
         }
         assert_eq!((queue.front(Signal::Logs).await, queue.dropped), (None, 1));
         assert_eq!(fs::read_dir(dir.path().join("otlp")).expect("listed").count(), 0);
+    }
+
+    #[tokio::test]
+    async fn unreadable_batches_are_sent_later() {
+        for name in ["otlp", "otlp/000000000000.logs"] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let [path, away] = [name, "away"].map(|name| dir.path().join(name));
+            let open = || Queue::open(dir.path().join("otlp"), 3 * BLOCK);
+            let batch = Batch::new(Signal::Logs, "kept");
+            open().push(batch.clone()).await;
+
+            fs::rename(&path, &away).expect("renamed");
+            std::os::unix::fs::symlink(&path, &path).expect("linked");
+            let mut queue = open();
+            assert_eq!(queue.front(Signal::Logs).await, None);
+
+            fs::remove_file(&path).and_then(|()| fs::rename(&away, &path)).expect("put back");
+            queue.push(Batch::new(Signal::Logs, "later")).await;
+            queue.retry_unreadable().await;
+            assert_eq!(queue.front(Signal::Logs).await, Some(batch));
+        }
     }
 }

@@ -22,11 +22,13 @@ pub(crate) async fn start(
 ) -> (RescanHandle, impl Future<Output = ()> + use<>) {
     let (dir, data, signed_only) = (config.folder.clone(), data_dir.to_owned(), config.signed_only);
     let prepared = husk_engine::task::spawn_blocking(move || prepare_state(&dir, &data, signed_only)).await;
-    for problem in prepared.unwrap_or_default() {
+    let problems = prepared.unwrap_or_default();
+    for problem in &problems {
         tracing::warn!("bundles: {problem}");
     }
     let (objects, name) = (objects.clone(), node.name.clone());
-    let inbox = Inbox::new(config, data_dir.to_owned(), node);
+    let mut inbox = Inbox::new(config, data_dir.to_owned(), node);
+    inbox.is_prepared = problems.is_empty();
     let rescan = inbox.rescan_handle();
     let watcher = inbox.run(move |event| {
         let (objects, name) = (objects.clone(), name.clone());

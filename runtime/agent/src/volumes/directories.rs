@@ -7,18 +7,23 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::sync_dir;
+use husk_util::internal::{lost_found, sync_dir};
 
 /// Suffix of the file that names a directory's claim. The name of a volume cannot contain an underscore.
 const OWNER_SUFFIX: &str = "_claim";
 
 /// Returns the names of the directories in `root`, with their owners.
-pub(super) fn scan(root: &Path) -> io::Result<BTreeMap<String, Option<String>>> {
+///
+/// The owner matters only for recovering a directory without a volume, so any other record may be unreadable.
+pub(super) fn scan(root: &Path, has_volume: &dyn Fn(&str) -> bool) -> io::Result<BTreeMap<String, Option<String>>> {
     let mut directories = BTreeMap::new();
     for entry in unless_missing(fs::read_dir(root))?.into_iter().flatten() {
         let Ok(name) = entry?.file_name().into_string() else { continue };
         if !name.ends_with(OWNER_SUFFIX) {
-            let record = unless_missing(fs::read(owner_file(root, &name)))?;
+            let record = match unless_missing(fs::read(owner_file(root, &name))) {
+                Err(_) if has_volume(&name) => Some(Vec::new()),
+                record => record?,
+            };
             // A power cut can leave a partial record, which lacks the newline and matches no claim.
             let owner =
                 |record: Vec<u8>| String::from_utf8_lossy(&record).strip_suffix('\n').unwrap_or_default().into();
@@ -35,7 +40,7 @@ pub(super) fn disk_bytes(root: &Path) -> io::Result<u64> {
 }
 
 /// Creates a directory that every container's user can write to, unless it exists, and then records its owner.
-pub(super) fn own(root: &Path, name: &str, owner: &str) -> io::Result<()> {
+pub(crate) fn own(root: &Path, name: &str, owner: &str) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(root)?;
     let directory = root.join(name);
     fs::create_dir_all(&directory)?;
@@ -44,6 +49,9 @@ pub(super) fn own(root: &Path, name: &str, owner: &str) -> io::Result<()> {
     let mut record = File::create(owner_file(root, name))?;
     record.write_all(format!("{owner}\n").as_bytes())?;
     record.sync_all()?;
+
+    lost_found::label(&directory);
+    lost_found::label(&owner_file(root, name));
     sync_dir(root)
 }
 
@@ -57,14 +65,14 @@ pub(super) fn disown(root: &Path, name: &str) -> io::Result<()> {
 pub(super) fn remove(root: &Path, name: &str) -> io::Result<()> {
     let directory = root.join(name);
     if let Err(error) = husk_engine::remove_tree(&directory)
-        && directory.symlink_metadata().is_ok()
+        && !matches!(unless_missing(directory.symlink_metadata()), Ok(None))
     {
         return Err(error);
     }
     sync_dir(root)
 }
 
-fn owner_file(root: &Path, name: &str) -> PathBuf {
+pub(crate) fn owner_file(root: &Path, name: &str) -> PathBuf {
     root.join(format!("{name}{OWNER_SUFFIX}"))
 }
 

@@ -2,7 +2,7 @@
 //! plans.
 
 mod cache;
-mod directories;
+pub(crate) mod directories;
 mod watches;
 
 use std::collections::BTreeSet;
@@ -179,7 +179,8 @@ impl VolumeController {
             let deleted = claims.chain(released.map(|volume| &volume["spec"]["claimRef"]));
             let uids = deleted.filter_map(|claim| claim["uid"].as_str());
             snapshot.mounted = uids.filter(|uid| is_claim_mounted(&data_dir, uid)).map(str::to_owned).collect();
-            snapshot.directories = known.map_or_else(|| directories::scan(root), Ok)?;
+            let has_volume = |name: &str| snapshot.volumes.iter().any(|volume| volume["metadata"]["name"] == name);
+            snapshot.directories = known.map_or_else(|| directories::scan(root, &has_volume), Ok)?;
             snapshot.disk_bytes = directories::disk_bytes(root)?;
             snapshot.root = root.display().to_string();
             Ok(snapshot)

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use husk_images::bundle::{BundleError, BundleHeader, ForNode, TakenBundle, Trust, ledger};
 use husk_images::{Digest, is_layout};
-use husk_util::internal::{idle, run_blocking};
+use husk_util::internal::{idle, is_disk_fault, run_blocking};
 use tokio::sync::Notify;
 
 use super::retry::Retry;
@@ -90,6 +90,8 @@ pub(crate) struct Inbox {
     /// Set when entries that were already processed must be processed again.
     retry_all: Arc<AtomicBool>,
     has_scanned: bool,
+    /// Whether the bundle state of the previous run has been recovered.
+    pub(super) is_prepared: bool,
     /// State of each entry, by path.
     seen: BTreeMap<PathBuf, EntryState>,
     /// Key errors that have already been reported.
@@ -124,7 +126,18 @@ impl Inbox {
         let rescan = Arc::new(Notify::new());
         let watcher = DirWatcher::new(config.folder.clone(), rescan.clone());
         let (retry_all, seen, reported_key_errors) = (Arc::default(), BTreeMap::new(), Vec::new());
-        Self { config, data_dir, node, rescan, watcher, retry_all, has_scanned: false, seen, reported_key_errors }
+        Self {
+            config,
+            data_dir,
+            node,
+            rescan,
+            watcher,
+            retry_all,
+            has_scanned: false,
+            is_prepared: true,
+            seen,
+            reported_key_errors,
+        }
     }
 
     /// Returns a handle that triggers a rescan.
@@ -160,7 +173,14 @@ impl Inbox {
 
     /// Imports the new entries that have stopped changing. The flag is `false` if an entry is still changing.
     fn scan(&mut self, now: Instant, wall_time: SystemTime) -> (Vec<InboxEvent>, bool) {
-        let Ok(mut found) = list(&self.config.folder) else {
+        if !self.is_prepared {
+            // The start has logged the errors.
+            self.is_prepared =
+                super::prepare_state(&self.config.folder, &self.data_dir, self.config.signed_only).is_empty();
+        }
+
+        let mut unreadable = Vec::new();
+        let Ok(mut found) = list(&self.config.folder, &mut unreadable) else {
             // The USB drive may be unplugged. Keep the state, because it may come back unchanged.
             return (Vec::new(), true);
         };
@@ -168,9 +188,9 @@ impl Inbox {
             self.seen.values_mut().for_each(|seen| (seen.is_done, seen.refused) = (false, None));
         }
         let before = self.seen.len();
-        self.seen.retain(|path, _| found.iter().any(|(known, _)| known == path));
+        self.seen.retain(|path, _| unreadable.contains(path) || found.iter().any(|(known, _)| known == path));
         if self.seen.len() < before || !self.has_scanned {
-            self.forget_all_but(&found);
+            self.forget_all_but(&found, &unreadable);
         }
         self.has_scanned = true;
         // Import the newest last, so that it wins among several versions of a bundle.
@@ -205,6 +225,7 @@ impl Inbox {
     fn import_all(&mut self, paths: Vec<PathBuf>) -> Vec<InboxEvent> {
         let (trust, problems) =
             Trust::read(&husk_images::internal::managed_keys_or(self.config.keys.clone(), &self.data_dir));
+        let may_lack_key = problems.iter().any(husk_images::internal::is_read_failure);
         let trust = trust.signed_only(self.config.signed_only);
         let reported =
             std::mem::replace(&mut self.reported_key_errors, problems.iter().map(BundleError::to_string).collect());
@@ -228,7 +249,8 @@ impl Inbox {
                 Err(error @ BundleError::NoBundle { .. }) => events.push(InboxEvent::Ignored(error.to_string())),
                 Err(error) => {
                     if let Some(seen) = self.seen.get_mut(&path) {
-                        seen.retry = Retry::after(&error, &self.data_dir);
+                        let for_key = may_lack_key.then(|| Retry::backoff(seen.since));
+                        seen.retry = Retry::after(&error, &self.data_dir, seen.since).or(for_key);
                     }
                     events.push(InboxEvent::Rejected(error));
                 }
@@ -256,25 +278,38 @@ impl Inbox {
     }
 
     /// Forgets the entries that have left the inbox, so that a file that is added again is imported again.
-    fn forget_all_but(&self, found: &[(PathBuf, Fingerprint)]) {
-        if let Err(error) = ledger::retain(&self.data_dir, found.iter().map(|(path, _)| path.as_path())) {
+    fn forget_all_but(&self, found: &[(PathBuf, Fingerprint)], unreadable: &[PathBuf]) {
+        let present = found.iter().map(|(path, _)| path).chain(unreadable).map(PathBuf::as_path);
+        if let Err(error) = ledger::retain(&self.data_dir, present) {
             tracing::warn!("failed to update the import records of {}: {error}", self.config.folder.display());
         }
     }
 }
 
 /// Lists the entries that are imported or reported, or the directory itself if it is a layout.
-fn list(dir: &Path) -> io::Result<Vec<(PathBuf, Fingerprint)>> {
-    if is_layout(dir) {
-        return Ok(stamp(dir).map(|stamp| (dir.to_path_buf(), stamp)).into_iter().collect());
+///
+/// An entry that cannot be examined is added to `unreadable`. If it were forgotten, it could later replace a newer bundle.
+fn list(dir: &Path, unreadable: &mut Vec<PathBuf>) -> io::Result<Vec<(PathBuf, Fingerprint)>> {
+    let may_be_layout =
+        |dir: &Path| is_layout(dir) || fs::metadata(dir.join("oci-layout")).is_err_and(|it| is_disk_fault(&it));
+    if may_be_layout(dir) {
+        return Ok(vec![(dir.to_path_buf(), stamp(dir)?)]);
     }
     let entries = fs::read_dir(dir)?.take(MAX_ENTRIES).collect::<io::Result<Vec<_>>>()?;
     let is_candidate = |path: &PathBuf| {
         let is_hidden = path.file_name().is_none_or(|name| name.to_string_lossy().starts_with('.'));
-        !is_hidden && (!path.is_dir() || is_layout(path) || is_archive(path) || has_archives(path))
+        !is_hidden && (!path.is_dir() || may_be_layout(path) || is_archive(path) || has_archives(path))
     };
-    let paths = entries.iter().map(fs::DirEntry::path).filter(is_candidate);
-    Ok(paths.filter_map(|path| stamp(&path).ok().map(|stamp| (path, stamp))).collect())
+
+    let mut found = Vec::new();
+    for path in entries.iter().map(fs::DirEntry::path).filter(is_candidate) {
+        match stamp(&path) {
+            Ok(stamp) => found.push((path, stamp)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(_) => unreadable.push(path),
+        }
+    }
+    Ok(found)
 }
 
 fn is_archive(path: &Path) -> bool {
@@ -330,5 +365,25 @@ mod tests {
         let [InboxEvent::Ignored(message), InboxEvent::Rejected(_)] = events.as_slice() else { panic!("{events:?}") };
         assert!(message.contains("site.tar.gz: the name of a bundle must end with .tar"), "{message}");
         assert!(inbox.scan(Instant::now(), SystemTime::now()).0.is_empty());
+    }
+
+    #[test]
+    fn unreadable_entry_is_not_forgotten() {
+        let [data, dir] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let [file, away] = ["site.tar", ".away"].map(|name| dir.path().join(name));
+        let config =
+            BundlesConfig { settle: Duration::ZERO, ..BundlesConfig::new(dir.path().into(), Vec::new(), false) };
+        let mut inbox = Inbox::new(config, data.path().into(), ForNode::default());
+        let mut attempts = || inbox.scan(Instant::now(), SystemTime::now()).0.len();
+        fs::write(&file, "text").expect("written");
+        assert_eq!(attempts(), 1);
+
+        // A symlink to itself exists but cannot be resolved.
+        fs::rename(&file, &away).expect("renamed");
+        std::os::unix::fs::symlink(&file, &file).expect("linked");
+        assert_eq!(attempts(), 0);
+
+        fs::rename(&away, &file).expect("renamed");
+        assert_eq!(attempts(), 0);
     }
 }

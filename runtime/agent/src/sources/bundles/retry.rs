@@ -6,17 +6,20 @@ use std::time::{Duration, Instant};
 use husk_engine::internal::{Shortage, check_descriptors};
 use husk_images::StoreError;
 use husk_images::bundle::BundleError;
+use husk_util::internal::refuses_writes;
 
 /// Number of blocks or inodes that must have been freed. A bundle that never fits must not be written at every scan.
 const MIN_FREED: u64 = 64;
-/// Delay after any other I/O error, such as that of a USB drive with a loose contact.
-const IO_ERROR_DELAY: Duration = Duration::from_secs(900);
+/// Limits of the delay after any other I/O error, such as that of a USB drive with a loose contact.
+const MIN_DELAY: Duration = Duration::from_secs(10);
+const MAX_DELAY: Duration = Duration::from_secs(900);
 
 /// The event that a failed import waits for.
 #[derive(Clone, Copy)]
 pub(super) enum Retry {
     Descriptors,
     Time(Instant),
+    Writable,
     /// More space than the disk had after the failure.
     Space {
         blocks: u64,
@@ -25,11 +28,20 @@ pub(super) enum Retry {
 }
 
 impl Retry {
+    /// Returns a delay that doubles with each failure of a file that was first seen at `since`.
+    pub(super) fn backoff(since: Instant) -> Self {
+        Self::Time(Instant::now() + since.elapsed().clamp(MIN_DELAY, MAX_DELAY))
+    }
+
     /// Returns the condition for another attempt, or `None` if the bundle itself is at fault.
-    pub(super) fn after(error: &BundleError, data_dir: &Path) -> Option<Self> {
+    pub(super) fn after(error: &BundleError, data_dir: &Path, since: Instant) -> Option<Self> {
+        if refuses_writes(data_dir) {
+            return Some(Self::Writable);
+        }
+
         let Some(shortage) = Shortage::from_message(&error.to_string()) else {
             let BundleError::Layout(StoreError::Io { source, .. }) = error else { return None };
-            return source.raw_os_error().map(|_| Self::Time(Instant::now() + IO_ERROR_DELAY));
+            return source.raw_os_error().map(|_| Self::backoff(since));
         };
 
         match shortage {
@@ -44,6 +56,7 @@ impl Retry {
     pub(super) fn is_due(self, data_dir: &Path) -> bool {
         match self {
             Self::Descriptors => check_descriptors().is_ok(),
+            Self::Writable => !refuses_writes(data_dir),
             Self::Time(at) => Instant::now() >= at,
             Self::Space { blocks, inodes } => rustix::fs::statvfs(data_dir).is_ok_and(|disk| {
                 disk.f_bavail.saturating_sub(blocks).max(disk.f_favail.saturating_sub(inodes)) >= MIN_FREED

@@ -14,6 +14,7 @@
 mod names;
 mod problem;
 mod scan;
+mod spares;
 
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsStr;
@@ -34,6 +35,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::scan::ManifestDirs;
+use self::spares::Spares;
 use crate::node::LocalNode;
 use crate::sources::dir_watcher::DirWatcher;
 use crate::sources::objects::Publisher;
@@ -114,16 +116,18 @@ impl StaticPods {
     /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
     /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
     pub fn restore(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
-        Self::restore_with(config, node, pods, leftovers, None)
+        Self::restore_with(config, node, pods, leftovers, None, None)
     }
 
     /// Like `restore`. If there is a publisher for `objects`, the files may also define objects of other kinds.
+    /// With `data_dir`, they may get spares.
     pub(crate) fn restore_with(
         config: StaticPodsConfig,
         node: Arc<LocalNode>,
         pods: Vec<Pod>,
         leftovers: Vec<PathBuf>,
         objects: Option<Publisher>,
+        data_dir: Option<&Path>,
     ) -> Self {
         let rescan = Arc::new(Notify::new());
         let (report, problems) = watch::channel(Vec::new());
@@ -131,6 +135,7 @@ impl StaticPods {
             pods.into_iter().filter_map(StaticPod::from_mirror).map(|pod| (pod.identity.clone(), pod)).collect();
         let mut dirs = ManifestDirs::new(config.clone(), node.node_name().to_owned(), running.values());
         dirs.allows_objects = objects.is_some();
+        dirs.spares = config.folder.as_deref().zip(data_dir).and_then(|(dir, data_dir)| Spares::new(dir, data_dir));
         let reconciler = StaticPodReconciler {
             watchers: config.sources().into_iter().map(|source| DirWatcher::new(source.path, rescan.clone())).collect(),
             config,

@@ -12,9 +12,11 @@ use std::time::{Duration, Instant, SystemTime};
 use husk_api::static_pod::{Identity, Source, StaticPod, problem};
 use husk_api::{Gates, Problem, static_pod as manifest};
 use husk_core::io::PodUid;
+use husk_util::internal::spare;
 
 use super::names::{self, is_manifest};
 use super::problem::ManifestProblem;
+use super::spares::Spares;
 use super::{BUNDLE_PREFIX, ManifestSource, StaticPodsConfig};
 use crate::sources::objects::{self, FileObject, Snapshot};
 
@@ -41,6 +43,9 @@ pub(super) struct ManifestDirs {
     dangling: Vec<String>,
     /// Whether the files may define objects other than Pods.
     pub(super) allows_objects: bool,
+    pub(super) spares: Option<Spares>,
+    /// Whether the current scan has read or dropped a file.
+    has_changes: bool,
 }
 
 /// The state of a file as it was last read.
@@ -107,6 +112,8 @@ impl ManifestDirs {
             listed: Vec::new(),
             dangling: Vec::new(),
             allows_objects: false,
+            spares: None,
+            has_changes: false,
         }
     }
 
@@ -159,6 +166,20 @@ impl ManifestDirs {
         self.ignored.clear();
         self.listed.clear();
         self.dangling.clear();
+
+        if let Some(spares) = self.spares.as_mut().filter(|spares| spares.is_due(now)) {
+            spares.protect(now);
+        }
+        for path in self.spares.iter().flat_map(|spares| &spares.lost) {
+            let name = path.file_name().unwrap_or_default();
+            let message =
+                format!("is lost, and can't be restored yet; check the disk, or remove .{}.spare", name.display());
+            let known = self.files.entry(name.to_owned()).or_default();
+            known.problems = vec![problem(path, message)];
+            known.stamp = None;
+            seen.insert(name.to_owned());
+        }
+
         for source in self.sources.clone() {
             match fs::read_dir(&source.path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
                 Ok(entries) => {
@@ -186,8 +207,15 @@ impl ManifestDirs {
             }
             let is_removed = now.saturating_duration_since(*known.gone_since.get_or_insert(now)) >= settle;
             settled &= is_removed;
+            self.has_changes |= is_removed;
             !is_removed
         });
+
+        if std::mem::take(&mut self.has_changes)
+            && let Some(spares) = &mut self.spares
+        {
+            spares.protect(now);
+        }
         settled
     }
 
@@ -225,7 +253,11 @@ impl ManifestDirs {
             if !metadata.is_file() {
                 continue;
             }
-            let stamp = Stamp::from_metadata(&metadata);
+            let mut stamp = Stamp::from_metadata(&metadata);
+            if source.prefix == BUNDLE_PREFIX {
+                // The repair of a changed bit keeps the modification time.
+                stamp.modified = (metadata.ctime(), metadata.ctime_nsec());
+            }
             let known = self.files.entry(name.clone()).or_default();
             known.gone_since = None;
             let file = name.to_string_lossy().into_owned();
@@ -238,7 +270,7 @@ impl ManifestDirs {
                 settled = false;
                 continue;
             }
-            let bytes = match read(&path) {
+            let bytes = match spare::fallback(&path, read(&path)) {
                 Ok(bytes) => bytes,
                 Err(error) => {
                     // Retry at every scan, because a file can become readable without changing.
@@ -248,6 +280,7 @@ impl ManifestDirs {
                 }
             };
             known.stamp = Some(stamp);
+            self.has_changes = true;
             let text = text(&bytes, &path);
             let contents = text.as_deref().map_err(Clone::clone).and_then(|text| match self.allows_objects {
                 true => objects::file::read(&Source { text, path: &path, file: &file }, &self.node_name, &self.gates),
