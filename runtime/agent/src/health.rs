@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 
 use husk_apiserver::Check;
 use husk_node::host::clock::Clock;
-use husk_node::volumes::is_read_only;
 use husk_store::{Batch, CommitError, DiskError, Store};
 use husk_util::internal::Supervisor;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::node::LocalNode;
 use crate::node_events::NodeEvent;
@@ -50,6 +49,8 @@ impl WriteFailure {
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) store: StoreHealth,
+    /// Whether the disk is read-only, or fails writes for another reason than a lack of space.
+    pub(crate) is_unwritable: watch::Sender<bool>,
     /// Whether the pods of the previous run have been restored and their statuses published.
     pub(crate) is_restored: AtomicBool,
     /// Whether the agent is shutting down.
@@ -75,12 +76,20 @@ impl StoreHealth {
         *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
     }
 
-    /// Returns a node event for a new failure, once per failure. Also detects a read-only disk while nothing is being
-    /// written.
-    pub(crate) fn take_event(&self, data_dir: &Path) -> Option<NodeEvent> {
-        if self.failure().is_none() && is_read_only(data_dir).unwrap_or(false) {
+    /// Returns true if the last write failed although the disk was not full.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failure().is_some_and(|failure| !failure.is_full)
+    }
+
+    /// Records that the disk is read-only, which no write may have shown yet.
+    pub(crate) fn record_read_only(&self, data_dir: &Path) {
+        if self.failure().is_none() {
             self.set(Some(WriteFailure::new(format!("{}: {}", data_dir.display(), rustix::io::Errno::ROFS))));
         }
+    }
+
+    /// Returns a node event for a new failure, once per failure.
+    pub(crate) fn take_event(&self) -> Option<NodeEvent> {
         let failure = self.failure();
         let was_reported = self.is_reported.swap(failure.is_some(), Ordering::Relaxed);
         let WriteFailure { reason, .. } = failure.filter(|_| !was_reported)?;

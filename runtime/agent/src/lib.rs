@@ -73,11 +73,11 @@ pub mod internal {
     pub use crate::backup::apply::is_restore_staged;
     pub use crate::backup_format::{BackupSummary, verify_backup};
     #[cfg(target_os = "linux")]
-    pub use crate::daemon::{open_objects, restart_requested, set_managed};
+    pub use crate::daemon::{disk_unwritable, open_objects, restart_requested, set_managed, start_io_error};
     #[cfg(target_os = "linux")]
     pub use crate::managed::{Managed, check_overrides};
     #[cfg(target_os = "linux")]
     pub use crate::restart::REBOOT_MESSAGE;
     #[cfg(target_os = "linux")]
-    pub use crate::state::upkeep::protect_cluster_credentials;
+    pub use crate::state::protected_files::protect_keys;
 }

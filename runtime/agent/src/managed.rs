@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use husk_api::Settings;
 use husk_images::bundle::{Trust, trusted_keys};
 use husk_images::internal::{MANAGED_KEYS, is_read_failure};
-use husk_util::internal::spare::{self, Removal};
+use husk_util::internal::spare::{self, Removal, Writer};
 use husk_util::internal::{Durability, FileMode, Replacement, parent_dir, read_file_limited, sync_dir};
 use serde_json::Value;
 
@@ -61,7 +61,7 @@ impl Managed {
 
     /// Counts a start of the agent, and ends a trial that has had too many or whose settings are invalid.
     pub fn begin(&mut self) {
-        spare::repair(&self.path(), Removal::IsIntended, |text| serde_json::from_str::<State>(text).is_ok());
+        protect(&self.data_dir);
         let before = match self.load() {
             Ok(state) => state,
             Err(error) => return tracing::warn!(%error, "cannot read the managed settings"),
@@ -138,7 +138,8 @@ impl Managed {
 
     /// Reads and verifies the state. It is empty if the file is missing or damaged.
     pub(crate) fn load(&self) -> io::Result<State> {
-        let bytes = match read_file_limited(&self.path(), MAX_STATE_BYTES as u64) {
+        let path = self.path();
+        let bytes = match spare::fallback(&path, read_file_limited(&path, MAX_STATE_BYTES as u64)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(State::default()),
             bytes => bytes?,
         };
@@ -187,6 +188,14 @@ impl Managed {
     fn path(&self) -> PathBuf {
         self.data_dir.join(STATE)
     }
+}
+
+/// Repairs the stored state, and updates its spare.
+pub(crate) fn protect(data_dir: &Path) {
+    let path = data_dir.join(STATE);
+    spare::protect_directory(parent_dir(&path), Writer::Agent, &mut || {
+        spare::protect(&path, Removal::IsIntended, |text| serde_json::from_str::<State>(text).is_ok());
+    });
 }
 
 /// Parses the configuration in a document, and rejects the fields that it may not have.

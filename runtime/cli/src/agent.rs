@@ -1,6 +1,7 @@
 //! `husk agent`: the long-running node agent, which runs static pods and pods created through the API.
 
 mod confinement;
+pub(crate) mod failing_disk;
 mod log;
 
 use std::io::IsTerminal;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::internal::{Managed, restart_requested, set_managed};
+use husk_agent::internal::{Managed, disk_unwritable, protect_keys, restart_requested, set_managed};
 use husk_agent::{
     BundlesConfig, Configuration, Daemon, DaemonConfig, LocalNode, StaticPodsConfig, default_data_dir, default_socket,
 };
@@ -21,13 +22,15 @@ use husk_images::bundle::trusted_keys;
 use husk_images::internal::Helpers;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
 use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
-use husk_util::internal::Supervisor;
+use husk_util::internal::task::spawn_blocking;
+use husk_util::internal::{Supervisor, lost_found, spare};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
 use self::confinement::Confinement;
+use self::failing_disk::{Attempts, DISK_FAILED, ExitPolicy, Unread};
 use crate::out::err;
 use crate::{INTERNAL, compile, pull};
 
@@ -72,6 +75,8 @@ pub(crate) struct Agent {
     log_format: LogFormat,
     #[command(flatten)]
     confinement: Confinement,
+    #[command(flatten)]
+    exit_policy: ExitPolicy,
     #[cfg(feature = "cluster")]
     #[command(flatten)]
     cluster: crate::cluster_flags::ClusterFlags,
@@ -86,6 +91,24 @@ enum LogFormat {
     Json,
 }
 
+/// The reason why the agent shuts down.
+enum Ending {
+    Signal,
+    /// The process starts again, for this purpose.
+    Restart(&'static str),
+    /// The disk has failed.
+    Reboot,
+    Failure(String),
+}
+
+/// The inputs of a start.
+struct Prepared {
+    file: Configuration,
+    config: DaemonConfig,
+    managed: Managed,
+    unread: Unread,
+}
+
 impl Agent {
     /// Runs the agent until it receives SIGTERM or SIGINT.
     pub(crate) fn run(self) -> Result<ExitCode> {
@@ -93,24 +116,88 @@ impl Agent {
         // Use a fixed umask, so that the modes of files created by the agent and by guests do not depend on the parent
         // process.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+
+        let attempts = Attempts::new(self.exit_policy);
+        let prepared = loop {
+            match self.prepare() {
+                Err(error) if failing_disk::is_cause_of(&error) => match attempts.after(&error) {
+                    Some(delay) => std::thread::sleep(delay),
+                    None => return Ok(exit_for_reboot()),
+                },
+                prepared => break prepared?,
+            }
+        };
+
+        let Prepared { file, config, .. } = &prepared;
+        check_open_files(config.max_pods);
+        crate::agent_user::warn_if_foreign(&config.node.data_dir);
+        file.install_routes(Helpers::Ignored);
+        self.confinement.apply(file, config, &self.kubeconfigs(file));
+
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        builder.enable_all().on_thread_park(husk_util::internal::trim_stack_if_due);
+        let runtime = builder.build().context("cannot start the async runtime")?;
+
+        // After the start, which has the deepest calls, only signals and failures wake this thread.
+        let mut serving = self.serve_boxed(prepared, &attempts);
+        let result = runtime.block_on(std::future::poll_fn(move |context| {
+            let poll = std::hint::black_box(serving.as_mut()).poll(context);
+            husk_util::internal::trim_stack();
+            poll
+        }));
+
+        // Dropping the runtime would wait forever for a thread that is blocked on a lock or a dead disk.
+        runtime.shutdown_timeout(THREAD_EXIT_TIMEOUT);
+        result
+    }
+
+    /// Repairs and reads the files that determine the configuration. A confined agent could not reach `lost+found`.
+    fn prepare(&self) -> Result<Prepared> {
         let own = self.read_config_file()?;
-        let mut managed = Managed::new(&self.data_dir(&own)?, self.config.as_deref(), &own);
+        let data_dir = self.data_dir(&own)?;
+        let keys = trusted_keys(own.husk.trusted_keys.as_deref(), &data_dir);
+
+        let others = [&self.static_pods, &own.static_pod_path, &own.husk.credentials_path].into_iter().flatten();
+        lost_found::reclaim(&data_dir);
+        others.chain(&keys).filter(|dir| !dir.starts_with(&data_dir)).for_each(|dir| lost_found::reclaim(dir));
+        protect_keys(&data_dir, &keys);
+
+        let mut unread = Unread::default();
+        let mut managed = Managed::new(&data_dir, self.config.as_deref(), &own);
+        unread.check_settings(&managed);
         managed.begin();
 
         let file = managed.configuration(own);
         file.gates().1.iter().for_each(|warning| tracing::warn!("{warning}"));
         let config = self.daemon_config(&file)?;
-        check_open_files(config.max_pods);
-        crate::agent_user::warn_if_foreign(&config.node.data_dir);
-        file.install_routes(Helpers::Ignored);
-        self.confinement.apply(&file, &config, &self.kubeconfigs(&file));
+        #[cfg(feature = "cluster")]
+        let config = self.keep_node_name(&file, config, &mut unread);
+        unread.check_credentials(&config);
+        Ok(Prepared { file, config, managed, unread })
+    }
 
-        let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
-        let result = runtime.block_on(self.serve(file, config, managed));
+    /// Records the name in the node's certificate, and uses it while that is unreadable. A renamed node would lose pods.
+    #[cfg(feature = "cluster")]
+    fn keep_node_name(&self, file: &Configuration, mut config: DaemonConfig, unread: &mut Unread) -> DaemonConfig {
+        use husk_util::internal::{Durability, FileMode, Replacement};
 
-        // Dropping the runtime would wait forever for a thread that is blocked on a lock or a dead disk.
-        runtime.shutdown_timeout(THREAD_EXIT_TIMEOUT);
-        result
+        if self.node_name.is_some() || file.husk.node_name.is_some() {
+            return config;
+        }
+
+        let KubeletConfig { data_dir, node_name, .. } = &mut config.node;
+        let kubeconfig = self.kubeconfigs(file).pop().unwrap_or_else(|| data_dir.join("cluster/kubeconfig"));
+        let record = data_dir.join("node-name");
+        let recorded = std::fs::read_to_string(&record).ok().and_then(|line| line.strip_suffix('\n').map(String::from));
+
+        if unread.check_file(&kubeconfig) {
+            *node_name = recorded.unwrap_or_else(default_node_name);
+        } else if kubeconfig.exists() && recorded.as_ref() != Some(&*node_name) {
+            // The next start repeats a failed write.
+            let _ = Replacement::new(&record, FileMode::DEFAULT, Durability::New)
+                .write(format!("{node_name}\n").as_bytes());
+        }
+        config
     }
 
     /// Returns the files with the node's credentials that may be outside the data directory.
@@ -156,7 +243,6 @@ impl Agent {
         #[cfg(feature = "cluster")]
         let node_name = node_name.or_else(|| {
             let settings = self.cluster.settings(file).ok()?;
-            husk_agent::internal::protect_cluster_credentials(&data_dir);
             crate::join::certified_name(&crate::join::join_config(&settings, &data_dir))
         });
         let images = husk_config.images.clone().into_iter().chain(self.images.clone());
@@ -195,17 +281,42 @@ impl Agent {
         })
     }
 
-    async fn serve(&self, mut file: Configuration, config: DaemonConfig, managed: Managed) -> Result<ExitCode> {
+    /// Keeps the large future, and the frame of its `poll`, out of the caller's frame, which lasts as long as the agent.
+    #[inline(never)]
+    fn serve_boxed<'a>(
+        &'a self,
+        prepared: Prepared,
+        attempts: &'a Attempts,
+    ) -> std::pin::Pin<Box<dyn Future<Output = Result<ExitCode>> + 'a>> {
+        Box::pin(self.serve(prepared, attempts))
+    }
+
+    async fn serve(&self, prepared: Prepared, attempts: &Attempts) -> Result<ExitCode> {
+        let Prepared { mut file, config, managed, unread } = prepared;
         let mut terminate = signal(SignalKind::terminate()).context("cannot install signal handler")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
         let data_dir = config.node.data_dir.clone();
         let supervisor = Supervisor::default();
-        let mut daemon = match supervisor.scope(self.start(&file, config, managed.clone())).await {
-            Err(error) if managed.fail_start(&format!("{error:#}")) => return restart("with the previous settings"),
-            started => started?,
+        let mut daemon = loop {
+            let error = match supervisor.scope(self.start(&file, config.clone(), managed.clone())).await {
+                Err(error) if failing_disk::is_cause_of(&error) => error,
+                Err(error) if managed.fail_start(&format!("{error:#}")) => {
+                    return restart("with the previous settings");
+                }
+                started => break started?,
+            };
+
+            let Some(delay) = attempts.after(&error) else { return Ok(exit_for_reboot()) };
+            tokio::select! {
+                () = tokio::time::sleep(delay) => {}
+                _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
+                _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
+            }
         };
+        drop(config);
+
         if let Some(path) = &self.config {
             daemon.set_config_file(path.clone());
         }
@@ -218,34 +329,47 @@ impl Agent {
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node()), supervisor));
         let mut requested = std::pin::pin!(restart_requested(&daemon));
-        let mut is_restart = false;
-        let failure = loop {
+        let mut readable = std::pin::pin!(unread.readable());
+        let mut disk_failed = std::pin::pin!(self.exit_policy.due(disk_unwritable(&daemon)));
+        let ending = loop {
             tokio::select! {
-                () = &mut requested => {
-                    is_restart = true;
-                    break None;
-                }
-                _ = terminate.recv() => break None,
-                _ = interrupt.recv() => break None,
+                () = &mut requested => break Ending::Restart("at the request of the cluster"),
+                () = &mut readable => break Ending::Restart("with files that have become readable"),
+                () = &mut disk_failed => break Ending::Reboot,
+                _ = terminate.recv() => break Ending::Signal,
+                _ = interrupt.recv() => break Ending::Signal,
                 _ = hang_up.recv() => self.reload(&mut file, &mut daemon, &managed),
-                cause = daemon.task_exited() => break Some(cause),
+                cause = daemon.task_exited() => break Ending::Failure(cause),
             }
         };
         tracing::info!("shutting down: stopping pods");
         notify_systemd(NotifyState::Stopping);
         let stop_timeout = daemon.shutdown_timeout().saturating_add(SHUTDOWN_MARGIN);
         notify_systemd(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", stop_timeout.as_micros())));
-        let failure = match tokio::time::timeout(stop_timeout, daemon.shut_down()).await {
-            Ok(result) => result.map(|()| failure)?,
-            Err(_) => {
-                Some(format!("the shutdown did not finish within {stop_timeout:?}; check the data directory's disk"))
-            }
+        let stopping = async {
+            let result = daemon.shut_down().await;
+            // After a reboot, a key that a user has just removed would count as lost.
+            let data_dir = data_dir.clone();
+            let _ = spawn_blocking(move || {
+                protect_keys(&data_dir, &[]);
+                spare::seal(&data_dir);
+            })
+            .await;
+            result
         };
-        match failure {
-            _ if is_restart => restart("at the request of the cluster"),
-            None => Ok(ExitCode::SUCCESS),
-            Some(_) if husk_agent::internal::is_restore_staged(&data_dir) => restart("to restore a backup"),
-            Some(cause) => {
+        let ending = match tokio::time::timeout(stop_timeout, stopping).await {
+            _ if matches!(ending, Ending::Reboot | Ending::Restart(_)) => ending,
+            Ok(result) => result.map(|()| ending)?,
+            Err(_) => Ending::Failure(format!(
+                "the shutdown did not finish within {stop_timeout:?}; check the data directory's disk"
+            )),
+        };
+        match ending {
+            Ending::Restart(purpose) => restart(purpose),
+            Ending::Reboot => Ok(exit_for_reboot()),
+            Ending::Signal => Ok(ExitCode::SUCCESS),
+            Ending::Failure(_) if husk_agent::internal::is_restore_staged(&data_dir) => restart("to restore a backup"),
+            Ending::Failure(cause) => {
                 err(format_args!("husk agent failed: {cause}"));
                 Ok(ExitCode::from(INTERNAL))
             }
@@ -313,6 +437,11 @@ fn images_config(file: &Configuration) -> ImagesConfig {
         registries.puller = pull::puller();
     }
     config
+}
+
+fn exit_for_reboot() -> ExitCode {
+    tracing::error!("exiting because the disk has failed; reboot with a file system check, or replace the disk");
+    ExitCode::from(DISK_FAILED)
 }
 
 /// Starts the agent again.

@@ -7,6 +7,7 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -14,6 +15,7 @@ use husk_agent::Configuration;
 use husk_util::internal::{Durability, FileMode, Replacement};
 
 use self::service_user::ServiceUser;
+use crate::agent::failing_disk::{DISK_FAILED, parse_uptime};
 use crate::out::out;
 
 /// Name of the unit.
@@ -41,6 +43,9 @@ pub(crate) struct Install {
     /// Give the service this supplementary group, such as `gpio` or `dialout`; may be repeated
     #[arg(long = "group", value_name = "NAME", requires = "service_user")]
     groups: Vec<String>,
+    /// Reboot the machine when the data directory's disk has failed, at most once in this time (default: 1h)
+    #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "1h", value_parser = parse_interval)]
+    reboot_on_disk_failure: Option<Duration>,
 }
 
 impl Install {
@@ -55,6 +60,12 @@ impl Install {
         let mut unit = unit(&program, config.as_deref(), is_system)?;
         if let Some(user) = &user {
             unit = user.apply_to(&unit);
+        }
+        if let Some(interval) = self.reboot_on_disk_failure {
+            if !is_system {
+                bail!("--reboot-on-disk-failure: a user unit cannot reboot the machine; run the command with sudo");
+            }
+            unit = with_reboot(&unit, interval);
         }
         if self.print {
             out(unit.trim_end());
@@ -112,6 +123,24 @@ fn unit(program: &Path, config: Option<&Path>, is_system: bool) -> Result<String
         _ => format!("{line}\n"),
     });
     Ok(lines.collect())
+}
+
+/// Returns a unit that reboots the machine when the agent gives up on its disk.
+fn with_reboot(unit: &str, interval: Duration) -> String {
+    // `FailureAction=` would also reboot after a crash. With `+`, the command runs as root for a service user too.
+    let settings = format!(
+        "[Service]\nEnvironment=HUSK_EXIT_ON_DISK_FAILURE={}s\n\
+         ExecStopPost=+/bin/sh -c '[ \"$$EXIT_STATUS\" != {DISK_FAILED} ] || systemctl --no-block reboot'\n",
+        interval.as_secs()
+    );
+    unit.replacen("[Service]\n", &settings, 1)
+}
+
+fn parse_interval(text: &str) -> Result<Duration, String> {
+    const MIN_INTERVAL: Duration = Duration::from_secs(300);
+
+    let interval = Some(parse_uptime(text)?).filter(|interval| *interval >= MIN_INTERVAL);
+    interval.ok_or_else(|| "leaves no time to log in between reboots; use 5m or more".into())
 }
 
 /// Quotes a path as an argument of a unit's command line.

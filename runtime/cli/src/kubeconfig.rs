@@ -201,7 +201,7 @@ impl Kubeconfig {
             .with_context(|| credentials.display().to_string())?;
         let [certificate, key, tokens] =
             [Credentials::CERTIFICATE, Credentials::KEY, Credentials::TOKENS].map(|file| credentials.join(file));
-        if !certificate.exists() && !key.exists() {
+        if [&certificate, &key].iter().all(|path| matches!(path.try_exists(), Ok(false))) {
             let new = rcgen::generate_simple_self_signed(certificate_names(server))?;
             append(&key, pem::encode("PRIVATE KEY", &new.signing_key.serialize_der()))?;
             append(&certificate, pem::encode("CERTIFICATE", new.cert.der()))?;

@@ -1,6 +1,6 @@
 //! `husk join`, `husk leave` and the kubelet's flags, against a real control plane.
 
-use std::process::Output;
+use std::process::{Command, Output};
 use std::time::{Duration, SystemTime};
 
 use husk_control_plane::{Authority, ControlPlane, Link, Options, wait_for};
@@ -9,6 +9,7 @@ use husk_test_support::world::{World, restarts, shell};
 use serde_json::json;
 
 use crate::agent::clocks::clock_library;
+use crate::agent::ext4::{Disk, succeeds};
 
 const NODE: &str = "/api/v1/nodes/edge-7";
 const SCRIPT: &str = "trap 'exit 0' TERM; while true; do sleep 1; done";
@@ -78,6 +79,38 @@ fn running_agent_joins_and_leaves() {
     world.wait_until_gone("remote");
     assert_eq!(restarts(&world.wait_until_running("local")), 0);
     assert!(!world.log().contains(&token[7..]), "the token is in the log");
+}
+
+#[test]
+fn member_starts_on_a_read_only_disk_and_reports_it() {
+    let Some(plane) = control_plane() else { return };
+    let mut world = world(&[]);
+    let Some(disk) = Disk::new(&world) else { return };
+    let remount = |option| assert!(succeeds(Command::new("mount").args(["-o", option]).arg(&disk.mount_point)));
+    let wait_for_condition = |status: &str| {
+        wait_for("the condition", || {
+            let node = plane.request("GET", NODE, None).1;
+            let mut conditions = node["status"]["conditions"].as_array()?.iter();
+            conditions.any(|it| it["type"] == "ReadonlyFilesystem" && it["status"] == status).then_some(())
+        })
+    };
+
+    world.start();
+    world.seed_code_cache();
+    assert!(join(&world, &plane, &plane.create_token(), &plane.ca_hash()).status.success());
+    create_pod(&plane, "old");
+    world.wait_until_running("old");
+    world.kill();
+
+    remount("remount,ro");
+    world.start();
+    world.wait_until_running("old");
+    create_pod(&plane, "new");
+    wait_for_condition("True");
+
+    remount("remount,rw");
+    wait_for_condition("False");
+    world.wait_until_running("new");
 }
 
 #[test]

@@ -30,6 +30,15 @@ fn can_be_read_only(mount_point: &Path) -> bool {
     husk_prerequisites::MOUNT_NAMESPACE.check(is_mounted)
 }
 
+/// Waits until the Node has the condition `ReadonlyFilesystem` with this status, or lacks it.
+fn wait_for_condition(world: &mut World, status: Option<&str>) {
+    world.until("the condition", |world| {
+        let node = world.get("/api/v1/nodes/edge-7")?.ok();
+        let condition = node["status"]["conditions"].as_array()?.iter().find(|it| it["type"] == "ReadonlyFilesystem");
+        (condition.and_then(|it| it["status"].as_str()) == status).then_some(())
+    });
+}
+
 #[test]
 fn read_only_data_directory_fails_startup_untouched() {
     let mut world = World::without_agent(&[]);
@@ -51,15 +60,65 @@ fn read_only_data_directory_fails_startup_untouched() {
     };
     assert_startup_fails(&mut world);
     assert_eq!(fs::read_dir(&world.data).expect("a directory").count(), 0);
-    // The same holds for a directory that has been used before.
+    // With a directory that has been used before, the agent starts and changes nothing.
     world.start();
     world.create("web", &shell("sleep 100000"));
     let before = world.wait_until_running("web");
     world.kill();
-    assert_startup_fails(&mut world);
+    world.wrapper = READ_ONLY;
+    world.start();
+    world.wait_until_running("web");
+    wait_for_condition(&mut world, Some("True"));
+    world.kill();
+    world.wrapper = &[];
     world.start();
     let after = world.wait_until_running("web");
     assert_eq!((&after["metadata"]["uid"], restarts(&after)), (&before["metadata"]["uid"], 1));
+}
+
+#[test]
+fn agent_recovers_with_its_disk() {
+    let mut world = World::without_agent(&[]);
+    let Some(disk) = Disk::new(&world) else { return };
+    let remount = |option| assert!(succeeds(Command::new("mount").args(["-o", option]).arg(&disk.mount_point)));
+    let map = json!({"metadata": {"name": "late"}});
+
+    world.start();
+    world.create("idle", &json!({"containers": [{"name": "app", "image": "pause"}]}));
+    world.wait_until_running("idle");
+    assert_eq!(world.terminate(), Some(0));
+
+    remount("remount,ro");
+    world.start();
+    let before = world.wait_until_running("idle");
+    wait_for_condition(&mut world, Some("True"));
+    assert_eq!(world.send("POST", CONFIG_MAPS, &map).code, 500);
+
+    remount("remount,rw");
+    wait_for_condition(&mut world, None);
+    world.send("POST", CONFIG_MAPS, &map).ok();
+    assert_eq!(restarts(&world.wait_until_running("idle")), restarts(&before));
+
+    world.kill();
+    world.start();
+    world.get(&format!("{CONFIG_MAPS}/late")).expect("a response").ok();
+}
+
+#[test]
+fn failed_disk_ends_the_agent_only_after_the_uptime() {
+    let mut world = World::without_agent(&[]);
+    let Some(disk) = Disk::new(&world) else { return };
+    world.start();
+    world.kill();
+    assert!(succeeds(Command::new("mount").args(["-o", "remount,ro"]).arg(&disk.mount_point)));
+
+    world.extra_args = vec!["--exit-on-disk-failure=1s".into()];
+    assert_eq!(world.run_to_exit(), Some(74), "{}", world.log());
+
+    world.extra_args = vec!["--exit-on-disk-failure=900000h".into()];
+    world.start();
+    wait_for_condition(&mut world, Some("True"));
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 #[test]
@@ -98,6 +157,7 @@ fn disk_turning_read_only_stops_no_pod() {
     assert_eq!(world.get(&format!("{CONFIG_MAPS}/late")).expect("a response").code, 404);
     // The failure is also reported when no client writes.
     world.event("edge-7", "StateNotWritten", "Read-only file system");
+    wait_for_condition(&mut world, Some("True"));
     // Wait long enough for a volume's disk to be declared failed, if it were going to be.
     std::thread::sleep(TWO_VOLUME_CHECKS);
     let ticks = |world: &World| world.container_log("web", "app").map_or(0, |log| log.lines().count());

@@ -166,6 +166,25 @@ fn service_user_gets_a_unit_and_an_account() {
 }
 
 #[test]
+fn unit_reboots_only_after_a_disk_failure() {
+    let install = ["install", "--print", "--service-user", "--reboot-on-disk-failure"];
+    let unit = String::from_utf8(output(&install).stdout).expect("text");
+    assert!(unit.contains("\nEnvironment=HUSK_EXIT_ON_DISK_FAILURE=3600s\n"), "{unit}");
+    assert_eq!(output(&[&install[..], &["10s"]].concat()).status.code(), Some(2));
+
+    // A shell function stands in for `systemctl`, and the path leads to no program.
+    let command = unit.lines().find_map(|line| line.strip_prefix("ExecStopPost=+/bin/sh -c ")).expect("a command");
+    let script = format!("systemctl() {{ echo \"$@\"; }}; {}", command.trim_matches('\'').replace("$$", "$"));
+    for (status, expected) in [("74", "--no-block reboot\n"), ("0", ""), ("75", ""), ("KILL", "")] {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &script]).env("PATH", "/nonexistent").env("EXIT_STATUS", status);
+
+        let ran = shell.output().expect("the shell starts");
+        assert!(ran.status.success() && ran.stdout == expected.as_bytes(), "{status}: {ran:?}");
+    }
+}
+
+#[test]
 fn install_rejects_invalid_configuration() {
     let mut world = World::without_agent(&[]);
     world.configure("maxPods: many\n");

@@ -11,18 +11,19 @@ use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
 use husk_apiserver::{Api, Authority, Listener, Objects, SERVICES, serve_connections};
 use husk_engine::internal::Shortage;
 use husk_node::net::NetworkConfig;
+use husk_util::internal::{is_disk_fault, spare};
 
 use super::{DaemonConfig, DaemonError};
 
 /// Name of the file, in the data directory, with the key and the certificate of the node's authority.
 const AUTHORITY_FILE: &str = "authority.pem";
-/// Interval between attempts to create the Unix socket on a full disk.
+/// Interval between attempts to create the Unix socket on a full or failing disk.
 const BIND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The open sockets of the API.
 pub(super) struct Listeners {
     pub(super) all: Vec<Listener>,
-    /// The path of the Unix socket, if its disk had no space for it.
+    /// The path of the Unix socket, if its disk was full or unwritable.
     pub(super) late_socket: Option<PathBuf>,
     /// The address that is served without authentication.
     pub(super) unauthenticated: Option<SocketAddr>,
@@ -35,7 +36,7 @@ pub(super) async fn listen(config: &DaemonConfig) -> Result<Listeners, DaemonErr
     let socket = &config.socket;
     let (mut listeners, late_socket) = match bind_socket(socket) {
         Ok(listener) => (vec![listener], None),
-        Err(error) if Shortage::from_error(&error).is_some() => {
+        Err(error) if Shortage::from_error(&error).is_some() || is_disk_fault(&error) => {
             tracing::warn!("cannot create {} yet: {error}; put husk.socket on a tmpfs such as /run", socket.display());
             (Vec::new(), Some(socket.clone()))
         }
@@ -118,12 +119,14 @@ impl Listeners {
 /// Reads or creates the authority, and returns whether it is stored. If it is not, it lasts until the agent stops.
 fn open_authority(path: &Path) -> io::Result<(Authority, bool)> {
     let unreadable = match Authority::read(path) {
-        Ok(authority) => return Ok((authority, true)),
+        // The authority may have come from the spare, which the HTTPS client does not read.
+        Ok(authority) => return Ok((authority, std::fs::read(path).ok() == spare::read(path).ok())),
         Err(error) => error,
     };
     let (authority, file) = (Authority::generate()?, path.display());
-    let save = || husk_util::internal::spare::update(path, || authority.save(path));
+    let save = || spare::update(path, || authority.save(path));
     let saved = match unreadable.kind() {
+        _ if spare::is_held(path) => Err(unreadable),
         io::ErrorKind::NotFound => save(),
         io::ErrorKind::InvalidData => {
             tracing::warn!("{file}: {unreadable}; replacing it, which invalidates all service account tokens");

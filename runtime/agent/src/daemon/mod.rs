@@ -34,7 +34,7 @@ use crate::sources::static_pods::StaticPods;
 use crate::state::records::RecordWriter;
 
 pub use self::config::{DaemonConfig, DaemonOptions, Reconfiguration, set_managed};
-pub use self::error::DaemonError;
+pub use self::error::{DaemonError, start_io_error};
 pub use self::start::open_objects;
 
 /// Time that a shutdown waits beyond the pods' grace period.
@@ -65,6 +65,13 @@ pub struct Daemon {
 /// Returns a future that resolves when the agent's process is to shut down and start again.
 pub fn restart_requested(daemon: &Daemon) -> impl Future<Output = ()> + use<> {
     daemon.restarts.clone().due()
+}
+
+/// Returns a receiver of whether the disk of the data directory accepts no writes. Its value counts as unseen.
+pub fn disk_unwritable(daemon: &Daemon) -> watch::Receiver<bool> {
+    let mut receiver = daemon.health.is_unwritable.subscribe();
+    receiver.mark_changed();
+    receiver
 }
 
 impl Daemon {

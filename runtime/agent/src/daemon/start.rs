@@ -23,6 +23,7 @@ use super::open::{STATE_FILE, open_store};
 use super::tasks::{Tasks, named, restartable};
 use super::{Daemon, DaemonConfig, DaemonError, DaemonOptions, grace};
 use crate::backup::NodeBackups;
+use crate::backup::boards::BoardStores;
 use crate::health::Health;
 use crate::inspector::NodeInspector;
 use crate::node::LocalNode;
@@ -38,6 +39,7 @@ use crate::state::encryption;
 use crate::state::records::RecordWriter;
 use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::references::StoredReferences;
+use crate::state::salvage::{self, PodHost};
 use crate::state::storage::StoreStorage;
 use crate::state::upkeep::{self, ProtectedFiles};
 use crate::state::wear::{self, Wear};
@@ -144,7 +146,8 @@ impl Daemon {
         let mut tasks = Tasks::new();
         tasks.spawn(named("the supervisor", supervisor.clone().run()));
         tasks.spawn(named("the stall events", stalls::report(supervisor, state.objects.clone(), name.into())));
-        start_upkeep(&config, &state, &api, &mut tasks);
+        let board_stores = BoardStores::default();
+        start_upkeep(&config, &state, &api, &board_stores, &mut tasks);
         start_uploads(&config, &state, &api, &node, &mut tasks);
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
@@ -170,6 +173,8 @@ impl Daemon {
         tasks.spawn(named("the devices", restartable("peripherals", node.peripherals().clone(), |all| all.monitor())));
         tasks.spawn(named("the records", monitor("records", state.records.clone().run(state.version.clone()))));
         tasks.spawn(named("the heap", restartable("heap", state.store.clone(), super::heap::trim_periodically)));
+        let host = PodHost { node: node.clone(), wall: state.wall.clone() };
+        tasks.spawn(named("the unreadable state", salvage::run(state.store.clone(), Some(host))));
         let encrypting = encryption::complete(state.store.clone(), husk_update::is_on_trial);
         tasks.spawn(named("the encryption of Secrets", async {
             monitor("encryption", encrypting).await;
@@ -200,6 +205,7 @@ impl Daemon {
             data_dir: config.node.data_dir.clone(),
             gates: config.gates,
             ca_files,
+            stores: board_stores,
             cluster: None,
         };
         #[cfg(feature = "cluster")]
@@ -312,9 +318,9 @@ impl State {
 }
 
 /// Serves backups, and starts the periodic verification of the agent's files.
-fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, tasks: &mut Tasks) {
+fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardStores, tasks: &mut Tasks) {
     let name = &config.node.node_name;
-    let backups = Arc::new(NodeBackups::new(&state.store, config.node.data_dir.clone(), name.clone()));
+    let backups = Arc::new(NodeBackups::new(&state.store, config.node.data_dir.clone(), name.clone(), boards.clone()));
     husk_apiserver::internal::set_backups(api, backups.clone());
     tasks.spawn(named("the wait for a restore", backups.restart_requested()));
 
@@ -459,8 +465,14 @@ fn start_static_pods(
     let default = StaticPodsConfig { gates: config.gates, ..StaticPodsConfig::default() };
     let source = StaticPodsConfig { bundles, ..config.static_pods.clone().unwrap_or(default) };
     let (sender, snapshots) = crate::sources::objects::channel();
-    let static_pods =
-        StaticPods::restore_with(source, node.clone(), recovery.static_pods, recovery.leftovers, Some(sender));
+    let static_pods = StaticPods::restore_with(
+        source,
+        node.clone(),
+        recovery.static_pods,
+        recovery.leftovers,
+        Some(sender),
+        Some(&config.node.data_dir),
+    );
     let name = node.node_name().to_owned();
     let reconciler = crate::sources::objects::reconcile::run(snapshots, registry.clone(), name.clone());
     tasks.spawn(named("the objects of manifests", reconciler));

@@ -143,7 +143,8 @@ impl NodeStatusUpdater {
         let node = self.objects.get(&NODES.key("", &fields.name)).await?;
         conditions.push(self.loss.condition(&fields.name, node.as_deref()).await);
         // The type and the reason are those of the node problem detector.
-        conditions.extend(husk_node::host::storage::problem().map(|message| NodeCondition {
+        let problem = husk_node::host::storage::problem().or_else(|| self.disk.write_problem());
+        conditions.extend(problem.map(|message| NodeCondition {
             kind: "ReadonlyFilesystem",
             is_true: true,
             reason: "FilesystemIsReadOnly",

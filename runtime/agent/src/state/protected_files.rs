@@ -1,0 +1,109 @@
+//! The agent's files that have spares: keys, credentials, managed settings and trusted keys.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use husk_apiserver::Credentials;
+use husk_util::internal::parent_dir;
+use husk_util::internal::spare::{self, Removal, Writer};
+
+use crate::DaemonConfig;
+
+/// The directory of the system service's configuration.
+const CONFIG_DIR: &str = "/etc/husk";
+
+/// The locations of the files that have spares.
+#[derive(Clone)]
+pub(crate) struct ProtectedFiles {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) credentials: Option<PathBuf>,
+    trusted_keys: Vec<PathBuf>,
+}
+
+impl ProtectedFiles {
+    pub(crate) fn new(config: &DaemonConfig) -> Self {
+        let credentials = config.secure_listen.as_ref().map(|(_, dir)| dir.clone());
+        let trusted_keys = config.bundles.as_ref().map(|bundles| bundles.keys.clone()).unwrap_or_default();
+        Self { data_dir: config.node.data_dir.clone(), credentials, trusted_keys }
+    }
+
+    /// Repairs all files, and updates their spares.
+    pub(crate) fn protect(&self) {
+        self.protect_credentials();
+        if let Err(error) = husk_images::internal::protect_images(&self.data_dir) {
+            tracing::warn!(%error, "cannot verify the image store");
+        }
+    }
+
+    pub(super) fn protect_credentials(&self) {
+        protect_keys(&self.data_dir, &self.trusted_keys);
+
+        let Some(dir) = &self.credentials else { return };
+        spare::protect_directory(dir, Writer::User, &mut || {
+            // `husk kubeconfig` creates a new pair if both are removed.
+            let pair = [Credentials::CERTIFICATE, Credentials::KEY].map(|name| dir.join(name));
+            let is_removed = pair.iter().all(|path| matches!(path.try_exists(), Ok(false)));
+            let removal = if is_removed { Removal::IsIntended } else { Removal::IsDamage };
+            pair.iter().for_each(|path| spare::protect(path, removal, is_pem));
+
+            let is_list = |text: &str| text.len() <= 64 || text.contains(char::is_whitespace);
+            spare::protect(&dir.join(Credentials::TOKENS), Removal::IsIntended, is_list);
+        });
+    }
+}
+
+/// Repairs the keys, the cluster credentials and the managed settings of a node, and updates their spares.
+pub fn protect_keys(data_dir: &Path, trusted_keys: &[PathBuf]) {
+    protect_node(data_dir);
+    for board in fs::read_dir(data_dir.join("boards")).into_iter().flatten().map_while(Result::ok) {
+        protect_node(&board.path());
+    }
+    crate::managed::protect(data_dir);
+
+    let is_key = |name: &OsStr| Path::new(name).extension().is_some_and(|it| it.eq_ignore_ascii_case("pem"));
+    for dir in trusted_keys.iter().filter(|dir| is_reserved_for_node(dir, data_dir) && dir.is_dir()) {
+        spare::protect_user_files(dir, is_key);
+    }
+}
+
+/// Returns whether the agent may add spares to a directory that users fill. Any other one may be a source tree.
+pub(crate) fn is_reserved_for_node(dir: &Path, data_dir: &Path) -> bool {
+    let partition = parent_dir(data_dir);
+    let device = |path: &Path| fs::metadata(path).ok().map(|dir| dir.dev());
+
+    dir.starts_with(data_dir)
+        || dir.starts_with(CONFIG_DIR)
+        || (dir.parent() == Some(partition) && device(partition) != device(&partition.join("..")))
+}
+
+/// Protects the data directory of the node, or that of one of its microcontrollers.
+fn protect_node(data_dir: &Path) {
+    spare::protect_directory(data_dir, Writer::Agent, &mut || {
+        // A mistyped new key is left for the user to correct.
+        let has_key = |text: &str| text.split_whitespace().any(is_256_bits);
+        spare::protect(&data_dir.join("state.key"), Removal::IsDamage, has_key);
+        spare::protect(&data_dir.join("authority.pem"), Removal::IsIntended, is_pem);
+    });
+
+    let dir = data_dir.join("cluster");
+    spare::protect_directory(&dir, Writer::Agent, &mut || {
+        let is_kubeconfig = |text: &str| text.contains("clusters") && text.contains("users");
+        spare::protect(&dir.join("kubeconfig"), Removal::IsDamage, is_kubeconfig);
+        spare::protect(&dir.join("recovery"), Removal::IsIntended, is_kubeconfig);
+        spare::protect(&dir.join("join"), Removal::IsIntended, |text| text.contains(' '));
+        spare::protect(&dir.join("authorities"), Removal::IsIntended, |text| text.ends_with('}'));
+        spare::protect(&dir.join("left"), Removal::IsIntended, |_| true);
+        spare::protect(&dir.join("node-password"), Removal::IsIntended, is_256_bits);
+        spare::protect(&dir.join("kubelet-server-current.pem"), Removal::IsIntended, is_pem);
+    });
+}
+
+fn is_256_bits(word: &str) -> bool {
+    word.len() == 64 && word.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+fn is_pem(text: &str) -> bool {
+    text.contains("-----END") && text.matches("-----BEGIN").count() == text.matches("-----END").count()
+}

@@ -1,0 +1,200 @@
+//! Keeps `husk agent` trying while its disk fails, and ends it for a reboot if that is configured.
+
+use std::future::pending;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use husk_agent::internal::{Managed, start_io_error};
+use husk_agent::{ConfigurationError, DaemonConfig, DaemonError};
+use husk_apiserver::Credentials;
+use husk_node::host::clock::uptime;
+use husk_util::internal::task::spawn_blocking;
+use husk_util::internal::{is_disk_fault, spare};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// `EX_IOERR`, the exit code with which the agent asks its unit to reboot the machine.
+pub(crate) const DISK_FAILED: u8 = 74;
+/// Time in which a failure may pass without a reboot, unless the minimum uptime is shorter.
+const REBOOT_DELAY: Duration = Duration::from_secs(120);
+/// Limits of the delay between attempts to read or to start.
+const MIN_DELAY: Duration = Duration::from_millis(500);
+const MAX_DELAY: Duration = Duration::from_secs(15);
+/// Number of attempts to read an input. They have no delay, because the peripherals are not in their safe state yet.
+const READ_ATTEMPTS: usize = 4;
+
+/// The flag of `husk agent` that gives up on a failed disk.
+#[derive(Args, Clone, Copy)]
+pub(super) struct ExitPolicy {
+    /// Exit with 74 if the data directory's disk has failed and the machine has been up for this long, such as 1h
+    #[arg(long, value_name = "UPTIME", env = "HUSK_EXIT_ON_DISK_FAILURE", value_parser = parse_uptime)]
+    exit_on_disk_failure: Option<Duration>,
+}
+
+impl ExitPolicy {
+    /// Returns the time until the exit. The uptime bounds the rate of reboots, because no count can be stored.
+    fn remaining(self, failed_for: Duration, uptime: Duration) -> Option<Duration> {
+        let minimum = self.exit_on_disk_failure?;
+        Some(minimum.saturating_sub(uptime).max(minimum.min(REBOOT_DELAY).saturating_sub(failed_for)))
+    }
+
+    /// Resolves when the disk has been unwritable for so long that the agent is to exit.
+    pub(super) async fn due(self, mut is_unwritable: watch::Receiver<bool>) {
+        while is_unwritable.changed().await.is_ok() {
+            if *is_unwritable.borrow_and_update()
+                && let Some(remaining) = self.remaining(Duration::ZERO, uptime())
+            {
+                if timeout(remaining, is_unwritable.changed()).await.is_err() {
+                    return;
+                }
+                is_unwritable.mark_changed();
+            }
+        }
+        pending().await
+    }
+}
+
+/// Parses the minimum uptime before a reboot.
+pub(crate) fn parse_uptime(text: &str) -> Result<Duration, String> {
+    let uptime = husk_api::duration::parse_signed(text).map_err(|error| error.to_string())?;
+    if uptime.as_secs() < 1 {
+        return Err("must be at least 1s, because it limits the rate of reboots; use a duration such as 1h".into());
+    }
+    Ok(uptime.unsigned_abs())
+}
+
+/// Paces the attempts to start.
+pub(super) struct Attempts {
+    policy: ExitPolicy,
+    first: Instant,
+}
+
+impl Attempts {
+    pub(super) fn new(policy: ExitPolicy) -> Self {
+        Self { policy, first: Instant::now() }
+    }
+
+    /// Logs a failure. Returns the delay before the next attempt, or `None` if the agent is to exit.
+    pub(super) fn after(&self, error: &anyhow::Error) -> Option<Duration> {
+        tracing::error!("cannot start yet, because the disk fails: {error:#}");
+
+        let is_due = self.policy.remaining(self.first.elapsed(), uptime()) == Some(Duration::ZERO);
+        // The delay doubles with each attempt.
+        (!is_due).then(|| self.first.elapsed().clamp(MIN_DELAY, MAX_DELAY))
+    }
+}
+
+/// Returns whether a start has failed because of the disk. A read-only file system prevents a start only if it has no
+/// state, which points to a wrong `--data-dir`.
+pub(super) fn is_cause_of(error: &anyhow::Error) -> bool {
+    let cause = error.chain().find_map(|error| match error.downcast_ref::<ConfigurationError>() {
+        Some(ConfigurationError::Unreadable { error, .. }) => Some(error),
+        _ => error.downcast_ref::<DaemonError>().and_then(start_io_error),
+    });
+    cause.is_some_and(|error| is_disk_fault(error) && error.kind() != ErrorKind::ReadOnlyFilesystem)
+}
+
+/// An input that the agent reads only at its start.
+#[derive(Clone)]
+enum Input {
+    File(PathBuf),
+    Settings(Managed),
+}
+
+impl Input {
+    fn is_unreadable(&self) -> bool {
+        match self {
+            Self::File(path) => spare::read(path).is_err_and(|error| is_disk_fault(&error)),
+            Self::Settings(managed) => managed.trust().is_err(),
+        }
+    }
+}
+
+/// The inputs without which the agent has started, because the disk did not return them.
+#[derive(Clone, Default)]
+pub(super) struct Unread(Vec<Input>);
+
+impl Unread {
+    /// Checks the managed settings.
+    pub(super) fn check_settings(&mut self, managed: &Managed) {
+        self.check(Input::Settings(managed.clone()), Path::new("the managed settings"));
+    }
+
+    /// Checks the keys and certificates of the API.
+    pub(super) fn check_credentials(&mut self, config: &DaemonConfig) {
+        let mut paths = vec![config.node.data_dir.join("authority.pem")];
+        if let Some((_, dir)) = &config.secure_listen {
+            paths.extend([Credentials::CERTIFICATE, Credentials::KEY, Credentials::TOKENS].map(|name| dir.join(name)));
+        }
+
+        for path in paths {
+            self.check_file(&path);
+        }
+    }
+
+    /// Checks a file, and returns whether it is unreadable.
+    pub(super) fn check_file(&mut self, path: &Path) -> bool {
+        self.check(Input::File(path.to_owned()), path)
+    }
+
+    fn check(&mut self, input: Input, name: &Path) -> bool {
+        let is_unreadable = (0..READ_ATTEMPTS).all(|_| input.is_unreadable());
+        if is_unreadable {
+            tracing::error!("cannot read {}; the agent restarts when it can; check the disk", name.display());
+            self.0.push(input);
+        }
+        is_unreadable
+    }
+
+    /// Resolves when one of the inputs can be read, so that a restart would use it.
+    pub(super) async fn readable(self) {
+        if self.0.is_empty() {
+            return pending().await;
+        }
+
+        loop {
+            sleep(MAX_DELAY).await;
+
+            // A restart would roll back a system update that is on trial.
+            let Self(inputs) = self.clone();
+            let check = move || !husk_update::is_on_trial() && !inputs.iter().all(Input::is_unreadable);
+            if spawn_blocking(check).await.unwrap_or(false) {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn exit_waits_for_the_uptime_and_for_a_lasting_failure() {
+        let policy = ExitPolicy { exit_on_disk_failure: parse_uptime("1h").ok() };
+        for times in [[0, 10, 3590], [3000, 3010, 590], [0, 9000, 120], [120, 3600, 0]] {
+            let [failed_for, uptime, expected] = times.map(Duration::from_secs);
+            assert_eq!(policy.remaining(failed_for, uptime), Some(expected));
+        }
+
+        assert_eq!(ExitPolicy { exit_on_disk_failure: None }.remaining(Duration::MAX, Duration::MAX), None);
+        assert!(["0", "-1h", "soon"].iter().all(|text| parse_uptime(text).is_err()));
+    }
+
+    #[test]
+    fn only_disk_faults_are_retried() {
+        for (errno, expected) in
+            [(Errno::IO, true), (Errno::UCLEAN, true), (Errno::ACCESS, false), (Errno::ROFS, false)]
+        {
+            let errors: [anyhow::Error; 2] = [
+                DaemonError::Data { path: PathBuf::new(), error: errno.into() }.into(),
+                ConfigurationError::Unreadable { path: PathBuf::new(), error: errno.into() }.into(),
+            ];
+            assert!(errors.iter().all(|error| is_cause_of(error) == expected), "{errno}");
+        }
+    }
+}
