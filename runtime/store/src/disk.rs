@@ -4,6 +4,7 @@ mod journaled;
 mod recovery;
 mod stamp;
 mod tables;
+mod unread;
 
 use std::io;
 use std::sync::Arc;
@@ -11,10 +12,12 @@ use std::sync::Arc;
 use redb::{Database, DatabaseError};
 
 use self::journaled::Journaled;
+pub(crate) use self::stamp::Digests;
 use self::tables::LoadError;
 pub(crate) use self::tables::format_row;
+pub(crate) use self::unread::{Progress, Salvaged};
 use crate::cipher::ENCRYPTED_VERSION;
-use crate::error::{DiskError, OpenError, is_full};
+use crate::error::{DiskError, OpenError, is_fault, is_full};
 use crate::internal::{Finding, Follow};
 use crate::key::ObjectKey;
 use crate::medium::{Medium, RawFile};
@@ -116,6 +119,10 @@ pub(crate) struct Disk {
     pub(crate) findings: Vec<Finding>,
     /// Describes the data that could not be recovered at opening.
     pub(crate) losses: Vec<String>,
+    /// The number of the set in which the opening has kept unread files, and the extent to which it has read them.
+    pub(crate) kept: Option<(u64, Progress)>,
+    /// The number of that set while its files are still in place.
+    unmoved: Option<u64>,
 }
 
 impl Disk {
@@ -128,6 +135,8 @@ impl Disk {
             journaled: None,
             findings: Vec::new(),
             losses: Vec::new(),
+            kept: None,
+            unmoved: None,
         }
     }
 
@@ -159,13 +168,15 @@ impl Disk {
                 Ok(Ok(Some(loaded)))
             }
             Err(LoadError::Damaged(damage)) => Ok(Err(damage)),
-            Err(LoadError::Disk(error)) if is_full(&error) || self.medium.has_journal() => self.load_without_writing(),
+            Err(LoadError::Disk(error)) if is_full(&error) || is_fault(&error) || self.medium.has_journal() => {
+                self.load_without_writing()
+            }
             Err(LoadError::Disk(error)) => Err(self.open_error("open it", error)),
         }
     }
 
-    /// Loads from a full disk, because pods must still run. redb's recovery writes go to memory, and the database stays
-    /// closed.
+    /// Loads from a disk that refuses writes, because pods must still run. redb's recovery writes go to memory, and the
+    /// database stays closed.
     fn load_without_writing(&self) -> Result<Stored, OpenError> {
         let file = self.medium.open().map_err(|error| self.open_error("open it", error))?;
         match file.map(|file| self.load_file(Box::new(Overlay::new(file)))).transpose() {
@@ -277,6 +288,19 @@ impl Disk {
         }
     }
 
+    /// Makes the next transaction write all rows.
+    pub(crate) fn invalidate(&mut self) {
+        self.database = None;
+        if let Some(journaled) = &mut self.journaled {
+            journaled.journal.needs_snapshot = true;
+        }
+    }
+
+    /// Returns the locked objects that the key file decrypts now.
+    pub(crate) fn unlock(&mut self) -> Vec<Arc<Object>> {
+        self.secrets.retry(&*self.medium)
+    }
+
     /// Closes the database cleanly.
     pub(crate) fn close(&mut self) -> Result<(), DiskError> {
         self.set_follow(Follow::EveryCommit)?;
@@ -293,7 +317,7 @@ impl Disk {
     }
 
     fn load_file(&self, file: Box<dyn RawFile>) -> Result<(Database, (Rows, u64)), LoadError> {
-        let size = tables::check_magic(&*file)?;
+        let size = tables::check_magic(&*file, &self.meter)?;
         let database = self.open_database(file)?;
         let rows = tables::read(&database)?;
         Ok((database, (rows, size)))

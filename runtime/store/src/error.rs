@@ -110,6 +110,12 @@ impl DiskError {
     pub fn is_full(&self) -> bool {
         is_full(&self.error)
     }
+
+    /// Returns whether the file system is read-only.
+    #[doc(hidden)]
+    pub fn is_read_only(&self) -> bool {
+        self.error.kind() == io::ErrorKind::ReadOnlyFilesystem
+    }
 }
 
 /// The reason why a watch cannot continue.
@@ -137,6 +143,11 @@ pub enum WatchError {
 pub(crate) fn is_full(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+}
+
+/// Returns whether the disk is read-only or failing, which may pass.
+pub(crate) fn is_fault(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::ReadOnlyFilesystem || husk_util::internal::is_disk_fault(error)
 }
 
 fn remedy(error: &io::Error) -> &'static str {

@@ -5,10 +5,14 @@ use std::path::Path;
 use crate::error::OpenError;
 use crate::medium::{FileMedium, Medium};
 use crate::opening::{self, Opened, Options};
+pub use crate::store::salvage::{abandon_unread, apply_unwritten, has_unread, is_incomplete, take_back, unlock};
 pub use crate::store::upkeep::{Contents, contents, findings, maintain, needs_maintenance, seal, set_follow, unseal};
 
 /// Name of the fact that describes a loss of data, until an administrator acknowledges it. See [`loss_fact`].
 pub const LOSS_FACT: &str = "node.loss";
+
+/// Name of the fact that exists while the store [is incomplete](is_incomplete). It has the form of [`LOSS_FACT`].
+pub const UNREADABLE_FACT: &str = "journal.unreadable";
 
 /// Maximum length of the description of losses in characters.
 const MAX_LOSS_LENGTH: usize = 2000;
@@ -42,7 +46,7 @@ pub fn open(path: &Path, options: Options, follow: Follow) -> Result<Opened, Ope
 /// Like [`open`], but on any storage backend.
 ///
 /// # Errors
-/// Fails if the medium cannot be read or written.
+/// Fails if the medium is unusable for another reason than a full, read-only or failing disk.
 pub fn open_on(medium: Box<dyn Medium>, options: Options, follow: Follow) -> Result<Opened, OpenError> {
     opening::open_with(medium, options, follow == Follow::Periodically, Some(follow))
 }

@@ -83,6 +83,7 @@ pub mod internal;
 mod journal;
 mod key;
 mod medium;
+mod merge;
 mod meter;
 mod object;
 mod opening;

@@ -1,17 +1,27 @@
 //! Storage backend of a store: a file, or a test double.
 
+mod file;
+mod unread;
+
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::Duration;
 
-use husk_util::internal::{Durability, FileMode, Replacement, spare};
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+use husk_util::internal::{Durability, FileMode, Replacement, lost_found, separate_inode, spare};
+use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
+use self::file::PlainFile;
+use self::unread::UnreadFiles;
 use crate::erase::erase;
-use crate::error::OpenError;
+use crate::error::{OpenError, is_fault};
+
+/// The number that stands for the store's own files among the sets of unread files.
+pub(crate) const IN_PLACE: u64 = 0;
 
 /// Number of quarantined stores to keep. The newest are kept.
 const MAX_QUARANTINED: usize = 3;
@@ -95,6 +105,39 @@ pub trait Medium: Debug + Send + Sync {
     fn open_journal(&self, _copy: usize) -> io::Result<Box<dyn RawFile>> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Returns whether a copy of the journal is marked as lacking frames.
+    #[doc(hidden)]
+    fn is_stale(&self, _copy: usize) -> bool {
+        false
+    }
+    /// Durably sets or removes that mark.
+    #[doc(hidden)]
+    fn set_stale(&self, _copy: usize, _is_stale: bool) -> io::Result<()> {
+        Ok(())
+    }
+    /// Waits before failed reads are repeated.
+    #[doc(hidden)]
+    fn pause(&self, _delay: Duration) {}
+    /// Returns the numbers of the sets of unread files in ascending order. It includes 0 after an interrupted move.
+    #[doc(hidden)]
+    fn unread(&self) -> io::Result<Vec<u64>> {
+        Ok(Vec::new())
+    }
+    /// Moves the database, the journal and its marks into a new set of unread files.
+    #[doc(hidden)]
+    fn keep_unread(&self, _number: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Opens a set for reading. Set 0 consists of the store's own files.
+    #[doc(hidden)]
+    fn open_unread(&self, _number: u64) -> io::Result<Box<dyn Medium>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Erases a set, if it exists.
+    #[doc(hidden)]
+    fn discard_unread(&self, _number: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// A file in a directory, locked against other agents while this value exists. It is created with mode 0600 because it
@@ -103,8 +146,9 @@ pub trait Medium: Debug + Send + Sync {
 pub(crate) struct FileMedium {
     path: PathBuf,
     directory: PathBuf,
-    /// The held lock file. The lock is released however the process exits.
-    lock: File,
+    /// The held lock file. The lock is released however the process exits. While the disk prevents its creation,
+    /// nothing is written.
+    lock: OnceLock<File>,
 }
 
 impl FileMedium {
@@ -113,10 +157,28 @@ impl FileMedium {
             Some(parent) if !parent.as_os_str().is_empty() => parent.to_owned(),
             _ => PathBuf::from("."),
         };
+        let medium = Self { path: path.to_owned(), directory, lock: OnceLock::new() };
+        match medium.lock() {
+            Err(OpenError::Io { error, .. }) if is_fault(&error) => Ok(medium),
+            result => result.map(|()| medium),
+        }
+    }
+
+    fn lock(&self) -> Result<(), OpenError> {
+        if self.lock.get().is_some() {
+            return Ok(());
+        }
+
+        let path = &self.path;
         let failed =
             |operation| move |error| OpenError::Io { name: path.display().to_string(), doing: operation, error };
         // Lock a separate file, because the store's file can be replaced while it is in use.
-        let mut lock = options().open(with_suffix(path, ".lock")).map_err(failed("create its lock file"))?;
+        let name = with_suffix(path, ".lock");
+        let opened = match options().open(&name) {
+            Err(error) if is_fault(&error) => File::open(&name).or(Err(error)),
+            opened => opened,
+        };
+        let mut lock = opened.map_err(failed("create its lock file"))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -128,7 +190,33 @@ impl FileMedium {
         }
         // The PID is only for a second agent's error message, so ignore write errors such as a full disk.
         let _ = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
-        Ok(Self { path: path.to_owned(), directory, lock })
+        self.lock.get_or_init(|| lock);
+        Ok(())
+    }
+
+    fn check_locked(&self) -> io::Result<()> {
+        self.lock().map_err(|error| match error {
+            OpenError::Io { error, .. } => error,
+            in_use => io::Error::other(in_use.to_string()),
+        })
+    }
+
+    fn open_journal_for_writing(&self, copy: usize) -> io::Result<File> {
+        self.check_locked()?;
+        let path = self.journal_path(copy);
+        if options().open(&path)?.metadata()?.len() == 0 {
+            self.sync_directory()?;
+        }
+
+        if copy == 1 {
+            separate_inode(&path, &self.journal_path(0));
+        }
+        lost_found::label(&path);
+        options().open(path)
+    }
+
+    fn unread_files(&self, number: u64) -> UnreadFiles {
+        UnreadFiles { store: self.path.clone(), number }
     }
 
     /// Returns whether any process holds the lock. Creates and writes nothing.
@@ -146,16 +234,23 @@ impl FileMedium {
 
     /// Returns the numbers of the quarantined files in ascending order.
     fn quarantine_numbers(&self) -> io::Result<Vec<u64>> {
-        let prefix = with_suffix(&self.path, ".corrupt-");
+        self.numbers(&with_suffix(&self.path, ".corrupt-"))
+    }
+
+    /// Returns the numbers that follow `prefix` in the directory's entries, in ascending order.
+    fn numbers(&self, prefix: &Path) -> io::Result<Vec<u64>> {
         let prefix = prefix.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let names = fs::read_dir(&self.directory)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        let mut numbers: Vec<u64> = names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect();
+        let mut numbers = Vec::new();
+        for entry in fs::read_dir(&self.directory)? {
+            let name = entry?.file_name();
+            numbers.extend(name.to_str().and_then(|name| name.strip_prefix(&prefix)?.parse::<u64>().ok()));
+        }
         numbers.sort_unstable();
         Ok(numbers)
     }
 
     fn journal_path(&self, copy: usize) -> PathBuf {
-        self.path.with_extension(format!("journal-{copy}"))
+        journal_path(&self.path, copy)
     }
 
     fn key_path(&self) -> PathBuf {
@@ -171,7 +266,7 @@ impl Drop for FileMedium {
     fn drop(&mut self) {
         // Unlock explicitly: a process that has just been forked also has the file open, so closing it would not
         // release the lock.
-        let _ = self.lock.unlock();
+        let _ = self.lock.get().map(File::unlock);
     }
 }
 
@@ -181,20 +276,20 @@ impl Medium for FileMedium {
     }
 
     fn open(&self) -> io::Result<Option<Box<dyn RawFile>>> {
-        match OpenOptions::new().read(true).write(true).open(&self.path) {
-            Ok(file) => Ok(Some(Box::new(PlainFile(file)))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let opened = self.check_locked().and_then(|()| OpenOptions::new().read(true).write(true).open(&self.path));
+        let Some(file) = if_exists(or_read_only(opened, &self.path))? else { return Ok(None) };
+        Ok(Some(Box::new(file)))
     }
 
     fn create(&self) -> io::Result<Box<dyn RawFile>> {
+        self.check_locked()?;
         let file = options().truncate(true).open(with_suffix(&self.path, ".new"))?;
-        Ok(Box::new(PlainFile(file)))
+        Ok(Box::new(PlainFile::writable(file)))
     }
 
     fn publish(&self) -> io::Result<()> {
         fs::rename(with_suffix(&self.path, ".new"), &self.path)?;
+        lost_found::label(&self.path);
         self.sync_directory()
     }
 
@@ -249,12 +344,16 @@ impl Medium for FileMedium {
             Ok(file) if !file.is_file() || file.len() > MAX_KEY_FILE => {
                 Err(io::Error::other("expected a small regular file"))
             }
-            _ => fs::read_to_string(&path).map(Some),
+            _ => String::from_utf8(spare::read(&path)?).map(Some).map_err(io::Error::other),
         }
     }
 
     fn create_key(&self, contents: &str) -> io::Result<()> {
         let path = self.key_path();
+        if self.has_journal() && spare::is_held(&path) {
+            return Err(io::Error::other("it is missing, and has not been restored from its spare yet"));
+        }
+
         let replacement =
             Replacement::new(&path, FileMode::PRIVATE, Durability::OldOrNew).via(with_suffix(&path, ".new"));
         let staged = replacement.stage(&mut |mut file| file.write_all(contents.as_bytes()))?;
@@ -288,7 +387,7 @@ impl Medium for FileMedium {
     }
 
     fn has_journal(&self) -> bool {
-        (0..2).any(|copy| self.journal_path(copy).exists())
+        (0..2).any(|copy| may_exist(&self.journal_path(copy)))
     }
 
     fn journal_name(&self, copy: usize) -> String {
@@ -296,39 +395,74 @@ impl Medium for FileMedium {
     }
 
     fn open_journal(&self, copy: usize) -> io::Result<Box<dyn RawFile>> {
-        let file = options().open(self.journal_path(copy))?;
-        if file.metadata()?.len() == 0 {
-            self.sync_directory()?;
+        let opened = if_exists(or_read_only(self.open_journal_for_writing(copy), &self.journal_path(copy)))?;
+        let file = opened.ok_or(Errno::ROFS)?;
+        file.drop_cache();
+        Ok(Box::new(file))
+    }
+
+    fn is_stale(&self, copy: usize) -> bool {
+        may_exist(&stale_path(&self.path, copy))
+    }
+
+    fn set_stale(&self, copy: usize, is_stale: bool) -> io::Result<()> {
+        let path = stale_path(&self.path, copy);
+        if is_stale {
+            options().open(path)?;
+        } else {
+            if_exists(fs::remove_file(path))?;
         }
-        // Verification must read the disk and not the page cache.
-        let _ = fadvise(&file, 0, None, Advice::DontNeed);
-        Ok(Box::new(PlainFile(file)))
+        self.sync_directory()
+    }
+
+    fn pause(&self, delay: Duration) {
+        std::thread::sleep(delay);
+    }
+
+    fn unread(&self) -> io::Result<Vec<u64>> {
+        self.numbers(&self.path.with_extension("unread-"))
+    }
+
+    fn keep_unread(&self, number: u64) -> io::Result<()> {
+        self.check_locked()?;
+        self.unread_files(number).fill()
+    }
+
+    fn open_unread(&self, number: u64) -> io::Result<Box<dyn Medium>> {
+        Ok(Box::new(self.unread_files(number)))
+    }
+
+    fn discard_unread(&self, number: u64) -> io::Result<()> {
+        self.check_locked()?;
+        self.unread_files(number).erase()
     }
 }
 
-#[derive(Debug)]
-struct PlainFile(File);
-
-impl RawFile for PlainFile {
-    fn size(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+/// Opens a file for reading if the disk has refused to open it for writing.
+fn or_read_only(opened: io::Result<File>, path: &Path) -> io::Result<PlainFile> {
+    match opened {
+        Err(error) if is_fault(&error) => PlainFile::read_only(path, Errno::from_io_error(&error).unwrap_or(Errno::IO)),
+        opened => opened.map(PlainFile::writable),
     }
+}
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(out, offset)
+fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
+}
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(data, offset)
-    }
+fn may_exist(path: &Path) -> bool {
+    path.try_exists().unwrap_or(true)
+}
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
+fn journal_path(store: &Path, copy: usize) -> PathBuf {
+    store.with_extension(format!("journal-{copy}"))
+}
 
-    fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
-    }
+fn stale_path(store: &Path, copy: usize) -> PathBuf {
+    store.with_extension(format!("stale-{copy}"))
 }
 
 fn options() -> OpenOptions {

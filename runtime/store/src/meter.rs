@@ -12,6 +12,9 @@ use crate::medium::RawFile;
 /// Minimum write unit of flash in bytes.
 const PAGE: u64 = 4096;
 
+/// Number of times that a read is tried at once, if no other file has the data.
+pub(crate) const READ_ATTEMPTS: usize = 8;
+
 /// Write statistics since the store was opened, including the writes of opening it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
@@ -32,6 +35,7 @@ pub(crate) struct Meter {
     bytes: AtomicU64,
     flash_bytes: AtomicU64,
     syncs: AtomicU64,
+    failed_reads: AtomicU64,
 }
 
 impl Meter {
@@ -44,6 +48,25 @@ impl Meter {
         }
     }
 
+    /// Returns the number of reads of the database that the disk has failed.
+    pub(crate) fn failed_reads(&self) -> u64 {
+        self.failed_reads.load(Relaxed)
+    }
+
+    /// Reads from the database's file, with retries.
+    pub(crate) fn read_file(&self, file: &dyn RawFile, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        for _ in 1..READ_ATTEMPTS {
+            match file.read(offset, out) {
+                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {}
+                result => return result,
+            }
+        }
+
+        let result = file.read(offset, out);
+        self.failed_reads.fetch_add(u64::from(result.is_err()), Relaxed);
+        result
+    }
+
     pub(crate) fn transaction(&self) {
         self.transactions.fetch_add(1, Relaxed);
     }
@@ -51,7 +74,7 @@ impl Meter {
 
 #[derive(Debug)]
 pub(crate) struct Metered {
-    file: Box<dyn RawFile>,
+    pub(crate) file: Box<dyn RawFile>,
     meter: Arc<Meter>,
     unsynced: Mutex<BTreeSet<u64>>,
 }
@@ -68,8 +91,10 @@ impl StorageBackend for Metered {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        // Unreadable data is lost whatever the cause, so report it as corruption and not as a write failure.
-        self.file.read(offset, out).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+        // The kind distinguishes this from a failed write, and `failed_reads` from damage.
+        self.meter
+            .read_file(&*self.file, offset, out)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

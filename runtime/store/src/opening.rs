@@ -10,10 +10,11 @@ use husk_core::Instant;
 use husk_core::record::{Interruption, PodRecord, RecordError};
 
 use crate::disk::{Corruption, Disk, Loaded, Row};
-use crate::error::{DiskError, OpenError};
+use crate::error::{DiskError, OpenError, is_fault};
 use crate::history::History;
-use crate::internal::{Follow, LOSS_FACT, loss_fact};
+use crate::internal::{Follow, LOSS_FACT, contents, has_unread, loss_fact, take_back};
 use crate::medium::Medium;
+use crate::merge::Base;
 use crate::meter::Meter;
 use crate::pending::{Limits, Pending};
 use crate::secrets::Secrets;
@@ -81,7 +82,8 @@ pub struct Opened {
     pub unreadable: Vec<Unreadable>,
     /// Set if the existing file was unusable and an empty store was created. Log it and report it as a node event.
     pub set_aside: Option<Quarantined>,
-    /// Set if the disk is full. All state is then only in memory, and is written as soon as there is space.
+    /// Set if the disk is full or, for a store with a journal, read-only or failing. All state is then only in memory, and
+    /// is written as soon as the disk accepts it.
     pub degraded: Option<DiskError>,
 }
 
@@ -147,7 +149,11 @@ pub(crate) fn open_with(
         Ok(loaded) => (loaded, None),
         Err(Corruption(why)) => {
             let name = disk.medium().name();
-            let kept_as = disk.medium().set_aside().map_err(|error| disk.open_error("set it aside", error))?;
+            let kept_as = match disk.medium().set_aside() {
+                // The file is damaged and not merely unreadable, so a later write may replace it.
+                Err(error) if follow.is_some() && is_fault(&error) => name.clone(),
+                result => result.map_err(|error| disk.open_error("set it aside", error))?,
+            };
             (None, Some(Quarantined { name, kept_as, why }))
         }
     };
@@ -157,13 +163,16 @@ pub(crate) fn open_with(
     }
     let first_version = match &loaded {
         Some(loaded) => loaded.number(RESERVED_FACT).unwrap_or(0),
+        // The versions in the unread files are unknown.
+        None if disk.kept.is_some() => unwritten_versions(&options.boot),
         None => {
             let number = disk.medium().set_aside_number();
             number.map_err(|error| disk.open_error("read its directory", error))?.saturating_mul(GENERATION_STRIDE)
         }
     };
     // Lost transactions may have reserved versions.
-    let first_version = first_version.saturating_add(if disk.losses.is_empty() { 0 } else { GENERATION_STRIDE });
+    let is_whole = disk.losses.is_empty() && disk.kept.is_none();
+    let first_version = first_version.saturating_add(if is_whole { 0 } else { GENERATION_STRIDE });
     let unwritten = unwritten_versions(&options.boot);
     let limits = options.limits;
     let mut startup = Startup::new(loaded.as_ref(), options.boot);
@@ -190,15 +199,21 @@ pub(crate) fn open_with(
         ended_transactions: 0,
         deferred: VecDeque::new(),
     };
+    if let Some((number, progress)) = disk.kept {
+        let base = Base::new(progress, &state.all_rows());
+        state.facts.insert(Base::fact_name(number).into(), base.to_bytes().into());
+    }
     let written = match (disk.is_open(), rewrite) {
-        _ if disk.has_journal() => disk.commit(&startup.rows(state.reserved), || state.all_rows()),
+        _ if disk.has_journal() || disk.kept.is_some() => {
+            disk.commit(&startup.rows(state.reserved), || state.all_rows())
+        }
         (true, false) => disk.write(&startup.rows(state.reserved)),
         (true, true) => disk.compact(&state.all_rows(), &startup.rows(state.reserved)),
         (false, _) => disk.rebuild(&state.all_rows()),
     };
     let degraded = match written {
         Ok(()) => None,
-        Err(error) if error.is_full() => {
+        Err(error) if error.is_full() || (follow.is_some() && is_fault(&error.error)) => {
             // Leave no versions reserved, which makes a retry due. Nothing can be reserved until it succeeds, so use a
             // range of versions that no later start will issue, whether or not the disk has space by then.
             state.version = first_version.saturating_add(unwritten);
@@ -212,8 +227,12 @@ pub(crate) fn open_with(
     if follow.is_some() && degraded.is_none() {
         disk.maintain(&state.all_rows());
     }
-    let Startup { now, interruption, records, unreadable, .. } = startup;
     let store = Store::new(disk, state, meter, options.on_change);
+    if follow.is_some() {
+        startup.take_back(&store);
+    }
+
+    let Startup { now, interruption, records, unreadable, .. } = startup;
     Ok(Opened { store, now, interruption, records, unreadable, set_aside, degraded })
 }
 
@@ -232,6 +251,21 @@ fn unwritten_versions(boot: &Boot) -> u64 {
     boot_range.saturating_mul(GENERATION_STRIDE).saturating_add(time_offset)
 }
 
+/// Returns the records in the order of their acceptance, and those that cannot be decoded.
+fn decode_records(stored: &[(Arc<str>, Arc<[u8]>)]) -> (Vec<PodRecord>, Vec<Unreadable>) {
+    let mut records = Vec::new();
+    let mut unreadable = Vec::new();
+    for (uid, bytes) in stored {
+        match PodRecord::from_bytes(bytes) {
+            Ok(record) => records.push(record),
+            Err(error) => unreadable.push(Unreadable { uid: uid.to_string(), bytes: bytes.to_vec(), error }),
+        }
+    }
+
+    records.sort_by_key(PodRecord::accepted);
+    (records, unreadable)
+}
+
 /// Startup state derived from the loaded contents.
 struct Startup {
     now: Instant,
@@ -243,15 +277,7 @@ struct Startup {
 
 impl Startup {
     fn new(loaded: Option<&Loaded>, boot: Boot) -> Self {
-        let mut records = Vec::new();
-        let mut unreadable = Vec::new();
-        for (uid, bytes) in loaded.into_iter().flat_map(|loaded| &loaded.records) {
-            match PodRecord::from_bytes(bytes) {
-                Ok(record) => records.push(record),
-                Err(error) => unreadable.push(Unreadable { uid: uid.to_string(), bytes: bytes.to_vec(), error }),
-            }
-        }
-        records.sort_by_key(PodRecord::accepted);
+        let (records, unreadable) = decode_records(loaded.map(|loaded| &loaded.records[..]).unwrap_or_default());
         let last_boot = loaded.and_then(|loaded| loaded.fact(BOOT_FACT));
         let same_boot = !boot.id.is_empty() && last_boot == Some(boot.id.as_bytes());
         let saved = records.iter().map(PodRecord::saved_at).max().unwrap_or(Instant::ZERO);
@@ -267,6 +293,19 @@ impl Startup {
                 (BOOT_FACT.into(), boot.id.into_bytes().into()),
                 (CLOCK_FACT.into(), clock.as_nanos().to_le_bytes().into()),
             ],
+        }
+    }
+
+    /// Merges the files that an earlier start could not read, and adds their records.
+    fn take_back(&mut self, store: &Store) {
+        let before = has_unread(store).then(|| contents(store).records);
+        take_back(store, &|_| {});
+
+        if let Some(records) = before.and_then(|before| Some(contents(store).records).filter(|after| *after != before))
+        {
+            (self.records, self.unreadable) = decode_records(&records);
+            self.now = self.records.iter().map(PodRecord::saved_at).fold(self.now, Instant::max);
+            self.interruption = Some(Interruption::Reboot);
         }
     }
 

@@ -37,7 +37,7 @@ impl fmt::Display for LockedSecrets {
         if self.objects.len() > MAX_NAMES {
             names.push(format!("and {} more", self.objects.len() - MAX_NAMES));
         }
-        let remedy = "add the original key to the key file and restart the agent, or create the Secrets again";
+        let remedy = "add the original key to the key file, or create the Secrets again";
         write!(f, "cannot decrypt {}: {}; {remedy}", names.join(", "), self.reason)
     }
 }
@@ -51,7 +51,7 @@ pub(crate) struct Secrets {
     pub(crate) uses_old_key: bool,
     /// The stored bytes of the objects that cannot be decrypted.
     pub(crate) locked: BTreeMap<ObjectKey, Vec<u8>>,
-    lock_reason: String,
+    pub(crate) lock_reason: String,
     /// The device keys, once they were needed. The first one encrypts, and all of them decrypt.
     keys: Vec<DeviceKey>,
 }
@@ -85,6 +85,21 @@ impl Secrets {
             }
         }
         secrets
+    }
+
+    /// Reads the key file again, and returns the locked objects that it decrypts. They stay locked until they are
+    /// [`written`](Self::written).
+    pub(crate) fn retry(&mut self, medium: &dyn Medium) -> Vec<Arc<Object>> {
+        let mut loaded = Loaded::default();
+        self.locked.iter().for_each(|(key, bytes)| loaded.encrypted.push((key.clone(), bytes.clone())));
+
+        let found = Self::unlock(medium, &mut loaded);
+        self.lock_reason = found.lock_reason;
+        if !loaded.objects.is_empty() {
+            self.uses_old_key |= found.uses_old_key;
+            self.keys = found.keys;
+        }
+        loaded.objects
     }
 
     /// Reads or creates the device key if one of the rows needs it. A key file that exists is never replaced.

@@ -206,6 +206,7 @@ impl Draft<'_> {
         let object = Arc::new(Object { version: self.version, ..(*before).clone() });
         if !self.state.is_volatile(key.resource()) {
             self.plan.rows.push(Row::Object(key.clone(), None));
+            self.plan.rows.extend(crate::merge::tombstone(self.state, &before));
         }
         self.touched.insert(key, None);
         self.plan.objects.push(object.clone());

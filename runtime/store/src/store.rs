@@ -2,6 +2,7 @@
 
 mod deferred;
 mod group;
+pub(crate) mod salvage;
 pub(crate) mod upkeep;
 
 use std::fmt;

@@ -4,7 +4,7 @@ use std::io;
 
 use super::stamp::{self, Stamp};
 use super::{Disk, Row, tables};
-use crate::error::DiskError;
+use crate::error::{DiskError, is_fault};
 use crate::internal::{Finding, Follow};
 use crate::journal::Journal;
 use crate::rows::{self, Edit, RowKey, Rows};
@@ -19,7 +19,7 @@ pub(super) const ERASING_FACT: &str = "store.erasing";
 #[derive(Debug)]
 pub(super) struct Journaled {
     pub(super) journal: Journal,
-    follow: Follow,
+    pub(super) follow: Follow,
     /// The two facts above, which every snapshot repeats.
     facts: Rows,
     /// The stamp's `head`, unless the last update of the database failed.
@@ -48,6 +48,8 @@ impl Disk {
 
     /// Durably writes a transaction. `all` returns the rows before it, in case that everything has to be written.
     pub(crate) fn commit(&mut self, rows: &[Row], all: impl FnOnce() -> Vec<Row>) -> Result<(), DiskError> {
+        self.move_unread().map_err(|error| self.error(error.into()))?;
+
         // If two rows have the same key, the later one wins.
         let all = || [all(), rows.to_vec()].concat();
         match (self.has_journal(), self.is_open()) {
@@ -75,6 +77,11 @@ impl Disk {
 
     /// Verifies and repairs the journal, and updates the database. The outcome is added to `findings`.
     pub(crate) fn maintain(&mut self, all: &[Row]) {
+        if let Err(error) = self.move_unread() {
+            let error = self.error(error.into());
+            return self.findings.push(Finding::Unprotected(error.to_string()));
+        }
+
         let maintained = self.with_journal(|disk, journaled| {
             let rows = disk.repair_journal(journaled, all)?;
             if journaled.followed != Some(journaled.journal.head) {
@@ -114,6 +121,7 @@ impl Disk {
     ) -> Result<(), DiskError> {
         let Some(mut journaled) = self.journaled.take() else { return Ok(()) };
         let result = work(self, &mut journaled);
+        journaled.journal.record_staleness(&*self.medium);
         self.journaled = Some(journaled);
         result.map_err(|error| self.error(error.into()))
     }
@@ -125,7 +133,15 @@ impl Disk {
         let is_followed = journaled.followed == Some(journaled.journal.head);
         let is_appended = journaled.journal.append(&edits)?;
         if !is_appended {
-            self.snapshot(journaled, &all())?;
+            let all = all();
+            match self.snapshot(journaled, &all) {
+                // The files may have been opened for reading only.
+                Err(error) if is_fault(&error) => {
+                    journaled.journal.reopen(&*self.medium, &self.meter);
+                    self.snapshot(journaled, &all)?;
+                }
+                result => result?,
+            }
         }
         self.secrets.written(rows);
         self.meter.transaction();
@@ -156,8 +172,12 @@ impl Disk {
             journaled.facts.extend(reserved.map(|value| (RowKey::fact(IMPORTED_FACT), value)));
         }
 
-        let rows = journaled.journal.read().filter(|_| !journaled.journal.is_sparse());
-        if rows.is_none() {
+        let mut rows = journaled.journal.read();
+        rows.take_if(|_| journaled.journal.is_sparse() || journaled.journal.needs_snapshot);
+        if rows.is_none()
+            && let Err(error) = self.snapshot(journaled, all)
+        {
+            journaled.journal.move_to_new_pages(error)?;
             self.snapshot(journaled, all)?;
         }
         if journaled.journal.is_sparse() {
@@ -173,6 +193,12 @@ impl Disk {
                 (None, 0) => None,
                 (None, pages) => Some(Finding::Repaired(format!("{name}: rewrote {pages} damaged or missing pages"))),
             });
+        }
+
+        // A page that is in use could not be read or repaired.
+        if journaled.journal.needs_snapshot {
+            self.snapshot(journaled, all)?;
+            return Ok(None);
         }
         Ok(rows)
     }

@@ -2,8 +2,8 @@
 
 use super::journaled::{ERASING_FACT, IMPORTED_FACT, Journaled};
 use super::stamp::{self, Digests, Stamp};
-use super::{Corruption, Disk, FROM_NEWER_AGENT, Loaded};
-use crate::error::OpenError;
+use super::{Corruption, Disk, FROM_NEWER_AGENT, Loaded, Progress};
+use crate::error::{OpenError, is_fault};
 use crate::internal::{Finding, Follow};
 use crate::journal::{Journal, Replayed};
 use crate::rows::{RowKey, Rows, number};
@@ -12,10 +12,59 @@ use crate::state::RESERVED_FACT;
 const LOST_WRITES: &str = "both copies of the journal are damaged or missing, so recent changes may be lost";
 const LOST_IN_ROLLBACK: &str = "an earlier version ran on an outdated file, so the changes before its start are lost";
 
+/// The effect of read errors on a [`Reading`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Coverage {
+    /// No unreadable part can hold the only copy of a row.
+    Whole,
+    /// An unreadable part could hold the only copy of a row, but nothing indicates that it does.
+    Unconfirmed,
+    /// Rows are missing that an unreadable part may hold.
+    Partial,
+}
+
+/// The outcome of one attempt to read the files.
+pub(super) struct Reading {
+    pub(super) found: Result<Option<Rows>, Corruption>,
+    pub(super) journaled: Journaled,
+    pub(super) coverage: Coverage,
+    pub(super) progress: Progress,
+    pub(super) losses: Vec<String>,
+    /// The reason why the rows are from the journal alone.
+    pub(super) unusable_database: Option<String>,
+}
+
 impl Disk {
     /// Like [`load`](Self::load), for a store that has or gets a journal.
     pub(crate) fn recover(&mut self, follow: Follow) -> Result<Result<Option<Loaded>, Corruption>, OpenError> {
-        let (mut database, damage) = match self.read_rows()? {
+        let Reading { found, mut journaled, mut losses, unusable_database, .. } = self.read_or_keep(follow)?;
+        if let Some(why) = unusable_database {
+            self.report_unusable_database(&why, &mut losses)?;
+        }
+
+        // Without space for the files, the database alone holds the store until `maintain` creates them.
+        let _ = journaled.journal.reserve();
+        if journaled.journal.exists() {
+            self.database = None;
+        }
+
+        let loaded = found.map(|rows| rows.map(Loaded::new));
+        losses.extend(loaded.iter().flatten().flat_map(|loaded| loaded.unreadable.clone()));
+        journaled.journal.needs_snapshot |= !losses.is_empty();
+        self.journaled = Some(journaled);
+        self.losses = losses;
+        Ok(loaded)
+    }
+
+    /// Reads all files, and overwrites no row in them.
+    pub(super) fn read(&mut self, follow: Follow) -> Result<Reading, OpenError> {
+        self.database = None;
+        let failed_reads = self.meter.failed_reads();
+        let (stored, is_database_unread) = match self.read_rows() {
+            Err(OpenError::Io { error, .. }) if is_fault(&error) => (Err(Corruption(error.to_string())), true),
+            stored => (stored?, self.meter.failed_reads() > failed_reads),
+        };
+        let (mut database, damage) = match stored {
             Ok(found) => (found.map(|(rows, _)| rows), None),
             Err(damage) => (None, Some(damage)),
         };
@@ -34,6 +83,21 @@ impl Disk {
             let is_complete = stamp.as_ref().is_some_and(|it| it.digests.is_none() && it.head == replayed.head);
             losses.extend((replayed.has_gap && !is_complete).then(|| LOST_WRITES.to_owned()));
         }
+
+        let is_journal_unread = journaled.journal.has_unread_page();
+        let has_gap = replayed.is_none() || !losses.is_empty() || (is_journal_unread && journaled.journal.is_uneven());
+        let coverage = match (is_journal_unread || is_database_unread, has_gap) {
+            (false, _) => Coverage::Whole,
+            (true, false) => Coverage::Unconfirmed,
+            (true, true) => Coverage::Partial,
+        };
+        let progress = Progress {
+            seems_complete: !has_gap,
+            head: journaled.journal.head,
+            pages: replayed.as_ref().map_or(0, |replayed| replayed.used.len() as u64),
+        };
+
+        let mut unusable_database = None;
         let found = match (replayed, database) {
             // redb falls back to its previous commit, which may be one that was already imported.
             (Some(replayed), Some(database)) if is_foreign && number(&replayed.rows, IMPORTED_FACT) != reserved => {
@@ -42,7 +106,7 @@ impl Disk {
             }
             (Some(replayed), Some(_)) => Ok(Some(replayed.rows)),
             (Some(replayed), None) => {
-                self.report_unusable_database(damage, &mut losses)?;
+                unusable_database = Some(damage.map_or_else(|| "it is missing".to_owned(), |damage| damage.0));
                 Ok(Some(replayed.rows))
             }
             (None, Some(database)) => Ok(Some(mark_imported(database, reserved))),
@@ -55,28 +119,10 @@ impl Disk {
         if let Ok(Some(rows)) = &found {
             journaled.adopt(rows);
         }
-        // Without space for the files, the database alone holds the store until `maintain` creates them.
-        let _ = journaled.journal.reserve();
-        if journaled.journal.exists() {
-            self.database = None;
-        }
-        self.journaled = Some(journaled);
-
-        let loaded = found.map(|rows| rows.map(Loaded::new));
-        losses.extend(loaded.iter().flatten().flat_map(|loaded| loaded.unreadable.clone()));
-        if let Some(journaled) = self.journaled.as_mut().filter(|_| !losses.is_empty()) {
-            journaled.journal.needs_snapshot = true;
-        }
-        self.losses = losses;
-        Ok(loaded)
+        Ok(Reading { found, journaled, coverage, progress, losses, unusable_database })
     }
 
-    fn report_unusable_database(
-        &mut self,
-        damage: Option<Corruption>,
-        losses: &mut Vec<String>,
-    ) -> Result<(), OpenError> {
-        let why = damage.map_or_else(|| "it is missing".to_owned(), |damage| damage.0);
+    fn report_unusable_database(&mut self, why: &str, losses: &mut Vec<String>) -> Result<(), OpenError> {
         if why.ends_with(FROM_NEWER_AGENT) {
             let kept_as = self.medium.set_aside().map_err(|error| self.open_error("set it aside", error))?;
             losses.push(format!("{why}, and is kept as {kept_as}"));

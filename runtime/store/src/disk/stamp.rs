@@ -11,7 +11,7 @@ use crate::state::RESERVED_FACT;
 const STAMP_FACT: &str = "journal.stamp";
 
 /// Maps the digest of each row's key to that of its value.
-pub(super) type Digests = BTreeMap<u64, u64>;
+pub(crate) type Digests = BTreeMap<u64, u64>;
 
 /// Describes the database as of its last update from the journal.
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageErro
 
 use super::{Corruption, FROM_NEWER_AGENT, Row};
 use crate::medium::RawFile;
+use crate::meter::Meter;
 use crate::rows::{Edit, RowKey, Rows, Table};
 
 /// Format version of the store. A newer agent reads all earlier versions; an older one quarantines the store.
@@ -40,7 +41,7 @@ pub(super) fn is_sparse(rows: &Rows, file_size: u64) -> bool {
 }
 
 /// Checks that the file is a redb file, and returns its size.
-pub(super) fn check_magic(file: &dyn RawFile) -> Result<u64, LoadError> {
+pub(super) fn check_magic(file: &dyn RawFile, meter: &Meter) -> Result<u64, LoadError> {
     let len = file.size().map_err(LoadError::Disk)?;
     if len == 0 {
         return Err(damaged("it is empty"));
@@ -49,7 +50,7 @@ pub(super) fn check_magic(file: &dyn RawFile) -> Result<u64, LoadError> {
     if len < MAGIC.len() as u64 {
         return Err(damaged(format!("it is truncated after {len} bytes")));
     }
-    file.read(0, &mut start).map_err(|error| damaged(format!("it can't be read: {error}")))?;
+    meter.read_file(file, 0, &mut start).map_err(|error| damaged(format!("it can't be read: {error}")))?;
     match start {
         start if start == MAGIC => Ok(len),
         [0, 0, 0, 0, 0, 0, 0, 0, 0] => Err(damaged("its header is all zeros")),

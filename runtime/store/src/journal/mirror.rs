@@ -1,5 +1,6 @@
 //! The two files of the journal, which hold the same pages at the same positions.
 
+use std::cell::Cell;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,12 +8,28 @@ use std::sync::Arc;
 use redb::StorageBackend as _;
 
 use super::page::{self, Header, PAGE, Page};
+use crate::error::is_full;
 use crate::medium::Medium;
-use crate::meter::{Meter, Metered};
+use crate::meter::{Meter, Metered, READ_ATTEMPTS};
 
-/// The open files. A file that cannot be opened or created is represented by the kind of its error.
+/// The two files.
 #[derive(Debug)]
-pub(super) struct Mirror([Result<Metered, io::ErrorKind>; 2]);
+pub(super) struct Mirror {
+    files: [io::Result<Metered>; 2],
+    /// Whether each file may lack a frame that the other one has.
+    pub(super) is_stale: [bool; 2],
+    /// Whether any read has failed since the files were opened.
+    pub(super) has_failed_read: Cell<bool>,
+    /// Whether such a read was of a page that the other file cannot replace.
+    pub(super) has_unread_page: Cell<bool>,
+}
+
+/// The contents of both files at one position.
+struct Pair {
+    intact: [Option<(Header, Page)>; 2],
+    /// Whether a page that cannot be read may be the only current one.
+    is_unread: bool,
+}
 
 /// The outcome of comparing one file with the other.
 #[derive(Debug, Default)]
@@ -21,22 +38,31 @@ pub(crate) struct Healed {
     pub(crate) damaged: usize,
     /// The reason why the file is still incomplete.
     pub(crate) error: Option<io::Error>,
+    /// Positions at which a write was attempted.
+    pub(super) written: Vec<usize>,
 }
 
 impl Mirror {
-    /// Opens the files, and creates those that are missing.
-    pub(super) fn open(medium: &dyn Medium, meter: &Arc<Meter>) -> Self {
-        let open = |copy| medium.open_journal(copy).map(|file| Metered::new(file, meter.clone()));
-        Self([0, 1].map(|copy| open(copy).map_err(|error| error.kind())))
+    pub(super) fn closed() -> Self {
+        Self {
+            files: [0, 1].map(|_| Err(io::ErrorKind::NotFound.into())),
+            is_stale: [false; 2],
+            has_failed_read: Cell::new(false),
+            has_unread_page: Cell::new(false),
+        }
     }
 
-    /// Opens the files again. A file stays open if that fails, as it does while descriptors are short.
-    pub(super) fn reopen(&mut self, medium: &dyn Medium, meter: &Arc<Meter>) {
-        for (old, new) in self.0.iter_mut().zip(Self::open(medium, meter).0) {
-            if new.is_ok() || matches!(new, Err(io::ErrorKind::StorageFull)) {
+    /// Opens the files, and creates those that are missing. A file stays open if that fails, as it does while
+    /// descriptors are short.
+    pub(super) fn open(&mut self, medium: &dyn Medium, meter: &Arc<Meter>) {
+        for (copy, old) in self.files.iter_mut().enumerate() {
+            let new = medium.open_journal(copy).map(|file| Metered::new(file, meter.clone()));
+            if old.is_err() || new.as_ref().err().is_none_or(is_full) {
                 *old = new;
             }
         }
+        self.has_failed_read.set(false);
+        self.has_unread_page.set(false);
     }
 
     /// Returns an error if neither file is open.
@@ -46,18 +72,18 @@ impl Mirror {
 
     /// Returns the number of pages in the longer file.
     pub(super) fn pages(&self) -> usize {
-        let bytes = self.0.iter().flatten().filter_map(|file| file.len().ok()).max().unwrap_or(0);
+        let bytes = self.files.iter().flatten().filter_map(|file| file.len().ok()).max().unwrap_or(0);
         usize::try_from(bytes / PAGE as u64).unwrap_or(0)
     }
 
     /// Returns the newer of the intact pages at a position.
     pub(super) fn read(&self, position: usize) -> Option<(Header, Page)> {
-        newer(&self.read_both(position)).copied()
+        newer(&self.read_both(position).intact).copied()
     }
 
     /// Durably writes pages to both files, and returns the result for each. The second write starts when the first is
     /// durable, so a power cut tears a page in at most one file.
-    pub(super) fn write(&self, positions: &[usize], page: impl Fn(usize) -> io::Result<Page>) -> [io::Result<()>; 2] {
+    pub(super) fn write(&self, positions: &[usize], page: &dyn Fn(usize) -> io::Result<Page>) -> [io::Result<()>; 2] {
         [0, 1].map(|copy| {
             let file = self.file(copy)?;
             for (index, position) in positions.iter().enumerate() {
@@ -72,7 +98,7 @@ impl Mirror {
     pub(super) fn extend(&self, positions: Range<usize>, blank: &Page) -> io::Result<()> {
         self.check_open()?;
 
-        let files = || self.0.iter().flatten();
+        let files = || self.files.iter().flatten();
         let fill = |file: &Metered| positions.clone().try_for_each(|position| file.write(offset(position), blank));
         // Nothing is synced until both have space, so that attempts on a full disk cause no wear.
         let extended = files().try_for_each(fill).and_then(|()| files().try_for_each(Metered::sync_data));
@@ -81,54 +107,83 @@ impl Mirror {
 
     /// Releases the space beyond a number of pages.
     pub(super) fn truncate(&self, pages: usize) {
-        for file in self.0.iter().flatten().filter(|file| file.len().is_ok_and(|len| len > offset(pages))) {
+        for file in self.files.iter().flatten().filter(|file| file.len().is_ok_and(|len| len > offset(pages))) {
             // Surplus pages are harmless.
             let _ = file.set_len(offset(pages));
         }
     }
 
-    /// Overwrites each damaged or outdated page with that of the other file, or with a blank one.
-    pub(super) fn heal(&self, pages: usize, blank: &Page) -> [Healed; 2] {
-        let mut outcomes = [Healed::default(), Healed::default()];
-        let mut needs_sync = [false; 2];
-        for position in 0..pages {
-            let found = self.read_both(position);
-            let wanted = newer(&found).map_or(blank, |(_, page)| page);
-            for (copy, outcome) in outcomes.iter_mut().enumerate() {
-                if found[copy].as_ref().is_none_or(|(_, page)| page != wanted) {
-                    outcome.damaged += usize::from(found[copy].is_none());
-                    match self.file(copy).and_then(|file| file.write(offset(position), wanted)) {
-                        Ok(()) => needs_sync[copy] = true,
-                        Err(error) => outcome.error = Some(error),
-                    }
+    /// Overwrites a damaged or outdated page with that of the other file, or else with `blank`, which only a free
+    /// position has. Returns `false`, having written nothing, if a page that is in use is unavailable.
+    pub(super) fn heal(&self, position: usize, blank: Option<&Page>, outcomes: &mut [Healed; 2]) -> bool {
+        let Pair { intact, is_unread } = self.read_both(position);
+        let Some(wanted) = newer(&intact).filter(|_| !is_unread).map(|(_, page)| page).or(blank) else { return false };
+
+        for (copy, outcome) in outcomes.iter_mut().enumerate() {
+            if intact[copy].as_ref().is_none_or(|(_, page)| page != wanted) {
+                outcome.damaged += usize::from(intact[copy].is_none());
+                outcome.written.push(position);
+                if let Err(error) = self.file(copy).and_then(|file| file.write(offset(position), wanted)) {
+                    outcome.error = Some(error);
                 }
             }
         }
+        true
+    }
 
-        for (copy, outcome) in outcomes.iter_mut().enumerate().filter(|(copy, _)| needs_sync[*copy]) {
+    /// Makes the writes of [`heal`](Self::heal) durable.
+    pub(super) fn sync_healed(&self, outcomes: &mut [Healed; 2]) {
+        for (copy, outcome) in outcomes.iter_mut().enumerate().filter(|(_, outcome)| !outcome.written.is_empty()) {
             if let Err(error) = self.file(copy).and_then(Metered::sync_data) {
                 outcome.error = Some(error);
             }
         }
-        outcomes
     }
 
     /// Makes durable what a killed process has left in the page cache, before a new frame builds on it.
     pub(super) fn sync(&self) {
         // The next write reports a failing disk.
-        self.0.iter().flatten().for_each(|file| drop(file.sync_data()));
+        self.files.iter().flatten().for_each(|file| drop(file.sync_data()));
     }
 
-    fn read_both(&self, position: usize) -> [Option<(Header, Page)>; 2] {
-        [0, 1].map(|copy| {
-            let mut bytes = [0; PAGE];
-            self.file(copy).ok()?.read(offset(position), &mut bytes).ok()?;
-            Some((page::decode(&bytes)?.0, bytes))
-        })
+    fn read_both(&self, position: usize) -> Pair {
+        let mut found = [0, 1].map(|copy| self.read_page(copy, position));
+        let is_unread = |found: &[io::Result<Option<(Header, Page)>>; 2], copy: usize| {
+            found[copy].is_err() && (self.is_stale[1 - copy] || !matches!(found[1 - copy], Ok(Some(_))))
+        };
+
+        // Each failure can take seconds, so the retries end once they have been in vain.
+        let attempts = if self.has_unread_page.get() { 1 } else { READ_ATTEMPTS };
+        for copy in (2..2 * attempts).map(|attempt| attempt % 2) {
+            if is_unread(&found, copy) {
+                found[copy] = self.read_page(copy, position);
+            }
+        }
+
+        let is_unread = is_unread(&found, 0) || is_unread(&found, 1);
+        self.has_unread_page.set(self.has_unread_page.get() || is_unread);
+        self.has_failed_read.set(self.has_failed_read.get() || found.iter().any(Result::is_err));
+        Pair { intact: found.map(|page| page.ok().flatten()), is_unread }
+    }
+
+    /// Returns `None` if the page is damaged or does not exist.
+    fn read_page(&self, copy: usize, position: usize) -> io::Result<Option<(Header, Page)>> {
+        use io::ErrorKind::{NotFound, ReadOnlyFilesystem, UnexpectedEof, Unsupported};
+
+        let mut bytes = [0; PAGE];
+        match self.file(copy).and_then(|metered| metered.file.read(offset(position), &mut bytes)) {
+            Ok(()) => Ok(page::decode(&bytes).map(|(header, _)| (header, bytes))),
+            Err(error) if matches!(error.kind(), UnexpectedEof | NotFound | Unsupported) => Ok(None),
+            // The file could not be created.
+            Err(error) if error.kind() == ReadOnlyFilesystem || is_full(&error) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     fn file(&self, copy: usize) -> io::Result<&Metered> {
-        self.0[copy].as_ref().map_err(|kind| io::Error::from(*kind))
+        let duplicate =
+            |error: &io::Error| error.raw_os_error().map_or(error.kind().into(), io::Error::from_raw_os_error);
+        self.files[copy].as_ref().map_err(duplicate)
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod mirror;
 mod page;
+mod placement;
 mod scan;
 
 use std::collections::{BTreeSet, HashMap};
@@ -16,6 +17,7 @@ use self::mirror::{Healed, Mirror};
 use self::page::{Header, Kind, PAYLOAD, Page};
 pub(crate) use self::scan::Replayed;
 use self::scan::Scan;
+use crate::error::is_fault;
 use crate::medium::Medium;
 use crate::meter::Meter;
 use crate::rows::{Edit, RowKey, Rows};
@@ -24,6 +26,8 @@ use crate::rows::{Edit, RowKey, Rows};
 const MARGIN: usize = 64;
 /// Growth of the rows, in bytes, above which a transaction may not use the margin.
 const SMALL_GROWTH: usize = 16 << 10;
+/// Frame numbers that are skipped after a read error, because the page may belong to an interrupted frame.
+const UNSEEN_FRAMES: u64 = 1 << 16;
 
 #[derive(Debug)]
 pub(crate) struct Journal {
@@ -32,6 +36,10 @@ pub(crate) struct Journal {
     capacity: usize,
     /// Positions that hold neither the last snapshot nor a later frame.
     free: BTreeSet<usize>,
+    /// Positions at which a write has failed. They are used only if no others are free.
+    avoided: BTreeSet<usize>,
+    /// The files that the medium has marked as stale.
+    is_marked: [bool; 2],
     /// The highest frame number that was issued.
     sequence: u64,
     sizes: Sizes,
@@ -52,18 +60,37 @@ struct Sizes {
 }
 
 impl Journal {
+    /// Returns a journal without files. [`reopen`](Self::reopen) creates them.
+    pub(crate) fn closed() -> Self {
+        Self {
+            mirror: Mirror::closed(),
+            capacity: 0,
+            free: BTreeSet::new(),
+            avoided: BTreeSet::new(),
+            is_marked: [false; 2],
+            sequence: 0,
+            sizes: Sizes::default(),
+            has_history: false,
+            head: 0,
+            needs_snapshot: true,
+            needs_healing: true,
+        }
+    }
+
     /// Opens the files and replays them. `fallback` holds the rows as of a frame, from another source.
     ///
     /// # Errors
-    /// Fails if the files exist but neither can be opened. The cause, such as their permissions, is then not damage.
+    /// Fails if the files exist but neither can be opened, for a reason other than the disk, such as their permissions.
     pub(crate) fn open(
         medium: &dyn Medium,
         meter: &Arc<Meter>,
         fallback: Option<(u64, &Rows)>,
     ) -> io::Result<(Self, Option<Replayed>)> {
-        let mirror = Mirror::open(medium, meter);
-        if medium.has_journal() {
-            mirror.check_open()?;
+        let mut mirror = Mirror::closed();
+        mirror.open(medium, meter);
+        mirror.is_stale = [0, 1].map(|copy| medium.is_stale(copy));
+        if let Some(error) = mirror.check_open().err().filter(|error| medium.has_journal() && !is_fault(error)) {
+            return Err(error);
         }
         mirror.sync();
 
@@ -71,15 +98,18 @@ impl Journal {
         let replayed = scan.replay(&mirror, fallback);
         let head = replayed.as_ref().map_or(0, |replayed| replayed.head);
         let is_free = |position: &usize| replayed.as_ref().is_none_or(|replayed| !replayed.used.contains(position));
+        let unseen = if mirror.has_failed_read.get() { UNSEEN_FRAMES } else { 0 };
         let journal = Self {
+            is_marked: mirror.is_stale,
             mirror,
+            avoided: BTreeSet::new(),
             capacity: scan.capacity,
             free: (0..scan.capacity).filter(is_free).collect(),
-            sequence: scan.sequence.max(head),
+            sequence: scan.sequence.max(head) + unseen,
             sizes: Sizes::default(),
             has_history: scan.has_history(),
             head,
-            needs_snapshot: replayed.as_ref().is_none_or(|replayed| replayed.has_gap || !replayed.is_own),
+            needs_snapshot: unseen > 0 || replayed.as_ref().is_none_or(|replayed| replayed.has_gap || !replayed.is_own),
             needs_healing: true,
         };
         Ok((journal, replayed))
@@ -93,6 +123,27 @@ impl Journal {
     /// Returns whether more than a first, possibly interrupted, frame was ever written.
     pub(crate) fn has_history(&self) -> bool {
         self.has_history
+    }
+
+    /// Returns whether a page could not be read that the other file cannot replace.
+    pub(crate) fn has_unread_page(&self) -> bool {
+        self.mirror.has_unread_page.get()
+    }
+
+    /// Returns whether a frame may be in only one file.
+    pub(crate) fn is_uneven(&self) -> bool {
+        self.mirror.is_stale.contains(&true)
+    }
+
+    /// Marks a file that lacks frames, so that it never replaces the other one while that is unreadable.
+    pub(crate) fn record_staleness(&mut self, medium: &dyn Medium) {
+        for (copy, is_marked) in self.is_marked.iter_mut().enumerate() {
+            let is_stale = self.mirror.is_stale[copy];
+            // The next transaction repeats a failed attempt.
+            if *is_marked != is_stale && medium.set_stale(copy, is_stale).is_ok() {
+                *is_marked = is_stale;
+            }
+        }
     }
 
     /// Sets the rows for which [`reserve`](Self::reserve) makes room.
@@ -115,7 +166,7 @@ impl Journal {
         let snapshot = pages_for(self.sizes.total + added);
         let payload = page::pack(edits.iter().cloned().map(Ok))?;
         let needed = payload.len().div_ceil(PAYLOAD) + snapshot + MARGIN / 4;
-        if self.free.len() < needed || self.capacity < 2 * snapshot + MARGIN / 2 {
+        if self.usable() < needed || self.capacity < 2 * snapshot + MARGIN / 2 {
             return Ok(false);
         }
 
@@ -156,25 +207,49 @@ impl Journal {
 
     /// Opens the files again, because one may have been removed or replaced.
     pub(crate) fn reopen(&mut self, medium: &dyn Medium, meter: &Arc<Meter>) {
-        self.mirror.reopen(medium, meter);
+        self.mirror.open(medium, meter);
     }
 
     /// Repairs each file from the other.
     pub(crate) fn heal(&mut self) -> io::Result<[Healed; 2]> {
-        let healed = self.mirror.heal(self.capacity, &self.blank()?);
-        self.needs_healing = healed.iter().any(|copy| copy.error.is_some());
+        let blank = self.blank()?;
+        let mut healed = [Healed::default(), Healed::default()];
+        let mut is_whole = true;
+        for position in 0..self.capacity {
+            let is_free = self.free.contains(&position);
+            if !(is_free && self.avoided.contains(&position)) {
+                is_whole &= self.mirror.heal(position, is_free.then_some(&blank), &mut healed);
+            }
+        }
+        self.mirror.sync_healed(&mut healed);
+
+        for (copy, outcome) in healed.iter().enumerate() {
+            match &outcome.error {
+                Some(error) => self.avoid_unrepaired(&outcome.written, error),
+                None => self.mirror.is_stale[copy] &= !is_whole,
+            }
+        }
+        self.needs_snapshot |= !is_whole;
+        self.needs_healing = !is_whole || healed.iter().any(|copy| copy.error.is_some());
         Ok(healed)
     }
 
     /// Overwrites the frames before the last snapshot.
     pub(crate) fn erase_free(&self) -> io::Result<()> {
         let blank = self.blank()?;
-        self.mirror.write(&Vec::from_iter(self.free.iter().copied()), |_| Ok(blank)).into_iter().collect()
+        let free = self.first_free(usize::MAX);
+        let (usable, avoided) = free.split_at(self.usable());
+
+        // Nothing can erase a sector that refuses writes.
+        for position in avoided {
+            let _ = self.mirror.write(&[*position], &|_| Ok(blank));
+        }
+        self.mirror.write(usable, &|_| Ok(blank)).into_iter().collect()
     }
 
     /// Returns whether the files are much larger than the rows need.
     pub(crate) fn is_sparse(&self) -> bool {
-        self.capacity > 4 * capacity_for(self.sizes.pages())
+        self.avoided.is_empty() && self.capacity > 4 * capacity_for(self.sizes.pages())
     }
 
     /// Shortens the files, if only free pages are cut off.
@@ -195,15 +270,11 @@ impl Journal {
     fn write(&mut self, kind: Kind, payload: &[u8]) -> io::Result<()> {
         let chunks: Vec<&[u8]> = payload.chunks(PAYLOAD).collect();
         let count = chunks.len();
-        let positions: Vec<usize> = self.free.iter().copied().take(count).collect();
         self.sequence += 1;
         let header =
             Header { kind, sequence: self.sequence, parent: self.head, index: 0, count, capacity: self.capacity };
 
-        let [first, second] =
-            self.mirror.write(&positions, |index| page::encode(Header { index, ..header }, chunks[index]));
-        self.needs_healing |= first.is_err() || second.is_err();
-        first.or(second)?;
+        let positions = self.place(count, &|index| page::encode(Header { index, ..header }, chunks[index]))?;
 
         if kind == Kind::Snapshot {
             self.free = (0..self.capacity).collect();
@@ -217,7 +288,9 @@ impl Journal {
     }
 
     fn grow_for(&mut self, snapshot: usize) -> io::Result<()> {
-        if self.capacity < 3 * snapshot + MARGIN { self.grow_to(capacity_for(snapshot)) } else { Ok(()) }
+        // The margin absorbs a few avoided pages, so that they cause no failure on a full disk.
+        let lost = self.avoided.len().saturating_sub(MARGIN / 4);
+        if self.capacity < 3 * snapshot + MARGIN + lost { self.grow_to(capacity_for(snapshot) + lost) } else { Ok(()) }
     }
 
     fn grow_to(&mut self, capacity: usize) -> io::Result<()> {

@@ -36,14 +36,15 @@ pub(crate) struct Replayed {
     /// Whether the files alone hold the rows.
     pub(super) is_own: bool,
     /// Positions of the pages that were applied.
-    pub(super) used: BTreeSet<usize>,
+    pub(crate) used: BTreeSet<usize>,
 }
 
 impl Scan {
     pub(super) fn new(mirror: &Mirror) -> Self {
         let mut scan = Self::default();
         let pages = mirror.pages();
-        for position in 0..pages {
+        // The attempt beyond the end reveals a file that cannot be opened, beside one that is empty.
+        for position in 0..pages.max(1) {
             let Some((header, _)) = mirror.read(position) else {
                 scan.damaged.insert(position);
                 continue;

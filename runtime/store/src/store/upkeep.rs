@@ -20,18 +20,22 @@ pub struct Contents {
     pub facts: Vec<(Arc<str>, Arc<[u8]>)>,
 }
 
+impl Contents {
+    pub(crate) fn push(&mut self, row: Row) {
+        match row {
+            Row::Object(_, Some(object)) => self.objects.push(object),
+            Row::Record(uid, Some(record)) => self.records.push((uid, record)),
+            Row::Fact(name, Some(value)) if !name.starts_with("store.") => self.facts.push((name, value)),
+            _ => {}
+        }
+    }
+}
+
 /// Returns a consistent copy of the contents, including the records that are not written yet.
 pub fn contents(store: &Store) -> Contents {
     let rows = store.read().all_rows();
     let mut contents = Contents::default();
-    for row in rows {
-        match row {
-            Row::Object(_, Some(object)) => contents.objects.push(object),
-            Row::Record(uid, Some(record)) => contents.records.push((uid, record)),
-            Row::Fact(name, Some(value)) if !name.starts_with("store.") => contents.facts.push((name, value)),
-            _ => {}
-        }
-    }
+    rows.into_iter().for_each(|row| contents.push(row));
     contents
 }
 

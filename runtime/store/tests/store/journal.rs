@@ -10,28 +10,28 @@ use crate::support::sim::Random;
 use crate::support::{self, Fault, Machine, PODS, options, pod, put};
 
 const PAGE: usize = 4096;
-const JOURNALS: [&str; 2] = ["store.journal-0", "store.journal-1"];
-const FILES: [&str; 3] = ["store", JOURNALS[0], JOURNALS[1]];
+pub(crate) const JOURNALS: [&str; 2] = ["store.journal-0", "store.journal-1"];
+pub(crate) const FILES: [&str; 3] = ["store", JOURNALS[0], JOURNALS[1]];
 
-type Pods = BTreeMap<String, Vec<u8>>;
+pub(crate) type Pods = BTreeMap<String, Vec<u8>>;
 
-fn open(machine: &Machine) -> Store {
+pub(crate) fn open(machine: &Machine) -> Store {
     internal::open_on(machine.medium(), options(), Follow::Periodically).expect("it opens").store
 }
 
-fn pods(store: &Store) -> Pods {
+pub(crate) fn pods(store: &Store) -> Pods {
     store.list(PODS).objects.iter().map(|object| (object.key.name().into(), object.body.to_vec())).collect()
 }
 
-fn names(store: &Store) -> Vec<String> {
+pub(crate) fn names(store: &Store) -> Vec<String> {
     pods(store).into_keys().collect()
 }
 
-fn create(store: &Store, name: &str) {
+pub(crate) fn create(store: &Store, name: &str) {
     store.commit(Instant::ZERO, put(name, name, Expect::Any)).expect("created");
 }
 
-fn delete(store: &Store, name: &str) {
+pub(crate) fn delete(store: &Store, name: &str) {
     store.commit(Instant::ZERO, Batch::new().delete(pod(name), Expect::Present).essential()).expect("deleted");
 }
 
@@ -39,7 +39,7 @@ fn noise(random: &mut Random, len: usize) -> Vec<u8> {
     (0..len).map(|_| random.next().to_le_bytes()[0]).collect()
 }
 
-fn large(random: &mut Random, name: &str, len: usize) -> Batch {
+pub(crate) fn large(random: &mut Random, name: &str, len: usize) -> Batch {
     Batch::new().put(pod(name), "u", noise(random, len), Expect::Any)
 }
 
@@ -54,7 +54,7 @@ fn zero(machine: &Machine, name: &str, page: usize) {
 }
 
 /// Returns the disk of a killed agent whose last write was a deletion, and its pods.
-fn killed() -> (Machine, Pods) {
+pub(crate) fn killed() -> (Machine, Pods) {
     let machine = Machine::default();
     // The database starts as that of a released version.
     create(&support::open(&machine).store, "deleted");
@@ -66,7 +66,7 @@ fn killed() -> (Machine, Pods) {
 }
 
 #[track_caller]
-fn assert_intact(machine: &Machine, expected: &Pods) -> Store {
+pub(crate) fn assert_intact(machine: &Machine, expected: &Pods) -> Store {
     let store = open(machine);
     assert!(pods(&store) == *expected, "{:?} instead of {:?}", names(&store), expected.keys());
     assert_eq!(store.fact(LOSS_FACT), None);

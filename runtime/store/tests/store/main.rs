@@ -17,3 +17,4 @@ mod simulator;
 mod size;
 mod support;
 mod threads;
+mod unreadable;

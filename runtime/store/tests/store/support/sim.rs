@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use husk_store::{Medium, RawFile};
@@ -10,6 +11,17 @@ use husk_store::{Medium, RawFile};
 const STORE: &str = "store";
 const NEW: &str = "new";
 const KEY: &str = "key";
+/// The files that form a set of unread files.
+const MOVED: [&str; 5] = [STORE, "store.journal-0", "store.journal-1", "stale-0", "stale-1"];
+const PAGE: usize = 4096;
+
+/// The fault of a bad page. It outlasts reboots and renames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bad {
+    Unreadable,
+    /// As on Linux, the sync reports the failure, and not the write.
+    Unwritable,
+}
 
 /// An injected fault. It lasts until it is cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +66,7 @@ struct SimFile {
     durable: Vec<u8>,
     cached: Vec<u8>,
     unsynced: Vec<Unsynced>,
+    bad: Vec<(Bad, Range<usize>)>,
 }
 
 #[derive(Clone, Debug)]
@@ -64,7 +77,7 @@ enum Unsynced {
 
 impl Machine {
     pub(crate) fn medium(&self) -> Box<dyn Medium> {
-        Box::new(Handle { machine: self.clone(), boot: self.inner().boot, file: None })
+        Box::new(Handle { machine: self.clone(), boot: self.inner().boot, file: None, set: 0 })
     }
 
     /// Cuts the power after `operations` more disk operations.
@@ -92,6 +105,18 @@ impl Machine {
 
     pub(crate) fn fail(&self, fault: impl Into<Option<Fault>>) {
         self.inner().fault = fault.into();
+    }
+
+    /// Makes pages of a file fail.
+    pub(crate) fn spoil(&self, name: &str, bad: Bad, pages: Range<usize>) {
+        let mut inner = self.inner();
+        let file = inner.names[name];
+        inner.files[file].bad.push((bad, pages));
+    }
+
+    /// Makes all pages work again.
+    pub(crate) fn cure(&self) {
+        self.inner().files.iter_mut().for_each(|file| file.bad.clear());
     }
 
     /// Returns the number of disk operations so far, such as writes and syncs.
@@ -131,7 +156,7 @@ impl Machine {
     /// Replaces a file with these bytes.
     pub(crate) fn replace(&self, name: &str, bytes: Vec<u8>) {
         let mut inner = self.inner();
-        inner.files.push(SimFile { durable: bytes.clone(), cached: bytes, unsynced: Vec::new() });
+        inner.files.push(SimFile { durable: bytes.clone(), cached: bytes, ..SimFile::default() });
         let file = inner.files.len() - 1;
         inner.names.insert(name.into(), file);
     }
@@ -166,7 +191,16 @@ fn off() -> io::Error {
     io::Error::other("the power is off")
 }
 
+fn in_set(set: u64, name: &str) -> String {
+    if set == 0 { name.into() } else { format!("{set}/{name}") }
+}
+
 impl SimFile {
+    fn is_bad(&self, kind: Bad, offset: usize, len: usize) -> bool {
+        let end = offset.saturating_add(len).div_ceil(PAGE);
+        self.bad.iter().any(|(bad, pages)| *bad == kind && pages.start < end && offset / PAGE < pages.end)
+    }
+
     fn lose_power(&mut self, random: &mut Random) {
         let mut left = std::mem::take(&mut self.unsynced);
         // The disk reorders writes.
@@ -212,6 +246,8 @@ struct Handle {
     machine: Machine,
     boot: u64,
     file: Option<usize>,
+    /// The number of the set of unread files that the medium opens, or 0.
+    set: u64,
 }
 
 impl Handle {
@@ -221,7 +257,7 @@ impl Handle {
     }
 
     fn with_file(&self, file: usize) -> Box<dyn RawFile> {
-        Box::new(Self { machine: self.machine.clone(), boot: self.boot, file: Some(file) })
+        Box::new(Self { machine: self.machine.clone(), boot: self.boot, file: Some(file), set: 0 })
     }
 
     fn index(&self) -> usize {
@@ -246,7 +282,7 @@ impl Medium for Handle {
     }
 
     fn open(&self) -> io::Result<Option<Box<dyn RawFile>>> {
-        Ok(self.inner()?.names.get(STORE).map(|file| self.with_file(*file)))
+        Ok(self.inner()?.names.get(&in_set(self.set, STORE)).map(|file| self.with_file(*file)))
     }
 
     fn create(&self) -> io::Result<Box<dyn RawFile>> {
@@ -281,11 +317,58 @@ impl Medium for Handle {
 
     // `has_journal` keeps its default, so `Store::open_on` ignores the journal as released versions do.
     fn open_journal(&self, copy: usize) -> io::Result<Box<dyn RawFile>> {
-        let name = self.journal_name(copy);
+        let name = in_set(self.set, &self.journal_name(copy));
         if !self.inner()?.names.contains_key(&name) {
             self.machine.replace(&name, Vec::new());
         }
         Ok(self.with_file(self.inner()?.names[&name]))
+    }
+
+    fn is_stale(&self, copy: usize) -> bool {
+        self.machine.file(&in_set(self.set, &format!("stale-{copy}"))).is_some()
+    }
+
+    fn set_stale(&self, copy: usize, is_stale: bool) -> io::Result<()> {
+        let name = format!("stale-{copy}");
+        self.inner()?.operate()?;
+        self.inner()?.names.remove(&name);
+        if is_stale {
+            self.machine.replace(&name, Vec::new());
+        }
+        Ok(())
+    }
+
+    fn unread(&self) -> io::Result<Vec<u64>> {
+        let inner = self.inner()?;
+        Ok(inner.names.keys().filter_map(|name| name.strip_suffix("/store.journal-0")?.parse().ok()).collect())
+    }
+
+    fn keep_unread(&self, number: u64) -> io::Result<()> {
+        let mut inner = self.inner()?;
+        inner.operate()?;
+        if inner.fault == Some(Fault::NoFreeBlock) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+
+        for name in MOVED {
+            if let Some(file) = inner.names.remove(name) {
+                inner.names.insert(in_set(number, name), file);
+            }
+        }
+        Ok(())
+    }
+
+    fn open_unread(&self, set: u64) -> io::Result<Box<dyn Medium>> {
+        Ok(Box::new(Self { machine: self.machine.clone(), boot: self.boot, file: None, set }))
+    }
+
+    fn discard_unread(&self, number: u64) -> io::Result<()> {
+        let mut inner = self.inner()?;
+        inner.operate()?;
+        for name in MOVED {
+            inner.names.remove(&in_set(number, name));
+        }
+        Ok(())
     }
 
     fn read_key(&self) -> io::Result<Option<String>> {
@@ -319,6 +402,10 @@ impl RawFile for Handle {
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
         let range = inner.files[self.index()].cached.get(from..from.saturating_add(out.len()));
         out.copy_from_slice(range.ok_or(io::ErrorKind::UnexpectedEof)?);
+        if inner.files[self.index()].is_bad(Bad::Unreadable, from, out.len()) {
+            out.fill(0);
+            return Err(io::Error::from_raw_os_error(5));
+        }
         Ok(())
     }
 
@@ -366,13 +453,20 @@ impl RawFile for Handle {
             // As on Linux, the pages are now marked clean, and no later sync writes them.
             return Err(io::Error::from_raw_os_error(5));
         }
+        let mut result = Ok(());
         for op in unsynced {
             match op {
+                Unsynced::Write(offset, data) if file.is_bad(Bad::Unwritable, offset, data.len()) => {
+                    result = Err(io::Error::from_raw_os_error(5));
+                }
                 Unsynced::Write(offset, data) => write_at(&mut file.durable, offset, &data),
                 Unsynced::Len(len) => file.durable.resize(len, 0),
             }
         }
-        Ok(())
+        if result.is_err() {
+            file.cached.clone_from(&file.durable);
+        }
+        result
     }
 }
 
