@@ -18,10 +18,23 @@ const NODE: &str = "/api/v1/nodes/edge-7";
 const ESSENTIAL: [&str; 6] =
     ["state.redb", "state.journal-0", "state.journal-1", "state.key", "images/index.json", "bundle-pods/edge.yaml"];
 
-fn condition(world: &World) -> Value {
+pub(crate) fn condition(world: &World) -> Value {
     let node = world.get(NODE).expect("a response").ok();
     let conditions = node["status"]["conditions"].as_array().expect("a list");
     conditions.iter().find(|condition| condition["type"] == "StateLost").expect("the condition").clone()
+}
+
+/// Acknowledges the current loss, and waits for the end of the condition.
+pub(crate) fn acknowledge(world: &mut World) {
+    let lost = condition(world);
+    let annotation = lost["message"].as_str().and_then(|text| text.rsplit(' ').next()?.split_once('='));
+    let (key, id) = annotation.expect("a command");
+    world.until("it is annotated", |world| {
+        let mut node = world.get(NODE)?.ok();
+        node["metadata"]["annotations"][key] = id.into();
+        (world.send("PUT", NODE, &node).code == 200).then_some(())
+    });
+    world.until("it is cleared", |world| (condition(world)["status"] == "False").then_some(()));
 }
 
 fn files_in(path: &Path) -> Vec<PathBuf> {
@@ -114,14 +127,7 @@ fn loss_lasts_until_it_is_acknowledged() {
         world.start();
         assert_eq!(condition(&world)["message"], lost["message"]);
 
-        let annotation = lost["message"].as_str().and_then(|text| text.rsplit(' ').next()?.split_once('='));
-        let (key, id) = annotation.expect("a command");
-        world.until("it is annotated", |world| {
-            let mut node = world.get(NODE)?.ok();
-            node["metadata"]["annotations"][key] = id.into();
-            (world.send("PUT", NODE, &node).code == 200).then_some(())
-        });
-        world.until("it is cleared", |world| (condition(world)["status"] == "False").then_some(()));
+        acknowledge(&mut world);
         world.kill();
         world.start();
         assert_eq!(condition(&world)["status"], "False");

@@ -99,9 +99,10 @@ fn lost_key_locks_only_secrets() {
     world.send("POST", MAPS, &owned_by("garbage", "gone", &json!("gone"))).ok();
     world.until("the garbage is collected", |world| world.get(&format!("{MAPS}/garbage")).filter(|it| it.code == 404));
     world.get(&format!("{MAPS}/owned")).expect("a response").ok();
-    world.kill();
 
     std::os::unix::fs::symlink(&moved, &key).expect("linked");
+    world.until("the key is read", |world| world.get(&format!("{SECRETS}/db")).filter(|it| it.code == 200));
+    world.kill();
     world.start();
     let stored = world.get(&format!("{SECRETS}/db")).expect("a response").ok();
     assert_eq!(stored["data"]["password"], BASE64_STANDARD.encode(PASSWORD));

@@ -69,7 +69,10 @@ impl Controllers {
         };
         let mut events = plan.events.as_slice();
         for write in &plan.writes {
-            let result = budget::perform(&self.registry, &self.wear, task, write).await;
+            let result = match self.check_deletion(write) {
+                Ok(()) => budget::perform(&self.registry, &self.wear, task, write).await,
+                Err(failure) => Err(failure),
+            };
             if let Some(event) = task.event(write, result.as_deref()) {
                 writes::record(&self.registry, &self.node_name, &task.target, &event).await;
             }
@@ -93,6 +96,18 @@ impl Controllers {
         for event in events {
             writes::record(&self.registry, &self.node_name, &task.target, event).await;
         }
+    }
+
+    /// Postpones the deletion of data while the store is incomplete, because its owner may only be unreadable.
+    fn check_deletion(&self, write: &Write) -> Result<(), Failure> {
+        if let Write::Delete { target, .. } = write
+            && matches!(target.kind.name, "ConfigMap" | "PersistentVolume" | "PersistentVolumeClaim" | "Secret")
+            && husk_store::internal::is_incomplete(&self.store)
+        {
+            let message = "a part of the node's state is unreadable; see the Node's condition StateLost".into();
+            return Err(Failure { is_conflict: false, message });
+        }
+        Ok(())
     }
 
     /// Returns a placeholder for a Secret that is stored but cannot be decrypted. The garbage collector would otherwise

@@ -2,20 +2,26 @@
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use husk_core::record::Interruption;
 use husk_node::KubeletConfig;
-use husk_store::{Opened, Options, Store};
+use husk_store::internal::{LOSS_FACT, UNREADABLE_FACT, is_incomplete};
+use husk_store::{Batch, Opened, Options, Scope, Store};
+use husk_util::internal::lost_found;
 use tokio::sync::watch;
 
 use super::DaemonError;
 use crate::backup;
 use crate::state::boot::boot;
 use crate::state::upkeep::ProtectedFiles;
-use crate::state::{encryption, renamed_node, unreadable_records};
+use crate::state::{encryption, labels, renamed_node, unreadable_records};
+use crate::status::state_loss;
 
 /// Name of the store's file in the data directory.
 pub(super) const STATE_FILE: &str = "state.redb";
+/// The entries of the data directory that the agent creates only after its store.
+const SIGNS_OF_USE: [&str; 2] = ["authority.pem", "memory-id"];
 
 /// Puts the peripherals into their safe state and opens the store.
 pub(super) async fn open_store(
@@ -38,7 +44,7 @@ pub(super) async fn open_store(
     if !is_only_agent {
         config.devices.check().await;
     }
-    if let Some(loss) = opened.store.fact(husk_store::internal::LOSS_FACT) {
+    for loss in [LOSS_FACT, UNREADABLE_FACT].iter().filter_map(|name| opened.store.fact(name)) {
         tracing::error!("unacknowledged loss {}", String::from_utf8_lossy(&loss));
     }
     if let Some(locked) = opened.store.locked_secrets() {
@@ -48,13 +54,20 @@ pub(super) async fn open_store(
         tracing::error!(pod = unreadable.uid, error = %unreadable.error, "cannot read a pod's record");
     }
     if let Some(error) = &opened.degraded {
-        tracing::error!(%error, "the disk is full: changes are kept in memory until there is space");
+        let message = match error.is_full() {
+            true => "the disk is full: changes are kept in memory until there is space",
+            false => "the disk refuses writes: pods run, but objects cannot change until it recovers",
+        };
+        tracing::error!(%error, "{message}");
     }
     Ok(opened)
 }
 
 /// Opens the store, creating the data directory with access for this user only.
 fn open(data_dir: &Path, files: &ProtectedFiles, on_change: &watch::Sender<u64>) -> Result<Opened, DaemonError> {
+    lost_found::reclaim(data_dir);
+    let was_used = was_used(data_dir);
+
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(data_dir);
     created.map_err(|error| DaemonError::Data { path: data_dir.to_owned(), error })?;
 
@@ -67,11 +80,32 @@ fn open(data_dir: &Path, files: &ProtectedFiles, on_change: &watch::Sender<u64>)
     };
 
     let mut opened = repair_and_open()?;
+    let is_explained = is_incomplete(&opened.store) || opened.store.fact(LOSS_FACT).is_some();
+    if was_used && opened.interruption.is_none() && !is_explained && !has_node(&opened.store) {
+        let description = format!(
+            "{}: the node has had state, but its files are missing; a file system check may have moved them to lost+found",
+            data_dir.display()
+        );
+        state_loss::record(&opened.store, opened.now, Batch::new(), &description);
+    }
+
     if backup::apply::apply(&opened.store, opened.now, data_dir) {
         // The records and the node's time are read at opening.
         drop(opened);
         opened = Opened { interruption: Some(Interruption::Reboot), ..repair_and_open()? };
     }
     unreadable_records::replace(&mut opened);
+    labels::update(data_dir, Duration::MAX);
     Ok(opened)
+}
+
+/// Returns whether an agent has run on the data directory.
+fn was_used(data_dir: &Path) -> bool {
+    // A first start on a full disk leaves empty files and no store.
+    let exists = |name: &&str| data_dir.join(name).metadata().is_ok_and(|file| file.len() > 0);
+    SIGNS_OF_USE.iter().any(exists) || lost_found::is_out_of_reach(data_dir)
+}
+
+fn has_node(store: &Store) -> bool {
+    !store.list(Scope { resource: "nodes", namespace: None }).objects.is_empty()
 }

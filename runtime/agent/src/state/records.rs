@@ -56,6 +56,10 @@ impl Checkpointer for RecordWriter {
         Box::pin(self.run_blocking(move |store, now| store.flush_record(now, &uid)))
     }
 
+    fn has_all_records(&self) -> bool {
+        !husk_store::internal::is_incomplete(&self.store)
+    }
+
     fn write_budget(&self) -> WriteBudget {
         self.wear.budget.clone()
     }

@@ -112,6 +112,10 @@ pub(crate) async fn gather(
     for object in by_uid.into_values() {
         recovery.object_without_record(object).await;
     }
+    // The unknown directories may belong to pods that cannot be read yet.
+    if husk_store::internal::is_incomplete(store) {
+        return recovery.recovered;
+    }
     RecoveredPods { leftovers: leftovers(bases, &recovery.with_volumes), ..recovery.recovered }
 }
 
@@ -128,7 +132,7 @@ fn is_admitted_again(record: &PodRecord) -> bool {
 
 /// Returns whether a pod that a shutdown terminated may run again. The controller of a cluster's pod may be out of
 /// reach, so such a pod runs again under its uid, provided that it is meant to run continuously.
-fn may_be_recreated(pod: &Value) -> bool {
+pub(super) fn may_be_recreated(pod: &Value) -> bool {
     if is_replica(pod) { pod["spec"]["restartPolicy"] == "Always" } else { !belongs_to_job(pod) }
 }
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use husk_apiserver::{Change, Expected, Feed, Key, Page, Scan, Scope, Shared, Storage, StorageError, Watch};
 use husk_node::host::clock::Clock;
+use husk_store::internal::apply_unwritten;
 use husk_store::{Batch, ChangeKind, CommitError, Expect, ObjectKey, Store, WatchError};
-use husk_util::internal::progress;
+use husk_util::internal::{progress, run_blocking};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -17,6 +18,7 @@ use super::unreadable::read_back;
 use super::wear::{Wear, is_deferrable};
 use super::{condition_times, volatile};
 use crate::health::Health;
+use crate::status::pod_object::is_mirror_pod;
 
 /// Maximum number of changes that a watch fetches from the store at once.
 const CHUNK: usize = 64;
@@ -65,6 +67,22 @@ impl StoreStorage {
         })?;
         Ok(self.decoded.get_written(committed.objects.last().ok_or(StorageError::Conflict)?, parsed))
     }
+
+    /// Creates an object that every start creates again. If the disk refuses it, it stays in memory, so that a failing
+    /// node and its static pods remain visible.
+    async fn create_derived(&self, batch: Batch, key: &ObjectKey) -> Result<Shared, StorageError> {
+        let error = match self.commit(batch.clone(), None).await {
+            // On a full disk, further mirror pods would use up the space that is reserved for deletions.
+            Err(error @ StorageError::Failed(_)) if key.resource() == "nodes" || !self.health.store.is_full() => error,
+            result => return result,
+        };
+
+        let store = self.store.clone();
+        match run_blocking(move || apply_unwritten(&store, batch)).await {
+            Ok(Ok(applied)) => applied.objects.last().map(|object| self.decoded.get(object)).ok_or(error),
+            _ => Err(error),
+        }
+    }
 }
 
 #[async_trait]
@@ -105,6 +123,8 @@ impl Storage for StoreStorage {
         let is_deletion =
             !object["metadata"]["deletionTimestamp"].is_null() || husk_api::storage::is_claim_deleted(&object);
         let may_wait = is_deferrable(&key.resource, Some(&object));
+        let is_derived = &*key.resource == "nodes" || (&*key.resource == "pods" && is_mirror_pod(&object));
+        let derived = (is_derived && expected == Expected::Absent).then(|| key_of(key));
 
         let parsed = Parsed { body: read_back(&object)?, status: status.map(|part| read_back(&part)).transpose()? };
         drop(object);
@@ -120,6 +140,9 @@ impl Storage for StoreStorage {
             None => Batch::new().put(key, &uid, body, expect),
         };
         let batch = if may_wait { batch.deferred() } else { batch };
+        if let Some(key) = derived {
+            return self.create_derived(batch, &key).await;
+        }
         self.commit(if is_deletion { batch.essential() } else { batch }, Some(parsed)).await
     }
 

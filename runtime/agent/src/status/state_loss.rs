@@ -1,4 +1,4 @@
-//! The Node's condition `StateLost`, which lasts until an administrator acknowledges the loss.
+//! The Node's condition `StateLost`, which lasts until an administrator acknowledges the loss or the state returns.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -7,7 +7,7 @@ use husk_apiserver::NodeCondition;
 use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
 use husk_core::Instant;
 use husk_node::host::clock::Clock;
-use husk_store::internal::{LOSS_FACT, loss_fact};
+use husk_store::internal::{LOSS_FACT, UNREADABLE_FACT, abandon_unread, apply_unwritten, loss_fact};
 use husk_store::{Batch, Store};
 use husk_util::internal::run_blocking;
 use serde_json::Value;
@@ -15,16 +15,24 @@ use serde_json::Value;
 /// Commits a batch together with the description of a loss. Must be called on a thread that may block.
 pub(crate) fn record(store: &Store, now: Instant, batch: Batch, description: &str) {
     let fact = loss_fact(store.fact(LOSS_FACT).as_deref(), description);
-    if let Err(error) = store.commit(now, batch.fact(LOSS_FACT, fact).essential()) {
+    let batch = batch.fact(LOSS_FACT, fact).essential();
+    if let Err(error) = store.commit(now, batch.clone()).or_else(|_| apply_unwritten(store, batch)) {
         tracing::error!(%error, "cannot record a loss: {description}");
     }
+}
+
+/// The kinds of loss that an administrator can acknowledge.
+#[derive(Clone, Copy)]
+enum Loss {
+    Unreadable,
+    Damaged,
 }
 
 /// Computes the condition.
 pub(crate) struct LossMonitor {
     store: Weak<Store>,
     clock: Clock,
-    /// Secrets become locked only at the start, so the store need not be asked again once there are none.
+    /// Secrets become locked only when files are read, so a whole store need not be asked again once there are none.
     may_be_locked: AtomicBool,
 }
 
@@ -35,7 +43,9 @@ impl LossMonitor {
 
     /// Returns the condition, after clearing a loss that the Node's annotation acknowledges.
     pub(crate) async fn condition(&self, name: &str, node: Option<&Value>) -> NodeCondition {
-        let (is_true, reason, message) = if let Some(message) = self.loss(name, node).await {
+        let (is_true, reason, message) = if let Some(message) = self.loss(Loss::Unreadable, name, node).await {
+            (true, "StateUnreadable", message)
+        } else if let Some(message) = self.loss(Loss::Damaged, name, node).await {
             (true, "StateDamaged", message)
         } else if let Some(message) = self.locked_secrets().await {
             (true, "SecretsLocked", message)
@@ -45,21 +55,29 @@ impl LossMonitor {
         NodeCondition { kind: "StateLost", is_true, reason, message }
     }
 
-    async fn loss(&self, name: &str, node: Option<&Value>) -> Option<String> {
+    async fn loss(&self, loss: Loss, name: &str, node: Option<&Value>) -> Option<String> {
+        let (fact, remedy) = match loss {
+            Loss::Unreadable => {
+                (UNREADABLE_FACT, "They return when it can be read. To give them up, restore a backup or")
+            }
+            Loss::Damaged => (LOSS_FACT, "Restore a backup, or check the workloads and"),
+        };
         let store = self.store.upgrade()?;
-        let fact = String::from_utf8_lossy(&store.fact(LOSS_FACT)?).into_owned();
+        let fact = String::from_utf8_lossy(&store.fact(fact)?).into_owned();
         let (id, description) = fact.split_once(' ')?;
 
         if node.is_some_and(|node| node["metadata"]["annotations"][ACKNOWLEDGE_LOSS] == id) {
             let now = self.clock.now();
             // After a failure, the next update of the Node tries again.
-            let _ = run_blocking(move || store.commit(now, Batch::new().drop_fact(LOSS_FACT).essential())).await;
-            return None;
+            let acknowledge = move || match loss {
+                Loss::Unreadable => abandon_unread(&store).is_ok(),
+                Loss::Damaged => store.commit(now, Batch::new().drop_fact(LOSS_FACT).essential()).is_ok(),
+            };
+            if matches!(run_blocking(acknowledge).await, Ok(true)) {
+                return None;
+            }
         }
-        Some(format!(
-            "{description}. Restore a backup, or check the workloads and run: kubectl annotate --overwrite node {name} \
-             {ACKNOWLEDGE_LOSS}={id}"
-        ))
+        Some(format!("{description}. {remedy} run: kubectl annotate --overwrite node {name} {ACKNOWLEDGE_LOSS}={id}"))
     }
 
     async fn locked_secrets(&self) -> Option<String> {
