@@ -59,6 +59,9 @@ impl Bridge {
 
     /// Does the work that is due. The driver calls this after it has passed on the input of all sockets.
     pub(crate) fn poll(&mut self, now: Duration) {
+        self.queue.retry_unreadable(now);
+        self.refused.retry_unreadable(now);
+
         self.local.poll(&mut self.queue, now);
         for queue in [&mut self.queue, &mut self.refused] {
             if queue.commit_due().is_some_and(|due| due <= now) {
@@ -78,8 +81,14 @@ impl Bridge {
     }
 
     pub(crate) fn receive_upstream(&mut self, bytes: &[u8], now: Duration) {
+        let was_connected = self.upstream.is_connected();
         if let Err(failure) = self.upstream.receive(bytes, &mut self.queue, &mut self.local, now) {
             self.upstream_failed(&failure, now);
+        }
+
+        // The link may not last until the next retry.
+        if !was_connected && self.upstream.is_connected() {
+            self.queue.expedite_retries();
         }
     }
 

@@ -15,7 +15,13 @@ const MAX_OBSOLETE: usize = 64;
 ///
 /// Errors are not fatal: a forgotten subscription only causes traffic that the bridge ignores.
 pub(crate) fn update(path: &Path, current: &[TopicFilter]) -> Vec<TopicFilter> {
-    let old = fs::read_to_string(path).unwrap_or_default();
+    let old = match fs::read_to_string(path) {
+        Err(cause) if !matches!(cause.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
+            warn!("cannot read {}: {cause}; check the disk, or delete the file", path.display());
+            return Vec::new();
+        }
+        old => old.unwrap_or_default(),
+    };
     let known = old.lines().filter(|line| is_portable_topic(line)).filter_map(|line| line.try_into().ok());
     let obsolete: Vec<TopicFilter> = known.filter(|filter| !current.contains(filter)).take(MAX_OBSOLETE).collect();
 

@@ -97,5 +97,7 @@ fn open(settings: &Rc<Settings>) -> io::Result<Bridge> {
         refused: Box::new(Directory::create(&settings.data_dir, "refused")?),
         obsolete_filters: filter_history::update(&settings.data_dir.join("subscriptions"), &settings.subscribe),
     };
+
+    queue::await_checkpoint(&*storage.queue);
     Bridge::open(settings.clone(), storage, RandomState::new().hash_one(&settings.client_id))
 }

@@ -19,6 +19,7 @@ fn render(bridge: &Bridge) -> String {
     let queue = &bridge.queue.counters;
     let refused = &bridge.refused.counters;
 
+    let unreadable_pages = bridge.queue.unreadable_pages() + bridge.refused.unreadable_pages();
     let series = [
         ("upstream_connected", "Whether the broker is connected.", bridge.upstream.is_connected().into()),
         ("upstream_failures_total", "Failed connections to the broker.", upstream.failures),
@@ -32,6 +33,7 @@ fn render(bridge: &Bridge) -> String {
         ("queue_capacity_bytes", "Size at which the queue is full.", bridge.settings.queue.capacity),
         ("queue_blocked", "Whether the queue accepts no messages.", (!bridge.queue.has_room()).into()),
         ("refused_messages", "Stored messages that the broker refused.", bridge.refused.len()),
+        ("unreadable_pages", "Pages whose messages follow when they can be read.", unreadable_pages),
         ("commits_total", "Commits of the queue.", queue.commits),
         ("written_bytes_total", "Bytes written to files.", queue.written_bytes + refused.written_bytes),
         ("disk_errors_total", "Failed file operations.", queue.disk_errors + refused.disk_errors),

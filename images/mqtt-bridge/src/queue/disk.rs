@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// The unit in which file systems write, and in which a power cut can therefore destroy data.
@@ -12,6 +13,43 @@ pub(crate) enum FileId {
     Checkpoint,
     /// The segment that starts with this sequence number.
     Segment(u64),
+    Quarantined(Quarantined),
+}
+
+/// A set of pages of a file, with one bit for each. The last bit stands for all further pages.
+pub(crate) type Pages = u128;
+
+/// Returns the pages that a range of bytes touches.
+pub(super) fn pages(bytes: Range<usize>) -> Pages {
+    let last_bit = Pages::BITS as usize - 1;
+    (bytes.start / PAGE..bytes.end.div_ceil(PAGE)).fold(0, |set, page| set | (1 << page.min(last_bit)))
+}
+
+/// The name of a former segment or checkpoint file. It selects the records that are still to be delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Quarantined {
+    pub(super) number: u64,
+    /// Minimum sequence number of those records.
+    pub(super) from: u64,
+    /// The pages that they touch.
+    pub(super) pages: Pages,
+}
+
+impl Quarantined {
+    fn parse(stem: &str) -> Option<Self> {
+        let (number, rest) = stem.split_once('-')?;
+        let (from, pages) = rest.split_once('-')?;
+        Some(Self {
+            number: number.parse().ok()?,
+            from: from.parse().ok()?,
+            pages: Pages::from_str_radix(pages, 16).ok()?,
+        })
+    }
+}
+
+/// Returns whether a write failed for lack of space.
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 /// The storage of one queue.
@@ -23,6 +61,8 @@ pub(crate) trait Disk {
     /// Writes to a file, which is created if necessary, and syncs all of its data.
     fn write(&self, file: FileId, offset: usize, bytes: &[u8]) -> io::Result<()>;
     fn remove(&self, file: FileId) -> io::Result<()>;
+    /// Renames a file if it exists.
+    fn rename(&self, from: FileId, to: FileId) -> io::Result<()>;
     fn sync_directory(&self) -> io::Result<()>;
 }
 
@@ -41,7 +81,7 @@ impl Directory {
     /// Opens a subdirectory of `parent`, and creates it durably if necessary.
     pub(crate) fn create(parent: &Path, name: &str) -> io::Result<Self> {
         let path = parent.join(name);
-        if !path.is_dir() {
+        if !path.try_exists()? {
             fs::create_dir(&path)?;
         }
 
@@ -53,6 +93,9 @@ impl Directory {
         match file {
             FileId::Checkpoint => self.0.join("checkpoint"),
             FileId::Segment(first) => self.0.join(format!("{first:020}.segment")),
+            FileId::Quarantined(Quarantined { number, from, pages }) => {
+                self.0.join(format!("{number}-{from}-{pages:x}.unread"))
+            }
         }
     }
 }
@@ -62,8 +105,9 @@ impl Disk for Directory {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.0)? {
             let path = entry?.path();
-            let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
-            let file = number.map_or(FileId::Checkpoint, FileId::Segment);
+            let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
+            let other = Quarantined::parse(stem).map_or(FileId::Checkpoint, FileId::Quarantined);
+            let file = stem.parse().map_or(other, FileId::Segment);
             if path == self.path(file) {
                 files.push((file, fs::metadata(path)?.len() as usize));
             }
@@ -72,15 +116,22 @@ impl Disk for Directory {
     }
 
     fn read(&self, file: FileId, offset: usize, buffer: &mut [u8]) -> Result<(), ReadError> {
-        let mut file = match File::open(self.path(file)) {
+        let file = match File::open(self.path(file)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             file => file.map_err(ReadError::Open)?,
         };
         let len = file.metadata().map_err(ReadError::Open)?.len() as usize;
         let available = len.saturating_sub(offset).min(buffer.len());
 
-        file.seek(SeekFrom::Start(offset as u64)).map_err(ReadError::Open)?;
-        file.read_exact(&mut buffer[..available]).map_err(|_| ReadError::Medium)
+        let mut read =
+            || (&file).seek(SeekFrom::Start(offset as u64)).and_then(|_| (&file).read_exact(&mut buffer[..available]));
+        if read().is_ok() {
+            return Ok(());
+        }
+
+        #[cfg(target_os = "wasi")]
+        stop_readahead(&file);
+        read().map_err(|_| ReadError::Medium)
     }
 
     fn write(&self, file: FileId, offset: usize, bytes: &[u8]) -> io::Result<()> {
@@ -97,8 +148,26 @@ impl Disk for Directory {
         }
     }
 
+    fn rename(&self, from: FileId, to: FileId) -> io::Result<()> {
+        match fs::rename(self.path(from), self.path(to)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+
     fn sync_directory(&self) -> io::Result<()> {
         File::open(&self.0)?.sync_all()
+    }
+}
+
+/// Makes the kernel read single pages. It fails a whole folio of the page cache for one bad sector.
+#[cfg(target_os = "wasi")]
+fn stop_readahead(file: &File) {
+    use std::os::fd::AsRawFd as _;
+
+    for advice in [libc::POSIX_FADV_RANDOM, libc::POSIX_FADV_DONTNEED] {
+        // SAFETY: the descriptor is open, and the call accesses no memory.
+        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, advice) };
     }
 }
 

@@ -32,8 +32,10 @@ const SLOT_HEADER: usize = CHECKSUM + MAGIC.len() + 3 * size_of::<u64>();
 
 /// Space for records in a slot.
 pub(super) const SLOT_CAPACITY: usize = PAGE - SLOT_HEADER;
-/// Offset of the scratch page in the checkpoint file.
+/// Offset of the scratch page in the checkpoint file. Earlier versions test the device by writing to it.
 pub(super) const SCRATCH_PAGE: usize = 2 * PAGE;
+/// Size of the checkpoint file.
+pub(super) const CHECKPOINT_LEN: usize = SCRATCH_PAGE + PAGE;
 
 /// A message with its position in the queue.
 #[derive(Clone, Debug)]

@@ -8,7 +8,11 @@
 //! - A backlog is stored densely, however small its commits were.
 
 mod disk;
+#[cfg(test)]
+mod fault_tests;
+mod faults;
 mod format;
+mod quarantine;
 mod recovery;
 #[cfg(test)]
 pub(crate) mod simulated;
@@ -17,15 +21,18 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use husk_guest::{error, info, warn};
 
 pub(crate) use self::disk::{Directory, Disk};
-use self::disk::{FileId, PAGE};
+use self::disk::{FileId, PAGE, Pages};
 pub(crate) use self::format::Record;
-use self::format::{Checkpoint, SLOT_CAPACITY};
+use self::format::{CHECKPOINT_LEN, Checkpoint, SLOT_CAPACITY};
+use self::quarantine::Quarantine;
 use self::recovery::Recovered;
+pub(crate) use self::recovery::await_checkpoint;
 use crate::message::Message;
 
 /// Size of the tail at which it is committed without waiting for the commit interval.
@@ -66,6 +73,12 @@ struct Segment {
     /// Sequence number at which the segment starts. It ends where the next segment or the tail starts.
     first: u64,
     len: usize,
+    /// Whether nothing may be appended, because the end of the file is unreadable or unwritable.
+    is_sealed: bool,
+    /// The unreadable pages that delivery has skipped.
+    skipped: Pages,
+    /// Sequence number of the first record that was undelivered at that time.
+    skipped_from: Option<u64>,
 }
 
 impl Segment {
@@ -101,12 +114,18 @@ pub(crate) struct Queue {
     /// Whether the last commit failed.
     is_failing: bool,
     read_retry_at: Option<Duration>,
+    unreadable_since: Option<Duration>,
+    quarantine: Quarantine,
+    quarantined_at_start: Range<u64>,
+    /// False from the quarantine of the checkpoint file until its successor is written.
+    has_checkpoint_file: bool,
     pub(crate) counters: Counters,
 }
 
 impl Queue {
     pub(crate) fn open(disk: Box<dyn Disk>, options: Options) -> io::Result<Self> {
-        let Recovered { checkpoint, segments, tail } = recovery::recover(&*disk)?;
+        let Recovered { checkpoint, segments, tail, quarantine, quarantined_at_start, has_checkpoint_file } =
+            recovery::recover(&*disk)?;
         let end = tail.last().map_or(checkpoint.tail_start, |record| record.sequence + 1);
 
         let mut queue = Self {
@@ -126,6 +145,10 @@ impl Queue {
             committed_at: Duration::ZERO,
             is_failing: false,
             read_retry_at: None,
+            unreadable_since: None,
+            quarantine,
+            quarantined_at_start,
+            has_checkpoint_file,
             counters: Counters::default(),
         };
 
@@ -158,10 +181,7 @@ impl Queue {
 
     /// Appends a message, which a later commit makes durable. The caller must check [`Self::has_room`].
     pub(crate) fn push(&mut self, message: Message, now: Duration) {
-        let record = Record { sequence: self.end, message };
-        self.end += 1;
-        self.tail_bytes += record.stored_len();
-        self.tail.push_back(record);
+        self.append(message);
 
         if self.tail_bytes >= MAX_BATCH.min(self.segment_size()) {
             self.commit(now);
@@ -171,13 +191,20 @@ impl Queue {
         }
     }
 
+    fn append(&mut self, message: Message) {
+        let record = Record { sequence: self.end, message };
+        self.end += 1;
+        self.tail_bytes += record.stored_len();
+        self.tail.push_back(record);
+    }
+
     /// Returns the first durable, undelivered record from a sequence number on, or `None` while the disk is failing.
     pub(crate) fn get(&mut self, from: u64, now: Duration) -> Option<Record> {
         if self.read_retry_at.is_some_and(|time| now < time) {
             return None;
         }
 
-        match self.find(from.max(self.cursor)) {
+        match self.find(from.max(self.cursor), now) {
             Ok(found) => {
                 self.read_retry_at = None;
                 if from <= self.cursor {
@@ -187,7 +214,8 @@ impl Queue {
             }
             Err(cause) => {
                 self.counters.disk_errors += 1;
-                if self.read_retry_at.replace(now + RETRY_INTERVAL).is_none() {
+                let retry_at = now + self.read_backoff(now);
+                if self.read_retry_at.replace(retry_at).is_none() {
                     error!("cannot read the queue: {cause}; check the disk and the permissions of the volume");
                 }
                 None
@@ -207,7 +235,7 @@ impl Queue {
             RETRY_INTERVAL
         } else if self.durable_end < self.end {
             self.options.commit_interval
-        } else if self.saved.cursor < self.cursor || self.delivered_segment().is_some() {
+        } else if self.saved.cursor < self.durable_cursor() || self.delivered_segment().is_some() {
             CURSOR_INTERVAL
         } else {
             return None;
@@ -222,9 +250,18 @@ impl Queue {
 
         // On a full disk the slots still work, so messages continue to pass through them.
         let spilled = self.spill();
-        let result = self.write_checkpoint().and(spilled);
+        let saved = self.write_checkpoint();
+        if self.is_failing {
+            self.avoid_failing_pages(&spilled, &saved);
+        }
+
+        let result = saved.and(spilled);
+        if result.is_ok() {
+            self.quarantine.committed(&*self.disk);
+        }
 
         match (&result, self.is_failing) {
+            (Err(cause), false) if !disk::is_full(cause) => error!("cannot write the queue: {cause}; check the disk"),
             (Err(cause), false) => {
                 error!(
                     "cannot write the queue: {cause}; free some disk space, or make the claim larger than QUEUE_SIZE"
@@ -249,8 +286,8 @@ impl Queue {
             _ => (self.tail.len(), self.tail_bytes),
         };
 
-        if self.segments.back().is_none_or(|last| last.len >= self.segment_size()) {
-            self.segments.push_back(Segment { first: self.tail_start, len: 0 });
+        if self.segments.back().is_none_or(|last| last.is_sealed || last.len >= self.segment_size()) {
+            self.segments.push_back(Segment { first: self.tail_start, ..Segment::default() });
         }
         let segment = self.segments.back_mut().expect("a segment exists");
 
@@ -274,14 +311,21 @@ impl Queue {
     fn write_checkpoint(&mut self) -> io::Result<()> {
         let (count, _) = self.tail_prefix(SLOT_CAPACITY);
         let durable_end = self.tail.get(count).map_or(self.end, |record| record.sequence);
-        if durable_end == self.durable_end && self.cursor == self.saved.cursor {
+        let cursor = self.durable_cursor();
+        if durable_end == self.durable_end && cursor == self.saved.cursor && self.has_checkpoint_file {
             return Ok(());
         }
 
-        let next =
-            Checkpoint { generation: self.saved.generation + 1, cursor: self.cursor, tail_start: self.tail_start };
+        self.quarantine.sync(&*self.disk)?;
+        if !self.has_checkpoint_file {
+            self.disk.write(FileId::Checkpoint, 0, &vec![0; CHECKPOINT_LEN])?;
+            self.disk.sync_directory()?;
+        }
+
+        let next = Checkpoint { generation: self.saved.generation + 1, cursor, tail_start: self.tail_start };
         self.disk.write(FileId::Checkpoint, next.offset(), &next.encode(self.tail.range(..count)))?;
 
+        self.has_checkpoint_file = true;
         self.saved = next;
         self.durable_end = durable_end;
         self.counters.commits += 1;
@@ -308,7 +352,7 @@ impl Queue {
         }
     }
 
-    fn find(&mut self, from: u64) -> io::Result<Option<Record>> {
+    fn find(&mut self, from: u64, now: Duration) -> io::Result<Option<Record>> {
         let start = self.segments.partition_point(|segment| segment.first <= from).saturating_sub(1);
         for index in start..self.segments.len() {
             let end = self.segment_end(index).min(self.durable_end);
@@ -316,7 +360,7 @@ impl Queue {
                 continue;
             }
 
-            let records = self.load(self.segments[index])?;
+            let records = self.load(index, now)?;
             let found = records.get(records.partition_point(|record| record.sequence < from));
             if let Some(record) = found.filter(|record| record.sequence < end) {
                 return Ok(Some(record.clone()));
@@ -328,17 +372,18 @@ impl Queue {
     }
 
     /// Returns the intact records of a segment, in order.
-    fn load(&mut self, segment: Segment) -> io::Result<&[Record]> {
+    fn load(&mut self, index: usize, now: Duration) -> io::Result<&[Record]> {
+        let segment = self.segments[index];
         if self.cache.part.first != segment.first {
             self.cache = ReadCache::default();
         }
 
         let start = self.cache.part.len;
         if start < segment.len {
-            let bytes = recovery::read_salvaging(&*self.disk, segment.file(), start..segment.len)?;
+            let bytes = self.read_segment(index, start, now)?;
             self.cache.records.extend(format::scan(&bytes, start).map(|(record, _)| record));
             // An interrupted commit can leave second copies behind.
-            self.cache.records.sort_unstable_by_key(|record| record.sequence);
+            self.cache.records.sort_by_key(|record| record.sequence);
             self.cache.part = segment;
         }
         Ok(&self.cache.records)
@@ -363,8 +408,11 @@ impl Queue {
 
     fn skip_damaged(&mut self, next_intact: u64) {
         if next_intact > self.cursor {
-            warn!("skipping {} damaged or incompletely written messages of the queue", next_intact - self.cursor);
-            self.counters.damaged += next_intact - self.cursor;
+            let lost = self.count_lost(self.cursor..next_intact);
+            if lost > 0 {
+                warn!("skipping {lost} damaged or incompletely written messages of the queue");
+            }
+            self.counters.damaged += lost;
             self.advance(next_intact);
         }
     }
@@ -377,7 +425,13 @@ impl Queue {
 
     fn remove_delivered_segments(&mut self) {
         while let Some(oldest) = self.delivered_segment() {
-            if self.disk.remove(oldest.file()).is_err() {
+            let removed = match oldest.skipped_from {
+                Some(from) => {
+                    self.quarantine.add(&*self.disk, oldest.file(), oldest.len, from, oldest.skipped).map(|_| ())
+                }
+                None => self.disk.remove(oldest.file()),
+            };
+            if removed.is_err() {
                 self.counters.disk_errors += 1;
                 return;
             }

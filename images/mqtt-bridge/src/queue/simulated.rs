@@ -20,7 +20,9 @@ pub(crate) struct State {
     /// Number of changes and syncs after which every operation fails.
     pub(crate) steps_left: Option<usize>,
     pub(crate) capacity: Option<usize>,
-    pub(super) unreadable: Option<(FileId, usize)>,
+    /// The offsets of failing pages. They follow their file when it is renamed.
+    pub(super) unreadable: Vec<(FileId, usize)>,
+    pub(super) unwritable: Vec<(FileId, usize)>,
 }
 
 impl State {
@@ -73,7 +75,7 @@ impl Disk for SimulatedDisk {
     fn read(&self, file: FileId, offset: usize, buffer: &mut [u8]) -> Result<(), ReadError> {
         let state = self.state();
         let is_bad =
-            state.unreadable.is_some_and(|(bad, at)| bad == file && (offset..offset + buffer.len()).contains(&at));
+            state.unreadable.iter().any(|&(bad, at)| bad == file && (offset..offset + buffer.len()).contains(&at));
         if is_bad || state.steps_left == Some(0) {
             return Err(ReadError::Medium);
         }
@@ -102,6 +104,10 @@ impl Disk for SimulatedDisk {
                 contents.resize(offset + PAGE, 0);
             }
 
+            if state.unwritable.contains(&(file, offset)) {
+                return Err(io::ErrorKind::Other.into());
+            }
+
             assert_eq!((offset % PAGE, page.len()), (0, PAGE), "the queue writes whole pages");
             let target = &mut contents[offset..offset + PAGE];
             state.dirty.entry((file, offset)).or_insert_with(|| target.to_vec());
@@ -117,6 +123,18 @@ impl Disk for SimulatedDisk {
         let state = &mut *self.state();
         state.step()?;
         state.removed.extend(state.files.remove_entry(&file));
+        Ok(())
+    }
+
+    fn rename(&self, from: FileId, to: FileId) -> io::Result<()> {
+        let state = &mut *self.state();
+        state.step()?;
+        let Some(bytes) = state.files.remove(&from) else { return Ok(()) };
+        state.files.insert(to, bytes);
+
+        for (file, _) in state.unreadable.iter_mut().chain(&mut state.unwritable).filter(|(file, _)| *file == from) {
+            *file = to;
+        }
         Ok(())
     }
 

@@ -8,14 +8,15 @@ use super::*;
 use crate::tests::{number, reading};
 
 const NOW: Duration = Duration::ZERO;
-const OPTIONS: Options = Options { capacity: 192 << 10, when_full: WhenFull::Block, commit_interval: Duration::ZERO };
+pub(super) const OPTIONS: Options =
+    Options { capacity: 192 << 10, when_full: WhenFull::Block, commit_interval: Duration::ZERO };
 
-fn open(disk: &SimulatedDisk) -> Queue {
+pub(super) fn open(disk: &SimulatedDisk) -> Queue {
     Queue::open(Box::new(disk.clone()), OPTIONS).unwrap()
 }
 
 /// Commits each reading on its own.
-fn fill(queue: &mut Queue, numbers: Range<u32>) {
+pub(super) fn fill(queue: &mut Queue, numbers: Range<u32>) {
     for number in numbers {
         queue.push(reading(number, 200), NOW);
         queue.commit(NOW);
@@ -157,9 +158,13 @@ fn unreadable_page_is_skipped_but_failed_device_is_awaited() {
     assert_eq!(queue.len(), 100);
 
     disk.state().steps_left = None;
-    disk.state().unreadable = Some((FileId::Segment(0), PAGE));
+    disk.state().unreadable = vec![(FileId::Segment(0), PAGE)];
     assert_eq!(drain(&mut queue), Vec::from_iter((0..17).chain(34..100)));
-    assert_eq!(queue.counters.damaged, 17);
+    assert_eq!((queue.counters.damaged, queue.unreadable_pages()), (0, 1));
+
+    disk.state().unreadable.clear();
+    queue.retry_unreadable(NOW);
+    assert_eq!(drain(&mut queue), Vec::from_iter(17..34));
 }
 
 #[test]
