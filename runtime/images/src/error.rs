@@ -68,6 +68,16 @@ impl StoreError {
         Self::Refused { path: path.to_path_buf(), detail: detail.into() }
     }
 
+    /// Returns the error for a blob that could not be read. A failing disk is no evidence of damage.
+    pub(crate) fn unreadable(blob: Digest, path: &Path, error: &io::Error) -> Self {
+        if !husk_util::internal::is_disk_fault(error) {
+            return Self::damaged(blob, error.to_string());
+        }
+        io_error_at(path)(io::Error::other(format!(
+            "{error}; if this lasts, check the disk and import the image again"
+        )))
+    }
+
     pub(crate) fn damaged(blob: Digest, detail: impl Into<String>) -> Self {
         Self::Damaged { what: format!("blob {blob}"), detail: detail.into() }
     }

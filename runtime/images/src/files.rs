@@ -59,6 +59,11 @@ pub fn make_dir(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Returns whether a path exists, or the disk has failed to look it up.
+pub(crate) fn may_exist(path: &Path) -> bool {
+    path.try_exists().unwrap_or_else(|error| husk_util::internal::is_disk_fault(&error))
+}
+
 /// Returns whether a file was modified in the last six hours. Marking it as used again is then not worth a write.
 pub(crate) fn is_recent(file: &File) -> bool {
     let modified = file.metadata().and_then(|metadata| metadata.modified());

@@ -51,7 +51,11 @@ impl ImageStore {
     /// is worthwhile.
     pub(crate) fn prune_if_disk_full(&self, error: &StoreError) -> bool {
         matches!(error, StoreError::Io { source, .. } if is_full(source))
-            && self.prune().is_ok_and(|collected| collected.freed > 0)
+            && self.release_copies_if_short() + self.prune().map_or(0, |collected| collected.freed) > 0
+    }
+
+    fn release_copies_if_short(&self) -> u64 {
+        Disk::from_path(self.folder()).map_or(0, |disk| self.release_copies(disk))
     }
 
     /// Removes all unused images that have reached the minimum age, regardless of disk usage.
@@ -62,7 +66,7 @@ impl ImageStore {
     ) -> Result<Collected, StoreError> {
         let mut collected = Collected::default();
         if self.folder().exists() {
-            collected.freed += partials::sweep(&self.partials(), true);
+            collected.freed += self.release_copies_if_short() + partials::sweep(&self.partials(), true);
             let mut unused = self.unused(wanted)?;
             unused.retain(|image| is_old_enough(image, config));
             self.remove_all(unused, u64::MAX, &mut collected)?;
@@ -93,6 +97,9 @@ impl ImageStore {
             let (old, rest) = unused.into_iter().partition(|image| idle_time(image, now) > config.maximum_age);
             unused = rest;
             self.remove_all(old, u64::MAX, &mut collected)?;
+        }
+        if disk.excess(config) > collected.freed {
+            collected.freed += self.release_copies(disk);
         }
         let excess = disk.excess(config).saturating_sub(collected.freed);
         if excess > 0 {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use husk_util::internal::spare::{self, Removal};
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::internal::{Durability, FileMode, Replacement, lost_found};
 use serde::{Deserialize, Serialize};
 
 use crate::code::AcceptedCode;
@@ -90,19 +90,27 @@ impl Index {
         spare::repair(&current_path(dir), Removal::IsDamage, is_json);
         let damaged = match read(&current_path(dir)) {
             Ok(index) => return Ok(index),
-            Err(ReadError::Missing) if !previous_path(dir).exists() => return Ok(Self::default()),
+            Err(ReadError::Missing) if !files::may_exist(&previous_path(dir)) => return Ok(Self::default()),
             Err(ReadError::Newer(version)) => return Err(newer_version_error(&current_path(dir), version)),
             Err(ReadError::Unreadable(error)) => return Err(io_error_at(&current_path(dir))(error)),
             Err(ReadError::Missing) => "the file is missing".to_owned(),
             Err(ReadError::Damaged(detail)) => detail,
         };
         let path = current_path(dir);
+        // Only the spare knows the newest image, whose blobs the next writer would remove.
+        let spare = dir.join(".index.json.spare");
+        if let Err(ReadError::Unreadable(error)) = read(&spare) {
+            return Err(io_error_at(&spare)(error));
+        }
+
         match read(&previous_path(dir)) {
             Ok(index) => {
                 tracing::warn!("{}: {damaged}; using the previous index", path.display());
                 Ok(index)
             }
             Err(ReadError::Newer(version)) => Err(newer_version_error(&previous_path(dir), version)),
+            // An empty index would make the next writer remove every blob.
+            Err(ReadError::Unreadable(error)) => Err(io_error_at(&previous_path(dir))(error)),
             Err(_) => {
                 tracing::warn!("{}: {damaged}; images have to be imported again", path.display());
                 Ok(Self::default())
@@ -124,7 +132,11 @@ impl Index {
         let staged = files::remove(&new).and_then(|()| replacement.stage(&mut |mut file| file.write_all(&text)));
         let staged = staged.map_err(io_error_at(&new))?;
         keep_previous(dir).map_err(io_error_at(&previous_path(dir)))?;
-        spare::update(&path, || staged.commit()).map_err(io_error_at(&path))
+        spare::update(&path, || staged.commit()).map_err(io_error_at(&path))?;
+
+        // It still has the label of the current index, as which it would return from `lost+found`.
+        lost_found::label(&previous_path(dir));
+        Ok(())
     }
 
     /// Resolves a name to a manifest digest. A digest in the name may also be that of an image index. Like a manifest's
@@ -154,7 +166,7 @@ impl Index {
     }
 }
 
-enum ReadError {
+pub(crate) enum ReadError {
     Missing,
     Newer(u32),
     Damaged(String),
@@ -162,20 +174,25 @@ enum ReadError {
 }
 
 fn read(path: &Path) -> Result<Index, ReadError> {
-    let bytes = files::read(path, MAX_INDEX).map_err(|error| match error.kind() {
+    // On a read-only disk, the file cannot be repaired.
+    let bytes = spare::fallback(path, files::read(path, MAX_INDEX)).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => ReadError::Missing,
         _ => ReadError::Unreadable(error),
     })?;
+    decode(&bytes)
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> Result<Index, ReadError> {
     #[derive(Deserialize)]
     struct Versioned {
         version: u32,
     }
     let damaged = |error: serde_json::Error| ReadError::Damaged(error.to_string());
-    let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
+    let Versioned { version } = serde_json::from_slice(bytes).map_err(damaged)?;
     if version > VERSION {
         return Err(ReadError::Newer(version));
     }
-    serde_json::from_slice(&bytes).map_err(damaged)
+    serde_json::from_slice(bytes).map_err(damaged)
 }
 
 fn is_json(text: &str) -> bool {
@@ -191,7 +208,7 @@ fn newer_version_error(path: &Path, version: u32) -> StoreError {
 fn keep_previous(dir: &Path) -> io::Result<()> {
     let (path, new) = (current_path(dir), dir.join("index.json.old.new"));
     // Do not overwrite the previous version with a corrupt one.
-    if read(&path).is_err() {
+    if read(&path).is_err() || !fs::read_to_string(&path).is_ok_and(|text| is_json(&text)) {
         return Ok(());
     }
     files::remove(&new)?;
@@ -200,10 +217,10 @@ fn keep_previous(dir: &Path) -> io::Result<()> {
     fs::rename(&new, previous_path(dir))
 }
 
-fn current_path(dir: &Path) -> PathBuf {
+pub(crate) fn current_path(dir: &Path) -> PathBuf {
     dir.join("index.json")
 }
 
-fn previous_path(dir: &Path) -> PathBuf {
+pub(crate) fn previous_path(dir: &Path) -> PathBuf {
     dir.join("index.json.old")
 }

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use husk_util::internal::is_disk_fault;
+
 use crate::digest::Digest;
 
 /// Marks an image as in use. Must be acquired while the store is locked.
@@ -14,13 +16,16 @@ use crate::digest::Digest;
 pub(crate) struct Lease(File);
 
 impl Lease {
-    /// Acquires a lease. Returns `None` on a read-only file system, where images cannot be removed anyway.
+    /// Acquires a lease. Returns `None` if a read-only or failing disk cannot create its file.
     pub(crate) fn acquire(dir: &Path, digest: Digest) -> io::Result<Option<Arc<Self>>> {
         let path = dir.join(digest.hex());
-        let opened = fs::OpenOptions::new().create(true).append(true).open(path);
+        let create = || fs::OpenOptions::new().create(true).append(true).open(&path);
+        // A file system check may have removed the directory. The lock itself needs no write access.
+        let opened =
+            create().or_else(|_| File::open(&path)).or_else(|_| crate::files::make_dir(dir).and_then(|()| create()));
         let file = match opened {
             Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => return Ok(None),
+            Err(error) if is_disk_fault(&error) => return Ok(None),
             Err(error) => return Err(error),
         };
         file.lock_shared()?;
@@ -57,8 +62,15 @@ impl Drop for Lease {
 pub(crate) fn is_held(dir: &Path, digest: Digest) -> bool {
     let lock = File::open(dir).and_then(|dir| dir.lock().map(|()| dir));
     let _lock = lock.inspect_err(|error| tracing::debug!("{}: {error}", dir.display()));
-    let file = File::open(dir.join(digest.hex()));
-    file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+    may_be_locked(&dir.join(digest.hex()))
+}
+
+/// Returns whether a file is locked, or the disk has failed to open it.
+pub(crate) fn may_be_locked(path: &Path) -> bool {
+    match File::open(path) {
+        Ok(file) => matches!(file.try_lock(), Err(TryLockError::WouldBlock)),
+        Err(error) => is_disk_fault(&error),
+    }
 }
 
 /// Returns the time at which a lease was last acquired or released.

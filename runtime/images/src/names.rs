@@ -42,6 +42,7 @@ const AGENT_STATE: &[&str] = &[
     "pods",
     "restore",
     "restore.new",
+    "restore.old",
     "state.journal-0",
     "state.journal-1",
     "state.key",

@@ -1,6 +1,6 @@
 //! The staging directory of an import, which stays private until the image is complete.
 
-use std::fs::{self, File, Permissions, TryLockError};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::layer::Content;
 use crate::oci::{Descriptor, Manifest};
 use crate::store::ImageStore;
 use crate::unpack::Unpacker;
-use crate::{files, tree};
+use crate::{files, lease, tree};
 
 /// File that is locked for the duration of the import.
 const OWNER: &str = "owner";
@@ -48,8 +48,7 @@ impl Staging {
     /// Removes the staging directories of imports that have died. The store must be locked.
     pub(crate) fn sweep(staging_dir: &Path) {
         for entry in fs::read_dir(staging_dir).into_iter().flatten().flatten() {
-            let owner = File::open(entry.path().join(OWNER));
-            let alive = owner.is_ok_and(|owner| matches!(owner.try_lock(), Err(TryLockError::WouldBlock)));
+            let alive = lease::may_be_locked(&entry.path().join(OWNER));
             if !alive && let Err(error) = files::remove(&entry.path()) {
                 tracing::warn!("failed to remove {}: {error}", entry.path().display());
             }
@@ -116,10 +115,31 @@ impl Staging {
     /// Moves the unpacked tree, whose digest is `files`, into the store. The store must be locked.
     pub(crate) fn move_root_into_store(&self, to: &Path, files: Digest) -> Result<(), StoreError> {
         // Keep an identical tree, because pods may have it open and would be left with an empty directory.
-        if tree::digest(to).is_ok_and(|found| found == files) {
+        let is_intact = || tree::digest(to).is_ok_and(|found| found == files);
+        if is_intact() || self.replace_files(&self.root(), to).is_ok() && is_intact() {
             return Ok(());
         }
         files::remove(to).and_then(|()| fs::rename(self.root(), to)).map_err(io_error_at(to))
+    }
+
+    /// Links the files of the tree `from` over those of `to`, whose directories stay.
+    fn replace_files(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if !to.symlink_metadata()?.is_dir() {
+            return Err(io::ErrorKind::NotADirectory.into());
+        }
+
+        let link = self.dir.path().join("link");
+        for entry in fs::read_dir(from)? {
+            let entry = entry?;
+            let target = to.join(entry.file_name());
+            if entry.file_type()?.is_dir() {
+                self.replace_files(&entry.path(), &target)?;
+            } else {
+                fs::hard_link(entry.path(), &link)?;
+                fs::rename(&link, target)?;
+            }
+        }
+        Ok(())
     }
 
     /// Moves the blobs and the unpacked tree, if any, into the store. The store must be locked.

@@ -4,6 +4,7 @@
 //! index.json       maps names to images; replaced atomically, and the previous version is kept
 //! blobs/sha256/    manifests, configs and layers by digest, shared between images
 //! parity/          one file per blob, from which a damaged sector is repaired
+//! copies/          a second file for each blob, in case its inode is lost
 //! roots/           unpacked file trees, recreated from the blobs if they are damaged
 //! leases/          one file per image that was used: locked while in use, its mtime is the last use
 //! staging/         imports in progress
@@ -19,6 +20,7 @@
 
 mod code;
 mod commit;
+pub(crate) mod export;
 mod open;
 pub(crate) mod other_engine;
 pub(crate) mod redundancy;
@@ -31,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use husk_engine::{Image, Metering};
 
@@ -68,6 +70,7 @@ struct Inner {
 struct Opened {
     image: Image,
     code: Vec<AcceptedCode>,
+    verified: Instant,
 }
 
 /// Description of a stored image, for display.
@@ -192,7 +195,7 @@ impl ImageStore {
 
     /// Returns whether only images from signed bundles are accepted, according to the node's last configuration.
     pub(crate) fn is_signed_only(&self) -> bool {
-        self.signed_only_path().exists()
+        files::may_exist(&self.signed_only_path())
     }
 
     /// Persists whether only images from signed bundles are accepted, for processes that have no access to the
@@ -242,6 +245,8 @@ impl ImageStore {
         match File::open(&path) {
             Ok(file) => file.lock_shared().map(|()| Some(file)).map_err(io_error_at(&path)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            // No writer can open the file either.
+            Err(error) if husk_util::internal::is_disk_fault(&error) => Ok(None),
             Err(error) => Err(io_error_at(&path)(error)),
         }
     }
@@ -266,6 +271,9 @@ impl ImageStore {
             files::make_dir(&dir).map_err(io_error_at(&dir))?;
         }
         let path = self.folder().join("lock");
+        if path.is_file() {
+            return Ok(());
+        }
         fs::OpenOptions::new().create(true).append(true).open(&path).map(drop).map_err(io_error_at(&path))
     }
 

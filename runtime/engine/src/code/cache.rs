@@ -26,7 +26,7 @@ use rustix::fs::{Mode, OFlags, XattrFlags};
 use sha2::{Digest as _, Sha256};
 
 use crate::code::image::{PrecompiledCode, hex};
-use husk_util::internal::Shortage;
+use husk_util::internal::{Shortage, is_disk_fault};
 
 /// Directory mode that grants access to the owner only.
 const PRIVATE: u32 = 0o700;
@@ -64,8 +64,10 @@ impl Cache {
     pub(crate) fn open(directory: &Path, limit: u64, compatibility: String) -> Result<Self, CacheError> {
         let cache = Self { directory: directory.to_path_buf(), limit, compatibility, used: Mutex::default() };
         match cache.ensure_directory() {
-            // Code stays in memory until the disk has space for the directory.
-            Err(CacheError::Io { cause, .. }) if Shortage::from_error(&cause).is_some() => Ok(cache),
+            // Code stays in memory until the disk can create the directory.
+            Err(CacheError::Io { cause, .. }) if Shortage::from_error(&cause).is_some() || is_disk_fault(&cause) => {
+                Ok(cache)
+            }
             ensured => ensured.map(|()| cache),
         }
     }
@@ -95,7 +97,8 @@ impl Cache {
                     self.record_use(module, &entry.path());
                     return Some(entry.path());
                 }
-                Err(error) if Shortage::from_error(&error).is_some() => {}
+                // The file may be intact. If the module is compiled meanwhile, its code replaces it.
+                Err(error) if Shortage::from_error(&error).is_some() || is_disk_fault(&error) => {}
                 Err(error) => {
                     tracing::warn!("{}: cached code rejected ({error}); recompiling", entry.path().display());
                     let _ = fs::remove_file(entry.path());

@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use husk_util::internal::spare;
+use husk_util::internal::{is_disk_fault, spare};
 
 use super::error::BundleError;
 use super::pods::{ForNode, check, join};
@@ -114,7 +114,11 @@ fn import_once(
         false => Some(join(bundle.name(), bundle.digest(), &head, &bundle.pods, node).map_err(BundleError::Pods)?),
     };
     let _lock = ImportLock::take(data_dir)?;
-    recover_staged_files(data_dir)?;
+    match recover_staged_files(data_dir) {
+        // An unreadable file must not block the import that may replace it.
+        Err(StoreError::Io { source, .. }) if is_disk_fault(&source) => {}
+        recovered => recovered?,
+    }
     if !trust.allows_downgrade {
         bundle.check_not_older(store.bundle_versions()?.get(bundle.name()))?;
     }
@@ -153,7 +157,8 @@ fn import_once(
     };
     let committed = store.commit(images, update_index, || pods_file.commit(file.is_some()));
     if committed.is_err() {
-        pods_file.discard_staged();
+        // The new index may be in place, although its sync has failed.
+        let _ = recover_staged_files(data_dir);
     }
     committed?;
     let (name, digest) = (bundle.name().to_owned(), bundle.digest());
@@ -244,7 +249,11 @@ fn recover_staged_file(new: &Path, dir: &Path, bundles: &BTreeMap<String, Bundle
     let name = new.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let name = name.strip_prefix('.').and_then(|name| name.strip_suffix(STAGED_SUFFIX)?.strip_suffix(PODS_SUFFIX));
     let recorded_digest = name.and_then(|name| bundles.get(name)).and_then(|record| record.pods);
-    let is_committed = recorded_digest.is_some() && Digest::of_file(new).ok() == recorded_digest;
+    let is_committed = recorded_digest.is_some()
+        && match Digest::of_file(new) {
+            Err(error) if error.raw_os_error().is_some() => return Err(io_error_at(new)(error)),
+            found => found.ok() == recorded_digest,
+        };
     match name.filter(|_| is_committed) {
         Some(name) => {
             let path = dir.join(format!("{name}{PODS_SUFFIX}"));
@@ -300,10 +309,6 @@ impl PodsFile {
             }
         };
         spare::update(&self.path, put).map_err(io_error_at(&self.path))
-    }
-
-    fn discard_staged(&self) {
-        let _ = files::remove(&self.staged);
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) mod managed {
 
     /// Returns the path of that file if it exists, and otherwise `own`.
     pub fn or(own: Vec<PathBuf>, data_dir: &Path) -> Vec<PathBuf> {
-        Some(data_dir.join(MANAGED_KEYS)).filter(|path| path.exists()).map_or(own, |path| vec![path])
+        Some(data_dir.join(MANAGED_KEYS)).filter(|path| crate::files::may_exist(path)).map_or(own, |path| vec![path])
     }
 }
 
@@ -168,7 +168,8 @@ fn files_at(key_path: &Path) -> io::Result<Vec<PathBuf>> {
     if !fs::metadata(key_path)?.is_dir() {
         return Ok(vec![key_path.to_path_buf()]);
     }
-    let entries = fs::read_dir(key_path)?.take(MAX_KEYS).collect::<io::Result<Vec<_>>>()?;
+    // Each key may have a spare.
+    let entries = fs::read_dir(key_path)?.take(2 * MAX_KEYS).collect::<io::Result<Vec<_>>>()?;
     let mut files: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
     files.retain(|file| file.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b".")));
     files.sort();

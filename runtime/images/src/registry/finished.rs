@@ -17,14 +17,17 @@ pub(super) fn path(dir: &Path, blob: Digest) -> PathBuf {
     dir.join(format!("{}.done", blob.hex()))
 }
 
-/// Links a finished layer to `to`. Returns `false` if there is none, or if it is damaged.
+/// Links a finished layer to `to`. Returns `false` if there is none, or if it is damaged or unreadable.
 pub(super) fn reuse(dir: &Path, blob: Digest, to: &Path) -> io::Result<bool> {
     let from = path(dir, blob);
     match link(&from, to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         linked => linked?,
     }
-    let is_intact = Digest::of_file(to)? == blob;
+    let is_intact = match Digest::of_file(to) {
+        Err(error) if husk_util::internal::is_disk_fault(&error) => false,
+        found => found? == blob,
+    };
     if !is_intact {
         files::remove(to).and_then(|()| files::remove(&from))?;
     }

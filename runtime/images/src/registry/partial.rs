@@ -40,9 +40,10 @@ impl Partial {
             return Ok(None);
         }
         let mut existing = Hashing::new(file.try_clone()?.take(size + 1));
-        io::copy(&mut existing, &mut io::sink())?;
+        // The registry has the bytes, and a bad sector must not block the pull.
+        let is_unreadable = io::copy(&mut existing, &mut io::sink()).is_err();
         let mut partial = Self { path, content: existing.with_inner(file), unsynced: 0 };
-        if partial.len() > size {
+        if is_unreadable || partial.len() > size {
             partial.restart()?;
         }
         Ok(Some(partial))

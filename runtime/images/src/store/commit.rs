@@ -38,7 +38,7 @@ impl ImageStore {
         }
         digests.iter().for_each(|digest| drop(self.opened().remove(digest)));
         self.sweep(&index);
-        self.add_parity(&index);
+        self.protect_blobs(&index);
         result
     }
 
@@ -61,7 +61,7 @@ impl ImageStore {
         }
         let imported = known.map_or_else(unix_seconds, |known| known.imported);
         let manifest = staging.move_into_store(self, digest, files)?;
-        code.retain(|code| self.blob(code.blob).is_file());
+        code.retain(|code| files::may_exist(&self.blob(code.blob)));
         let manifest_blobs = manifest.blobs().map(|blob| blob.digest);
         let code_blobs = code.iter().map(|code| code.blob);
         let blobs: BTreeSet<Digest> = std::iter::once(digest).chain(manifest_blobs).chain(code_blobs).collect();

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 use husk_engine::internal::with_release_1_modules;
 use husk_engine::{Image, ImageConfig};
@@ -16,6 +17,9 @@ use crate::oci::{Descriptor, Manifest};
 use crate::reference::Reference;
 use crate::staging::Staging;
 use crate::{files, tree};
+
+/// Age at which an opened image is verified again on its next use, because a sector may have failed meanwhile.
+const VERIFY_AFTER: Duration = Duration::from_secs(3600);
 
 impl ImageStore {
     /// Opens and leases the named image, if it exists. It stays in the store until the result is dropped.
@@ -32,19 +36,40 @@ impl ImageStore {
 
         let (lease, bytes, is_signed) = (self.lease(digest)?, record.bytes, record.signed_by.is_some());
         let known = self.opened().get(&digest).filter(|opened| opened.code == record.code).cloned();
-        if let Some(Opened { image, .. }) = known {
+        if let Some(Opened { image, verified, code }) = known {
+            if verified.elapsed() > VERIFY_AFTER {
+                self.opened().insert(digest, Opened { image: image.clone(), code, verified: Instant::now() });
+                self.verify_in_background(digest, record.clone(), lease.clone());
+            }
             return Ok(Some(LeasedImage { image, digest, bytes, is_signed, removed_key, lease }));
         }
-        let image = match self.open_image(digest, record)? {
-            Some(image) => image,
-            None => {
-                // The lease protects the image from removal while the lock is released.
-                drop(lock);
-                self.unpack_again(digest, record)?
-            }
-        };
-        self.opened().insert(digest, Opened { image: image.clone(), code: record.code.clone() });
+
+        // The lease protects the image from removal while the lock is released.
+        drop(lock);
+        let image = self.open_verified(digest, record)?;
         Ok(Some(LeasedImage { image, digest, bytes, is_signed, removed_key, lease }))
+    }
+
+    fn verify_in_background(&self, digest: Digest, record: Record, lease: Option<Arc<Lease>>) {
+        let store = self.clone();
+        let _ = std::thread::Builder::new().spawn(move || {
+            let _lease = lease;
+            if let Err(error) = store.open_verified(digest, &record) {
+                tracing::warn!("cannot verify image {digest}: {error}");
+            }
+        });
+    }
+
+    /// Verifies, repairs, opens and caches a leased image.
+    fn open_verified(&self, digest: Digest, record: &Record) -> Result<Image, StoreError> {
+        let lock = self.lock_shared()?;
+        let image = self.open_image(digest, record)?;
+        drop(lock);
+        let image = image.map_or_else(|| self.unpack_again(digest, record), Ok)?;
+
+        let entry = Opened { image: image.clone(), code: record.code.clone(), verified: Instant::now() };
+        self.opened().insert(digest, entry);
+        Ok(image)
     }
 
     /// Leases those of the named images that exist. They stay in the store until the result is dropped.
@@ -119,13 +144,13 @@ impl ImageStore {
         match Digest::of_file(&path) {
             Ok(found) if found == digest => Ok(path),
             Ok(found) => Err(StoreError::damaged(digest, format!("its content has the digest {found}"))),
-            Err(error) => Err(StoreError::damaged(digest, error.to_string())),
+            Err(error) => Err(StoreError::unreadable(digest, &self.blob(digest), &error)),
         }
     }
 
     pub(super) fn document(&self, digest: Digest) -> Result<Vec<u8>, StoreError> {
         let bytes = files::read(&self.repaired_blob(digest), MAX_DOCUMENT);
-        let bytes = bytes.map_err(|error| StoreError::damaged(digest, error.to_string()))?;
+        let bytes = bytes.map_err(|error| StoreError::unreadable(digest, &self.blob(digest), &error))?;
         match Digest::of(&bytes) {
             found if found == digest => Ok(bytes),
             found => Err(StoreError::damaged(digest, format!("its content has the digest {found}"))),

@@ -90,6 +90,7 @@ impl ImageStore {
         files::sync_dir(&self.blobs()).map_err(io_error_at(&self.blobs()))?;
         index.save(self.folder())?;
         self.sweep(&index);
+        self.protect_blobs(&index);
         Ok(())
     }
 

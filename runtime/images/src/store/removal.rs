@@ -68,9 +68,13 @@ impl ImageStore {
     pub(super) fn sweep(&self, index: &Index) {
         let blobs: BTreeSet<String> = index.images.values().flat_map(|record| &record.blobs).map(Digest::hex).collect();
         let images: BTreeSet<String> = index.images.keys().map(Digest::hex).collect();
-        for (folder, referenced) in
-            [(self.blobs(), &blobs), (self.parity(), &blobs), (self.roots(), &images), (self.leases(), &images)]
-        {
+        for (folder, referenced) in [
+            (self.blobs(), &blobs),
+            (self.parity(), &blobs),
+            (self.copies(), &blobs),
+            (self.roots(), &images),
+            (self.leases(), &images),
+        ] {
             for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
                 let is_referenced = entry.file_name().to_str().is_some_and(|name| referenced.contains(name));
                 if !is_referenced && let Err(error) = files::remove(&entry.path()) {
@@ -84,6 +88,6 @@ impl ImageStore {
     }
 
     fn bytes(&self) -> u64 {
-        files::dir_size(&self.blobs()) + files::dir_size(&self.roots())
+        files::dir_size(&self.blobs()) + files::dir_size(&self.copies()) + files::dir_size(&self.roots())
     }
 }

@@ -34,7 +34,10 @@ impl ImageStore {
     /// Returns the manifest digests of the retained images.
     pub(super) fn retained_images(&self, index: &Index) -> Result<Vec<Digest>, StoreError> {
         let uploads = self.retained_uploads()?;
-        let is_retained = |name: &str| name.rsplit_once('@').is_some_and(|(_, digest)| uploads.contains(digest));
+        // Until the agent rewrites a damaged list, any upload may have been on it.
+        let is_damaged = uploads.bytes().any(|byte| !byte.is_ascii_graphic() && byte != b'\n');
+        let is_retained =
+            |name: &str| name.rsplit_once('@').is_some_and(|(_, digest)| is_damaged || uploads.contains(digest));
 
         Ok(index.references.iter().filter(|(name, _)| is_retained(name)).map(|(_, image)| *image).collect())
     }

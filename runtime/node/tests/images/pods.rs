@@ -142,6 +142,8 @@ async fn damaged_image_is_never_run_and_is_repulled() {
         fs::read_dir(blobs).expect("blobs").map(|entry| entry.expect("an entry").path()).find(|path| is_module(path));
     let blob = blob.expect("a module");
     fs::remove_dir_all(test_node.path("data/images/parity")).expect("removed");
+    // Only a store on ext4 has copies.
+    let _ = fs::remove_dir_all(test_node.path("data/images/copies"));
     fs::write(&blob, exits(0)).expect("damaged");
     let seen = test_node.run_until_failure("app:1", "IfNotPresent").await;
     let (reason, message) = seen.waiting();

@@ -241,6 +241,21 @@ fn damaged_index_falls_back_to_previous() {
     assert!(error.contains("newer husk") && error.contains("index.json"), "{error}");
 }
 
+#[test]
+fn unreadable_index_removes_no_blob() {
+    for unreadable in ["images/index.json.old", "images/.index.json.spare"] {
+        let fixture = Fixture::new();
+        fixture.store().import(&fixture.file("app.wasm", &exits(1)), None).expect("imported");
+        fixture.file("images/index.json", b"\0\0");
+        fs::remove_file(fixture.path("images/.index.json.spare")).expect("removed");
+        fs::create_dir(fixture.path(unreadable)).expect("made");
+
+        let error = fixture.store().prune().expect_err("refused").to_string();
+        assert!(error.contains(unreadable), "{error}");
+        assert_eq!(fixture.blobs(), 3);
+    }
+}
+
 /// Simulates a power loss with the files that an interrupted import leaves.
 #[test]
 fn interrupted_import_is_cleaned_up() {
