@@ -30,7 +30,7 @@ use self::provision::{hostname, join};
 use self::settings::Board;
 use self::storage::mounts::Mounted;
 pub use self::storage::slots;
-use self::storage::{card, journal_writer, mounts, reset, system_slot, vault};
+use self::storage::{card, journal_writer, mounts, reset, spares, system_slot, vault};
 use self::system::modules;
 use self::system::power::Power;
 use self::system::watchdog::Watchdog;
@@ -65,6 +65,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     modules::load(modules::BOOT_ORDER);
     let (data, setup) = open_card(&board, &watchdog);
 
+    spares::await_unreadable_settings();
     let working = board.override_by_data_partition();
     watchdog.configure(&board.watchdog());
     clock::set();
@@ -82,6 +83,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     setup.into_iter().for_each(|setup| setup.finish(&config, &watchdog));
     vault::end_provisioning();
     join::from_data_partition(&config);
+    spares::protect();
     update::start(board.update.unwrap_or_default(), data);
 
     let power = supervise::run(&board, &config, data, &watchdog);
@@ -121,6 +123,10 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>) {
     if let Some(cause) = settings::is_verified().then(|| vault::open(data).err()).flatten() {
         data = mounts::replace_locked(data, &cause);
     }
+    if data == Mounted::Partition && !settings::is_verified() {
+        husk_util::internal::lost_found::reclaim(Path::new(DATA));
+    }
+    spares::protect();
 
     match data {
         Mounted::Partition => setup.iter_mut().for_each(Setup::import_files),

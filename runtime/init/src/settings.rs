@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use husk_agent::internal::Managed;
 use husk_agent::{Configuration, ConfigurationError};
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, spare};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::sections::{Check, InterfaceEntry, Network, RouteEntry, Time, Update, UsbJoin, Vlan, Wifi};
@@ -60,21 +60,23 @@ pub(crate) struct Working {
     pub(crate) board: Option<Board>,
     /// The evidence for them. Other settings must do as well.
     pub(crate) proof: Proof,
-    /// The content of the file that is in use.
-    current: Vec<u8>,
+    /// The content of the file that is in use, unless it is unreadable.
+    current: Option<Vec<u8>>,
 }
 
 impl Working {
     /// Records that the settings in use work.
     pub(crate) fn save_current(&mut self, proof: Proof) {
         self.proof = proof;
+        let Some(current) = &self.current else { return };
         let proof = serde_json::to_vec(&proof).unwrap_or_default();
 
         for (path, content) in
-            [(WORKING, &self.current), (WORKING_PROOF, &proof)].map(|(name, it)| (Path::new(DATA).join(name), it))
+            [(WORKING, current), (WORKING_PROOF, &proof)].map(|(name, it)| (Path::new(DATA).join(name), it))
         {
             if fs::read(&path).ok().as_ref() != Some(content)
-                && let Err(error) = Replacement::new(&path, FileMode::PRIVATE, Durability::New).write(content)
+                && let Err(error) =
+                    spare::update(&path, || Replacement::new(&path, FileMode::PRIVATE, Durability::New).write(content))
             {
                 log(format_args!("{}: {error}", path.display()));
             }
@@ -164,7 +166,10 @@ impl Board {
         let is_managed = self.override_by_document(&fs::read(&current).unwrap_or_default());
         let has_worked = has_worked && !is_managed;
 
-        let current = fs::read(if is_valid && !is_managed { current } else { working }).unwrap_or_default();
+        let current = match fs::read(if is_valid && !is_managed { current } else { working }) {
+            Err(error) if is_disk_fault(&error) => None,
+            content => Some(content.unwrap_or_default()),
+        };
         let proof =
             fs::read(Path::new(DATA).join(WORKING_PROOF)).ok().and_then(|text| serde_json::from_slice(&text).ok());
         Working {
@@ -191,9 +196,12 @@ impl Board {
         has_network
     }
 
-    /// Overrides settings with those in another file, if it exists. Returns false if it is invalid.
+    /// Overrides settings with those in another file, if it exists. Returns false if it is invalid or unreadable.
     fn override_by(&mut self, path: &Path) -> bool {
-        let Ok(bytes) = fs::read(path) else { return true };
+        let bytes = match fs::read(path) {
+            Ok(bytes) => bytes,
+            Err(error) => return !is_disk_fault(&error),
+        };
         let decoded = Self::decode(&bytes, path);
         let Ok(overrides) =
             decoded.inspect_err(|error| log(format_args!("{}: {error}; ignoring the file", path.display())))

@@ -18,6 +18,7 @@ use crate::provision::usb;
 use crate::settings::Board;
 use crate::storage::card::Card;
 use crate::storage::mounts::Mounted;
+use crate::storage::retry;
 use crate::system::child;
 use crate::system::event::Event;
 use crate::system::power::{Power, watch_buttons};
@@ -75,6 +76,7 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
                     usb::watch(config.to_owned(), board.usb_join.unwrap_or_default(), restart_agent);
                 }
                 log("the agent is ready; press Enter for status, or type `help`");
+                husk_util::internal::trim_stack();
             }
             Ok(Event::Restart) => {
                 log("restarting the agent under the new host name");
@@ -92,7 +94,8 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
         watchdog.report_progress();
         // The board is unattended, so reboot it automatically. That recovers a stalled SD card and replays the file
         // system journal.
-        match data.problem().or((!agent.is_healthy).then_some("no healthy agent")).or(stalls.problem(Instant::now())) {
+        let of_card = data.problem().or_else(retry::reason);
+        match of_card.or((!agent.is_healthy).then_some("no healthy agent")).or(stalls.problem(Instant::now())) {
             Some(reason) if !reboot_after.is_zero() && last_healthy.elapsed() > reboot_after => {
                 break (Power::Reboot, reason);
             }

@@ -12,6 +12,8 @@ use crate::range::at_most;
 use crate::{Baseline, Error, Files, Header, Release, Slot};
 
 const FILE: &str = "state.json";
+/// A second copy, which applies while [`FILE`] is unusable.
+const COPY: &str = "state.json.copy";
 const NEW_FILE: &str = "state.json.new";
 /// Maximum size of the record in bytes.
 const MAX_SIZE: usize = 1 << 20;
@@ -83,28 +85,41 @@ pub(crate) enum State {
 }
 
 impl Record {
-    /// Reads the record. A missing or damaged one is empty.
+    /// Reads the record or its copy. It is empty if both are missing or damaged.
     pub(crate) fn load(files: &dyn Files) -> Result<Self, Error> {
-        let read = || -> std::io::Result<Vec<u8>> {
-            let mut bytes = vec![0; at_most(files.size(FILE)?, MAX_SIZE)];
+        let read = |name: &str| -> std::io::Result<Option<Self>> {
+            let mut bytes = vec![0; at_most(files.size(name)?, MAX_SIZE)];
             if !bytes.is_empty() {
-                files.read_at(FILE, 0, &mut bytes)?;
+                files.read_at(name, 0, &mut bytes)?;
             }
-            Ok(bytes)
+            Ok(serde_json::from_slice(&bytes).ok())
         };
-        let bytes = read().map_err(Error::io("cannot read the state of updates"))?;
-        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+
+        let mut failure = None;
+        for name in [FILE, COPY] {
+            match read(name) {
+                Ok(Some(record)) => return Ok(record),
+                Ok(None) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.map_or_else(|| Ok(Self::default()), Err).map_err(Error::io("cannot read the state of updates"))
     }
 
     /// Replaces the stored record atomically.
     pub(crate) fn save(&self, files: &dyn Files) -> Result<(), Error> {
-        let write = || -> std::io::Result<()> {
+        let write = |name: &str| -> std::io::Result<()> {
             files.remove(NEW_FILE)?;
             files.append(NEW_FILE, &serde_json::to_vec(self)?)?;
             files.sync(NEW_FILE)?;
-            files.rename(NEW_FILE, FILE)
+            files.rename(NEW_FILE, name)
         };
-        write().map_err(Error::io("cannot save the state of updates on the data partition"))
+        write(FILE).map_err(Error::io("cannot save the state of updates on the data partition"))?;
+
+        if write(COPY).is_err() {
+            let _ = files.remove(COPY);
+        }
+        Ok(())
     }
 
     pub(crate) fn system(&self, slot: Slot) -> Option<&System> {

@@ -6,6 +6,8 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use husk_util::internal::{is_disk_fault, spare};
+
 use crate::journal::log;
 use crate::network;
 use crate::paths::DATA;
@@ -58,11 +60,16 @@ fn stored(file: &Path) -> Option<String> {
 }
 
 fn store_new(file: &Path) -> io::Result<String> {
+    // An unreadable file may hold the name under which the board has joined.
+    if let Some(error) = fs::read(file).err().filter(is_disk_fault) {
+        return Err(error);
+    }
+
     // Unlike /dev/urandom, this device waits until the kernel has gathered entropy.
     let mut random = [0; 4];
     File::open("/dev/random")?.read_exact(&mut random)?;
     let name = format!("{PREFIX}{:08x}", u32::from_le_bytes(random));
-    fs::write(file, format!("{name}\n"))?;
+    spare::update(file, || fs::write(file, format!("{name}\n")))?;
     Ok(name)
 }
 

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use husk_agent::Configuration;
 use husk_images::bundle::pods_dir;
+use husk_util::internal::is_disk_fault;
 
 use crate::journal::log;
 use crate::paths::DATA;
@@ -47,9 +48,12 @@ pub(crate) fn prepare(file: &Path, config: &Path) -> Command {
 /// Its owner relies on USB drives needing a signature, which a join file does not have.
 fn is_standalone(config: &Path, data_dir: &Path) -> bool {
     let Ok(config) = Configuration::read(config) else { return true };
-    let has_files = |dir: &Path| {
-        let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        entries.any(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+    // An unreadable directory may have files.
+    let has_files = |dir: &Path| match fs::read_dir(dir) {
+        Ok(mut entries) => {
+            entries.any(|entry| !entry.is_ok_and(|entry| entry.file_name().to_string_lossy().starts_with('.')))
+        }
+        Err(error) => is_disk_fault(&error),
     };
     let credentials = config.husk.credentials_path.unwrap_or_else(|| data_dir.join("credentials"));
     let is_in_service = has_files(&pods_dir(data_dir))
@@ -63,10 +67,11 @@ fn is_standalone(config: &Path, data_dir: &Path) -> bool {
 /// A board in service keeps its name, because the names and uids of its static pods depend on it.
 fn name_board(config: &Path) -> bool {
     let data_dir = Path::new(DATA).join("husk");
-    if !hostname::is_default() || data_dir.join(CREDENTIALS).exists() {
+    let may_exist = |name: &str| data_dir.join(name).try_exists().unwrap_or(true);
+    if !hostname::is_default() || may_exist(CREDENTIALS) {
         return false;
     }
-    if data_dir.join(STORE).exists() && is_standalone(config, &data_dir) {
+    if may_exist(STORE) && is_standalone(config, &data_dir) {
         log("the board has the default host name; set `hostname` in board.yaml, because each node needs its own name");
         return false;
     }

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use husk_agent::Configuration;
 use husk_images::bundle::Trust;
 use husk_images::internal::digest;
-use husk_util::internal::{Durability, FileMode, Replacement, read_file_limited};
+use husk_util::internal::{Durability, FileMode, Replacement, read_file_limited, spare};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 
 use crate::journal::log;
@@ -198,7 +198,7 @@ fn import(name: &str, content: &[u8]) -> Result<(), String> {
 fn store(name: &str, content: &[u8]) -> io::Result<()> {
     let target = Path::new(DATA).join(name);
     fs::create_dir_all(target.with_file_name(""))?;
-    Replacement::new(&target, FileMode::PRIVATE, Durability::New).write(content)?;
+    spare::update_existing(&target, || Replacement::new(&target, FileMode::PRIVATE, Durability::New).write(content))?;
     husk_util::internal::sync_dir(Path::new(paths::DATA))
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use husk_util::internal::{is_disk_fault, spare};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::journal::log;
@@ -80,7 +81,11 @@ fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot
         // Board builds omit the fields from derived `Debug` output, so the numbers are formatted one by one.
         let (size, modified) = fs::metadata(bundle).map_or((0, 0), |meta| (meta.len(), meta.mtime()));
         let (stamp, seen_path) = (format!("{bundle:?} {size} {modified}"), Path::new(DATA).join(SEEN_FILE));
-        let stored = fs::read_to_string(&seen_path).unwrap_or_default();
+        let stored = match fs::read_to_string(&seen_path) {
+            // The unreadable list may contain the file.
+            Err(error) if present_at_boot && is_disk_fault(&error) => stamp.clone(),
+            stored => stored.unwrap_or_default(),
+        };
         // Earlier versions recorded only the name. That entry is taken to be for the present file.
         let seen = stored.replace(&format!("{bundle:?} Some"), &stamp);
         if seen != stored {
@@ -97,7 +102,7 @@ fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot
             false => child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle)),
         }
         let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();
-        let _ = fs::write(seen_path, lines.join("\n"));
+        let _ = spare::update(&seen_path, || fs::write(&seen_path, lines.join("\n")));
         rustix::fs::sync();
     }
     let _ = unmount(MOUNT_POINT, UnmountFlags::DETACH);

@@ -17,7 +17,10 @@ pub(crate) fn start() {
             while started.elapsed() < HOUR {
                 thread::sleep(Duration::from_secs(1));
                 let _step = Step::start("journal");
-                written += if written < MAX_FILE_SIZE { write() } else { 0 };
+                // A failing card floods the log, and only a write reports that the partition has become read-only.
+                let may_write = written < MAX_FILE_SIZE
+                    || husk_util::internal::refuses_writes(std::path::Path::new(crate::paths::DATA));
+                written += if may_write { write() } else { 0 };
             }
             clock::save();
         }

@@ -10,7 +10,7 @@ use crate::journal::{self, log};
 use crate::paths::{DATA, PARTITION};
 use crate::settings::Data;
 use crate::storage::superblock::Superblock;
-use crate::storage::{card, disks, grow, repair};
+use crate::storage::{card, disks, grow, probe, repair, retry};
 use crate::system::watchdog::Watchdog;
 use crate::time::clock;
 
@@ -74,8 +74,8 @@ pub(crate) enum Mounted {
 }
 
 impl Mounted {
-    /// Returns a problem that a reboot may fix. A card that was read-only or beyond repair at boot stays so, and its
-    /// pods are left running.
+    /// Returns a problem that a reboot may fix. A card that was read-only or beyond repair at boot is left to
+    /// [`retry`].
     pub(crate) fn problem(self) -> Option<&'static str> {
         match self {
             Self::Partition => journal::is_unwritable().then_some("data partition is no longer writable"),
@@ -138,6 +138,13 @@ fn mount_partition(device: &Path, kind: &str, watchdog: &Watchdog) -> Mounted {
     };
     let Err(cause) = writable else { return Mounted::Partition };
     log(format_args!("{}: {cause}", device.display()));
+
+    // A reboot discards the changes in memory, so it needs evidence that the card has changed.
+    if disks::attribute(device, "ro") != Some(1) && !probe::is_healthy(device) {
+        let device = device.to_owned();
+        retry::when(Box::new(move || probe::is_healthy(&device)));
+    }
+
     if mount_with_overlay(device, kind, DATA_FLAGS).is_err() {
         return Mounted::Damaged;
     }

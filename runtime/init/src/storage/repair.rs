@@ -8,13 +8,16 @@ use std::io::{self, BufRead as _, BufReader};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use husk_util::internal::is_disk_fault;
 use rustix::fs::{Advice, fadvise};
 
 use crate::journal::{self, log};
 use crate::paths::{self, DATA};
+use crate::storage::probe::{self, BLOCK, KernelLog};
 use crate::system::modules;
 use crate::system::watchdog::Watchdog;
 
@@ -27,12 +30,51 @@ const HISTORY: &str = "repairs";
 const MAX_REPAIRS: u8 = 3;
 /// Time without an error after which earlier repairs no longer count.
 const RESET_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Delays in seconds for which the errors of a card may pass, before its unreadable metadata is given up.
+const RETRY_DELAYS: [u64; 4] = [10, 20, 40, 80];
+/// The option of `e2fsck` that stops at a read error, and at damage whose repair needs a decision.
+const SAFE_REPAIRS: &str = "-p";
+/// The option that also overwrites unreadable blocks and deletes files.
+const ALL_REPAIRS: &str = "-y";
+
+static HAS_CHECKED: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether `e2fsck` has run in this boot, and may therefore have removed files.
+pub(super) fn has_checked() -> bool {
+    HAS_CHECKED.load(Ordering::Relaxed)
+}
 
 /// Checks an unmounted partition and repairs everything that can be repaired.
 pub(crate) fn run(device: &Path, watchdog: &Watchdog) -> Result<(), String> {
     log(format_args!("{}: checking and repairing the file system", device.display()));
+    HAS_CHECKED.store(true, Ordering::Relaxed);
+
+    let mut kernel = KernelLog::open();
+    let mut delays = RETRY_DELAYS.into_iter();
+    while check(device, SAFE_REPAIRS, watchdog).is_err() {
+        let Some(seconds) = delays.next().filter(|_| kernel.has_new_errors()) else { return force(device, watchdog) };
+
+        log(format_args!("{}: the card may be failing; checking again in {seconds} s", device.display()));
+        let started = Instant::now();
+        watchdog.wait_for_long_step(|| started.elapsed().as_secs() >= seconds);
+    }
+    Ok(())
+}
+
+/// Repairs a partition at the cost of its damaged and unreadable metadata.
+fn force(device: &Path, watchdog: &Watchdog) -> Result<(), String> {
+    if probe::is_failing(device) {
+        return Err("reads fail all over the card, so a repair would erase intact data; replace the card".into());
+    }
+
+    // If this fails, `e2fsck` reports the blocks.
+    let _ = probe::clear_unreadable_start(device);
+    check(device, ALL_REPAIRS, watchdog)
+}
+
+fn check(device: &Path, repairs: &str, watchdog: &Watchdog) -> Result<(), String> {
     let mut command = Command::new(E2FSCK);
-    command.args(["-f", "-y"]).arg(device).env("EXT2FS_NO_MTAB_OK", "1").stdin(Stdio::null()).stdout(Stdio::piped());
+    command.args(["-f", repairs]).arg(device).env("EXT2FS_NO_MTAB_OK", "1").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("cannot start {E2FSCK}: {error}"))?;
     if let Some(output) = child.stdout.take() {
         thread::spawn(move || {
@@ -74,14 +116,12 @@ pub(crate) fn remove_program() {
 pub(crate) fn record_boot(was_damaged: bool) -> Result<(), String> {
     let path = Path::new(DATA).join(HISTORY);
     let history = History::read(&path).after_boot(was_damaged);
-    match history.write(&path) {
-        // A full disk does not count: the agent reports that and frees space.
-        Err(error) if matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO | libc::EUCLEAN | libc::EBADMSG)) => {
-            return Err(format!("cannot write to the partition ({error}); replace the card"));
-        }
-        Ok(()) if History::read(&path) != history => return Err("the card discards writes; replace it".into()),
-        _ => {}
-    }
+    history.store(&path).or_else(|_| {
+        // The cause may be one bad block. The old file keeps it, so that the new one gets another.
+        let _ = fs::rename(&path, path.with_extension("bad"));
+        history.store(&path)
+    })?;
+
     if history.repairs > MAX_REPAIRS {
         return Err(format!("the file system was damaged again after {MAX_REPAIRS} repairs; replace the card"));
     }
@@ -119,10 +159,25 @@ impl History {
         Self { repairs, sequence: self.sequence.wrapping_add(1) }
     }
 
+    /// Writes the file, and verifies that the card has stored it.
+    fn store(self, path: &Path) -> Result<(), String> {
+        match self.write(path) {
+            // A full disk does not count: the agent reports that and frees space.
+            Err(error) if is_disk_fault(&error) => {
+                Err(format!("cannot write to the partition ({error}); replace the card"))
+            }
+            Ok(()) if Self::read(path) != self => Err("the card discards writes; replace it".into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Overwrites the file in place, which needs no free space, and drops it from the page cache.
     fn write(self, path: &Path) -> io::Result<()> {
         let file = File::options().write(true).create(true).truncate(false).open(path)?;
-        file.write_all_at(format!("{:3} {:3}\n", self.repairs, self.sequence).as_bytes(), 0)?;
+        let text = format!("{:3} {:3}\n", self.repairs, self.sequence);
+        // For less than a whole block, the kernel would first read the old one.
+        file.write_all_at(format!("{text:BLOCK$}").as_bytes(), 0)?;
+        file.set_len(text.len() as u64)?;
         file.sync_data()?;
         Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
     }

@@ -9,13 +9,14 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, lost_found, separate_inode};
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, unmount};
 
 use crate::journal::log;
 use crate::paths::{DATA, PARTITION};
 use crate::storage::mounts::{self, Mounted};
+use crate::storage::orphans;
 use crate::system::tpm::{self, Tpm};
 
 const DIRECTORY: &str = "encrypted";
@@ -26,6 +27,7 @@ const EARLIER_KEY: &str = "key.sealed.old";
 /// The file in the encrypted directory that lets the settings partition provide anything. Only the boot that creates a key
 /// writes it, and nobody can without that key.
 const UNPROVISIONED: &str = "unprovisioned";
+const LOST_FOUND: &str = "lost+found";
 const KEY_SIZE: usize = 64;
 
 const VARIABLES: &str = "/sys/firmware/efi/efivars";
@@ -77,7 +79,12 @@ pub(crate) fn open(data: Mounted) -> Result<(), String> {
     // Whatever runs later must not be able to unseal a key, even if it comes from a partition that someone has replaced.
     let opened = tpm.lock().and(key).and_then(|key| {
         let Some((key, origin)) = key else { return Ok(()) };
+        protect_keys();
         unlock(&key, data)?;
+        let partition = Path::new(PARTITION);
+        for name in orphans::KNOWN {
+            orphans::restore(&partition.join(LOST_FOUND), name, &partition.join(DIRECTORY).join(name));
+        }
 
         if origin == Origin::Created {
             File::create(Path::new(DATA).join(UNPROVISIONED))?;
@@ -88,9 +95,20 @@ pub(crate) fn open(data: Mounted) -> Result<(), String> {
     opened.map_err(|error| error.to_string())
 }
 
+/// Makes the sealed keys survive the loss of a block of metadata.
+fn protect_keys() {
+    let [first, second] = SEALED_KEYS.map(|name| Path::new(DATA).join(name));
+    separate_inode(&second, &first);
+
+    // The earlier key must not return from `lost+found` under its former name.
+    for path in [Path::new(DATA).join(EARLIER_KEY), first, second] {
+        lost_found::label(&path);
+    }
+}
+
 /// Returns whether the board has not completed a boot since its key was created.
 pub(crate) fn is_unprovisioned() -> bool {
-    Path::new(DATA).join(UNPROVISIONED).exists()
+    Path::new(DATA).join(UNPROVISIONED).is_file()
 }
 
 pub(crate) fn end_provisioning() {
@@ -116,9 +134,27 @@ fn key(tpm: &mut Tpm) -> io::Result<([u8; KEY_SIZE], Origin)> {
     let store =
         |name: &str, blob: &[u8]| Replacement::new(&root.join(name), FileMode::PRIVATE, Durability::New).write(blob);
 
+    for name in SEALED_KEYS {
+        orphans::restore(&root.join(LOST_FOUND), name, &root.join(name));
+    }
+    // The directory was labelled as a mount point.
+    orphans::restore(&root.join(LOST_FOUND), "", &root.join(DIRECTORY));
+
+    let mut unseal = |name: &str| {
+        let blob = husk_util::internal::read_file_limited(&root.join(name), 2048)?;
+        let key = tpm.unseal(&blob)?.try_into().map_err(|_| io::Error::other("the sealed key has a wrong size"))?;
+        io::Result::Ok((key, blob))
+    };
+    let unsealed = unseal(SEALED_KEYS[0]).or_else(|error| unseal(SEALED_KEYS[1]).or(Err(error)));
+
+    // The files of a lost directory need its key. Such a boot does not count as the first, which would expose them.
+    let has_orphans = fs::read_dir(root.join(LOST_FOUND))
+        .map_or_else(|error| is_disk_fault(&error), |mut entries| entries.next().is_some());
+    let needs_key = has_orphans && unsealed.as_ref().err().is_none_or(is_disk_fault);
+
     // An empty directory is all that a power cut has left of the first boot.
     let _ = fs::remove_dir(root.join(DIRECTORY));
-    if !root.join(DIRECTORY).try_exists()? {
+    if !needs_key && !root.join(DIRECTORY).try_exists()? {
         let _ = fs::hard_link(root.join(SEALED_KEYS[0]), root.join(EARLIER_KEY));
 
         // Unlike /dev/urandom, this device waits until the kernel has gathered entropy.
@@ -130,12 +166,7 @@ fn key(tpm: &mut Tpm) -> io::Result<([u8; KEY_SIZE], Origin)> {
         return Ok((key, Origin::Created));
     }
 
-    let mut unseal = |name: &str| {
-        let blob = husk_util::internal::read_file_limited(&root.join(name), 2048)?;
-        let key = tpm.unseal(&blob)?.try_into().map_err(|_| io::Error::other("the sealed key has a wrong size"))?;
-        io::Result::Ok((key, blob))
-    };
-    let (key, blob) = unseal(SEALED_KEYS[0]).or_else(|error| unseal(SEALED_KEYS[1]).or(Err(error)))?;
+    let (key, blob) = unsealed?;
     for damaged in SEALED_KEYS.iter().filter(|name| fs::read(root.join(name)).ok().as_ref() != Some(&blob)) {
         let _ = store(damaged, &blob);
     }

@@ -56,6 +56,8 @@ pub(super) struct State {
     pub(super) free_space: u64,
     /// Whether writes to a slot succeed without storing anything, as on a worn card.
     pub(super) drops_writes: bool,
+    /// A file, and the number of its reads that fail.
+    pub(super) read_errors: (&'static str, usize),
     pub(super) health: Observation,
     pub(super) published: Vec<Status>,
     pub(super) slept: Duration,
@@ -221,6 +223,11 @@ impl Files for Board {
     }
 
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let (failing, count) = self.state().read_errors;
+        if name == failing && count > 0 {
+            self.state().read_errors.1 -= 1;
+            return Err(io::Error::from_raw_os_error(5));
+        }
         (&self.state().cached.files[name][offset as usize..]).read_exact(buffer)
     }
 

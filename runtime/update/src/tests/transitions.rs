@@ -150,7 +150,9 @@ fn drive_cannot_cause_reboot_loop() {
 fn after_lost_record() -> Board {
     let (board, _) = board_and_update();
     assert_eq!(board.perform(&install()), Reply::Reboot);
-    Files::append(&board, "state.json", b"damaged").expect("written");
+    for name in ["state.json", "state.json.copy"] {
+        Files::append(&board, name, b"damaged").expect("written");
+    }
     board.reset(Cache::Kept);
     board.with(|updater| updater.fail_trial(&updater.boot().expect_err("no record").to_string())).expect("recorded");
     board
@@ -190,4 +192,25 @@ fn switch_of_dead_worker_is_published() {
     board.state().published.clear();
     assert!(message(board.perform(&Operation::Cancel)).contains("about to reboot"));
     assert_eq!(board.status().phase, Phase::Switching);
+}
+
+#[test]
+fn trial_survives_an_unreadable_record() {
+    let (board, _) = board_and_update();
+    assert_eq!(board.perform(&install()), Reply::Reboot);
+
+    board.state().read_errors = ("state.json", usize::MAX);
+    board.pass_trial();
+    assert_eq!(board.status().other_version, "1.0.0".parse().ok());
+}
+
+#[test]
+fn unreadable_download_is_retried_and_then_fetched_again() {
+    for (errors, attempts) in [(5, 1), (6, 2)] {
+        let (board, _) = board_and_update();
+        board.state().read_errors = ("download", errors);
+
+        assert_eq!((1..=2).find(|_| board.perform(&stage()) == Reply::Done), Some(attempts));
+        assert_eq!(board.state().requested_offsets.len(), attempts);
+    }
 }

@@ -19,6 +19,10 @@ const SPACE_MARGIN: u64 = 4 << 20;
 const HEADER_ATTEMPTS: u32 = 3;
 /// Maximum number of consecutive attempts that do not extend the download. The delays add up to three minutes.
 const BODY_ATTEMPTS: u32 = 9;
+/// Delays in seconds between the attempts to read a part of the download.
+const READ_DELAYS: [u64; 5] = [1, 2, 4, 8, 16];
+/// The number of `EIO` on all Unix systems.
+const EIO: i32 = 5;
 const MAX_DELAY: Duration = Duration::from_secs(60);
 /// The subject of errors of the data partition.
 const STORAGE: &str = "cannot store the update on the data partition";
@@ -188,8 +192,11 @@ impl Updater<'_> {
 
     fn append(&self, bytes: &[u8]) -> Result<(), Error> {
         let appended = self.files.append(DOWNLOAD, bytes);
-        // Pods need the space more than a later attempt does.
-        if appended.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
+        // Pods need the space more than a later attempt does. A bad last block would fail every later attempt.
+        if appended
+            .as_ref()
+            .is_err_and(|error| error.kind() == io::ErrorKind::StorageFull || error.raw_os_error() == Some(EIO))
+        {
             self.discard_download()?;
         }
         appended.map_err(Error::io(STORAGE))
@@ -203,7 +210,18 @@ impl Updater<'_> {
     }
 
     pub(super) fn read_download(&self, part: Range<u64>) -> impl Read {
-        range::reader(part, move |offset, buffer| self.files.read_at(DOWNLOAD, offset, buffer))
+        range::reader(part, move |offset, buffer| self.read_download_at(offset, buffer))
+    }
+
+    /// Reads with retries. A download that stays unreadable is discarded, so that the next attempt fetches it again.
+    fn read_download_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        for seconds in READ_DELAYS {
+            match self.files.read_at(DOWNLOAD, offset, buffer) {
+                Err(error) if error.raw_os_error() == Some(EIO) => self.host.sleep(Duration::from_secs(seconds)),
+                result => return result,
+            }
+        }
+        self.files.read_at(DOWNLOAD, offset, buffer).inspect_err(|_| drop(self.discard_download()))
     }
 
     pub(super) fn download_size(&self) -> Result<u64, Error> {

@@ -1,0 +1,65 @@
+//! Returns the encrypted data of a verified system from `lost+found`.
+//!
+//! Anyone who has the card can forge a label. Labels therefore select only among fixed names, which grants no more than
+//! exchanging the inodes of existing entries does.
+
+use std::fs;
+use std::path::Path;
+
+use husk_util::internal::lost_found;
+
+/// The paths in the encrypted directory that can return, parents first.
+pub(super) const KNOWN: [&str; 15] = [
+    "board.yaml",
+    "hostname",
+    "credentials",
+    "pods",
+    "volumes",
+    "husk",
+    "husk/bundle-pods",
+    "husk/cluster",
+    "husk/images",
+    "husk/managed",
+    "husk/volumes",
+    "husk/state.journal-0",
+    "husk/state.journal-1",
+    "husk/state.key",
+    "husk/state.redb",
+];
+
+/// Moves the entry of `lost_found` that has exactly this label to `target`, if that is missing.
+pub(super) fn restore(lost_found: &Path, label: &str, target: &Path) {
+    if target.try_exists().unwrap_or(true) {
+        return;
+    }
+
+    let mut entries = fs::read_dir(lost_found).into_iter().flatten().map_while(Result::ok).map(|entry| entry.path());
+    if let Some(found) = entries.find(|path| lost_found::label_of(path).is_some_and(|own| own == Path::new(label))) {
+        // The kernel moves nothing into the directory that is not encrypted with its key.
+        let _ = husk_images::files::make_dir(&target.with_file_name("")).and_then(|()| fs::rename(found, target));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use rustix::fs::{XattrFlags, setxattr};
+
+    use super::*;
+
+    #[test]
+    fn only_known_names_return() {
+        for (label, is_known) in [("husk/state.key", true), ("unprovisioned/a", false), ("pods/a.yaml", false)] {
+            let [lost_found, vault] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+            let file = lost_found.path().join("#12");
+            fs::write(&file, "content").expect("written");
+            let value = [&file.metadata().expect("a file").ino().to_le_bytes()[..4], label.as_bytes()].concat();
+            let is_labelled = setxattr(&file, "user.husk", &value, XattrFlags::empty()).is_ok();
+
+            KNOWN.iter().for_each(|name| restore(lost_found.path(), name, &vault.path().join(name)));
+            assert_eq!(vault.path().join(label).exists(), is_known && is_labelled);
+            assert!(is_known || fs::read_dir(vault.path()).expect("a directory").next().is_none());
+        }
+    }
+}
