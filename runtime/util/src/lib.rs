@@ -44,7 +44,7 @@ pub mod internal {
 
     /// The return of files that a file system check has moved to `lost+found`.
     pub mod lost_found {
-        pub use crate::lost_found::{is_out_of_reach, label, label_entries, label_of, reclaim, reclaim_from, reclaim_matching};
+        pub use crate::lost_found::{is_out_of_reach, label, label_entries, label_of, reclaim, reclaim_from};
     }
 
     /// Spare copies of small files.

@@ -60,12 +60,7 @@ pub fn reclaim(dir: &Path) {
 
 /// Like [`reclaim`] for the path `below` in `top`, which is the directory that was mounted when the labels were written.
 pub fn reclaim_from(lost_found: &Path, top: &Path, below: &Path) {
-    reclaim_matching(lost_found, top, below, &|_| true);
-}
-
-/// Like [`reclaim_from`], for the labels that `is_allowed` accepts. Whoever can write to the disk can forge a label.
-pub fn reclaim_matching(lost_found: &Path, top: &Path, below: &Path, is_allowed: &dyn Fn(&Path) -> bool) {
-    let orphans = find(lost_found, &|label| label.starts_with(below) && is_allowed(label));
+    let orphans = find(lost_found, below);
     for Orphan { path, label, modified } in &orphans {
         // A directory that was renamed to make room for a new one has kept its label.
         let target = top.join(label);
@@ -81,6 +76,11 @@ pub fn reclaim_matching(lost_found: &Path, top: &Path, below: &Path, is_allowed:
             Err(error) => tracing::warn!("cannot move {} to {}: {error}", path.display(), target.display()),
         }
     }
+}
+
+/// Returns the label of a file or a directory. Anyone who can write to the disk can forge it.
+pub fn label_of(path: &Path) -> Option<PathBuf> {
+    read_label(path, &fs::symlink_metadata(path).ok()?)
 }
 
 /// Returns whether `dir` may have been in use, and `lost+found` holds directories that this user cannot examine.
@@ -104,7 +104,7 @@ struct Orphan {
     modified: (i64, i64),
 }
 
-fn find(lost_found: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> Vec<Orphan> {
+fn find(lost_found: &Path, below: &Path) -> Vec<Orphan> {
     let mut orphans = Vec::new();
     let mut queue = entries(lost_found);
     for index in 0..MAX_ENTRIES {
@@ -116,7 +116,7 @@ fn find(lost_found: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> Vec<Orphan> {
         names.next();
         match read_label(&path, &metadata) {
             Some(label) if label.starts_with(LOST_FOUND) || !label.ends_with(names.as_path()) => {}
-            Some(label) if is_wanted(&label) => {
+            Some(label) if label.starts_with(below) => {
                 orphans.push(Orphan { path, label, modified: (metadata.mtime(), metadata.mtime_nsec()) });
             }
             _ if metadata.is_dir() && queue.len() < MAX_ENTRIES => queue.append(&mut entries(&path)),
@@ -257,9 +257,6 @@ mod tests {
         File::open(lost_found.join("old")).and_then(|old| old.set_modified(std::time::UNIX_EPOCH)).expect("dated");
         // Only root can do this.
         let _ = std::os::unix::fs::chown(lost_found.join("data"), Some(1883), None);
-
-        reclaim_matching(&lost_found, top, Path::new(""), &|_| false);
-        assert!(!top.join("husk").exists());
 
         for _ in 0..2 {
             reclaim_from(&lost_found, top, Path::new("husk"));
