@@ -216,9 +216,9 @@ fn unused_images_make_way_only_for_a_bundle_that_then_fits() {
     husk(&world, &["image", "import", "--name", "unused:1", "--data-dir", &data, "unused.wasm"]).ok();
 
     // Less than the reserve stays free.
-    let disk = rustix::fs::statvfs(&world.data).expect("a file system");
-    let excess = disk.f_bavail * disk.f_frsize - (7 << 19);
-    fs::write(world.path("disk/filler"), vec![1; excess as usize]).expect("written");
+    let mut filler = fs::File::create(world.path("disk/filler")).expect("created");
+    filler.write_all(&vec![1; 24 << 20]).expect_err("the disk is full");
+    filler.set_len(filler.metadata().expect("a file").len() - (7 << 19)).expect("shortened");
 
     let bundle = fs::read(build(&world, "edge.tar", &["web"], &[])).expect("read");
     for (query, body, code, remains) in [
