@@ -4,13 +4,14 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use husk_prerequisites::{FUSE, LOOP_DEVICE, MOUNTS};
+use husk_prerequisites::{LOOP_DEVICE, MOUNTS};
 use husk_test_support::world::World;
 use husk_tests::card::{BLOCK_SIZE, Damage, tool};
 
 use crate::agent::backup_faults::missing;
 use crate::agent::workload::path;
 use crate::soak::disk::{Disk, output_of};
+use crate::soak::site::FUSE;
 
 /// Number of files in a directory. Their long names fill about 15 blocks.
 const FILES: usize = 200;

@@ -20,7 +20,7 @@ mod node;
 mod replacement;
 mod run;
 mod schedule;
-mod site;
+pub(crate) mod site;
 mod workloads;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

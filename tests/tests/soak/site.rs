@@ -12,7 +12,7 @@ use husk_test_support::husk::root;
 use crate::soak::disk::output_of;
 use crate::soak::fuse;
 
-const FUSE: Prerequisite = Prerequisite { name: fuse::DEVICE, remedy: "load the module fuse" };
+pub(crate) const FUSE: Prerequisite = Prerequisite { name: fuse::DEVICE, remedy: "load the module fuse" };
 
 pub(crate) struct Cluster {
     pub(crate) plane: ControlPlane,
