@@ -115,7 +115,7 @@ fn lost_image_is_named_and_the_earlier_backup_stays() {
     let new = World::new(&[]);
     assert_eq!(missing(&new, &["restore", "--check", &file]), lines);
     assert_eq!(missing(&new, &["restore", &file]), lines);
-    assert!(new.pod("once").is_some());
+    assert!(new.pod("once").is_some() && !new.data.join("restore.old").exists());
     assert!(!new.husk_stdout(&["image", "ls", "--data-dir", &path(&new, "data")]).contains("exit"));
 }
 

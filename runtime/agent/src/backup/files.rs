@@ -37,6 +37,8 @@ pub(super) fn replace(staged: &Path, target: &Path, aside: &Path) -> io::Result<
     create_dir(parent_dir(target))?;
     let previous = match target.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        // An empty directory is not worth keeping.
+        Ok(_) if fs::remove_dir(target).is_ok() => None,
         _ => Some(set_aside(target, aside)?),
     };
 
