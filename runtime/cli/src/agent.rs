@@ -314,6 +314,11 @@ impl Agent {
                 _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
                 _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
             }
+
+            // No container runs yet, so a restart now costs less than a later one.
+            if unread.needs_restart() {
+                return restart("with files that have become readable");
+            }
         };
         drop(config);
 

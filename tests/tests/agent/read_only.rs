@@ -138,6 +138,7 @@ fn disk_turning_read_only_stops_no_pod() {
     let (web, beacon) = (world.wait_until_running("web"), world.wait_until_running("beacon-edge-7"));
     let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kept"}, "data": {"a": "1"}});
     world.send("POST", CONFIG_MAPS, &config).ok();
+    world.until("the line is written", |world| world.container_log("web", "app").filter(|log| log.contains("tick")));
     // Guests must sync their own writes. Simulate data that was written long ago.
     assert!(succeeds(Command::new("sync").arg("-f").arg(&world.data)));
     disk.fail();
@@ -178,6 +179,7 @@ fn disk_turning_read_only_stops_no_pod() {
         assert_eq!(after["metadata"]["uid"], before["metadata"]["uid"]);
         assert_eq!(after["status"]["podIP"], before["status"]["podIP"]);
     }
+    world.until("the line is written", |world| world.container_log("web", "app").filter(|log| log.contains("tick")));
     let uid = web["metadata"]["uid"].as_str().expect("a uid");
     let lines = fs::read_to_string(world.data.join(format!("pods/{uid}/volumes/data/lines"))).expect("its volume");
     assert_eq!(lines.lines().count(), 2, "one line per run");

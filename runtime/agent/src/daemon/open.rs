@@ -71,6 +71,12 @@ fn open(data_dir: &Path, files: &ProtectedFiles, on_change: &watch::Sender<u64>)
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(data_dir);
     created.map_err(|error| DaemonError::Data { path: data_dir.to_owned(), error })?;
 
+    // This is a wrong path or the mount point of an absent disk, whose state an empty store must not replace later.
+    let is_empty = std::fs::read_dir(data_dir).is_ok_and(|mut entries| entries.next().is_none());
+    if is_empty && husk_util::internal::refuses_writes(data_dir) {
+        return Err(DaemonError::Data { path: data_dir.to_owned(), error: rustix::io::Errno::ROFS.into() });
+    }
+
     let repair_and_open = || {
         files.protect();
         let sender = on_change.clone();

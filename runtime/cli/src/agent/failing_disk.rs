@@ -148,7 +148,12 @@ impl Unread {
         is_unreadable
     }
 
-    /// Resolves when one of the inputs can be read, so that a restart would use it.
+    /// Returns whether one of the inputs can be read now. A restart would roll back a system update that is on trial.
+    pub(super) fn needs_restart(&self) -> bool {
+        !husk_update::is_on_trial() && !self.0.iter().all(Input::is_unreadable)
+    }
+
+    /// Resolves when the agent [needs a restart](Self::needs_restart).
     pub(super) async fn readable(self) {
         if self.0.is_empty() {
             return pending().await;
@@ -157,10 +162,8 @@ impl Unread {
         loop {
             sleep(MAX_DELAY).await;
 
-            // A restart would roll back a system update that is on trial.
-            let Self(inputs) = self.clone();
-            let check = move || !husk_update::is_on_trial() && !inputs.iter().all(Input::is_unreadable);
-            if spawn_blocking(check).await.unwrap_or(false) {
+            let unread = self.clone();
+            if spawn_blocking(move || unread.needs_restart()).await.unwrap_or(false) {
                 return;
             }
         }
