@@ -14,8 +14,10 @@ pub enum Access {
 pub enum Region {
     /// The content of the files at the top of the data directory: the store and the keys.
     Store,
-    /// The content of all files outside claims.
+    /// The content of all files outside claims and the code cache.
     Files,
+    /// The content of the code cache.
+    Code,
     /// The content of the files in claims.
     Claims,
     /// The blocks of the inode table that hold the store's journals.
@@ -33,7 +35,7 @@ pub enum Region {
 impl Region {
     /// Returns whether the blocks belong to ext4 itself.
     pub fn is_metadata(self) -> bool {
-        !matches!(self, Self::Store | Self::Files | Self::Claims)
+        !matches!(self, Self::Store | Self::Files | Self::Code | Self::Claims)
     }
 }
 

@@ -67,7 +67,15 @@ impl Layout {
             return self.add(Region::Directories, path, content);
         }
 
-        self.add(if is_in_claim(path) { Region::Claims } else { Region::Files }, path, content);
+        let region = if is_in_claim(path) {
+            Region::Claims
+        } else if path.starts_with(Path::new(DATA_DIR).join("modules")) {
+            Region::Code
+        } else {
+            Region::Files
+        };
+        self.add(region, path, content);
+
         if path.parent() == Some(Path::new(DATA_DIR)) {
             self.add(Region::Store, path, content);
         }

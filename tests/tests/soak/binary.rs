@@ -1,5 +1,7 @@
 //! The `husk` binary under test, and the native code that it compiles once for all seeds.
 
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -50,6 +52,8 @@ pub(crate) fn compile_guests() {
 /// Copies the result of [`compile_guests`] into a data directory.
 pub(crate) fn seed_code_cache(data: &Path) {
     for (name, code) in CODE.get().expect("the guests are compiled") {
-        fs::write(data.join("modules").join(name), code).expect("written");
+        // The agent rejects code that other users can write to.
+        let file = fs::File::options().write(true).create_new(true).mode(0o600).open(data.join("modules").join(name));
+        file.and_then(|mut file| file.write_all(code)).expect("written");
     }
 }

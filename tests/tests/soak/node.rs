@@ -133,6 +133,17 @@ impl<'a> Node<'a> {
         self.local.get("/version").is_ok()
     }
 
+    /// Returns whether a pod waits for the compiler, which is the agent's only child process here.
+    pub(crate) fn is_compiling(&self) -> bool {
+        if !self.is_started {
+            return false;
+        }
+
+        let parent = format!("PPid:\t{}\n", self.world.pid());
+        let mut processes = fs::read_dir("/proc").expect("a process list").flatten();
+        processes.any(|process| fs::read_to_string(process.path().join("status")).is_ok_and(|it| it.contains(&parent)))
+    }
+
     /// Returns whether the agent has exited, without reaping it.
     pub(crate) fn has_exited(&self) -> bool {
         if !self.is_started {

@@ -22,6 +22,8 @@ const POLL_INTERVAL: u64 = 30;
 /// Time allowed for a recovery, in the agent's seconds, and further real seconds for the control plane and the CPU.
 const RECOVERY_TIMEOUT: u64 = 15 * 60;
 const REAL_MARGIN: u64 = 120;
+/// Maximum number of checks that do not count because the compiler runs. It gets only the CPU time that is left over.
+const MAX_COMPILER_POLLS: u32 = 500;
 /// Time for which the recovered node is observed, in the agent's seconds.
 const QUIET: u64 = 4 * 60;
 
@@ -158,12 +160,18 @@ fn play_while_writing<'a>(node: &mut Node<'a>, schedule: &Schedule) -> Ledger<'a
 
 /// Repeats a check until it passes, and panics with its last error after the timeout.
 fn eventually<T>(node: &mut Node, phase: &str, mut check: impl FnMut(&Node) -> Result<T>) -> T {
-    let deadline = node.clock.now() + RECOVERY_TIMEOUT + REAL_MARGIN * u64::from(node.clock.speed);
+    let mut deadline = node.clock.now() + RECOVERY_TIMEOUT + REAL_MARGIN * u64::from(node.clock.speed);
+    let mut compiler_polls = 0;
 
     loop {
         match check(node) {
             Ok(value) => return value,
             Err(error) => assert!(node.clock.now() < deadline, "{phase}: {error:#}"),
+        }
+
+        if compiler_polls < MAX_COMPILER_POLLS && node.is_compiling() {
+            compiler_polls += 1;
+            deadline += POLL_INTERVAL;
         }
         node.run_for(POLL_INTERVAL);
     }

@@ -218,11 +218,16 @@ fn worn_files(rng: &mut Rng) -> Incident {
 /// Draws damage that only the agent can notice.
 fn silent_damage(rng: &mut Rng) -> Incident {
     let damage = pick(rng, [Damage::FlippedBit, Damage::Zeroes, Damage::Noise]);
-    Incident::LostBlock(pick(rng, [Region::Store, Region::Files]), damage)
+    Incident::LostBlock(agent_files(rng), damage)
 }
 
 fn content(rng: &mut Rng, mode: Mode) -> Region {
-    pick(rng, [Region::Store, Region::Files, if mode == Mode::Standalone { Region::Claims } else { Region::Files }])
+    if mode == Mode::Standalone && rng.u8(..3) == 0 { Region::Claims } else { agent_files(rng) }
+}
+
+/// Draws the code cache rarely, because compiling takes more CPU time than the rest of a seed.
+fn agent_files(rng: &mut Rng) -> Region {
+    if rng.u8(..16) == 0 { Region::Code } else { pick(rng, [Region::Store, Region::Files]) }
 }
 
 fn metadata(rng: &mut Rng) -> Region {
