@@ -108,7 +108,7 @@ enum TaskResult {
         pod: PodUid,
         attempt: u32,
         version: u64,
-        result: Result<Sandbox, (&'static str, String)>,
+        result: Result<Arc<Sandbox>, (&'static str, String)>,
         history: VolumeHistory,
     },
     /// A volume of a pod has failed.

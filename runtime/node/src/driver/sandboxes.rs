@@ -61,7 +61,10 @@ impl Driver {
 
                 let address = || reserved.map_or_else(|| addresses.allocate().map(Arc::new), Ok);
                 let resolv_conf = network.resolv_conf(&object);
-                (Sandbox::create(&object, images, &deps, address, &resolv_conf, &dir, &mut history), history)
+                (
+                    Sandbox::create(&object, images, &deps, address, &resolv_conf, &dir, &mut history).map(Arc::new),
+                    history,
+                )
             };
             let made = husk_engine::task::spawn_blocking(make).await;
             let (result, history) = made
@@ -112,7 +115,7 @@ impl Driver {
         pod: PodUid,
         attempt: u32,
         version: u64,
-        result: Result<Sandbox, (&'static str, String)>,
+        result: Result<Arc<Sandbox>, (&'static str, String)>,
     ) {
         let result = result.and_then(|sandbox| {
             self.attach(&pod, &sandbox).map_err(|message| ("FailedCreatePodSandBox", message))?;
@@ -128,7 +131,7 @@ impl Driver {
         let input = match result {
             Ok(sandbox) => {
                 let ips = local.set_addresses(&self.network.current_addresses());
-                local.sandbox = Some(Arc::new(sandbox));
+                local.sandbox = Some(sandbox);
                 local.reserved = None;
                 self.disks.forget(&pod);
                 local.share = self.node.spec(&pod).map(|spec| {
