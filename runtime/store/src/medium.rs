@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use self::file::PlainFile;
 use self::unread::UnreadFiles;
 use crate::erase::erase;
-use crate::error::{OpenError, is_fault};
+use crate::error::{OpenError, is_fault, is_full};
 
 /// The number that stands for the store's own files among the sets of unread files.
 pub(crate) const IN_PLACE: u64 = 0;
@@ -160,6 +160,8 @@ impl FileMedium {
         let medium = Self { path: path.to_owned(), directory, lock: OnceLock::new() };
         match medium.lock() {
             Err(OpenError::Io { error, .. }) if is_fault(&error) => Ok(medium),
+            // `e2fsck` may have removed the lock file from a disk that has no room for another.
+            Err(OpenError::Io { error, .. }) if is_full(&error) && medium.has_journal() => Ok(medium),
             result => result.map(|()| medium),
         }
     }
@@ -276,6 +278,10 @@ impl Medium for FileMedium {
     }
 
     fn open(&self) -> io::Result<Option<Box<dyn RawFile>>> {
+        if !may_exist(&self.path) {
+            return Ok(None);
+        }
+
         let opened = self.check_locked().and_then(|()| OpenOptions::new().read(true).write(true).open(&self.path));
         let Some(file) = if_exists(or_read_only(opened, &self.path))? else { return Ok(None) };
         Ok(Some(Box::new(file)))
@@ -441,7 +447,9 @@ impl Medium for FileMedium {
 /// Opens a file for reading if the disk has refused to open it for writing.
 fn or_read_only(opened: io::Result<File>, path: &Path) -> io::Result<PlainFile> {
     match opened {
-        Err(error) if is_fault(&error) => PlainFile::read_only(path, Errno::from_io_error(&error).unwrap_or(Errno::IO)),
+        Err(error) if is_fault(&error) || (is_full(&error) && may_exist(path)) => {
+            PlainFile::read_only(path, Errno::from_io_error(&error).unwrap_or(Errno::IO))
+        }
         opened => opened.map(PlainFile::writable),
     }
 }

@@ -72,6 +72,34 @@ fn starts_and_deletes_without_free_inodes() {
 }
 
 #[test]
+fn starts_without_an_inode_for_lost_files() {
+    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    let create = |world: &World, name: &str| world.send("POST", MAPS, &json!({"metadata": {"name": name}})).code;
+
+    let mut world = World::without_agent(&[]);
+    let Some(disk) = Disk::new(&world) else { return };
+    world.start();
+    assert_eq!(create(&world, "before"), 201);
+    world.kill();
+
+    // These files share a block of the inode table.
+    for name in ["state.redb.lock", "state.redb", "state.journal-0"] {
+        fs::remove_file(world.data.join(name)).expect("removed");
+    }
+    disk.fill_inodes();
+    world.start();
+    world.get(&format!("{MAPS}/before")).expect("a response").ok();
+
+    disk.free();
+    world.until("a write", |world| (create(world, "after") == 201).then_some(()));
+    world.kill();
+    world.start();
+    for name in ["before", "after"] {
+        world.get(&format!("{MAPS}/{name}")).expect("a response").ok();
+    }
+}
+
+#[test]
 fn socket_on_a_full_disk_does_not_prevent_the_start() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world) else { return };
