@@ -15,9 +15,11 @@ const SAMPLES: usize = 64;
 const MAX_BAD_SAMPLES: usize = 2;
 /// Maximum number of consecutive boots after which a repaired file system is written to again.
 const MAX_REPAIRS: u8 = 3;
-/// The position of the superblock's magic number and state, and their bytes if there are no errors.
-const MAGIC_AND_STATE: usize = 1024 + 0x38;
-const CLEAN: [u8; 4] = [0x53, 0xef, 1, 0];
+/// The position of the superblock's magic number, which its state follows.
+const MAGIC: usize = 1024 + 0x38;
+/// States without errors. A file system that has lost its journal is dirty until it is unmounted.
+const DIRTY: u8 = 0;
+const CLEAN: u8 = 1;
 
 /// The file system under the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +57,8 @@ impl Boot {
         }
 
         let errors = disk.card.medium().errors();
-        if self.failed_checks == 0 && is_clean(disk) && self.mount_and_verify(disk, 0) {
+        let state = read_state(disk);
+        if self.failed_checks == 0 && state == Some(CLEAN) && self.mount_and_verify(disk, 0) {
             return Some(Mounted::Partition);
         }
 
@@ -67,7 +70,8 @@ impl Boot {
             return None;
         }
 
-        if (is_repaired || self.force(disk)) && self.mount_and_verify(disk, self.repairs + 1) {
+        let repairs = if state == Some(DIRTY) { 0 } else { self.repairs + 1 };
+        if (is_repaired || self.force(disk)) && self.mount_and_verify(disk, repairs) {
             return Some(Mounted::Partition);
         }
 
@@ -83,7 +87,8 @@ impl Boot {
     fn mount_and_verify(&mut self, disk: &mut Disk, repairs: u8) -> bool {
         disk.forget_blocks();
         // Replaying the journal may reveal an error that had not reached the superblock.
-        let is_recorded = disk.mount().is_ok() && is_clean(disk) && can_log(disk, "boot\n");
+        let is_recorded =
+            disk.mount().is_ok() && matches!(read_state(disk), Some(CLEAN | DIRTY)) && can_log(disk, "boot\n");
         if is_recorded {
             self.repairs = repairs;
         }
@@ -142,6 +147,7 @@ pub(crate) fn can_log(disk: &Disk, text: &str) -> bool {
     }
 }
 
-fn is_clean(disk: &Disk) -> bool {
-    disk.card.medium().read(MAGIC_AND_STATE, CLEAN.len()).is_ok_and(|bytes| bytes == CLEAN)
+fn read_state(disk: &Disk) -> Option<u8> {
+    let [0x53, 0xef, state] = disk.card.medium().read(MAGIC, 3).ok()?[..] else { return None };
+    Some(state)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -24,6 +24,8 @@ const CONNECT: u8 = 0x10;
 const CONNACK: u8 = 0x20;
 const PUBLISH: u8 = 0x30;
 const PUBACK: u8 = 0x40;
+const PINGREQ: u8 = 0xc0;
+const PINGRESP: u8 = 0xd0;
 const QOS_1: u8 = 0x02;
 /// The topic of all messages, with its length.
 const TOPIC: &[u8] = b"\0\x01t";
@@ -82,7 +84,8 @@ impl Broker {
     }
 
     fn serve(&mut self, stream: &TcpStream) -> io::Result<()> {
-        while !self.missing.is_empty() {
+        let started = Instant::now();
+        while !self.missing.is_empty() && started.elapsed() < READ_TIMEOUT {
             match receive(stream)? {
                 (CONNECT, _) => send(stream, CONNACK, &[0, 0])?,
                 (PUBLISH, body) => {
@@ -91,8 +94,8 @@ impl Broker {
                     self.missing.remove(&payload[0]);
                     send(stream, PUBACK, id)?;
                 }
-                // A ping shows that the bridge is idle.
-                _ => break,
+                (PINGREQ, _) => send(stream, PINGRESP, &[])?,
+                other => panic!("the bridge sent the unexpected packet {other:?}"),
             }
         }
         Ok(())
