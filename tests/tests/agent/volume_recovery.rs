@@ -119,8 +119,8 @@ fn late_drive_is_found_in_allowed_host_paths() {
         return;
     }
     world.configure(&json!({"husk": {"allowedHostPaths": [world.path("media")]}}).to_string());
-    world.seed_code_cache();
     world.start();
+    world.seed_code_cache();
     world.create("web", &with_volumes("touch /data/file; sleep 1000", &[host_path(&usb.join("web"))]));
     wait_for_file(&mut world, &usb.join("web/file"), "");
 
@@ -174,8 +174,8 @@ fn claim_awaits_its_drive_and_survives_a_lost_directory() {
 fn cleanup_job_runs(fill: fn(&Disk)) {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world) else { return };
-    world.seed_code_cache();
     world.start();
+    world.seed_code_cache();
     let (volume, dir) = claim(&mut world);
     fs::write(dir.join("old"), "x").expect("written");
     let script =
@@ -206,8 +206,8 @@ fn cleanup_job_runs_without_free_inodes() {
 fn pods_start_on_a_read_only_disk_and_write_when_it_recovers() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Drive::mount(&world.data) else { return };
-    world.seed_code_cache();
     world.start();
+    world.seed_code_cache();
     let labels = json!({"name": "info", "downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}});
     let script =
         "cat /info/name; echo; until touch /tmp/file 2>/dev/null; do sleep 0.1; done; echo written; sleep 1000";
