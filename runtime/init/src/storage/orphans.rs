@@ -9,7 +9,7 @@ use std::path::Path;
 use husk_util::internal::lost_found;
 
 /// The paths in the encrypted directory that can return, parents first.
-pub(super) const KNOWN: [&str; 15] = [
+const KNOWN: [&str; 16] = [
     "board.yaml",
     "hostname",
     "credentials",
@@ -24,8 +24,25 @@ pub(super) const KNOWN: [&str; 15] = [
     "husk/state.journal-0",
     "husk/state.journal-1",
     "husk/state.key",
+    "husk/.state.key.spare",
     "husk/state.redb",
 ];
+
+/// The start of the paths of claims and of the files that record their owners.
+const CLAIMS: &str = "husk/volumes/pvc-";
+
+/// Moves the known paths and the claims back into the unlocked directory `vault`.
+pub(super) fn restore_all(lost_found: &Path, vault: &Path) {
+    KNOWN.iter().for_each(|name| restore(lost_found, name, &vault.join(name)));
+
+    for entry in fs::read_dir(lost_found).into_iter().flatten().map_while(Result::ok) {
+        let label = lost_found::label_of(&entry.path()).unwrap_or_default();
+        let name = label.to_str().unwrap_or_default();
+        if name.strip_prefix(CLAIMS).is_some_and(|uid| !uid.contains('/')) {
+            restore(lost_found, name, &vault.join(name));
+        }
+    }
+}
 
 /// Moves the entry of `lost_found` that has exactly this label to `target`, if that is missing.
 pub(super) fn restore(lost_found: &Path, label: &str, target: &Path) {
@@ -50,14 +67,20 @@ mod tests {
 
     #[test]
     fn only_known_names_return() {
-        for (label, is_known) in [("husk/state.key", true), ("unprovisioned/a", false), ("pods/a.yaml", false)] {
+        for (label, is_known) in [
+            ("husk/state.key", true),
+            ("unprovisioned/a", false),
+            ("pods/a.yaml", false),
+            ("husk/volumes/pvc-1", true),
+            ("husk/volumes/pvc-1/a", false),
+        ] {
             let [lost_found, vault] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
             let file = lost_found.path().join("#12");
             fs::write(&file, "content").expect("written");
             let value = [&file.metadata().expect("a file").ino().to_le_bytes()[..4], label.as_bytes()].concat();
             let is_labelled = setxattr(&file, "user.husk", &value, XattrFlags::empty()).is_ok();
 
-            KNOWN.iter().for_each(|name| restore(lost_found.path(), name, &vault.path().join(name)));
+            restore_all(lost_found.path(), vault.path());
             assert_eq!(vault.path().join(label).exists(), is_known && is_labelled);
             assert!(is_known || fs::read_dir(vault.path()).expect("a directory").next().is_none());
         }

@@ -82,9 +82,7 @@ pub(crate) fn open(data: Mounted) -> Result<(), String> {
         protect_keys();
         unlock(&key, data)?;
         let partition = Path::new(PARTITION);
-        for name in orphans::KNOWN {
-            orphans::restore(&partition.join(LOST_FOUND), name, &partition.join(DIRECTORY).join(name));
-        }
+        orphans::restore_all(&partition.join(LOST_FOUND), &partition.join(DIRECTORY));
 
         if origin == Origin::Created {
             File::create(Path::new(DATA).join(UNPROVISIONED))?;
