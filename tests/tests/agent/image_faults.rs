@@ -59,7 +59,9 @@ fn damaged_image_runs_on_a_read_only_disk() {
     let Some(disk) = Disk::new(&world) else { return };
 
     for file in run_imported(&mut world).into_iter().chain([world.data.join("images/index.json")]) {
-        fs::write(file, [0; 100]).expect("damaged");
+        // A bad sector does not change the modification time.
+        let modified = file.metadata().and_then(|file| file.modified()).expect("a time");
+        fs::write(&file, [0; 100]).and_then(|()| fs::File::open(&file)?.set_modified(modified)).expect("damaged");
     }
     for dir in ["modules", "images/leases"] {
         fs::remove_dir_all(world.data.join(dir)).expect("removed");

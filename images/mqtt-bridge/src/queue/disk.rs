@@ -1,7 +1,7 @@
 //! The files of a queue.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -135,9 +135,8 @@ impl Disk for Directory {
     }
 
     fn write(&self, file: FileId, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        let mut file = File::options().write(true).create(true).truncate(false).open(self.path(file))?;
-        file.seek(SeekFrom::Start(offset as u64))?;
-        file.write_all(bytes)?;
+        let file = File::options().write(true).create(true).truncate(false).open(self.path(file))?;
+        write_at(&file, bytes, offset)?;
         sync_data(&file)
     }
 
@@ -169,6 +168,31 @@ fn stop_readahead(file: &File) {
         // SAFETY: the descriptor is open, and the call accesses no memory.
         unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, advice) };
     }
+}
+
+/// Calls `pwrite`. In a component, `write` reports a full disk as `EIO`, like a bad sector.
+#[cfg(target_os = "wasi")]
+fn write_at(file: &File, bytes: &[u8], offset: usize) -> io::Result<()> {
+    use std::os::fd::AsRawFd as _;
+
+    let mut done = 0;
+    while done < bytes.len() {
+        let rest = &bytes[done..];
+        // SAFETY: the descriptor is open, and the call reads only `rest`.
+        match unsafe {
+            libc::pwrite(file.as_raw_fd(), rest.as_ptr().cast(), rest.len(), (offset + done) as libc::off_t)
+        } {
+            ..0 => return Err(io::Error::last_os_error()),
+            0 => return Err(ErrorKind::WriteZero.into()),
+            count => done += count.unsigned_abs(),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(not(target_os = "wasi"))]
+fn write_at(file: &File, bytes: &[u8], offset: usize) -> io::Result<()> {
+    std::os::unix::fs::FileExt::write_all_at(file, bytes, offset as u64)
 }
 
 /// Calls `fdatasync`. On WASI, `File::sync_data` calls `fsync`, which also writes the modification time to the journal.

@@ -23,6 +23,7 @@ impl Queue {
         }
 
         let entry = &mut self.quarantine.entries[index];
+        let since = *segment.unreadable_since.get_or_insert(now);
         let Some((records, left)) = entry.read(&*self.disk, now) else {
             self.counters.disk_errors += 1;
             return;
@@ -49,7 +50,6 @@ impl Queue {
 
     /// Reads a segment from an offset on. An unreadable page is an error until [`READ_TIMEOUT`], and then skipped.
     pub(super) fn read_segment(&mut self, index: usize, start: usize, now: Duration) -> io::Result<Vec<u8>> {
-        let since = *self.unreadable_since.get_or_insert(now);
         let segment = &mut self.segments[index];
         let (bytes, unreadable) = read_salvaging(&*self.disk, segment.file(), start..segment.len)?;
 
@@ -68,13 +68,14 @@ impl Queue {
             segment.skipped_from.get_or_insert(self.cursor.max(segment.first));
         }
 
-        self.unreadable_since = None;
+        segment.unreadable_since = None;
         Ok(bytes)
     }
 
     /// Returns the delay after a failed read, which doubles each time.
     pub(super) fn read_backoff(&self, now: Duration) -> Duration {
-        (now.saturating_sub(self.unreadable_since.unwrap_or(now)) + RETRY_INTERVAL).min(READ_TIMEOUT)
+        let since = self.segments.iter().find_map(|segment| segment.unreadable_since).unwrap_or(now);
+        (now.saturating_sub(since) + RETRY_INTERVAL).min(READ_TIMEOUT)
     }
 
     /// Returns the cursor for a checkpoint. It stays before skipped pages until their segment is quarantined.

@@ -75,6 +75,8 @@ struct Segment {
     len: usize,
     /// Whether nothing may be appended, because the end of the file is unreadable or unwritable.
     is_sealed: bool,
+    /// The time from which delivery has waited for a read.
+    unreadable_since: Option<Duration>,
     /// The unreadable pages that delivery has skipped.
     skipped: Pages,
     /// Sequence number of the first record that was undelivered at that time.
@@ -114,7 +116,6 @@ pub(crate) struct Queue {
     /// Whether the last commit failed.
     is_failing: bool,
     read_retry_at: Option<Duration>,
-    unreadable_since: Option<Duration>,
     quarantine: Quarantine,
     quarantined_at_start: Range<u64>,
     /// False from the quarantine of the checkpoint file until its successor is written.
@@ -145,7 +146,6 @@ impl Queue {
             committed_at: Duration::ZERO,
             is_failing: false,
             read_retry_at: None,
-            unreadable_since: None,
             quarantine,
             quarantined_at_start,
             has_checkpoint_file,
