@@ -23,7 +23,6 @@ impl Queue {
         }
 
         let entry = &mut self.quarantine.entries[index];
-        let since = *segment.unreadable_since.get_or_insert(now);
         let Some((records, left)) = entry.read(&*self.disk, now) else {
             self.counters.disk_errors += 1;
             return;
@@ -51,6 +50,7 @@ impl Queue {
     /// Reads a segment from an offset on. An unreadable page is an error until [`READ_TIMEOUT`], and then skipped.
     pub(super) fn read_segment(&mut self, index: usize, start: usize, now: Duration) -> io::Result<Vec<u8>> {
         let segment = &mut self.segments[index];
+        let since = *segment.unreadable_since.get_or_insert(now);
         let (bytes, unreadable) = read_salvaging(&*self.disk, segment.file(), start..segment.len)?;
 
         if unreadable & !segment.skipped != 0 {
