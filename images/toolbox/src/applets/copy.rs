@@ -6,7 +6,7 @@ use std::path::Path;
 use super::context::about;
 use super::fs::{self, Kind};
 use super::mode::Change;
-use super::ownership::{Owner, warn_if_refused};
+use super::ownership::Owner;
 use super::walk::{Entry, Follow, Walk};
 use super::{Context, Failure, Status, files};
 use crate::cmdline::{self, FLAG, OPTIONAL, Parsed, VALUE};
@@ -147,9 +147,8 @@ pub(super) fn install(context: &mut Context<'_>) -> Status {
     let mode = Change::parse(options.value("m").unwrap_or("755"))?;
     let owner = Owner::new(context, options.value("o"), options.value("g"))?;
     let finish = |path: &Path| {
-        let name = path.to_string_lossy();
-        warn_if_refused(context, &name, permissions::set_mode(path, mode.apply(0, options.has("d"), 0)))?;
-        warn_if_refused(context, &name, owner.apply(context, path, true))
+        permissions::set_mode(path, mode.apply(0, options.has("d"), 0))?;
+        owner.apply(context, path, true)
     };
 
     if options.has("d") {

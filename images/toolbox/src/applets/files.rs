@@ -49,8 +49,7 @@ pub(super) fn mkdir(context: &mut Context<'_>) -> Status {
             false => std::fs::create_dir(path)?,
         }
         if let Some(mode) = &mode {
-            let changed = permissions::set_mode(path, mode.apply(0o777, true, context.shell.umask));
-            super::ownership::warn_if_refused(context, name, changed)?;
+            permissions::set_mode(path, mode.apply(0o777, true, context.shell.umask))?;
         }
         if options.has("v") { context.print(&format!("created directory: '{name}'")) } else { Ok(()) }
     })

@@ -1,7 +1,6 @@
 //! `chmod`, `chown` and `chgrp`.
 //!
-//! Scripts call these commands to grant access, and in early releases they always succeeded. An unknown name and a change
-//! that the container may not make are therefore warnings.
+//! An unknown name is only a warning, because released scripts name the accounts of images that the toolbox replaces.
 
 use std::cell::Cell;
 use std::io;
@@ -80,22 +79,6 @@ fn look_up(context: &Context<'_>, accounts: &Accounts, name: &str) -> Result<Opt
             Ok(None)
         }
         id => id.map(Some),
-    }
-}
-
-/// Returns whether a change has failed because the container's user, the mount or the file system does not allow it.
-fn is_refused(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EPERM | libc::EACCES | libc::EROFS | libc::EINVAL | libc::ENOTSUP))
-}
-
-/// Turns a refused change of a mode or an owner into a warning.
-pub(super) fn warn_if_refused(context: &Context<'_>, name: &str, changed: io::Result<()>) -> io::Result<()> {
-    match changed {
-        Err(error) if is_refused(&error) => {
-            context.print_error(format_args!("{name}: {}", super::strerror(&error)));
-            Ok(())
-        }
-        changed => changed,
     }
 }
 
@@ -186,23 +169,10 @@ fn for_each_file(
             if !options.has("R") {
                 walk.prune();
             }
-
-            let mut changed = act(&entry);
-            // The walk would fail at a directory of another user, such as `lost+found`.
-            if options.has("R")
-                && entry.info.is_dir()
-                && !entry.is_leaving
-                && let Err(error) = permissions::access(&entry.path, 0o5)
-                && error.raw_os_error() == Some(libc::EACCES)
-            {
-                walk.prune();
-                changed = changed.and(Err(error));
-            }
-
-            if !options.has("f") {
-                context.check(&entry.name, warn_if_refused(context, &entry.name, changed));
-            } else if changed.is_err_and(|error| !is_refused(&error)) {
-                status = 1;
+            match act(&entry) {
+                Ok(()) => {}
+                Err(_) if options.has("f") => status = 1,
+                Err(error) => context.report(&entry.name, &error),
             }
         }
     }

@@ -166,18 +166,15 @@ async fn node_without_owners_reports_that_chown_has_no_effect() {
 }
 
 #[tokio::test]
-async fn refused_changes_do_not_fail_a_script() {
+async fn unknown_owner_does_not_fail_a_script_but_a_refused_change_does() {
     if !is_root() {
         return;
     }
 
-    let volume = tree(&["file=", "lost+found/"]);
-    fs::set_permissions(volume.path().join("lost+found"), fs::Permissions::from_mode(0o700)).expect("changed");
+    let volume = tree(&["file="]);
     let before = on_host(&volume, "file");
-    let script = "set -e; chown -R app:app .; chown -R 1000:1000 .; chmod -R 777 .; chmod -f +x /config/file
-        install -d -o 5 /data; echo prepared";
+    let script = "exec 2>/dev/null; chown -R app:app .; echo $?; chown 1000 file; echo $?; chmod 600 file; echo $?";
 
-    let lines = run(as_user(1000, &[]), FilePrivileges::default(), &volume, script).await;
-    assert_eq!(lines.last().map(String::as_str), Some("prepared"), "{lines:?}");
+    assert_eq!(run(as_user(1000, &[]), FilePrivileges::default(), &volume, script).await, ["0", "1", "1"]);
     assert_eq!(on_host(&volume, "file"), before);
 }
