@@ -25,7 +25,7 @@ impl Disk {
         husk_prerequisites::LOOP_DEVICE.check(is_made).then_some(disk)
     }
 
-    fn mount(&self) -> bool {
+    pub(crate) fn mount(&self) -> bool {
         succeeds(Command::new("mount").args(["-o", "loop"]).args([&self.image, &self.mount_point]))
     }
 

@@ -129,6 +129,11 @@ impl Driver {
 
     /// Runs image garbage collection, keeping the images that this node's pods may need.
     pub(super) fn collect_images(&self) {
+        // Any image may belong to a pod that cannot be read yet.
+        if self.checkpointer.as_ref().is_some_and(|checkpointer| !checkpointer.has_all_records()) {
+            return;
+        }
+
         let needed_images = self.pods.values().flat_map(LocalPod::image_names).collect();
         let images = self.deps.images.clone();
         let collection = async move { TaskResult::Collected(images.collect_and_report(needed_images).await) };
