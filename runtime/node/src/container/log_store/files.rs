@@ -15,6 +15,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use husk_core::io::PodUid;
@@ -40,9 +41,9 @@ const ENTRY_OVERHEAD: u64 = 9 * PAGE;
 /// Free space that logs leave to pods and to the agent's state.
 const MIN_FREE: u64 = 1 << 20;
 
-/// The location of the saved logs.
+/// The location of the saved logs, and the pods whose saved timeline could not be read.
 #[derive(Clone, Debug)]
-pub(super) struct Directory(pub(super) PathBuf);
+pub(super) struct Directory(pub(super) PathBuf, Arc<Mutex<HashSet<PodUid>>>);
 
 /// A log file and the parts of its name.
 struct LogFile {
@@ -66,6 +67,14 @@ pub(super) struct Writer {
 }
 
 impl Directory {
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self(path, Arc::default())
+    }
+
+    fn unread_timelines(&self) -> MutexGuard<'_, HashSet<PodUid>> {
+        self.1.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn of_pod(&self, pod: &PodUid) -> PathBuf {
         self.0.join(&*pod.0)
     }
@@ -97,7 +106,14 @@ impl Directory {
     }
 
     pub(super) fn timeline(&self, pod: &PodUid) -> Option<Vec<u8>> {
-        fs::read(self.of_pod(pod).join(TIMELINE)).ok()
+        let read = fs::read(self.of_pod(pod).join(TIMELINE));
+        if let Err(error) = &read
+            && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+        {
+            tracing::warn!(%pod, %error, "cannot read the saved timeline; it stays unchanged until the next start");
+            self.unread_timelines().insert(pod.clone());
+        }
+        read.ok()
     }
 
     /// Returns the paths of the timelines of removed pods, oldest first.
@@ -171,8 +187,12 @@ impl Writer {
         (bytes, count)
     }
 
-    /// Replaces a pod's timeline.
+    /// Replaces a pod's timeline, unless it could not be read, in which case `bytes` lacks its entries.
     pub(super) fn save_timeline(&mut self, pod: &PodUid, bytes: &[u8]) -> io::Result<()> {
+        if self.directory.unread_timelines().contains(pod) {
+            return Ok(());
+        }
+
         let dir = self.directory.of_pod(pod);
         let new = dir.join(NEW_TIMELINE);
         ignore_missing(fs::remove_file(&new))?;
@@ -193,6 +213,9 @@ impl Writer {
                 let _ = fs::remove_file(path);
             }
         }
+
+        // A static pod can return with the same uid.
+        self.directory.unread_timelines().remove(pod);
         ignore_missing(fs::remove_dir_all(dir).map(|()| self.cost += ENTRY_OVERHEAD))
     }
 

@@ -109,7 +109,7 @@ impl LogStore {
         let mut queue = Queue::new(policy.writes_per_day, chunk_limit);
         queue.budget.node = budget;
         Self(Arc::new(Shared {
-            directory: Directory(data_dir.join(LOGS_DIR)),
+            directory: Directory::new(data_dir.join(LOGS_DIR)),
             policy,
             high_water: in_memory.min(chunk_limit) / 4,
             clock,

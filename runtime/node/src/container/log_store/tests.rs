@@ -52,7 +52,7 @@ fn pod() -> PodUid {
 
 fn open(policy: LogPolicy) -> (TempDir, Directory, Writer) {
     let dir = tempfile::tempdir().expect("a directory");
-    let directory = Directory(dir.path().join(LOGS_DIR));
+    let directory = Directory::new(dir.path().join(LOGS_DIR));
     (dir, directory.clone(), Writer::new(directory, policy))
 }
 
@@ -234,6 +234,29 @@ fn logs_of_unknown_pods_are_deleted() {
     writer.remove_others(&HashSet::from([pod()]));
     assert!(directory.read(&pod(), "app", "a").is_some() && directory.read(&other, "app", "a").is_none());
     assert_eq!(directory.removed_timelines(), [directory.0.join("_removed/u-2")]);
+}
+
+#[test]
+fn unreadable_timeline_is_not_overwritten() {
+    let (_dir, directory, mut writer) = open(LogPolicy::default());
+    assert_eq!(directory.timeline(&pod()), None);
+    writer.save_timeline(&pod(), b"old").expect("written");
+
+    // A directory in the file's place makes the read fail.
+    let path = directory.0.join(&*pod().0).join("timeline");
+    let aside = path.with_extension("aside");
+    fs::rename(&path, &aside).and_then(|()| fs::create_dir(&path)).expect("replaced");
+    assert_eq!(directory.timeline(&pod()), None);
+    fs::remove_dir(&path).and_then(|()| fs::rename(&aside, &path)).expect("moved back");
+
+    writer.save_timeline(&pod(), b"new").expect("skipped");
+    assert_eq!(fs::read(&path).expect("a file"), b"old");
+
+    writer.remove(&pod(), Some(b"new")).expect("removed");
+    assert_eq!(fs::read(&directory.removed_timelines()[0]).expect("a file"), b"old");
+
+    writer.save_timeline(&pod(), b"next").expect("written");
+    assert_eq!(fs::read(&path).expect("a file"), b"next");
 }
 
 #[tokio::test]
