@@ -140,3 +140,25 @@ fn stored_name_of_a_quarantined_file_is_understood() {
     std::fs::remove_dir_all(parent.join(name)).unwrap();
     assert_eq!(delivered, Vec::from_iter(20..34));
 }
+
+#[test]
+fn quarantined_file_of_version_1_is_delivered() {
+    // The first segment of `tests/fixtures/v3/mqtt-queue.tar.gz`, with the readings 0 to 61.
+    const FIXTURE: &[u8] = include_bytes!("fixtures/3-20-3.unread");
+
+    let parent = std::env::temp_dir();
+    let name = format!("mqtt-bridge-{}", fastrand::u64(..));
+    let disk = Directory::create(&parent, &name).unwrap();
+    std::fs::write(parent.join(&name).join("3-20-3.unread"), FIXTURE).unwrap();
+
+    let mut queue = Queue::open(Box::new(disk), OPTIONS).unwrap();
+    queue.retry_unreadable(Duration::ZERO);
+    for number in 20..62 {
+        let record = queue.get(0, Duration::ZERO).unwrap();
+        assert_eq!(&record.message.payload[..], format!("{number:0100}").as_bytes());
+        queue.release(record.sequence);
+    }
+
+    assert!(queue.get(0, Duration::ZERO).is_none());
+    std::fs::remove_dir_all(parent.join(name)).unwrap();
+}

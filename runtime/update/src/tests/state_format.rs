@@ -31,3 +31,15 @@ fn state_of_format_1_is_kept() {
         assert!(contains(&saved, &expected), "{saved}");
     }
 }
+
+#[test]
+fn copy_of_format_1_replaces_a_lost_state() {
+    let mut expected: Value = serde_json::from_str(include_str!("state-1.json")).expect("JSON");
+    expected["attempt"]["state"] = json!("staged");
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("state.json.copy"), expected.to_string()).expect("written");
+
+    let record = Record::load(&Directory(dir.path().into())).expect("a record");
+    let loaded = serde_json::to_value(record).expect("JSON");
+    assert!(contains(&loaded, &expected), "{loaded}");
+}

@@ -2,13 +2,16 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
+use std::process::Command;
 
 use husk_test_support::fixtures;
 use husk_test_support::world::World;
 use serde_json::json;
 
 use crate::agent::backup_faults::missing;
-use crate::agent::workload::claim_dir;
+use crate::agent::damage::condition;
+use crate::agent::ext4::{Disk, succeeds};
+use crate::agent::workload::{MAPS, claim_dir};
 
 fn assert_contents(world: &mut World) {
     let secret = world.get("/api/v1/namespaces/default/secrets/db").expect("a response").ok();
@@ -56,4 +59,24 @@ fn backup_with_a_board_links_and_holes_restores() {
     assert_eq!((link.nlink(), hole.len(), hole.blocks()), (2, 1 << 30, 0));
     let web = "/husk/boards/chip/api/v1/namespaces/default/pods/web";
     world.until("the board has its pod", |world| world.get(web).filter(|response| response.code == 200));
+}
+
+/// Covers labels, marks, copies of blobs and an unread store. See `tests/fixtures/make_failed_disk.sh`.
+#[test]
+fn failed_disk_of_version_1_recovers() {
+    let mut world = World::without_agent(&[]);
+    let Some(disk) = Disk::new(&world) else { return };
+    assert!(succeeds(Command::new("umount").arg(&disk.mount_point)));
+    fixtures::unpack("../failed-disk", &world.path("."));
+    assert!(disk.mount());
+
+    world.start();
+    world.until("the state is back", |world| (condition(world)["status"] == "False").then_some(()));
+    assert_contents(&mut world);
+
+    let codes = ["meanwhile", "deleted"].map(|name| world.get(&format!("{MAPS}/{name}")).expect("a response").code);
+    assert_eq!(codes, [200, 404]);
+
+    let restored = fs::read(world.data.join("authority.pem")).expect("a file");
+    assert_eq!(restored, fs::read(world.path("lost-authority.pem")).expect("a file"));
 }
