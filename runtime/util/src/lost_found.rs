@@ -190,7 +190,11 @@ fn create_parents(top: &Path, label: &Path, private: &Path) -> io::Result<()> {
         relative.push(name);
         let dir = top.join(&relative);
         if !is_directory(&dir) {
+            // The parent keeps its time, as in `move_back`.
+            let parent = File::open(parent_dir(&dir))?;
+            let modified = parent.metadata()?.modified()?;
             DirBuilder::new().mode(if relative.starts_with(private) { 0o700 } else { 0o755 }).create(dir)?;
+            let _ = parent.set_modified(modified);
         }
     }
     Ok(())
