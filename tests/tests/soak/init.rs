@@ -12,7 +12,7 @@ pub(crate) const TICK: u64 = 5;
 /// Seconds without a writable file system or a ready agent before a reboot. It is the default of `rebootAfterSeconds`.
 pub(crate) const REBOOT_AFTER: u64 = 600;
 /// Seconds from the end of passing errors to the reboot of a node that does not write to its card. A board waits for up
-/// to six hours.
+/// to a day.
 const RETRY_AFTER: u64 = 60;
 /// Seconds before an agent that has exited starts again.
 const RESTART_DELAY: u64 = 30;

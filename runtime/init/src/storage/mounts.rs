@@ -17,6 +17,8 @@ use crate::time::clock;
 /// Maximum number of kernel crash logs to keep.
 const MAX_CRASH_LOGS: usize = 10;
 const CRASHES: &str = "crashes";
+/// Time after which a partition is tried again if it passes the probe, but could not be mounted read-write.
+const BLIND_RETRY_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// The standard virtual file systems.
 const SYSTEM: &[(&str, &str, &str, &str)] = &[
@@ -139,10 +141,12 @@ fn mount_partition(device: &Path, kind: &str, watchdog: &Watchdog) -> Mounted {
     let Err(cause) = writable else { return Mounted::Partition };
     log(format_args!("{}: {cause}", device.display()));
 
-    // A reboot discards the changes in memory, so it needs evidence that the card has changed.
-    if disks::attribute(device, "ro") != Some(1) && !probe::is_healthy(device) {
+    // A reboot discards the changes in memory, so it needs evidence that the card has changed. Errors that the probe
+    // misses, such as those of the journal alone, may pass without any.
+    if disks::attribute(device, "ro") != Some(1) {
+        let earliest = Instant::now() + if probe::is_healthy(device) { BLIND_RETRY_AFTER } else { Duration::ZERO };
         let device = device.to_owned();
-        retry::when(Box::new(move || probe::is_healthy(&device)));
+        retry::when(Box::new(move || Instant::now() >= earliest && probe::is_healthy(&device)));
     }
 
     if mount_with_overlay(device, kind, DATA_FLAGS).is_err() {
