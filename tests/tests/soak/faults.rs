@@ -37,7 +37,12 @@ pub(crate) fn play(node: &mut Node, schedule: &Schedule) {
     // The Secret cannot return while the disk is full or has stopped writing.
     let deadline = player.node.clock.now() + END + REBOOT_AFTER;
     while player.due.is_some() {
-        assert!(player.node.clock.now() < deadline, "the API still rejects the Secret after the faults");
+        assert!(
+            player.node.clock.now() < deadline,
+            "the Secret cannot return after the faults: {:?}, {:?}",
+            player.node.init.mounted,
+            player.restore_secret()
+        );
         player.wait_until(player.node.clock.now() + TICK);
     }
 }

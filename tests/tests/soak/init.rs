@@ -26,6 +26,8 @@ pub(crate) struct Init {
     /// Whether the card has filler files that are no longer wanted.
     pub(crate) is_freeing: bool,
     pub(crate) reboots: u32,
+    /// Bytes that boots with `e2fsck` have written, such as a new journal.
+    pub(crate) boot_writes: u64,
     boot: Boot,
     /// Whether only lasting faults were in effect during the boot, so that another would have the same result.
     is_final: bool,
@@ -84,7 +86,12 @@ impl Node<'_> {
             return;
         }
 
+        let written = self.disk.card.medium().written();
         self.init.mounted = self.init.boot.advance(&mut self.disk, self.clock);
+        if !self.init.boot.output.is_empty() {
+            self.init.boot_writes += self.disk.card.medium().written() - written;
+        }
+
         mem::take(&mut self.init.boot.output).lines().for_each(|line| self.note(line));
         let Some(mounted) = self.init.mounted else { return };
         self.note(&format!("mounted: {mounted:?}"));

@@ -88,7 +88,7 @@ pub(crate) fn run(schedule: &Schedule, speed: u32, site: &Site, cluster: &Cluste
 
 /// Takes a healthy node through the faults and the recovery.
 fn endure<'a>(node: &mut Node<'a>, schedule: &Schedule) -> (Figures, Ledger<'a>) {
-    let written = |node: &Node| node.disk.card.medium().written();
+    let written = |node: &Node| node.disk.card.medium().written() - node.init.boot_writes;
 
     node.disk.sync().expect("the card is healthy");
     let began_at = node.clock.now();

@@ -138,8 +138,22 @@ impl Schedule {
             steps.push((time_within(&mut rng, &spans), Step::Once(incident)));
         }
 
+        let backup = pick(&mut rng, [Backup::Plain, Backup::WithClaims]);
+
+        // The bridge reads its queue only when it starts, which the errors above would rarely hit.
+        if mode == Mode::Standalone && has_bad_card && has_restarts && !accesses.contains(&Access::Read) && rng.bool() {
+            let condition = Condition::Errors(Access::Read, Extent::All(Region::Claims));
+            let begin = time_within(&mut rng, &spans);
+            let end = END.min(begin + pick(&mut rng, [120, 400]));
+            steps.extend([
+                (begin, Step::Begin(condition)),
+                (begin, Step::Once(Incident::PowerCut)),
+                (end, Step::End(condition)),
+            ]);
+        }
+
         steps.sort_by_key(|(time, _)| *time);
-        Self { seed, mode, backup: pick(&mut rng, [Backup::Plain, Backup::WithClaims]), steps }
+        Self { seed, mode, backup, steps }
     }
 
     /// Returns whether all copies of the store may be out of reach for a while.
