@@ -20,6 +20,8 @@ pub enum Region {
     Code,
     /// The content of the files in claims.
     Claims,
+    /// The messages in the queue of `mqtt-bridge`, without its other files.
+    Queue,
     /// The blocks of the inode table that hold the store's journals.
     StoreInodes,
     /// The used blocks of the inode table.
@@ -35,7 +37,7 @@ pub enum Region {
 impl Region {
     /// Returns whether the blocks belong to ext4 itself.
     pub fn is_metadata(self) -> bool {
-        !matches!(self, Self::Store | Self::Files | Self::Code | Self::Claims)
+        !matches!(self, Self::Store | Self::Files | Self::Code | Self::Claims | Self::Queue)
     }
 }
 

@@ -79,6 +79,9 @@ impl Layout {
         if path.parent() == Some(Path::new(DATA_DIR)) {
             self.add(Region::Store, path, content);
         }
+        if path.extension().is_some_and(|extension| extension == "segment") {
+            self.add(Region::Queue, path, content);
+        }
         if path.ends_with("state.journal-0") || path.ends_with("state.journal-1") {
             self.add(Region::StoreInodes, path, inode);
         }

@@ -142,7 +142,7 @@ impl Schedule {
 
         // The bridge reads its queue only when it starts, which the errors above would rarely hit.
         if mode == Mode::Standalone && has_bad_card && has_restarts && !accesses.contains(&Access::Read) && rng.bool() {
-            let condition = Condition::Errors(Access::Read, Extent::All(Region::Claims));
+            let condition = Condition::Errors(Access::Read, Extent::All(Region::Queue));
             let begin = time_within(&mut rng, &spans);
             let end = END.min(begin + pick(&mut rng, [120, 400]));
             steps.extend([

@@ -193,7 +193,7 @@ impl Soak {
             Step::Cut => self.cut_power(),
             Step::ReadErrors(extent) => {
                 self.power_off();
-                if extent == Extent::All(Region::Claims) {
+                if extent == Extent::All(Region::Queue) {
                     self.unordered.extend(self.undelivered());
                 }
                 self.pass_errors(Access::Read, extent);

@@ -95,7 +95,7 @@ fn card_faults(rng: &mut Rng) -> Vec<Step> {
 
     let mut faults = vec![
         Step::ReadErrors(Extent::All(if rng.bool() { Region::Store } else { Region::Files })),
-        Step::ReadErrors(Extent::All(Region::Claims)),
+        Step::ReadErrors(Extent::All(Region::Queue)),
         Step::ReadErrors(Extent::All(metadata[0])),
         Step::WriteErrors(Extent::All(Region::Claims)),
         Step::WriteErrors(if rng.bool() { Extent::All(Region::Journal) } else { Extent::Percent(30) }),
