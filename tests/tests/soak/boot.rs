@@ -14,7 +14,7 @@ const RETRY_DELAYS: [u64; 4] = [10, 20, 40, 80];
 const SAMPLES: usize = 64;
 const MAX_BAD_SAMPLES: usize = 2;
 /// Maximum number of consecutive boots after which a repaired file system is written to again.
-const MAX_REPAIRS: u8 = 3;
+pub(crate) const MAX_REPAIRS: u8 = 3;
 /// The position of the superblock's magic number, which its state follows.
 const MAGIC: usize = 1024 + 0x38;
 /// States without errors. A file system that has lost its journal is dirty until it is unmounted.

@@ -13,7 +13,7 @@ use crate::soak::adapter::Adapter;
 use crate::soak::api::text;
 use crate::soak::disk::forget_files;
 use crate::soak::filler;
-use crate::soak::init::{REBOOT_AFTER, TICK};
+use crate::soak::init::TICK;
 use crate::soak::node::{Claims, Node};
 use crate::soak::schedule::{Condition, END, Incident, Schedule, Step};
 use crate::soak::workloads::{self, UPLINK};
@@ -35,10 +35,10 @@ pub(crate) fn play(node: &mut Node, schedule: &Schedule) {
     }
 
     // The Secret cannot return while the disk is full or has stopped writing.
-    let deadline = player.node.clock.now() + END + REBOOT_AFTER;
+    let deadline = player.node.clock.now() + END;
     while player.due.is_some() {
         assert!(
-            player.node.clock.now() < deadline,
+            player.node.clock.now() < deadline + player.node.init.reboot_allowance(),
             "the Secret cannot return after the faults: {:?}, {:?}",
             player.node.init.mounted,
             player.restore_secret()

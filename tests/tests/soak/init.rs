@@ -3,14 +3,14 @@
 use std::mem;
 use std::sync::{Arc, Mutex};
 
-use crate::soak::boot::{Boot, Mounted, can_log};
+use crate::soak::boot::{Boot, MAX_REPAIRS, Mounted, can_log};
 use crate::soak::filler;
 use crate::soak::node::Node;
 
 /// Seconds between two rounds of supervision.
 pub(crate) const TICK: u64 = 5;
 /// Seconds without a writable file system or a ready agent before a reboot. It is the default of `rebootAfterSeconds`.
-pub(crate) const REBOOT_AFTER: u64 = 600;
+const REBOOT_AFTER: u64 = 600;
 /// Seconds from the end of passing errors to the reboot of a node that does not write to its card. A board waits for up
 /// to a day.
 const RETRY_AFTER: u64 = 60;
@@ -40,6 +40,11 @@ pub(crate) struct Init {
 }
 
 impl Init {
+    /// Returns the seconds by which the reboots so far extend a deadline. A worn block can cause one after each repair.
+    pub(crate) fn reboot_allowance(&self) -> u64 {
+        REBOOT_AFTER * u64::from(self.reboots.min(u32::from(MAX_REPAIRS) + 1))
+    }
+
     /// Returns whether the node runs from its card, and no reboot is pending.
     pub(crate) fn is_settled(&self) -> bool {
         self.is_writable() || self.mounted == Some(Mounted::ReadOnly) && self.is_final

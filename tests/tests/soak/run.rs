@@ -169,7 +169,7 @@ fn eventually<T>(node: &mut Node, phase: &str, mut check: impl FnMut(&Node) -> R
     loop {
         match check(node) {
             Ok(value) => return value,
-            Err(error) => assert!(node.clock.now() < deadline, "{phase}: {error:#}"),
+            Err(error) => assert!(node.clock.now() < deadline + node.init.reboot_allowance(), "{phase}: {error:#}"),
         }
 
         if compiler_polls < MAX_COMPILER_POLLS && node.is_compiling() {
