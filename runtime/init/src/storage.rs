@@ -1,6 +1,7 @@
 //! The disks of a board: the data partition and the A/B slots.
 
 pub(crate) mod card;
+mod descriptors;
 pub(crate) mod disks;
 mod grow;
 pub(crate) mod journal_writer;

@@ -2,11 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
 use husk_tests::card::{BLOCK_SIZE, tool};
 
 use crate::soak::clock::Clock;
-use crate::soak::disk::Disk;
+use crate::soak::descriptors::e2fsck_options;
+use crate::soak::disk::{Disk, output_of};
 
 /// Seconds between the checks that rewrite nothing unreadable, while the card returns errors.
 const RETRY_DELAYS: [u64; 4] = [10, 20, 40, 80];
@@ -121,10 +124,14 @@ impl Boot {
 
     fn check(&mut self, disk: &Disk, repairs: &str) -> bool {
         disk.forget_blocks();
-        let output = tool("e2fsck").args(["-f", repairs, &disk.device]).output().expect("e2fsck starts");
+        let Ok(options) = e2fsck_options(Path::new(&disk.device)) else {
+            self.output += "the superblock or the group descriptors are unreadable\n";
+            return false;
+        };
+        let output = tool("e2fsck").args(options).args(["-f", repairs, &disk.device]).output().expect("e2fsck starts");
 
         let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-        self.output += &format!("e2fsck -f {repairs}: {}\n", output.status);
+        self.output += &format!("e2fsck -f {repairs} {options:?}: {}\n", output.status);
         self.output.extend(text.lines().filter(|line| !line.is_empty()).take(100).map(|line| format!("  {line}\n")));
         matches!(output.status.code(), Some(0..4))
     }
@@ -150,4 +157,29 @@ pub(crate) fn can_log(disk: &Disk, text: &str) -> bool {
 fn read_state(disk: &Disk) -> Option<u8> {
     let [0x53, 0xef, state] = disk.card.medium().read(MAGIC, 3).ok()?[..] else { return None };
     Some(state)
+}
+
+#[test]
+fn damaged_descriptors_lose_no_file() {
+    if !husk_prerequisites::LOOP_DEVICE.check(husk_prerequisites::find_program("debugfs").is_some()) {
+        return;
+    }
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let image = dir.path().join("image");
+    fs::create_dir(dir.path().join("root")).expect("a directory");
+    fs::write(dir.path().join("root/file"), "kept").expect("written");
+    output_of(tool("mkfs.ext4").args("-b 4096 -N 64 -J size=4 -d root image 160M".split(' ')).current_dir(&dir));
+    let file = File::options().write(true).open(&image).expect("an image");
+
+    // The last one moves the first inode table to a plausible location.
+    for (offset, damage) in [(4096, vec![0_u8; BLOCK_SIZE]), (4096, vec![0xa5; BLOCK_SIZE]), (4105, vec![0x10])] {
+        assert!(e2fsck_options(&image).expect("readable").is_empty());
+        file.write_all_at(&damage, offset).expect("written");
+
+        let options = e2fsck_options(&image).expect("readable");
+        let output = tool("e2fsck").args(options).args(["-f", "-p"]).arg(&image).output().expect("e2fsck starts");
+        assert!(matches!(output.status.code(), Some(0..4)), "{output:?}");
+        assert_eq!(output_of(tool("debugfs").args(["-R", "cat file"]).arg(&image)), "kept");
+    }
 }

@@ -17,6 +17,7 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::journal::{self, log};
 use crate::paths::{self, DATA};
+use crate::storage::descriptors;
 use crate::storage::probe::{self, BLOCK, KernelLog};
 use crate::system::modules;
 use crate::system::watchdog::Watchdog;
@@ -73,7 +74,11 @@ fn force(device: &Path, watchdog: &Watchdog) -> Result<(), String> {
 }
 
 fn check(device: &Path, repairs: &str, watchdog: &Watchdog) -> Result<(), String> {
+    let options = descriptors::e2fsck_options(device)
+        .map_err(|error| format!("cannot read the file system's layout ({error}); replace the card"))?;
+
     let mut command = Command::new(E2FSCK);
+    command.args(options);
     command.args(["-f", repairs]).arg(device).env("EXT2FS_NO_MTAB_OK", "1").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("cannot start {E2FSCK}: {error}"))?;
     if let Some(output) = child.stdout.take() {
