@@ -29,8 +29,6 @@ const QUIET: u64 = 4 * 60;
 
 /// Maximum device writes per hour, from the first fault to the recovery.
 const WEAR_BUDGET: u64 = 32 << 20;
-/// The same for a bad card, on which the store and the compiled code may have to be written again.
-const BAD_CARD_WEAR_BUDGET: u64 = 64 << 20;
 /// Maximum device writes of the recovered node during [`QUIET`].
 const QUIET_WEAR_BUDGET: u64 = 1 << 20;
 /// Maximum growth of the agent's anonymous memory.
@@ -62,7 +60,6 @@ pub(crate) fn run(schedule: &Schedule, speed: u32, site: &Site, cluster: &Cluste
     }
 
     let (figures, ledger) = endure(&mut node, schedule);
-    let wear_budget = if node.has_bad_card { BAD_CARD_WEAR_BUDGET } else { WEAR_BUDGET };
     ledger.verify().expect("every acknowledged write is kept");
 
     let pods = eventually(&mut node, "backup", |node| {
@@ -82,7 +79,7 @@ pub(crate) fn run(schedule: &Schedule, speed: u32, site: &Site, cluster: &Cluste
         assert!(!DEFECTS.iter().any(|defect| line.contains(defect)), "the agent logged: {line}");
     }
     assert!(
-        figures.wear_per_hour <= wear_budget && figures.quiet_wear <= QUIET_WEAR_BUDGET,
+        figures.wear_per_hour <= WEAR_BUDGET && figures.quiet_wear <= QUIET_WEAR_BUDGET,
         "too much wear: {figures}"
     );
     assert!(figures.memory_growth <= MEMORY_BUDGET, "too much memory: {figures}");
