@@ -11,6 +11,7 @@ pub(crate) mod load;
 pub(crate) mod release_1;
 #[cfg(target_os = "linux")]
 pub(crate) mod runtimes;
+pub(crate) mod sha256;
 pub(crate) mod translated;
 #[cfg(target_os = "linux")]
 pub(crate) mod working_dir;

@@ -15,6 +15,7 @@ pub use crate::code::compiler::{can_compile, installed_compiler};
 pub use crate::code::cross::CrossCompiler;
 use crate::code::image::Image;
 pub use crate::code::release_1::is_release_1_code;
+pub use crate::code::sha256::Sha256;
 pub use crate::code::translated::is_translated_code;
 #[cfg(feature = "compile")]
 pub use crate::preflight::check_runnable;

@@ -5,8 +5,8 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::str::FromStr;
 
+use husk_engine::internal::Sha256;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use crate::files;
 
@@ -23,7 +23,7 @@ pub struct NoDigest(String);
 impl Digest {
     /// Computes the digest of `bytes`.
     pub(crate) fn of(bytes: &[u8]) -> Self {
-        Self(Sha256::digest(bytes).into())
+        Self(Sha256::digest(bytes))
     }
 
     /// Computes the digest of a regular file.
@@ -97,7 +97,7 @@ pub(crate) struct Hashing<T> {
 
 impl<T> Hashing<T> {
     pub(crate) fn new(inner: T) -> Self {
-        Self { inner, hash: Sha256::new(), bytes: 0 }
+        Self { inner, hash: Sha256::default(), bytes: 0 }
     }
 
     /// Replaces the inner reader or writer, keeping the hash state and the byte count.
@@ -115,7 +115,7 @@ impl<T> Hashing<T> {
     /// Returns the digest of the bytes processed so far.
     #[cfg(feature = "pull")]
     pub(crate) fn digest(&self) -> Digest {
-        Digest(self.hash.clone().finalize().into())
+        Digest(self.hash.clone().finalize())
     }
 
     /// Returns the inner reader or writer.
@@ -126,7 +126,7 @@ impl<T> Hashing<T> {
 
     /// Returns the digest and the number of the bytes processed.
     pub(crate) fn finish(self) -> (Digest, u64) {
-        (Digest(self.hash.finalize().into()), self.bytes)
+        (Digest(self.hash.finalize()), self.bytes)
     }
 
     fn update(&mut self, bytes: &[u8]) {

@@ -23,9 +23,9 @@ use std::time::SystemTime;
 
 use husk_util::internal::{Durability, FileMode, Replacement};
 use rustix::fs::{Mode, OFlags, XattrFlags};
-use sha2::{Digest as _, Sha256};
 
 use crate::code::image::{PrecompiledCode, hex};
+use crate::code::sha256::Sha256;
 use husk_util::internal::{Shortage, is_disk_fault};
 
 /// Directory mode that grants access to the owner only.
@@ -276,7 +276,7 @@ fn check(path: &Path, digest: &str, is_ours: fn(&fs::Metadata) -> bool) -> io::R
     if !metadata.is_file() || !is_ours(&metadata) {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, "writable or owned by another user"));
     }
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     let mut buffer = vec![0; 64 * 1024];
     loop {
         match file.read(&mut buffer)? {

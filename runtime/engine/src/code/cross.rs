@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use husk_compiler::{CannotMeter, CrossCompileError, Preemption, Target, compile_for_target, cross_cache_key};
-use sha2::{Digest as _, Sha256};
 
 use crate::code::cache::Cache;
+use crate::code::sha256::Sha256;
 use crate::spec::metering::{FuelCounter, Metering, preemption};
 
 /// Maximum size in bytes of the cached code for one target and one kind of metering.
@@ -52,7 +52,7 @@ impl CrossCompiler {
     fn load_or_compile(&self, target: Target, kind: Preemption, module: &[u8]) -> Result<Vec<u8>, CrossCompileError> {
         let Some(cache) = self.cache(target, kind) else { return compile_for_target(target, kind, module) };
 
-        let digest = Sha256::digest(module).into();
+        let digest = Sha256::digest(module);
         if let Some(code) = cache.load(&digest).and_then(|path| fs::read(path).ok()) {
             return Ok(code);
         }

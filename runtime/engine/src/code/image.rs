@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_compiler::working_dir::keep_release_1_conventions;
-use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::command::Search;
 #[cfg(target_os = "linux")]
@@ -26,6 +25,7 @@ use self::command::program_name;
 pub use self::error::ImageError;
 use self::file::{declared_commands, is_module, read, read_bounded};
 use super::translated::is_translated_code;
+use crate::code::sha256::Sha256;
 
 /// Search path for commands when the container has no `PATH`.
 pub(crate) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -197,7 +197,7 @@ impl Image {
                 Entry::unnamed(module, default_args)
             }
         };
-        let mut hash = Sha256::new();
+        let mut hash = Sha256::default();
         for (name, module) in &modules {
             hash.update(name);
             hash.update([0]);
@@ -270,7 +270,7 @@ impl Image {
         let Inner { entry, modules, .. } = Arc::make_mut(&mut self.0);
         for module in modules.values_mut().chain([&mut entry.module]).filter(|module| digests.contains(&module.digest))
         {
-            module.key = Sha256::new().chain_update(module.digest).chain_update("release 1").finalize().into();
+            module.key = Sha256::digest(&[&module.digest[..], b"release 1"].concat());
         }
         self
     }
@@ -285,7 +285,7 @@ impl Image {
 impl ModuleFile {
     fn open(path: &Path, code: &[PrecompiledCode]) -> Result<Self, ImageError> {
         let bytes = read(path)?;
-        let (digest, commands) = (Sha256::digest(&bytes).into(), declared_commands(&bytes).unwrap_or_default().into());
+        let (digest, commands) = (Sha256::digest(&bytes), declared_commands(&bytes).unwrap_or_default().into());
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let code: Arc<[_]> = code.iter().filter(|code| code.module == digest).cloned().collect();
 
@@ -318,7 +318,7 @@ impl ModuleFile {
     /// Reads the module in binary format, and verifies that it has not changed since the image was opened.
     pub(crate) fn read(&self) -> Result<Vec<u8>, ImageError> {
         let bytes = read(&self.path)?;
-        if <[u8; 32]>::from(Sha256::digest(&bytes)) != self.digest {
+        if Sha256::digest(&bytes) != self.digest {
             return Err(ImageError::Changed { path: self.path.clone() });
         }
         Ok(bytes)
