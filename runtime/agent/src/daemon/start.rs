@@ -232,6 +232,7 @@ impl Daemon {
         }
 
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
+        crate::state::labels::finish_start(&config.node.data_dir);
         let static_pods = start_static_pods(&config, api.registry(), &node, recovery, &mut tasks);
 
         let State { store, records, clock, health, .. } = state;

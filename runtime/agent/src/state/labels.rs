@@ -4,27 +4,39 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use husk_util::internal::lost_found::label_entries;
+use husk_util::internal::lost_found::{label, label_entries};
 
 /// The directories whose entries are short-lived or can be created again, or that are not the agent's.
 const SKIPPED: [&str; 7] = ["claims", "containers", "lost+found", "modules", "otlp", "pod-logs", "pods"];
 
+/// Labels the directories that the start has created, which would otherwise cause a write on a node that has become idle.
+pub(crate) fn finish_start(data_dir: &Path) {
+    label_entries(data_dir);
+}
+
 /// Labels the entries of the directories that have changed within `period`.
 pub(crate) fn update(data_dir: &Path, period: Duration) {
-    let label = |dir: &Path| {
-        let Ok(modified) = fs::metadata(dir).and_then(|dir| dir.modified()) else { return };
+    let has_changed = |dir: &Path| {
+        let modified = fs::metadata(dir).and_then(|dir| dir.modified());
         // The clock may have been set back.
-        if modified.elapsed().unwrap_or_else(|ahead| ahead.duration()) <= period {
-            label_entries(dir);
-        }
+        modified.is_ok_and(|modified| modified.elapsed().unwrap_or_else(|ahead| ahead.duration()) <= period)
     };
 
-    label(data_dir);
+    // The skipped directories themselves wait for a full pass.
+    if period == Duration::MAX {
+        label_entries(data_dir);
+    }
+
     for parent in ["", "boards", "images/blobs"] {
-        for entry in fs::read_dir(data_dir.join(parent)).into_iter().flatten().flatten() {
-            let is_skipped = SKIPPED.iter().any(|name| entry.file_name() == *name);
-            if !is_skipped && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                label(&entry.path());
+        let is_changed_top = parent.is_empty() && has_changed(data_dir);
+        let entries = fs::read_dir(data_dir.join(parent)).into_iter().flatten().flatten();
+
+        for entry in entries.filter(|entry| !SKIPPED.iter().any(|name| entry.file_name() == *name)) {
+            let path = entry.path();
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) && has_changed(&path) {
+                label_entries(&path);
+            } else if is_changed_top {
+                label(&path);
             }
         }
     }
