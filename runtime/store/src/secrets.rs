@@ -161,7 +161,7 @@ impl Secrets {
 /// Encrypts data that is not an object with the first device key.
 pub(crate) fn seal(medium: &dyn Medium, plain: Vec<u8>) -> io::Result<Vec<u8>> {
     let object = Object { key: sealed_key(), uid: "".into(), version: 0, body: plain.into(), status: None };
-    let failed = |error| io::Error::other(format!("key file {}: {error}", medium.key_name()));
+    let failed = |error: io::Error| io::Error::new(error.kind(), format!("key file {}: {error}", medium.key_name()));
     read_or_create(medium).map_err(failed)?[0].encrypt(&object)
 }
 

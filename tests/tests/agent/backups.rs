@@ -189,13 +189,20 @@ fn full_disk_allows_a_backup_and_refuses_a_restore() {
     let Some(disk) = Disk::new(&world) else { return };
     world.start();
     let node = |world: &World| world.get("/api/v1/nodes/edge-7").expect("a response").ok()["metadata"]["uid"].take();
+    world.send("POST", MAPS, &json!({"metadata": {"name": "large"}, "data": {"a": "x".repeat(900_000)}})).ok();
     disk.fill_blocks();
     let file = path(&world, "backup.tar.gz");
     world.husk_stdout(&["backup", "--claims", &file]);
-    assert!(refusal(&world, &["restore", &file]).contains("free some space"));
+
+    // With each block, a later step runs out of space, such as the creation of the device key.
+    for blocks in 0..12 {
+        let error = refusal(&world, &["restore", "--force", &file]);
+        assert!(error.contains("free some space"), "with {blocks} free blocks: {error}");
+        disk.free_block();
+    }
 
     disk.free();
-    world.husk_stdout(&["restore", &file]);
+    world.husk_stdout(&["restore", "--force", &file]);
     assert_eq!(node(&replacement(&file)), node(&world));
 }
 

@@ -53,6 +53,12 @@ impl Disk {
         assert_eq!(error.map(|error| error.kind()), Some(std::io::ErrorKind::StorageFull));
     }
 
+    /// Frees one of the blocks that were used up.
+    pub(crate) fn free_block(&self) {
+        let file = fs::File::options().write(true).open(self.filler().join("blocks")).expect("open");
+        file.set_len(file.metadata().expect("a size").len() - 4096).and_then(|()| file.sync_all()).expect("shortened");
+    }
+
     /// Frees the blocks and inodes that were used up.
     pub(crate) fn free(&self) {
         fs::remove_dir_all(self.filler()).expect("removed");
