@@ -19,7 +19,6 @@ use husk_agent::{
     BundlesConfig, Configuration, Daemon, DaemonConfig, LocalNode, StaticPodsConfig, default_data_dir, default_socket,
 };
 use husk_images::bundle::trusted_keys;
-use husk_images::internal::Helpers;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
 use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
 use husk_util::internal::task::spawn_blocking;
@@ -131,12 +130,9 @@ impl Agent {
         let Prepared { file, config, .. } = &prepared;
         check_open_files(config.max_pods);
         crate::agent_user::warn_if_foreign(&config.node.data_dir);
-        file.install_routes(Helpers::Ignored);
         self.confinement.apply(file, config, &self.kubeconfigs(file));
 
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        builder.enable_all().on_thread_park(husk_util::internal::trim_stack_if_due);
-        let runtime = builder.build().context("cannot start the async runtime")?;
+        let runtime = husk_util::internal::agent_runtime().context("cannot start the async runtime")?;
 
         // After the start, which has the deepest calls, only signals and failures wake this thread.
         let mut serving = self.serve_boxed(prepared, &attempts);

@@ -288,6 +288,11 @@ Examples:
   husk completions zsh > ~/.zfunc/_husk
   husk completions fish > ~/.config/fish/completions/husk.fish";
 
+/// glibc's allocator has a cache of its own.
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: husk_util::internal::CachingAllocator = husk_util::internal::CachingAllocator;
+
 fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
     if husk_init::internal::serve_module_request() {

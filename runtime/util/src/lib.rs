@@ -1,10 +1,14 @@
 //! Utilities that Husk's crates share. This crate has no public API.
 
+mod backoff;
+mod block_cache;
 #[cfg(feature = "tls")]
 mod certificate_time;
 mod disk_fault;
 mod heap;
 mod http;
+#[cfg(feature = "http-client")]
+mod http_client;
 mod inodes;
 mod limited;
 mod lost_found;
@@ -12,19 +16,36 @@ mod progress;
 mod recent_log;
 #[cfg(target_os = "linux")]
 mod remove;
+mod repairs;
 mod replace;
+mod runtime;
 mod shortage;
+mod small_map;
 mod spare;
 mod stack;
 mod task;
-mod uplink;
+mod ticks;
 #[cfg(feature = "tls")]
-mod verifiers;
+mod tls;
+mod uplink;
 
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use husk_text::text::hex;
     pub use husk_text::{pem, text};
+
+    /// The client side of HTTP connections.
+    #[cfg(feature = "http-client")]
+    pub mod http_client {
+        pub use crate::http_client::{Body, Driver, Executor, Stream, erase, full, start_http1, start_http2};
+    }
+
+    /// The TLS set-up of all outgoing connections.
+    #[cfg(feature = "tls")]
+    pub mod tls {
+        pub use crate::tls::{Chain, Servers, client_config};
+    }
 
     /// Validity periods of server certificates on a board that does not know the time.
     #[cfg(feature = "tls")]
@@ -49,12 +70,13 @@ pub mod internal {
 
     /// Spare copies of small files.
     pub mod spare {
+        pub use crate::repairs::{report_repair, take_repairs};
         pub use crate::spare::directory::{Writer, orphans, protect_directory, protect_user_files, seal};
-        pub use crate::spare::{
-            Removal, fallback, is_held, protect, read, repair, report_repair, take_repairs, update, update_existing,
-        };
+        pub use crate::spare::{Removal, fallback, is_held, protect, read, repair, update, update_existing};
     }
 
+    pub use crate::backoff::Backoff;
+    pub use crate::block_cache::CachingAllocator;
     pub use crate::disk_fault::{is_disk_fault, refuses_writes};
     pub use crate::heap::trim_heap;
     pub use crate::http::{Tunnel, open_tunnel, percent_encode};
@@ -66,9 +88,10 @@ pub mod internal {
     #[cfg(target_os = "linux")]
     pub use crate::remove::{remove_tree, remove_tree_in};
     pub use crate::replace::{Durability, FileMode, Replacement, StagedFile, parent_dir, sync_dir};
-    pub use crate::shortage::{Shortage, check_descriptors};
+    pub use crate::runtime::agent_runtime;
+    pub use crate::shortage::{Shortage, check_descriptors, os_cause, with_message};
+    pub use crate::small_map::SmallMap;
     pub use crate::stack::{trim_stack, trim_stack_if_due};
-    pub use crate::uplink::{METERED_FILE, OwnProxy, is_metered, own_proxy};
-    #[cfg(feature = "tls")]
-    pub use crate::verifiers::unverified_client;
+    pub use crate::ticks::{delayed_ticks, next_tick, ticks};
+    pub use crate::uplink::{METERED_FILE, OwnProxy, Uplink, has_metered_interface};
 }

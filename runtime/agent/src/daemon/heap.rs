@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_store::Store;
-use husk_util::internal::idle;
+use husk_util::internal::{idle, next_tick};
 
 /// Interval between checks.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -17,7 +17,7 @@ const MIN_GROWTH: u64 = 256;
 pub(super) async fn trim_periodically(store: Arc<Store>) {
     let (mut version, mut trimmed_pages, mut checks_left) = (0, 0, 0);
     loop {
-        idle(tokio::time::sleep(INTERVAL)).await;
+        idle(next_tick(INTERVAL)).await;
         let has_changed = std::mem::replace(&mut version, store.version()) != version;
         if has_changed || resident_pages() > trimmed_pages + MIN_GROWTH {
             checks_left = CHECKS_AFTER_WORK;

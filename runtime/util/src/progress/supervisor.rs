@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 
 use super::SUPERVISOR;
 use super::state::{CHECKS_PER_STALL, LoopState, OnStall};
+use crate::ticks::next_tick;
 
 /// Interval between checks. Stalls are measured in checks and not in elapsed time, so a clock jump or a suspension
 /// counts as one interval, and an overloaded runtime delays the checks along with the loops.
@@ -59,7 +60,7 @@ impl Supervisor {
     pub async fn run(self) {
         loop {
             for _ in 0..CHECKS_PER_VERIFICATION {
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                next_tick(CHECK_INTERVAL).await;
                 self.running().iter().filter(|state| state.check()).for_each(|state| self.handle_stall(state));
             }
             self.running().iter().for_each(|state| state.verify_idle());

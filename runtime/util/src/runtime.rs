@@ -1,0 +1,22 @@
+//! The Tokio runtime of the agent.
+
+use std::io;
+
+use tokio::runtime::{Builder, Runtime};
+
+use crate::block_cache::CachingAllocator;
+use crate::stack::trim_stack_if_due;
+use crate::ticks::align_ticks;
+
+/// Builds a runtime whose periodic timers fire together, and whose workers release memory before they sleep.
+pub fn agent_runtime() -> io::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    builder.enable_all().on_thread_unpark(CachingAllocator::open_cache).on_thread_stop(CachingAllocator::close_cache);
+    builder.on_thread_park(|| {
+        CachingAllocator::close_cache();
+        trim_stack_if_due();
+    });
+
+    align_ticks();
+    builder.build()
+}
