@@ -1,6 +1,7 @@
 //! The resources that guests share: CPU time, fuel, memory, handles and disk space.
 
 pub(crate) mod account;
+pub(crate) mod cpu_clock;
 pub(crate) mod first_slice;
 pub(crate) mod fuel;
 pub(crate) mod handles;

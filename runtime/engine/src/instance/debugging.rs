@@ -12,7 +12,7 @@ use wasmtime::{CallHook, StoreContextMut, WasmBacktrace};
 use crate::host::guest::{Guest, StateView as _};
 use crate::instance::backtrace::function_name;
 use crate::instance::container::Container;
-use crate::limits::scheduler::thread_cpu_time;
+use crate::limits::cpu_clock::thread_cpu_time;
 
 /// CPU time between two samples of a container.
 const INTERVAL: Duration = Duration::from_millis(1);

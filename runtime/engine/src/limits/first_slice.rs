@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use crate::limits::scheduler::thread_cpu_time;
+use crate::limits::cpu_clock::thread_cpu_time;
 
 /// Length of the slice. Time in which the program is blocked counts, because a file operation blocks like a sleep.
 /// Time in the run queue does not count.

@@ -14,6 +14,8 @@ use wasmtime::component::{ResourceTable, ResourceTableError};
 const GUARANTEED: usize = 64;
 /// Minimum spare quota leased after a count. A quarter of the open handles is leased if that is more.
 const MIN_HEADROOM: usize = 64;
+/// Quota that an instance keeps beyond its headroom, so that a short request does not touch the pool that all threads share.
+const MAX_SURPLUS: usize = 16;
 /// Assumed number of handles that one host call adds. A call that adds more, such as a poll on many pollables, is
 /// counted late.
 const PER_CALL: usize = 8;
@@ -76,7 +78,11 @@ impl Lease {
         }
         table.set_max_capacity(self.pool.limit);
         let open_count = table.iter_mut().count();
-        self.resize(open_count + MIN_HEADROOM.max(open_count / 4));
+        let wanted = open_count + MIN_HEADROOM.max(open_count / 4);
+        if !(wanted..=wanted + MAX_SURPLUS).contains(&self.allowed()) {
+            self.resize(wanted);
+        }
+
         let allowed = self.allowed();
         self.uncounted = allowed.checked_sub(open_count).ok_or(ResourceTableError::Full)?.saturating_sub(PER_CALL);
         Ok(true)
@@ -187,6 +193,21 @@ mod tests {
         // The first instance's table still has its old capacity.
         let held = first.open_until_limit();
         assert!(held <= GUARANTEED + 101, "{held}");
+    }
+
+    #[test]
+    fn repeated_requests_leave_the_pool_unchanged() {
+        let handles = Arc::new(HandlePool::new(1000, 4000));
+        let mut server = Hog::new(&handles);
+        let mut leased = Vec::new();
+        for _ in 0..100 {
+            (0..5).for_each(|_| assert!(server.try_open()));
+            server.close_all();
+            leased.push(server.lease.shared);
+        }
+
+        leased.dedup();
+        assert!(leased.len() <= 6, "{leased:?}");
     }
 
     #[test]

@@ -16,10 +16,10 @@ use std::time::Duration;
 use husk_core::Instant;
 use husk_core::cpu::{CpuShare, Member, Pod, QUANTUM, RunQueue, Usage};
 use husk_util::internal::{idle, inherit, monitor};
-use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use crate::limits::cpu_clock;
 use crate::limits::ticker::Ticker;
 use crate::limits::timers::Timers;
 
@@ -354,7 +354,7 @@ impl<F: Future> Scheduled<'_, F> {
         POLL_END.set(Some(end));
         ticker.inspect(|ticker| ticker.enter());
         // Scheduling overhead is charged as well.
-        let mut used = thread_cpu_time();
+        let mut used = cpu_clock::estimate(started);
         let mut result = self.run_slice(&mut used);
         while result.is_none() && !is_quantum_expired() {
             result = self.run_slice(&mut used);
@@ -382,7 +382,7 @@ impl<F: Future> Scheduled<'_, F> {
                 break (result, has_more);
             }
         };
-        let now_used = thread_cpu_time();
+        let now_used = cpu_clock::estimate(std::time::Instant::now());
         let used = now_used.saturating_sub(std::mem::replace(before, now_used));
 
         let end = if result.is_pending() && has_more { SliceEnd::Runnable } else { SliceEnd::BlockedOrDone };
@@ -484,12 +484,6 @@ pub(crate) async fn yield_now() {
         Poll::Pending
     })
     .await;
-}
-
-/// Returns the CPU time used by the calling thread.
-pub(crate) fn thread_cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
 #[cfg(test)]

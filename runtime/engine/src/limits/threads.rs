@@ -26,6 +26,7 @@ impl Threads {
             .thread_name("guest")
             .event_interval(EVENT_INTERVAL)
             .enable_all()
+            .on_thread_unpark(super::cpu_clock::invalidate)
             .on_thread_start(move || {
                 // On Linux this affects only the calling thread. If it is not permitted, guests run at the agent's
                 // priority.

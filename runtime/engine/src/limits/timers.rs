@@ -24,6 +24,9 @@ use tokio::sync::Notify;
 /// Maximum time for which the alarm is set. It keeps the seconds within the range of every kernel.
 const MAX_ALARM: Duration = Duration::from_secs(3600);
 
+/// Delay of Tokio's timer while the kernel's works. Tokio wakes up at the start of the 64 ms that contain a deadline.
+const FALLBACK_DELAY: Duration = Duration::from_millis(64);
+
 /// A deadline, and a number that distinguishes timers with the same one.
 type Key = (Instant, u64);
 
@@ -87,6 +90,7 @@ impl Timers {
     }
 
     async fn run_alarm(self, alarm: AsyncFd<OwnedFd>) {
+        let mut fallback_delay = Duration::ZERO;
         loop {
             self.fire();
             let deadline = {
@@ -97,7 +101,7 @@ impl Timers {
 
             tokio::select! {
                 () = idle(self.0.sooner.notified()) => {}
-                () = ring(&alarm, deadline) => {}
+                delay = ring(&alarm, deadline, fallback_delay) => fallback_delay = delay,
             }
         }
     }
@@ -113,8 +117,8 @@ impl State {
     }
 }
 
-/// Sets the alarm, and waits for it. It may ring early.
-async fn ring(alarm: &AsyncFd<OwnedFd>, deadline: Option<Instant>) {
+/// Sets the alarm, and waits for it. It may ring early. Returns the `fallback_delay` for the next call.
+async fn ring(alarm: &AsyncFd<OwnedFd>, deadline: Option<Instant>, fallback_delay: Duration) -> Duration {
     let Some(deadline) = deadline else { return pending().await };
 
     // A value of zero would disarm the timer.
@@ -126,10 +130,13 @@ async fn ring(alarm: &AsyncFd<OwnedFd>, deadline: Option<Instant>) {
 
     // Tokio's timer takes over if the kernel's cannot be set, or if the process's clock is not the kernel's.
     let _ = timerfd_settime(alarm, TimerfdTimerFlags::empty(), &setting);
-    if let Ok(Ok(mut ready)) = tokio::time::timeout(wait, alarm.readable()).await {
-        // Setting the timer again resets its count, so it needs no read.
-        ready.clear_ready();
-    }
+    let Ok(Ok(mut ready)) = tokio::time::timeout(wait + fallback_delay, alarm.readable()).await else {
+        return Duration::ZERO;
+    };
+
+    // Setting the timer again resets its count, so it needs no read.
+    ready.clear_ready();
+    FALLBACK_DELAY
 }
 
 impl Registration<'_> {
