@@ -20,6 +20,7 @@ pub mod net;
 #[cfg(feature = "wasi-p3")]
 pub(crate) mod p3;
 pub(crate) mod peripherals;
+mod preview1;
 mod random;
 pub(crate) mod signal;
 mod sockets;

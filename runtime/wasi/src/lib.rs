@@ -6,6 +6,7 @@
 #![cfg(target_os = "linux")]
 #![forbid(unsafe_code)]
 
+mod descriptors;
 mod guest;
 mod linker;
 
@@ -13,7 +14,7 @@ mod linker;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::guest::{Guest, Host};
+    pub use crate::linker::add_p2;
     #[cfg(feature = "p3")]
     pub use crate::linker::add_p3;
-    pub use crate::linker::{add_p1, add_p2};
 }

@@ -5,7 +5,9 @@ use wasmtime::component;
 use wasmtime_wasi::I32Exit;
 
 use super::guest::Guest;
-use super::{buffers, clocks, config_store, dialer, fs, lifecycle, logging, mailbox, peripherals, random, sockets};
+use super::{
+    buffers, clocks, config_store, dialer, fs, lifecycle, logging, mailbox, peripherals, preview1, random, sockets,
+};
 
 /// Creates the linker for components.
 pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<component::Linker<Guest>> {
@@ -31,8 +33,7 @@ pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<co
 /// Creates the linker for core modules.
 pub(crate) fn core_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::Linker<Guest>> {
     let mut linker = wasmtime::Linker::<Guest>::new(engine);
-    bindings::add_p1(&mut linker)?;
-    linker.allow_shadowing(true);
+    preview1::add_to_modules(&mut linker)?;
     // wasmtime-wasi's `proc_exit` rejects codes from 126 up, but exit codes must be preserved exactly.
     linker.func_wrap("wasi_snapshot_preview1", "proc_exit", |code: i32| -> wasmtime::Result<()> {
         Err(I32Exit(code).into())
