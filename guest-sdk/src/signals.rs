@@ -95,6 +95,20 @@ pub fn wait(timeout: Option<Duration>) -> Option<Signal> {
     sys::wait(timeout)
 }
 
+/// Opens a file that `poll` reports as readable while a signal is pending, to wait for signals together with sockets.
+/// The file is empty; [`next`] removes the signal.
+///
+/// # Errors
+/// Fails with `Unsupported` on targets other than `wasm32-wasip2`, and with `NotFound` on older agents.
+#[cfg(not(target_os = "none"))]
+pub fn poll_file() -> std::io::Result<std::fs::File> {
+    if cfg!(all(target_os = "wasi", target_env = "p2")) {
+        std::fs::File::open("/proc/self/signals")
+    } else {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+}
+
 /// Blocks until a stop signal arrives and returns it, or returns `None` when `timeout` expires. Other signals are
 /// discarded.
 ///

@@ -21,6 +21,8 @@ use crate::serial::SerialLink;
 use crate::settings::{Output, Settings};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// Time by which a reload may be early or late, so that it shares the wake-up of a poll.
+const RELOAD_SLACK: Duration = Duration::from_millis(100);
 
 /// Time for delivering the buffered messages after a stop signal.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,9 +36,9 @@ pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
 
     let mut last_reload = Instant::now();
     while signals::stop_requested().is_none() {
-        gateway.step()?;
+        gateway.step((RELOAD_INTERVAL + RELOAD_SLACK).saturating_sub(last_reload.elapsed()))?;
 
-        if last_reload.elapsed() >= RELOAD_INTERVAL {
+        if last_reload.elapsed() + RELOAD_SLACK >= RELOAD_INTERVAL {
             last_reload = Instant::now();
             gateway.reload(&mut file);
         }
@@ -107,9 +109,9 @@ impl Gateway {
         self.map = map;
     }
 
-    /// Advances every part, and waits until one of them can continue.
-    fn step(&mut self) -> io::Result<()> {
-        let mut wakeup = Wakeup { descriptors: Vec::new(), timeout: net::CHECK_PERIOD };
+    /// Advances every part, and waits until one of them can continue or `timeout` expires.
+    fn step(&mut self, timeout: Duration) -> io::Result<()> {
+        let mut wakeup = Wakeup { descriptors: Vec::new(), timeout };
         let began = Instant::now();
 
         for index in 0..self.buses.len() {
@@ -131,9 +133,9 @@ impl Gateway {
         }
 
         self.server.advance(|request| metrics::respond(&request.path, &self.buses, self.client.as_ref(), &self.totals));
-        wakeup.descriptors.extend(self.server.descriptors());
+        self.server.register(&mut wakeup);
 
-        net::wait(&wakeup.descriptors, wakeup.timeout.saturating_sub(began.elapsed())).map(drop)
+        net::wait_or_stop(&wakeup.descriptors, wakeup.timeout.saturating_sub(began.elapsed()))
     }
 
     /// Passes a command to the bus of its device.
@@ -188,12 +190,12 @@ impl Gateway {
         self.buses.iter_mut().for_each(|bus| bus.configure(&self.map));
         self.client.iter_mut().for_each(Client::retry_now);
         while !self.buses.is_empty() {
-            self.step()?;
+            self.step(net::CHECK_PERIOD)?;
         }
 
         let deadline = Instant::now() + FLUSH_TIMEOUT;
         while self.undelivered() > 0 && Instant::now() < deadline {
-            self.step()?;
+            self.step(net::CHECK_PERIOD)?;
         }
 
         match self.undelivered() {

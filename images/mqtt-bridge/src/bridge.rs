@@ -14,6 +14,8 @@ use crate::upstream::{Failure, Upstream};
 
 /// Ratio of the queue's capacity to the space for refused messages.
 const REFUSED_RATIO: u64 = 16;
+/// Interval between polls while work is unfinished, such as a connection attempt or a read that has failed.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state that outlives the container.
@@ -78,6 +80,17 @@ impl Bridge {
             warn!("the queue is full: QoS 0 messages are dropped and others wait; restore the uplink or add space");
             self.next_full_warning = now + FULL_WARNING_INTERVAL;
         }
+    }
+
+    /// Returns the time after which [`Self::poll`] must be called even without input.
+    pub(crate) fn sleep_time(&self, now: Duration) -> Duration {
+        let queues = [&self.queue, &self.refused];
+        let is_busy =
+            queues.iter().any(|queue| queue.has_unreadable()) || (self.upstream.is_connected() && self.queue.len() > 0);
+        let timer = if is_busy { now } else { self.local.next_timer(now).min(self.upstream.next_timer()) };
+
+        let commits = queues.into_iter().filter_map(Queue::commit_due);
+        commits.fold(timer.max(now + BUSY_INTERVAL), Duration::min).saturating_sub(now)
     }
 
     pub(crate) fn receive_upstream(&mut self, bytes: &[u8], now: Duration) {

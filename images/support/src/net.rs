@@ -3,10 +3,14 @@
 //! The blocking functions of the standard library do not return when a signal arrives. These functions call a
 //! [`KeepWaiting`] callback at least once per [`CHECK_PERIOD`] instead.
 
+use std::fs::File;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpStream};
-use std::os::fd::RawFd;
+use std::os::fd::{AsRawFd as _, RawFd};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
+
+use husk_guest::signals;
 
 /// Maximum time between two checks for signals.
 pub const CHECK_PERIOD: Duration = Duration::from_millis(100);
@@ -220,8 +224,6 @@ fn connect_one(
     timeout: Duration,
     keep_waiting: KeepWaiting<'_>,
 ) -> Result<TcpStream, Error> {
-    use std::os::fd::AsRawFd;
-
     let started = Instant::now();
     let socket = start_connect(address, source)?;
     while !wait(&[(socket.as_raw_fd(), Interest::Write)], timeout.saturating_sub(started.elapsed()))? {
@@ -250,9 +252,55 @@ pub enum Interest {
     Write,
 }
 
+/// The conditions that end the main loop's next wait.
+pub struct Wakeup {
+    /// The descriptors to poll.
+    pub descriptors: Vec<(RawFd, Interest)>,
+    /// The longest time to wait.
+    pub timeout: Duration,
+}
+
+impl Default for Wakeup {
+    fn default() -> Self {
+        Self { descriptors: Vec::new(), timeout: Duration::MAX }
+    }
+}
+
+impl Wakeup {
+    /// Shortens the wait to at most `timeout`.
+    pub fn within(&mut self, timeout: Duration) {
+        self.timeout = self.timeout.min(timeout);
+    }
+}
+
 /// Waits until a descriptor is ready, for at most `timeout` or [`CHECK_PERIOD`]. Returns whether one is ready.
 pub fn wait(descriptors: &[(RawFd, Interest)], timeout: Duration) -> io::Result<bool> {
-    let timeout = timeout.min(CHECK_PERIOD);
+    poll(descriptors, timeout.min(CHECK_PERIOD))
+}
+
+/// Waits until a descriptor is ready, a signal is pending or `timeout` expires. The caller must remove pending signals.
+///
+/// Without a poll file for signals, as on older agents, it returns after [`CHECK_PERIOD`] at the latest.
+pub fn wait_or_signal(descriptors: &[(RawFd, Interest)], timeout: Duration) -> io::Result<()> {
+    static SIGNALS: OnceLock<Option<File>> = OnceLock::new();
+
+    let result = match SIGNALS.get_or_init(|| signals::poll_file().ok()) {
+        Some(file) => poll(&[descriptors, &[(file.as_raw_fd(), Interest::Read)]].concat(), timeout),
+        None => wait(descriptors, timeout),
+    };
+    result.map(drop)
+}
+
+/// Like [`wait_or_signal`], for a loop that calls [`signals::stop_requested`]. After the stop signal it is like [`wait`],
+/// because further signals stay pending.
+pub fn wait_or_stop(descriptors: &[(RawFd, Interest)], timeout: Duration) -> io::Result<()> {
+    match signals::stop_requested() {
+        None => wait_or_signal(descriptors, timeout),
+        Some(_) => wait(descriptors, timeout).map(drop),
+    }
+}
+
+fn poll(descriptors: &[(RawFd, Interest)], timeout: Duration) -> io::Result<bool> {
     if descriptors.is_empty() {
         std::thread::sleep(timeout);
         return Ok(false);
@@ -260,7 +308,8 @@ pub fn wait(descriptors: &[(RawFd, Interest)], timeout: Duration) -> io::Result<
     let events = |interest| if interest == Interest::Read { libc::POLLIN } else { libc::POLLOUT };
     let mut polled: Vec<_> =
         descriptors.iter().map(|&(fd, interest)| libc::pollfd { fd, events: events(interest), revents: 0 }).collect();
-    let millis = timeout.as_micros().div_ceil(1000) as i32;
+    // Round up so that the deadline has passed when the wait ends.
+    let millis = i32::try_from(timeout.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
     // SAFETY: the pointer and the length are those of a vector that outlives the call.
     match unsafe { libc::poll(polled.as_mut_ptr(), polled.len() as libc::nfds_t, millis) } {
         -1 => Err(io::Error::last_os_error()),

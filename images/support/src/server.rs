@@ -1,17 +1,14 @@
-//! A single-threaded HTTP server: one loop polls the sockets and checks for stop signals.
+//! A single-threaded HTTP server: one loop waits for the sockets and for stop signals.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::AsRawFd as _;
 use std::time::{Duration, Instant};
 
 use husk_guest::{Signal, signals};
 
 use crate::http::{Rejected, Request, Response};
-use crate::net::Interest;
-
-/// Interval at which signals are checked, because they cannot be polled together with sockets.
-const SIGNAL_PERIOD: Duration = Duration::from_millis(200);
+use crate::net::{self, Interest, Wakeup};
 
 /// Time after which an idle connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -74,8 +71,19 @@ pub fn serve_beside<S>(
         {
             return Ok(signal);
         }
+
+        let mut wakeup = Wakeup::default();
         let listener = listener.as_ref().filter(|_| connections.len() < MAX_CONNECTIONS);
-        wait(listener, &connections, due.filter(|_| !is_draining), now);
+        wakeup.descriptors.extend(listener.map(|listener| (listener.as_raw_fd(), Interest::Read)));
+        connections.iter().for_each(|connection| connection.register(&mut wakeup));
+        if let Some(due) = due.filter(|_| !is_draining) {
+            wakeup.within(due.saturating_duration_since(now));
+        }
+
+        if net::wait_or_stop(&wakeup.descriptors, wakeup.timeout).is_err() {
+            // Avoid a busy loop if `poll` fails.
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 }
 
@@ -94,7 +102,7 @@ impl Server {
         Ok(Self { listener, connections: Vec::new(), is_accepting: true })
     }
 
-    /// Accepts connections and serves requests without blocking. Call it several times per second.
+    /// Accepts connections and serves requests without blocking.
     pub fn advance(&mut self, mut handler: impl FnMut(&Request) -> Response) {
         let accepted = accept(&self.listener, &mut self.connections);
 
@@ -103,14 +111,14 @@ impl Server {
         self.is_accepting = accepted.is_ok() && self.connections.len() < MAX_CONNECTIONS;
     }
 
-    /// Returns the descriptors to pass to [`wait`](crate::net::wait).
-    pub fn descriptors(&self) -> impl Iterator<Item = (RawFd, Interest)> {
-        let connections = self.connections.iter().filter_map(|connection| match connection.state {
-            State::Reading => Some((connection.stream.as_raw_fd(), Interest::Read)),
-            State::Holding { .. } => None,
-            State::Writing { .. } => Some((connection.stream.as_raw_fd(), Interest::Write)),
-        });
-        connections.chain(self.is_accepting.then(|| (self.listener.as_raw_fd(), Interest::Read)))
+    /// Adds the conditions under which [`advance`](Self::advance) must be called again.
+    pub fn register(&self, wakeup: &mut Wakeup) {
+        self.connections.iter().for_each(|connection| connection.register(wakeup));
+        if self.is_accepting {
+            wakeup.descriptors.push((self.listener.as_raw_fd(), Interest::Read));
+        } else {
+            wakeup.within(net::CHECK_PERIOD);
+        }
     }
 }
 
@@ -129,35 +137,6 @@ fn accept(listener: &TcpListener, connections: &mut Vec<Connection>) -> io::Resu
         }
     }
     Ok(())
-}
-
-/// Waits until a socket is ready, a delayed response or other work is due, or it is time to check for signals.
-fn wait(listener: Option<&TcpListener>, connections: &[Connection], due: Option<Instant>, now: Instant) {
-    let mut polled: Vec<libc::pollfd> = Vec::new();
-    let mut add = |fd: RawFd, events| polled.push(libc::pollfd { fd, events, revents: 0 });
-    if let Some(listener) = listener {
-        add(listener.as_raw_fd(), libc::POLLIN);
-    }
-    let mut max_wait = due.map_or(SIGNAL_PERIOD, |due| SIGNAL_PERIOD.min(due.saturating_duration_since(now)));
-    for connection in connections {
-        match &connection.state {
-            State::Reading => add(connection.stream.as_raw_fd(), libc::POLLIN),
-            State::Holding { due, .. } => max_wait = max_wait.min(due.saturating_duration_since(now)),
-            State::Writing { .. } => add(connection.stream.as_raw_fd(), libc::POLLOUT),
-        }
-    }
-    // Round up so that the deadline has passed when the wait ends.
-    let timeout = i32::try_from(max_wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
-    if polled.is_empty() {
-        std::thread::sleep(Duration::from_millis(u64::from(timeout.unsigned_abs())));
-        return;
-    }
-    // SAFETY: the pointer and the length are those of a vector that outlives the call.
-    let ready = unsafe { libc::poll(polled.as_mut_ptr(), polled.len() as libc::nfds_t, timeout) };
-    if ready < 0 {
-        // Avoid a busy loop if `poll` fails.
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 enum State {
@@ -186,6 +165,16 @@ struct Connection {
 impl Connection {
     fn new(stream: TcpStream, peer: IpAddr) -> Connection {
         Connection { stream, peer, received: Vec::new(), state: State::Reading, last_activity: Instant::now() }
+    }
+
+    fn register(&self, wakeup: &mut Wakeup) {
+        let interest = match self.state {
+            State::Reading => Interest::Read,
+            State::Holding { due, .. } => return wakeup.within(due.saturating_duration_since(Instant::now())),
+            State::Writing { .. } => Interest::Write,
+        };
+        wakeup.descriptors.push((self.stream.as_raw_fd(), interest));
+        wakeup.within(IDLE_TIMEOUT.saturating_sub(self.last_activity.elapsed()));
     }
 
     /// Makes as much progress as possible without blocking. Returns `false` when the connection is finished.

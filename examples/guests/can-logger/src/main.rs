@@ -50,12 +50,12 @@ fn run() -> Result<(), Box<dyn Error>> {
 
     let started = Instant::now();
     let step = |client: &mut Client, logger: Option<&mut Logger>| {
-        let mut wakeup = Wakeup { descriptors: Vec::new(), timeout: net::CHECK_PERIOD };
+        let mut wakeup = Wakeup::default();
         if let Some(logger) = logger {
             logger.forward(client, &mut wakeup);
         }
         client.advance(started.elapsed(), &mut wakeup);
-        net::wait(&wakeup.descriptors, wakeup.timeout)
+        net::wait_or_stop(&wakeup.descriptors, wakeup.timeout)
     };
     while signals::stop_requested().is_none() {
         step(&mut client, Some(&mut logger))?;
@@ -97,7 +97,7 @@ impl Logger {
                     }
                     // A bus that is down is always ready, so the wait's timeout paces the next attempt.
                     if !matches!(error, CanError::Overrun | CanError::BusOff) {
-                        return;
+                        return wakeup.within(net::CHECK_PERIOD);
                     }
                 }
             }

@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use bytes::Buf;
-use guest_support::net::{self, CHECK_PERIOD, Interest};
+use guest_support::net::{self, Interest};
 use husk_guest::{error, info, signals, warn};
 
 use crate::mqtt::{self, Session};
@@ -179,7 +179,8 @@ impl Publisher<'_> {
                 return send(&mut session, &mut *transport).map_err(connection_failed);
             }
             // The window is smaller than a socket's buffer, so a blocked write is rare and can wait for the timeout.
-            net::wait(&[(descriptor, Interest::Read)], CHECK_PERIOD).map_err(connection_failed)?;
+            let timeout = self.next_collection.saturating_duration_since(Instant::now());
+            net::wait_or_stop(&[(descriptor, Interest::Read)], timeout).map_err(connection_failed)?;
         }
     }
 

@@ -21,6 +21,9 @@ use crate::map::{Endpoint, Map};
 /// Maximum number of waiting writes for one device.
 const MAX_WRITES: usize = 32;
 
+/// Interval at which waiting writes are checked for their expiry and for the end of a back-off.
+const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Number of received bytes without a response at which a request fails.
 const MAX_RECEIVED: usize = 2048;
 
@@ -132,6 +135,9 @@ impl Bus {
         if let Some(transaction) = &self.transaction {
             wakeup.within((transaction.sent + self.pollers[transaction.poller].device.timeout).saturating_sub(now));
             self.link.register(wakeup);
+        }
+        if !self.writes.is_empty() {
+            wakeup.within(WRITE_CHECK_INTERVAL);
         }
         std::mem::take(&mut self.events)
     }

@@ -9,7 +9,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::time::{Duration, Instant};
 
-use guest_support::net::{self, CHECK_PERIOD, Interest};
+use guest_support::net::{self, CHECK_PERIOD, Interest, Wakeup};
 use guest_support::server::Server as HttpServer;
 use husk_guest::{info, signals};
 use mqtt_proto::v3::Packet;
@@ -105,14 +105,18 @@ impl Driver {
         self.write_uplink();
 
         self.http.advance(|request| metrics::respond(request, &self.bridge));
-        self.interests.extend(self.http.descriptors());
     }
 
     fn wait(&self) {
-        let due = self.bridge.queue.commit_due();
-        let timeout = due.map_or(CHECK_PERIOD, |due| due.saturating_sub(self.started.elapsed()));
-        if net::wait(&self.interests, timeout).is_err() {
-            std::thread::sleep(timeout.min(CHECK_PERIOD));
+        let now = self.started.elapsed();
+        let mut wakeup = Wakeup { descriptors: self.interests.clone(), timeout: self.bridge.sleep_time(now) };
+        self.http.register(&mut wakeup);
+        if self.listener.as_ref().is_some_and(Listener::is_paused) {
+            wakeup.within(CHECK_PERIOD);
+        }
+
+        if net::wait_or_stop(&wakeup.descriptors, wakeup.timeout).is_err() {
+            std::thread::sleep(wakeup.timeout.min(CHECK_PERIOD));
         }
     }
 

@@ -23,11 +23,17 @@ impl Listener {
         Self { socket, paused_until: Duration::ZERO }
     }
 
+    /// Returns whether the listener has not resumed after a failed `accept`.
+    pub(super) fn is_paused(&self) -> bool {
+        !self.paused_until.is_zero()
+    }
+
     /// Accepts a connection if one is waiting, and registers for the next one.
     pub(super) fn accept(&mut self, interests: &mut Interests, now: Duration) -> Option<TcpStream> {
         if now < self.paused_until {
             return None;
         }
+        self.paused_until = Duration::ZERO;
         interests.push((self.socket.as_raw_fd(), Interest::Read));
 
         let accepted = net::ready(self.socket.accept()).inspect_err(|_| self.paused_until = now + ACCEPT_RETRY);

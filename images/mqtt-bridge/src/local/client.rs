@@ -122,13 +122,31 @@ impl Client {
             return if silence > STALL_TIMEOUT { Err(Close::QueueFull) } else { Ok(()) };
         }
 
-        let max_silence = if self.is_connected { self.keep_alive * 3 / 2 } else { CONNECT_TIMEOUT };
+        let max_silence = self.max_silence();
         if !max_silence.is_zero() && silence > max_silence {
             return Err(Close::Silent);
         }
 
-        let progressed_at = self.session.progressed_at.min(self.stalled_since.unwrap_or(now));
+        let progressed_at = self.session.waiting_since().into_iter().chain(self.stalled_since).fold(now, Duration::min);
         if self.is_connected && now - progressed_at > STALL_TIMEOUT { Err(Close::Stalled) } else { Ok(()) }
+    }
+
+    /// Returns the end of the keep-alive, or `now` while messages or acknowledgements are waiting.
+    pub(super) fn next_timer(&self, now: Duration) -> Duration {
+        let is_idle = self.held.is_empty()
+            && self.pending_acks.is_empty()
+            && self.stalled_since.is_none()
+            && !self.wire.is_congested();
+        match self.max_silence() {
+            _ if !is_idle || self.session.undelivered() > 0 => now,
+            Duration::ZERO => Duration::MAX,
+            silence => self.received_at + silence,
+        }
+    }
+
+    /// Returns the time without input after which the connection is closed, or zero for no limit.
+    fn max_silence(&self) -> Duration {
+        if self.is_connected { self.keep_alive * 3 / 2 } else { CONNECT_TIMEOUT }
     }
 
     fn is_throttled(&self) -> bool {

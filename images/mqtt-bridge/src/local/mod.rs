@@ -137,6 +137,12 @@ impl Server {
         }
     }
 
+    /// Returns the time at which [`Self::poll`] and [`Self::transmit`] are next due without further input.
+    pub(crate) fn next_timer(&self, now: Duration) -> Duration {
+        let grace = if self.unclaimed.is_empty() { Duration::MAX } else { STARTUP_GRACE };
+        self.clients.values().map(|client| client.next_timer(now)).fold(grace, Duration::min)
+    }
+
     pub(crate) fn transmit(&mut self, queue: &Queue, now: Duration) {
         for client in self.clients.values_mut() {
             client.transmit(queue.durable_end(), now);

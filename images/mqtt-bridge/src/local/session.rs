@@ -40,7 +40,7 @@ pub(super) struct Session {
     backlog: usize,
     last_pid: Pid,
     /// The last time at which no message was in flight, or the oldest one was acknowledged.
-    pub(super) progressed_at: Duration,
+    progressed_at: Duration,
 }
 
 impl Session {
@@ -76,6 +76,11 @@ impl Session {
 
         self.backlog += delivery.message.footprint();
         self.waiting.push_back(Delivery { qos: granted.min(delivery.qos), ..delivery.clone() });
+    }
+
+    /// Returns the time since which the oldest message in flight has been waiting for its acknowledgement.
+    pub(super) fn waiting_since(&self) -> Option<Duration> {
+        self.in_flight.front().map(|_| self.progressed_at)
     }
 
     pub(super) fn transmit(&mut self, wire: &mut Wire, now: Duration) {

@@ -175,6 +175,11 @@ impl Queue {
         self.durable_end
     }
 
+    /// Returns whether the queue has quarantined files, whose reads it repeats.
+    pub(crate) fn has_unreadable(&self) -> bool {
+        !self.quarantine.entries.is_empty()
+    }
+
     pub(crate) fn has_room(&self) -> bool {
         !self.is_failing && (self.bytes() < self.options.capacity || self.options.when_full == WhenFull::DropOldest)
     }

@@ -98,6 +98,11 @@ impl Connection {
         self.pings += 1;
     }
 
+    /// Returns the earliest time at which [`Self::check_liveness`] can have an effect without further input.
+    pub(super) fn next_timer(&self, interval: Duration) -> Duration {
+        (self.pinged_at + interval).min(self.received_at + 2 * interval)
+    }
+
     /// Sends a ping if one is due, and returns an error if the broker has stopped responding.
     pub(super) fn check_liveness(&mut self, interval: Duration, now: Duration) -> Result<(), Failure> {
         // Any input counts, because on a slow link a ping waits behind the messages.

@@ -70,6 +70,11 @@ impl Upstream {
         self.connection.is_none() && now >= self.retry_at
     }
 
+    /// Returns the time of the next attempt, ping or timeout. It has passed while an attempt is in progress.
+    pub(crate) fn next_timer(&self) -> Duration {
+        self.connection.as_ref().map_or(self.retry_at, |connection| connection.next_timer(self.settings.keep_alive))
+    }
+
     pub(crate) fn is_connected(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| connection.phase == Phase::Established)
     }

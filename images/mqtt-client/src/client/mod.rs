@@ -146,6 +146,9 @@ impl Client {
         }
 
         self.link.register(wakeup);
+        if let Some(due) = self.next_timer(now) {
+            wakeup.within(due.saturating_sub(now));
+        }
         messages
     }
 
@@ -162,6 +165,13 @@ impl Client {
             // The connection ends either way.
             let _ = self.link.send(&packet);
         }
+    }
+
+    /// Returns the time of the next attempt, ping or timeout. A link that is being opened has its own timers.
+    fn next_timer(&self, now: Duration) -> Option<Duration> {
+        let retry = (now < self.retry_at).then_some(self.retry_at);
+        let ping = self.is_connected().then(|| self.session.last_sent + KEEP_ALIVE / 2);
+        [retry, ping, self.session.deadline].into_iter().flatten().min()
     }
 
     fn exchange(&mut self, now: Duration, messages: &mut Vec<Publish>) -> Result<(), Error> {

@@ -108,3 +108,17 @@ fn packet_ids_wrap_around_those_in_use() {
         }
     }
 }
+
+#[test]
+fn client_sleeps_until_its_next_timer() {
+    let timeout = |broker: &mut Broker, now| {
+        let mut wakeup = Wakeup::default();
+        broker.client.advance(now, &mut wakeup);
+        wakeup.timeout
+    };
+
+    let mut broker = Broker::new();
+    assert_eq!(timeout(&mut broker, Duration::ZERO), KEEP_ALIVE / 2);
+    assert_eq!(timeout(&mut broker, KEEP_ALIVE / 2), RESPONSE_TIMEOUT);
+    assert_eq!(timeout(&mut broker, KEEP_ALIVE / 2 + RESPONSE_TIMEOUT), MIN_BACKOFF);
+}

@@ -3,10 +3,9 @@
 pub mod fake;
 mod tcp;
 
-use std::os::fd::RawFd;
 use std::time::Duration;
 
-use guest_support::net::Interest;
+pub use guest_support::net::Wakeup;
 
 pub use self::tcp::{Address, TcpLink};
 
@@ -31,19 +30,4 @@ pub trait Link {
 
     /// Adds the conditions under which the link can make progress.
     fn register(&self, wakeup: &mut Wakeup);
-}
-
-/// The conditions that end the main loop's next wait.
-pub struct Wakeup {
-    /// The descriptors to poll.
-    pub descriptors: Vec<(RawFd, Interest)>,
-    /// The longest time to wait.
-    pub timeout: Duration,
-}
-
-impl Wakeup {
-    /// Shortens the wait to at most `timeout`.
-    pub fn within(&mut self, timeout: Duration) {
-        self.timeout = self.timeout.min(timeout);
-    }
 }

@@ -16,6 +16,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Interval at which the deadline of a connection attempt is checked.
+const CONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The address of a TCP server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Address {
@@ -137,7 +140,10 @@ impl Link for TcpLink {
         match &self.state {
             State::Closed => {}
             State::Resolving { .. } => wakeup.within(LOOKUP_INTERVAL),
-            State::Connecting { stream, .. } => wakeup.descriptors.push((stream.as_raw_fd(), Interest::Write)),
+            State::Connecting { stream, .. } => {
+                wakeup.descriptors.push((stream.as_raw_fd(), Interest::Write));
+                wakeup.within(CONNECT_CHECK_INTERVAL);
+            }
             State::Open { stream, unsent } => {
                 let interest = if unsent.is_empty() { Interest::Read } else { Interest::Write };
                 wakeup.descriptors.push((stream.as_raw_fd(), interest));

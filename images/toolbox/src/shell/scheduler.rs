@@ -178,10 +178,10 @@ fn sleep() {
             process::deliver_from_node(signal);
         }
     } else if timeout.is_none() && descriptors.iter().all(|(number, _)| *number == 0) {
-        // Descriptors and signals cannot be awaited together. An idle shell must not wake a timer to poll both.
+        // Without a poll file for signals, an idle shell would need a timer to wait for them too.
         crate::stream::fill_stdin();
     } else {
         // An error makes `is_any_ready` return true, and the operation on the descriptor then reports it.
-        let _ = net::wait(&descriptors, timeout.unwrap_or(Duration::MAX));
+        let _ = net::wait_or_signal(&descriptors, timeout.unwrap_or(Duration::MAX));
     }
 }

@@ -140,6 +140,7 @@ impl FsView for Guest {
             quotas: &mut state.quotas,
             buffers: &mut state.buffers,
             devices: &state.devices,
+            signals: &state.signals,
             threads: &state.threads,
             #[cfg(feature = "wasi-p3")]
             p3: &mut state.p3,

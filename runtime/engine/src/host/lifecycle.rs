@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use wasmtime::component::{self, Component, HasData, Resource, ResourceTable};
 use wasmtime::{Caller, Module};
-use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
+use wasmtime_wasi::p2::{DynPollable, subscribe};
 
-use crate::host::signal::Pending;
+use crate::host::signal::{Pending, SignalPollable};
 
 mod bindings {
     #![allow(missing_docs, unreachable_pub, reason = "generated")]
@@ -110,16 +110,6 @@ impl health::Host for Lifecycle<'_> {
     fn ready(&mut self, is_ready: bool) -> wasmtime::Result<()> {
         self.ready.send_replace(Some(is_ready));
         Ok(())
-    }
-}
-
-/// A pollable that is ready while a signal is pending.
-struct SignalPollable(Arc<Pending>);
-
-#[async_trait::async_trait]
-impl Pollable for SignalPollable {
-    async fn ready(&mut self) {
-        self.0.ready().await;
     }
 }
 

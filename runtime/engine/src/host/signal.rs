@@ -4,9 +4,11 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use husk_core::signal;
 pub(crate) use husk_core::signal::{KILL, ends_by_default};
 use tokio::sync::{Notify, watch};
+use wasmtime_wasi::p2::{DynInputStream, InputStream, Pollable, StreamError, StreamResult};
 
 /// Maximum number of pending signals. As on Unix, a signal that is already pending is not queued again.
 const MAX_PENDING: usize = 64;
@@ -125,9 +127,53 @@ impl Pending {
     }
 }
 
+/// A pollable that is ready while a signal is pending.
+pub(crate) struct SignalPollable(pub(crate) Arc<Pending>);
+
+#[async_trait::async_trait]
+impl Pollable for SignalPollable {
+    async fn ready(&mut self) {
+        self.0.ready().await;
+    }
+}
+
+impl SignalPollable {
+    /// Returns the input stream of `/proc/self/signals`, through which wasi-libc's `poll` can wait for a signal.
+    pub(crate) fn stream(signals: &Arc<Pending>) -> DynInputStream {
+        Box::new(Self(signals.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl InputStream for SignalPollable {
+    /// The file is empty, because signals pass through `husk:lifecycle`.
+    fn read(&mut self, _: usize) -> StreamResult<Bytes> {
+        Err(StreamError::Closed)
+    }
+
+    /// Does not wait, so that a program that reads all files does not hang.
+    async fn blocking_read(&mut self, size: usize) -> StreamResult<Bytes> {
+        self.read(size)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn poll_file_is_ready_while_a_signal_is_pending() {
+        let pending = Arc::<Pending>::default();
+        let mut stream = SignalPollable::stream(&pending);
+        let mut is_ready = || wasmtime_wasi::runtime::poll_noop(pin!(stream.ready())).is_some();
+        assert!(!is_ready());
+
+        pending.push(15);
+        assert!(is_ready());
+
+        pending.take();
+        assert!(!is_ready());
+    }
 
     #[test]
     fn pending_signal_is_not_queued_twice() {

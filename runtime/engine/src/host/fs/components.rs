@@ -22,6 +22,7 @@ use super::{metadata, operations, permissions};
 use crate::host::fs::quota::components::{call, to_guest, write_stream};
 use crate::host::fs::{FsState, FsView, WithGuest};
 use crate::host::peripherals::poll_file;
+use crate::host::signal::SignalPollable;
 
 type Store<'a, G> = StoreContextMut<'a, G>;
 type Fd = Resource<Descriptor>;
@@ -212,6 +213,7 @@ fn stream(guest: &mut FsState<'_>, fd: &Fd) -> Option<Stream> {
 pub(super) fn reader(guest: &mut FsState<'_>, file: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
     match stream(guest, &file) {
         Some(Stream::Stdin) => guest.wasi.cli().get_stdin().map_err(FsError::trap),
+        Some(Stream::Signals) => Ok(guest.wasi.filesystem().table.push(SignalPollable::stream(guest.signals))?),
         Some(Stream::Peripheral(index)) => {
             let stream = poll_file::stream(guest.devices, index).ok_or(ErrorCode::NoDevice)?;
             Ok(guest.wasi.filesystem().table.push(stream)?)

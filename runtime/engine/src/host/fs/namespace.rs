@@ -211,6 +211,7 @@ fn built_in() -> impl Iterator<Item = (String, Leaf)> {
     let own = own.into_iter().enumerate().flat_map(|(fd, (name, stream))| {
         [format!("dev/{name}"), format!("dev/fd/{fd}"), format!("proc/self/fd/{fd}")].map(|path| (path, stream))
     });
+    let own = own.chain([("proc/self/signals".into(), Stream::Signals)]);
     let main = [("proc/1/fd/1".into(), Stream::MainStdout), ("proc/1/fd/2".into(), Stream::MainStderr)];
     devices.into_iter().chain(own.chain(main).map(|(path, stream)| (path, Leaf::Stream(stream))))
 }

@@ -10,6 +10,7 @@ use crate::host::buffers::Buffers;
 #[cfg(feature = "wasi-p3")]
 use crate::host::p3;
 use crate::host::peripherals::Claims;
+use crate::host::signal::Pending;
 use crate::limits::quota::Quotas;
 
 /// The state that the file system functions of one instance use.
@@ -20,6 +21,8 @@ pub(crate) struct FsState<'a> {
     pub(crate) buffers: &'a mut Buffers,
     /// The peripherals whose poll files the instance can open.
     pub(crate) devices: &'a Arc<Claims>,
+    /// The signals behind `/proc/self/signals`.
+    pub(crate) signals: &'a Arc<Pending>,
     /// The engine's threads, which run with the agent's credentials.
     pub(crate) threads: &'a tokio::runtime::Handle,
     #[cfg(feature = "wasi-p3")]

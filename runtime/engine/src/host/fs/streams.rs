@@ -30,11 +30,13 @@ pub(super) enum Stream {
     MainStderr,
     /// The poll file of the claimed peripheral with this index.
     Peripheral(usize),
+    /// The poll file of the instance's signals.
+    Signals,
 }
 
 impl Stream {
     pub(super) fn is_input(self) -> bool {
-        matches!(self, Self::Stdin | Self::Peripheral(_))
+        matches!(self, Self::Stdin | Self::Peripheral(_) | Self::Signals)
     }
 }
 
