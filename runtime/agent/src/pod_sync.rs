@@ -16,14 +16,15 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use husk_api::Gates;
+use husk_api::internal::view;
 use husk_api::static_pod::file;
-use husk_apiserver::{Key, Objects, PODS, Shared, StorageError, revision_of};
+use husk_apiserver::internal::Object;
+use husk_apiserver::{Key, Objects, PODS, Shared, StorageError};
 use husk_core::io::PodUid;
 use husk_node::container::log_store::LogStore;
 use husk_node::net::NodeAddresses;
 use husk_node::{NodeUpdate, PodState};
 use husk_util::internal::{RestartableLoop, idle};
-use serde_json::Value;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::time::{Instant, sleep_until};
@@ -34,7 +35,7 @@ use crate::node::LocalNode;
 use crate::pod_sync::listing::{Listed, Listing};
 use crate::pod_sync::status_queue::StatusQueue;
 use crate::state::records::RecordWriter;
-use crate::status::pod_object::{State, is_mirror_pod, key_of, uid_of};
+use crate::status::pod_object::{State, is_mirror, node_uid, uid_of};
 use crate::status::wall_clock::WallClock;
 
 /// Delay before retrying after a failure.
@@ -87,7 +88,7 @@ impl PodSync {
         restored: &[Shared],
         health: Arc<Health>,
     ) -> Self {
-        let known = restored.iter().map(|object| (uid_of(object), KnownPod::from_object(object))).collect();
+        let known = restored.iter().map(|object| (uid_of(object), KnownPod::new(view::meta(object)))).collect();
         let (updates, pending) = (node.watch(), StatusQueue::default());
         Self {
             node,
@@ -107,14 +108,14 @@ impl PodSync {
 
     /// Sets the status of every restored pod, before the API serves requests.
     pub(crate) async fn publish_restored(&mut self) {
-        match Listing::read(&self.objects, |_| false).await {
+        match Listing::read(&self.objects, &|_| false).await {
             Ok(listing) => self.resync(listing.pods).await,
             Err(error) => tracing::warn!(%error, "cannot publish the statuses of restored pods yet"),
         }
         // The collected statuses are durable after this write, even if their pods have changed again since.
         self.records.write_pending().await;
         for _ in 0..self.pending.rounds().max(1) {
-            self.write_if(|_| true).await;
+            self.write_if(&|_| true).await;
         }
     }
 
@@ -139,13 +140,13 @@ impl PodSync {
     /// Lists and watches the pods. Returns when the node has stopped. `is_restart` is set if an earlier watch
     /// failed.
     async fn follow(&mut self, is_restart: bool) -> Result<(), StorageError> {
-        let is_news = |object: &Value| revision_of(object) > self.applied || !self.known.contains_key(&uid_of(object));
-        let listing = Listing::read(&self.objects, is_news).await?;
+        let is_news = |object: &Object| object.revision() > self.applied || !self.known.contains_key(&node_uid(object));
+        let listing = Listing::read(&self.objects, &is_news).await?;
         if is_restart {
             self.apply_missed_changes(&listing);
         }
         for object in listing.selected {
-            self.apply_desired(&object, None);
+            self.apply_desired(&node_uid(&object), &object, None);
         }
         self.applied = listing.revision;
 
@@ -157,8 +158,8 @@ impl PodSync {
         loop {
             // One write causes many changes, so the watch would expire if each got only one turn.
             for _ in 0..CHANGES_PER_TURN {
-                let Some(change) = changes.next().now_or_never() else { break };
-                self.handle_change(&*change?).await?;
+                let Some(change) = changes.next_update().now_or_never() else { break };
+                self.handle_change(&change?).await?;
             }
             let due = self.pending.next_deadline();
             tokio::select! {
@@ -166,7 +167,7 @@ impl PodSync {
                     tokio::task::yield_now().await;
                     self.write().await;
                 }
-                change = changes.next() => self.handle_change(&*change?).await?,
+                change = changes.next_update() => self.handle_change(&change?).await?,
                 _ = written.changed(), if due.is_some() => self.write().await,
                 Some(()) = async { saved.as_mut()?.changed().await.ok() }, if due.is_some() => self.write().await,
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.write().await,
@@ -179,7 +180,7 @@ impl PodSync {
                     if has_lagged {
                         // Older updates that are still queued must not overwrite the current states.
                         self.drain_updates();
-                        let listing = Listing::read(&self.objects, |_| false).await?;
+                        let listing = Listing::read(&self.objects, &|_| false).await?;
                         self.resync(listing.pods).await;
                     } else {
                         self.write().await;
@@ -244,8 +245,8 @@ impl PodSync {
 }
 
 impl KnownPod {
-    fn from_object(object: &Value) -> Self {
-        let is_static = is_mirror_pod(object);
-        Self { key: key_of(object), is_static, is_forgotten: false, mirror_was_deleted: false, status_revision: 0 }
+    fn new(meta: view::ObjectMeta<'_>) -> Self {
+        let key = PODS.key(meta.namespace(), meta.name());
+        Self { key, is_static: is_mirror(meta), is_forgotten: false, mirror_was_deleted: false, status_revision: 0 }
     }
 }

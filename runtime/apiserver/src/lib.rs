@@ -75,14 +75,20 @@ pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageErro
 /// Items for Husk's other crates. They are not covered by the compatibility promise.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::controllers::runner::{Controller, Next, Watches, run_controller};
+    pub use husk_api::internal::object::Object;
+
     pub use crate::http::backup::{Backups, Claims, Existing, set_backups};
     pub use crate::http::boards::add_board;
     pub use crate::http::exposition::{Exposition, Family, Sample};
     pub use crate::http::kubelet::device::{Restart, Restarter, set_restarter};
     pub use crate::http::proxy::scrape::scrape_pods;
     pub use crate::http::uploads::{Upload, UploadKind, Uploads, set_uploads};
-    pub use crate::objects::extended_resources::extended_resources;
+    pub use crate::quota::extended_resources::extended_resources;
     pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
+    pub use crate::registry::Stored;
+    pub use crate::resources::pods::mirrors::static_pod_uid;
     pub use crate::resources::versions::{is_alias, to_stored_version};
     pub use crate::storage::packed::evicting_memory;
+    pub use crate::storage::{Snapshot, Update, not_readable, parsed, parsed_with_status};
 }

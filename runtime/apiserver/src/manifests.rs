@@ -5,7 +5,7 @@ use husk_api::manifest::{Catalog, Review, ServedKind};
 use serde_json::{Value, json};
 
 use crate::metadata::set_identity;
-use crate::registry::{ObjectRef, Patch, Registry, WriteOptions, Written};
+use crate::registry::{ObjectRef, Patch, Registry, Stored, WriteOptions, Written};
 use crate::resource::{NodeInfo, Resource};
 use crate::resources::RESOURCES;
 use crate::status::ApiError;
@@ -84,6 +84,6 @@ impl Registry {
         object: Value,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
-        self.patch(target, &Patch::Apply { object, duplicates: Vec::new() }, options).await
+        self.patch(target, &Patch::Apply { object, duplicates: Vec::new() }, options).await.map(Stored::decode)
     }
 }

@@ -12,6 +12,8 @@ pub(crate) const MAX_CAUSES: usize = 100;
 /// Maximum length of a value that an error quotes.
 const MAX_QUOTED_BYTES: usize = 512;
 
+const ALREADY_EXISTS: &str = "AlreadyExists";
+
 /// An error that is returned to a client.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{message}")]
@@ -50,7 +52,13 @@ impl ApiError {
     /// Creates a 409 error for a name that is already in use.
     pub fn already_exists(resource: &Resource, name: &str) -> Self {
         let message = format!("{} \"{name}\" already exists", resource.qualified());
-        Self::new(409, "AlreadyExists", message).about(resource, name)
+        Self::new(409, ALREADY_EXISTS, message).about(resource, name)
+    }
+
+    /// Returns whether a create failed because the name is in use.
+    #[doc(hidden)]
+    pub fn is_already_exists(&self) -> bool {
+        self.reason == ALREADY_EXISTS
     }
 
     /// Creates a 409 error for a request that conflicts with the object's current state.

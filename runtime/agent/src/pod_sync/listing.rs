@@ -1,20 +1,20 @@
-//! Lists the pods without holding all their objects, which take several times the memory of their text once parsed.
+//! Lists the pods without decoding them.
 
 use husk_api::static_pod::FILE_ANNOTATION;
-use husk_apiserver::{Objects, PODS, Shared, StorageError};
+use husk_apiserver::internal::Object;
+use husk_apiserver::{Objects, PODS, StorageError};
 use husk_core::io::PodUid;
-use serde_json::Value;
 
 use super::KnownPod;
 use super::spec::has_zero_grace_period;
-use crate::status::pod_object::{is_mirror_pod, is_terminating, uid_of};
+use crate::status::pod_object::{is_mirror, node_uid};
 
 /// The pods at one revision.
 pub(super) struct Listing {
     pub(super) revision: u64,
     pub(super) pods: Vec<Listed>,
     /// The whole objects that the caller asked for.
-    pub(super) selected: Vec<Shared>,
+    pub(super) selected: Vec<Object>,
 }
 
 /// The parts of a pod object that are compared with the node's state.
@@ -27,8 +27,11 @@ pub(super) struct Listed {
 }
 
 impl Listing {
-    pub(super) async fn read(objects: &Objects, select: impl Fn(&Value) -> bool) -> Result<Self, StorageError> {
-        let scan = objects.storage(PODS.plural).scan(&PODS.scope(None), None).await?;
+    pub(super) async fn read(
+        objects: &Objects,
+        select: &(dyn Fn(&Object) -> bool + Sync),
+    ) -> Result<Self, StorageError> {
+        let scan = objects.snapshot(&PODS.scope(None)).await?;
         let mut listing = Self { revision: scan.revision, pods: Vec::with_capacity(scan.len()), selected: Vec::new() };
 
         for object in scan {
@@ -43,12 +46,13 @@ impl Listing {
 }
 
 impl Listed {
-    fn new(object: &Value) -> Self {
-        let is_force_deleted = is_terminating(object) && !is_mirror_pod(object) && has_zero_grace_period(object);
+    fn new(object: &Object) -> Self {
+        let meta = object.meta();
+        let is_force_deleted = object.is_terminating() && !is_mirror(meta) && has_zero_grace_period(object);
         Self {
-            uid: uid_of(object),
-            file: object["metadata"]["annotations"][FILE_ANNOTATION].as_str().map(str::to_owned),
-            force_deleted: is_force_deleted.then(|| KnownPod::from_object(object)),
+            uid: node_uid(object),
+            file: meta.annotations().get(FILE_ANNOTATION).map(str::to_owned),
+            force_deleted: is_force_deleted.then(|| KnownPod::new(meta)),
         }
     }
 }

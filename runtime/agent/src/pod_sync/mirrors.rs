@@ -1,10 +1,11 @@
 //! Mirror pods: the API objects that show static pods (META-12).
 
+use husk_api::internal::view;
 use husk_apiserver::{Key, STATIC_POD_UID, StorageError};
 use husk_core::io::PodUid;
 
 use super::{KnownPod, PodSync};
-use crate::status::pod_object::{self, State, key_of, object_uid, uid_of};
+use crate::status::pod_object::{self, State, key_of, node_uid};
 
 /// Whether the disk has refused a mirror pod before. Only the first failure is logged.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,11 +26,10 @@ impl PodSync {
 
     /// Creates the mirror of a static pod, with its status. Returns false if the node has no such static pod.
     pub(super) async fn make_mirror(&mut self, uid: &PodUid, attempt: Attempt) -> Result<bool, StorageError> {
-        let Some(states) = self.node.pods().await else { return Ok(false) };
-        let Some(state) = states.into_iter().find(|state| state.uid == *uid) else { return Ok(false) };
+        let Some(state) = self.node.pod(uid).await else { return Ok(false) };
         let Some(mut object) = pod_object::mirror(&state.pod) else { return Ok(false) };
         let key = key_of(&object);
-        let known = self.known.entry(uid.clone()).or_insert_with(|| KnownPod::from_object(&object));
+        let known = self.known.entry(uid.clone()).or_insert_with(|| KnownPod::new(view::meta(&object)));
         let Some(state) = State::from_pod_state(&state) else { return Ok(true) };
         // Set here and nowhere else: a manifest may have been saved from a mirror pod.
         if let Some(annotations) = object["metadata"]["annotations"].as_object_mut() {
@@ -48,7 +48,7 @@ impl PodSync {
             self.addresses().internal(),
             self.stop_signals(uid),
         );
-        match self.objects.create(&key, object).await {
+        match self.objects.insert(&key, object).await {
             // On a conflict, this is called again when the other object with that name is deleted.
             Ok(_) | Err(StorageError::Conflict) => Ok(true),
             Err(StorageError::Failed(error)) => {
@@ -64,8 +64,8 @@ impl PodSync {
 
     /// Removes the object with this key if it is the mirror of this static pod.
     pub(super) async fn remove_mirror(&self, key: &Key, uid: &PodUid) -> Result<(), StorageError> {
-        match self.objects.get(key).await? {
-            Some(object) if uid_of(&object) == *uid => self.objects.remove(key, object_uid(&object)).await,
+        match self.objects.read(key).await? {
+            Some(object) if node_uid(&object) == *uid => self.objects.remove(key, object.uid()).await,
             _ => Ok(()),
         }
     }

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use husk_api::internal::view;
 use husk_api::scheduling::core_group;
+use husk_apiserver::internal::Object;
 use husk_apiserver::{BUDGETS, COMPOSITE_POD_GROUPS, Change, Objects, POD_GROUPS, Resource, StorageError, Watch};
 use husk_core::Input;
 use husk_core::disruption::BudgetAllowance;
 use husk_core::group::{Group, GroupName};
 use husk_util::internal::{RestartableLoop, idle};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use serde_json::Value;
 
 use super::RETRY_DELAY;
 use crate::node::LocalNode;
@@ -56,7 +57,7 @@ impl SchedulingSync {
             tokio::select! {
                 change = idle(groups.next()) => self.handle_group_change(&*change?),
                 change = composites.next() => self.handle_group_change(&*change?),
-                change = budgets.next() => {
+                change = budgets.next_key() => {
                     change?;
                     self.send_budgets().await?;
                 }
@@ -99,18 +100,23 @@ impl SchedulingSync {
     }
 
     async fn send_budgets(&self) -> Result<(), StorageError> {
-        let budgets = self.objects.list(&BUDGETS.scope(None)).await?.items;
-        self.node.set_disruption_budgets(budgets.iter().filter_map(|budget| allowance(budget)).collect());
+        let budgets = self.objects.read_all(&BUDGETS.scope(None)).await?;
+        self.node.set_disruption_budgets(budgets.iter().filter_map(allowance).collect());
         Ok(())
     }
 }
 
 /// Returns `None` for a budget that selects no pods.
-fn allowance(budget: &Value) -> Option<BudgetAllowance> {
-    let selector: LabelSelector = husk_api::from_json(&budget["spec"]["selector"]).ok()?;
+fn allowance(budget: &Object) -> Option<BudgetAllowance> {
+    let selector: LabelSelector =
+        husk_api::from_json(&budget.spec().view::<view::PodDisruptionBudgetSpec>().selector().to_value()).ok()?;
     Some(BudgetAllowance {
-        namespace: budget["metadata"]["namespace"].as_str()?.to_owned(),
+        namespace: budget.namespace().to_owned(),
         selector: husk_api::label_selector(Some(&selector)).ok()?,
-        disruptions_allowed: budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0),
+        disruptions_allowed: budget
+            .status()
+            .view::<view::PodDisruptionBudgetStatus>()
+            .disruptions_allowed()
+            .unwrap_or(0),
     })
 }

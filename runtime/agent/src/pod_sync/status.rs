@@ -2,19 +2,21 @@
 
 use futures_util::future::join_all;
 use husk_api::Gate;
+use husk_api::internal::view;
 use husk_api::static_pod::FILE_ANNOTATION;
-use husk_apiserver::{EventTimes, Key, Shared, StorageError, revision_of};
+use husk_apiserver::internal::Object;
+use husk_apiserver::{EventTimes, Key, StorageError};
 use husk_core::event::Event;
 use husk_core::io::PodUid;
 use husk_node::internal::{PodStopSignals, stop_signals};
 use serde_json::{Value, json};
 
 use super::mirrors::Attempt;
-use super::placement::update_binding;
+use super::placement::{may_change_binding, update_binding};
 use super::{KnownPod, PodSync};
 use crate::node_events;
 use crate::pod_sync::status_queue::PendingUpdate;
-use crate::status::pod_object::{self, State, uid_of};
+use crate::status::pod_object::{self, State, node_uid, uid_of};
 
 impl PodSync {
     /// Publishes the updates of pods whose records and exit logs are on disk, so that a power cut never reverts what a
@@ -23,11 +25,11 @@ impl PodSync {
     pub(super) async fn write(&mut self) {
         let (records, logs) = (self.records.clone(), self.node.logs().store().cloned());
         let is_saving_log = move |uid: &PodUid| logs.as_ref().is_some_and(|logs| logs.is_saving(uid));
-        self.write_if(move |uid| records.is_refused() || !(records.is_pending(uid) || is_saving_log(uid))).await;
+        self.write_if(&move |uid| records.is_refused() || !(records.is_pending(uid) || is_saving_log(uid))).await;
     }
 
     /// Publishes the node's events, and the updates of pods that satisfy `is_durable` or have waited long enough.
-    pub(super) async fn write_if(&mut self, is_durable: impl Fn(&PodUid) -> bool) {
+    pub(super) async fn write_if(&mut self, is_durable: &(dyn Fn(&PodUid) -> bool + Sync)) {
         let events = std::mem::take(&mut self.pending.node_events);
         node_events::record(&self.objects, self.node.node_name(), events).await;
         let mut ready = self.pending.take_ready(is_durable);
@@ -116,7 +118,7 @@ impl PodSync {
     /// holds the pod's outcome.
     async fn handle_forgotten(&mut self, uid: &PodUid) -> Result<(), StorageError> {
         if let Some(known) = self.known.get_mut(uid).filter(|known| !known.is_static)
-            && self.objects.get(&known.key).await?.is_some_and(|object| uid_of(&object) == *uid)
+            && self.objects.read(&known.key).await?.is_some_and(|object| node_uid(&object) == *uid)
         {
             known.is_forgotten = true;
             return Ok(());
@@ -144,26 +146,65 @@ impl PodSync {
         uid: &PodUid,
         known: &KnownPod,
         state: &State,
-    ) -> Result<Option<Shared>, StorageError> {
-        let (wall, addresses) = (self.wall.now(), self.addresses());
+    ) -> Result<Option<Object>, StorageError> {
+        let wall = self.wall.now();
+        let addresses = self.addresses();
+
+        let mut needs_body = false;
+        let mut encode = |pod: &Object| {
+            if node_uid(pod) != *uid {
+                return None;
+            }
+
+            let signals = self.stop_signals(uid);
+            let status = pod_object::encode_status(
+                pod.pod_spec(),
+                pod.pod_status(),
+                state,
+                &wall,
+                addresses.internal(),
+                signals,
+            )?;
+            let is_new_deletion = state.deletion.is_some() && !known.is_static && !pod.is_terminating();
+            needs_body = is_new_deletion || may_change_binding(pod.pod_spec(), view::Encoded::new(&status).view());
+            (!needs_body).then_some(status)
+        };
+        let written = self.objects.update_status(&known.key, &mut encode).await?;
+
+        if needs_body {
+            return Box::pin(self.write_with_body(uid, known, state)).await;
+        }
+        Ok(written.filter(|pod| node_uid(pod) == *uid))
+    }
+
+    /// Writes a status in one revision with the deletion or the change of the binding that follows from it.
+    async fn write_with_body(
+        &self,
+        uid: &PodUid,
+        known: &KnownPod,
+        state: &State,
+    ) -> Result<Option<Object>, StorageError> {
+        let wall = self.wall.now();
+        let addresses = self.addresses();
         let apply = |object: &mut Value| {
             pod_object::apply_state(object, state, known.is_static, &wall, addresses.internal(), self.stop_signals(uid))
         };
 
         let mut changes_binding = false;
-        let with_binding = |object: &mut Value| {
+        let mut with_binding = |object: &mut Value| {
             let is_same_pod = uid_of(object) == *uid;
             let has_changed = is_same_pod && apply(object);
             changes_binding = is_same_pod && update_binding(object, self.node.node_name());
             has_changed || changes_binding
         };
-        let mut written = self.objects.update(&known.key, with_binding).await;
+        let mut written = self.objects.modify(&known.key, &mut with_binding).await;
         if written.is_err() && changes_binding {
             // The status alone needs no disk. The binding is tried again with the next one.
-            written = self.objects.update(&known.key, |object| uid_of(object) == *uid && apply(object)).await;
+            written = self.objects.modify(&known.key, &mut |object| uid_of(object) == *uid && apply(object)).await;
         }
-        let Some(pod) = written?.filter(|object| uid_of(object) == *uid) else { return Ok(None) };
-        Ok(Some(self.unbind_workload_pod(pod).await))
+
+        let Some(pod) = written?.filter(|object| node_uid(object) == *uid) else { return Ok(None) };
+        Ok(Some(self.unbind_workload_pod(&known.key, pod).await))
     }
 
     /// Returns the stop signals for a pod's status, unless their feature gate is off.
@@ -171,9 +212,9 @@ impl PodSync {
         self.gates.has(Gate::ContainerStopSignals).then(|| stop_signals(&self.node, uid))
     }
 
-    async fn status_written(&mut self, uid: &PodUid, object: &Value) {
+    async fn status_written(&mut self, uid: &PodUid, object: &Object) {
         if let Some(known) = self.known.get_mut(uid) {
-            known.status_revision = revision_of(object);
+            known.status_revision = object.revision();
         }
         if let Err(error) = self.record_placement(object).await {
             tracing::warn!(pod = %uid, %error, "cannot record a pod's placement until its next status");
@@ -190,8 +231,7 @@ impl PodSync {
             *annotation = file.into();
             is_new
         };
-        let written = self.objects.update(&known.key, |object| uid_of(object) == *uid && set_annotation(object));
-        written.await.map(drop)
+        self.objects.modify(&known.key, &mut |object| uid_of(object) == *uid && set_annotation(object)).await.map(drop)
     }
 
     async fn write_event(&self, event: &Event) -> Result<(), StorageError> {
@@ -207,12 +247,12 @@ impl PodSync {
     async fn remove_object(&self, uid: &PodUid) -> Result<(), StorageError> {
         let Some(known) = self.known.get(uid) else { return Ok(()) };
         if known.is_static {
-            self.remove_mirror(&known.key, uid).await
-        } else {
-            self.objects
-                .update(&known.key, |object| uid_of(object) == *uid && pod_object::fail_if_kept(object))
-                .await?;
-            self.objects.end(&known.key, &uid.0).await
+            return self.remove_mirror(&known.key, uid).await;
         }
+
+        if self.objects.read(&known.key).await?.is_some_and(|pod| !matches!(pod.phase(), "Succeeded" | "Failed")) {
+            self.objects.modify(&known.key, &mut |pod| uid_of(pod) == *uid && pod_object::fail_if_kept(pod)).await?;
+        }
+        self.objects.end(&known.key, &uid.0).await
     }
 }

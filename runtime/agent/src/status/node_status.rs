@@ -75,8 +75,7 @@ impl NodeStatusUpdater {
         let scope = NODES.scope(None);
         let mut changes = self.objects.watch_from_now(scope.clone())?;
         self.report().await;
-        let mut ticks = tokio::time::interval(UPDATE_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = husk_util::internal::ticks(UPDATE_INTERVAL);
         let mut max_pods = self.max_pods.clone();
         let mut pressure = self.node.pressure_conditions();
         let mut addresses = self.node.network().addresses();
@@ -140,8 +139,8 @@ impl NodeStatusUpdater {
         };
         let addresses = self.node.network().addresses().borrow().clone();
         let mut conditions = vec![super::time::condition()];
-        let node = self.objects.get(&NODES.key("", &fields.name)).await?;
-        conditions.push(self.loss.condition(&fields.name, node.as_deref()).await);
+        let node = self.objects.read(&NODES.key("", &fields.name)).await?;
+        conditions.push(self.loss.condition(&fields.name, node.as_ref()).await);
         // The type and the reason are those of the node problem detector.
         let problem = husk_node::host::storage::problem().or_else(|| self.disk.write_problem());
         conditions.extend(problem.map(|message| NodeCondition {

@@ -4,8 +4,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(crate) use husk_api::internal::json::{has_finished, is_terminating, uid as object_uid};
+use husk_api::internal::object::encode;
 use husk_api::internal::placeholder::is_placeholder;
+use husk_api::internal::view;
 use husk_api::{WallClockEpoch, status_object};
+use husk_apiserver::internal::{Object, static_pod_uid};
 use husk_apiserver::{Key, PODS, STATIC_POD_UID, node_pod_uid};
 use husk_core::deletion::Deletion;
 use husk_core::disruption::Disruption;
@@ -16,8 +19,8 @@ use husk_core::{Input, Instant, Node, reasons};
 use husk_node::internal::PodStopSignals;
 use husk_node::{ContainerView, PodState};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{HostIP, Pod, PodIP};
+use serde_json::Value;
 
 /// The annotation that marks a static pod.
 const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
@@ -39,13 +42,18 @@ impl State {
 
 /// Returns the storage key of a pod's object.
 pub(crate) fn key_of(object: &Value) -> Key {
-    let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
-    PODS.key(text("namespace"), text("name"))
+    let meta = view::meta(object);
+    PODS.key(meta.namespace(), meta.name())
 }
 
 /// Returns the uid under which the node runs the object's pod.
 pub(crate) fn uid_of(object: &Value) -> PodUid {
     PodUid::from(node_pod_uid(object))
+}
+
+/// Like [`uid_of`], for an encoded object.
+pub(crate) fn node_uid(object: &Object) -> PodUid {
+    PodUid::from(static_pod_uid(object.meta()).unwrap_or(object.uid()))
 }
 
 /// Returns the pod that the node runs for an object, or `None` if the object is not a valid pod.
@@ -70,29 +78,31 @@ pub(crate) fn set_initial_status(object: &mut Value) {
 
 /// Returns whether the object is the mirror of a static pod.
 pub(crate) fn is_mirror_pod(object: &Value) -> bool {
-    object["metadata"]["annotations"][CONFIG_SOURCE].is_string()
+    is_mirror(view::meta(object))
+}
+
+/// Returns whether the metadata is that of a mirror pod.
+pub(crate) fn is_mirror(meta: view::ObjectMeta<'_>) -> bool {
+    meta.annotations().contains_key(CONFIG_SOURCE)
 }
 
 /// Returns whether a client changed the desired pod. Changes to the status and the resource version are ignored.
-pub(crate) fn desired_state_changed(before: &Value, after: &Value) -> bool {
-    let metadata = ["annotations", "generation", "labels"];
-    before["spec"] != after["spec"]
-        || metadata.iter().any(|field| before["metadata"][field] != after["metadata"][field])
+pub(crate) fn desired_state_changed(before: &Object, after: &Object) -> bool {
+    before.spec_bytes() != after.spec_bytes()
+        || before.labels() != after.labels()
+        || before.meta().annotations() != after.meta().annotations()
+        || before.meta().generation() != after.meta().generation()
 }
 
-/// Returns the conditions of an object.
-pub(crate) fn conditions(object: &Value) -> &[Value] {
-    object["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-/// Returns the conditions that only the node determines.
-pub(crate) fn node_conditions(object: &Value) -> impl Iterator<Item = &Value> {
-    conditions(object).iter().filter(|condition| condition["type"].as_str().is_some_and(reasons::is_owned_by_node))
+/// Returns the JSON of the conditions that only the node determines.
+pub(crate) fn node_conditions(object: &Object) -> impl Iterator<Item = Option<&[u8]>> {
+    let owned = object.pod_status().conditions().filter(|condition| reasons::is_owned_by_node(condition.type_()));
+    owned.map(|condition| condition.json().as_encoded())
 }
 
 /// Returns whether a finalizer keeps the object after the pod's deletion.
 fn has_finalizers(object: &Value) -> bool {
-    object["metadata"]["finalizers"].as_array().is_some_and(|finalizers| !finalizers.is_empty())
+    !view::meta(object).finalizers().is_empty()
 }
 
 /// Sets the phase Failed if a finalizer keeps the object of a pod that the node removed without a terminal status,
@@ -106,41 +116,39 @@ pub(crate) fn fail_if_kept(object: &mut Value) -> bool {
 }
 
 /// Returns the conditions that clients set or changed since `before`. The node owns none of them (COND-05).
-pub(crate) fn changed_client_conditions(after: &Value, before: Option<&std::sync::Arc<Value>>) -> Vec<Condition> {
-    let known: std::collections::HashSet<&Value> = before.into_iter().flat_map(|before| conditions(before)).collect();
-    let changed =
-        conditions(after).iter().filter(|condition| is_client_condition(condition) && !known.contains(condition));
-    changed
-        .map(|condition| {
-            let text = |field: &str| condition[field].as_str().unwrap_or_default().to_owned();
-            Condition {
-                kind: text("type").into(),
-                status: match condition["status"].as_str() {
-                    Some("True") => ConditionStatus::True,
-                    Some("False") => ConditionStatus::False,
-                    _ => ConditionStatus::Unknown,
-                },
-                reason: text("reason").into(),
-                message: text("message"),
-                last_transition_time: None,
-                observed_generation: condition["observedGeneration"].as_i64().unwrap_or(0),
-            }
-        })
-        .collect()
+pub(crate) fn changed_client_conditions(after: &Object, before: Option<&Object>) -> Vec<Condition> {
+    let mut changed: Vec<_> = after.pod_status().conditions().filter(|it| is_client_condition(it.type_())).collect();
+    if let Some(before) = before.filter(|_| !changed.is_empty()) {
+        let known: Vec<_> = before.pod_status().conditions().map(|it| it.json().as_encoded()).collect();
+        changed.retain(|condition| !known.contains(&condition.json().as_encoded()));
+    }
+
+    let convert = |condition: view::PodCondition<'_>| Condition {
+        kind: condition.type_().to_owned().into(),
+        status: match condition.status() {
+            "True" => ConditionStatus::True,
+            "False" => ConditionStatus::False,
+            _ => ConditionStatus::Unknown,
+        },
+        reason: condition.reason().to_owned().into(),
+        message: condition.message().to_owned(),
+        last_transition_time: None,
+        observed_generation: condition.observed_generation().unwrap_or(0),
+    };
+    changed.into_iter().map(convert).collect()
 }
 
 /// Returns whether the pod was evicted through the Eviction API, which marks it with a condition.
 fn is_evicted(object: &Value) -> bool {
-    let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-    conditions
-        .filter(|condition| condition["type"] == reasons::DISRUPTION_TARGET)
-        .any(|condition| condition["reason"] == "EvictionByEvictionAPI")
+    let mut conditions = view::Pod::new(object).status().conditions();
+    conditions.any(|it| it.type_() == reasons::DISRUPTION_TARGET && it.reason() == "EvictionByEvictionAPI")
 }
 
 /// Returns the input that terminates a pod that is being deleted. It carries the full grace period even for an old
 /// deletion, because the node tracks how much has elapsed.
 pub(crate) fn deletion(object: &Value) -> Input {
-    let (pod, grace_seconds) = (uid_of(object), object["metadata"]["deletionGracePeriodSeconds"].as_i64());
+    let pod = uid_of(object);
+    let grace_seconds = view::meta(object).deletion_grace_period_seconds();
     // With a grace period of zero the node would report no final status, which the owner of a finalizer waits for.
     let grace_seconds = grace_seconds.map(|seconds| if has_finalizers(object) { seconds.max(1) } else { seconds });
     match is_evicted(object) {
@@ -174,43 +182,12 @@ pub(crate) fn apply_state(
     host_ips: &[IpAddr],
     stop_signals: Option<PodStopSignals>,
 ) -> bool {
-    let State { status, views, deletion } = state;
-    let mut new = status_object(status, wall);
-    ContainerView::complete(views, &mut new);
-    if let Some(signals) = stop_signals {
-        with_earlier_signals(signals, object).complete(&mut new);
-    }
-    let Ok(mut new) = serde_json::to_value(new) else { return false };
-    let old = &object["status"];
-    let is_readmitted = has_finished(object) && !status.phase.is_terminal();
-    if let Some(merged) = new["conditions"].as_array_mut() {
-        for condition in conditions(object) {
-            let is_same = |other: &Value| other["type"] == condition["type"];
-            if is_client_condition(condition) {
-                // A condition in the object is newer than the node's copy of it.
-                merged.retain(|other| !is_same(other));
-                merged.push(condition.clone());
-            } else if condition["type"] == reasons::DISRUPTION_TARGET && !is_readmitted && !merged.iter().any(is_same) {
-                // The Eviction API sets this condition before the node receives the deletion.
-                merged.push(condition.clone());
-            }
-        }
-    }
-    // A client's reason and message last until the phase changes or the node has its own.
-    if old["phase"] == new["phase"] && new["reason"].is_null() && new["message"].is_null() {
-        for field in ["reason", "message"].into_iter().filter(|field| !old[field].is_null()) {
-            new[field] = old[field].clone();
-        }
-    }
-    if let (Some(first), Some(_)) = (host_ips.first(), status.start_time) {
-        let all: Value = host_ips.iter().map(|ip| json!({"ip": ip})).collect();
-        (new["hostIP"], new["hostIPs"]) = (json!(first), all.clone());
-        if object["spec"]["hostNetwork"] == true {
-            (new["podIP"], new["podIPs"]) = (json!(first), all);
-        }
-    }
-    let is_new_deletion = deletion.is_some() && !is_static && object["metadata"]["deletionTimestamp"].is_null();
-    if let Some(deletion) = deletion.filter(|_| is_new_deletion) {
+    let pod = view::Pod::new(object);
+    let new = encode_status(pod.spec(), pod.status(), state, wall, host_ips, stop_signals);
+    let Some(new) = new.and_then(|json| serde_json::from_slice::<Value>(&json).ok()) else { return false };
+
+    let is_new_deletion = state.deletion.is_some() && !is_static && !pod.meta().is_terminating();
+    if let Some(deletion) = state.deletion.filter(|_| is_new_deletion) {
         // The node itself initiated the deletion, for example because of a taint.
         let metadata = &mut object["metadata"];
         metadata["deletionTimestamp"] = wall.timestamp(deletion.timestamp).to_string().into();
@@ -223,17 +200,85 @@ pub(crate) fn apply_state(
     true
 }
 
-/// Adds the stop signals that an object shows, for containers that the kubelet has forgotten or did not start itself.
-fn with_earlier_signals(mut signals: PodStopSignals, object: &Value) -> PodStopSignals {
-    let statuses = ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"];
-    let statuses = statuses.map(|list| &object["status"][list]);
-    let specs = ["initContainers", "containers"].map(|list| &object["spec"][list]);
+/// Returns the JSON of a pod's next status: the node's state, and the parts of the `old` status that clients own.
+pub(crate) fn encode_status(
+    spec: view::PodSpec<'_>,
+    old: view::PodStatus<'_>,
+    state: &State,
+    wall: &WallClockEpoch,
+    host_ips: &[IpAddr],
+    stop_signals: Option<PodStopSignals>,
+) -> Option<Vec<u8>> {
+    let phase = state.status.phase;
+    let old_phase = old.phase();
+    let mut new = status_object(&state.status, wall);
+    ContainerView::complete(&state.views, &mut new);
+    if let Some(signals) = stop_signals {
+        with_earlier_signals(signals, spec, old).complete(&mut new);
+    }
 
-    for container in statuses.into_iter().chain(specs).filter_map(Value::as_array).flatten() {
-        let signal = container["stopSignal"].as_str().or(container["lifecycle"]["stopSignal"].as_str());
-        if let Some((name, signal)) = container["name"].as_str().zip(signal) {
+    // A client's reason and message last until the phase changes or the node has its own.
+    if old_phase == phase.as_str() && new.reason.is_none() && new.message.is_none() {
+        [new.reason, new.message] =
+            [old.reason(), old.message()].map(|text| (!text.is_empty()).then(|| text.to_owned()));
+    }
+
+    if let (Some(first), Some(_)) = (host_ips.first(), state.status.start_time) {
+        new.host_ip = Some(first.to_string());
+        new.host_ips = Some(host_ips.iter().map(|ip| HostIP { ip: ip.to_string() }).collect());
+        if spec.host_network() == Some(true) {
+            new.pod_ip = Some(first.to_string());
+            new.pod_ips = Some(host_ips.iter().map(|ip| PodIP { ip: ip.to_string() }).collect());
+        }
+    }
+
+    let is_readmitted = matches!(old_phase, "Succeeded" | "Failed") && !phase.is_terminal();
+    let own = new.conditions.get_or_insert_default();
+    let mut kept: Vec<(&str, view::PodCondition<'_>)> = Vec::new();
+    for condition in old.conditions() {
+        let kind = condition.type_();
+        if is_client_condition(kind) {
+            // A condition in the object is newer than the node's copy of it.
+            own.retain(|other| other.type_ != kind);
+            kept.retain(|(other, _)| *other != kind);
+            kept.push((kind, condition));
+        } else if kind == reasons::DISRUPTION_TARGET
+            && !is_readmitted
+            && own.iter().all(|other| other.type_ != kind)
+            && kept.iter().all(|(other, _)| *other != kind)
+        {
+            // The Eviction API sets this condition before the node receives the deletion.
+            kept.push((kind, condition));
+        }
+    }
+
+    if kept.is_empty() {
+        return serde_json::to_vec(&new).ok();
+    }
+
+    // The typed status would change the spelling of these conditions, and they would appear to be set again.
+    let mut new = serde_json::to_value(&new).ok()?;
+    new["conditions"].as_array_mut()?.extend(kept.iter().map(|(_, condition)| condition.to_value()));
+    Some(encode(&new))
+}
+
+/// Adds the stop signals that an object shows, for containers that the kubelet has forgotten or did not start itself.
+fn with_earlier_signals(
+    mut signals: PodStopSignals,
+    spec: view::PodSpec<'_>,
+    status: view::PodStatus<'_>,
+) -> PodStopSignals {
+    let mut add = |name: &str, signal: &str| {
+        if !signal.is_empty() {
             signals.0.entry(name.into()).or_insert_with(|| signal.into());
         }
+    };
+
+    for list in [status.init_container_statuses(), status.container_statuses(), status.ephemeral_container_statuses()] {
+        list.for_each(|container| add(container.name(), container.stop_signal()));
+    }
+    for container in spec.init_containers().chain(spec.containers()) {
+        add(container.name(), container.lifecycle().stop_signal());
     }
     signals
 }
@@ -252,7 +297,6 @@ pub(crate) fn mirror(pod: &Pod) -> Option<Value> {
     serde_json::to_value(pod).ok()
 }
 
-fn is_client_condition(condition: &Value) -> bool {
-    let kind = condition["type"].as_str().unwrap_or_default();
+fn is_client_condition(kind: &str) -> bool {
     !reasons::is_owned_by_node(kind) && !reasons::is_shared_by_node(kind)
 }

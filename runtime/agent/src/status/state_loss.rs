@@ -5,12 +5,12 @@ use std::sync::{Arc, Weak};
 
 use husk_apiserver::NodeCondition;
 use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
+use husk_apiserver::internal::Object;
 use husk_core::Instant;
 use husk_node::host::clock::Clock;
 use husk_store::internal::{LOSS_FACT, UNREADABLE_FACT, abandon_unread, apply_unwritten, loss_fact};
 use husk_store::{Batch, Store};
 use husk_util::internal::run_blocking;
-use serde_json::Value;
 
 /// Commits a batch together with the description of a loss. Must be called on a thread that may block.
 pub(crate) fn record(store: &Store, now: Instant, batch: Batch, description: &str) {
@@ -42,7 +42,7 @@ impl LossMonitor {
     }
 
     /// Returns the condition, after clearing a loss that the Node's annotation acknowledges.
-    pub(crate) async fn condition(&self, name: &str, node: Option<&Value>) -> NodeCondition {
+    pub(crate) async fn condition(&self, name: &str, node: Option<&Object>) -> NodeCondition {
         let (is_true, reason, message) = if let Some(message) = self.loss(Loss::Unreadable, name, node).await {
             (true, "StateUnreadable", message)
         } else if let Some(message) = self.loss(Loss::Damaged, name, node).await {
@@ -55,7 +55,7 @@ impl LossMonitor {
         NodeCondition { kind: "StateLost", is_true, reason, message }
     }
 
-    async fn loss(&self, loss: Loss, name: &str, node: Option<&Value>) -> Option<String> {
+    async fn loss(&self, loss: Loss, name: &str, node: Option<&Object>) -> Option<String> {
         let (fact, remedy) = match loss {
             Loss::Unreadable => {
                 (UNREADABLE_FACT, "They return when it can be read. To give them up, restore a backup or")
@@ -66,7 +66,7 @@ impl LossMonitor {
         let fact = String::from_utf8_lossy(&store.fact(fact)?).into_owned();
         let (id, description) = fact.split_once(' ')?;
 
-        if node.is_some_and(|node| node["metadata"]["annotations"][ACKNOWLEDGE_LOSS] == id) {
+        if node.is_some_and(|node| node.meta().annotations().get(ACKNOWLEDGE_LOSS) == Some(id)) {
             let now = self.clock.now();
             // After a failure, the next update of the Node tries again.
             let acknowledge = move || match loss {

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use crate::http::api::Api;
 use crate::http::body::Body;
-use crate::http::read::{list_head, list_response, object_response};
+use crate::http::read::{list_head, list_response, object_response, stored_response};
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
 use crate::http::write_options::{patch_options, write_options};
-use crate::registry::{DeleteOptions, ObjectRef, Patch, Written};
+use crate::registry::{DeleteOptions, ObjectRef, Patch, Stored};
 use crate::resource::Removal;
 use crate::status::{ApiError, api_error};
 use crate::storage::{Shared, revision_of, set_revision};
@@ -30,7 +30,8 @@ const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+
 
 /// Handles `POST` on a collection.
 pub(crate) async fn create(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().create(req.target(), body.object()?, &write_options(req, "CreateOptions")?).await?;
+    let written =
+        api.registry().create_object(req.target(), body.object()?, &write_options(req, "CreateOptions")?).await?;
     response(req, &written)
 }
 
@@ -131,9 +132,9 @@ fn created_status() -> Response {
     respond::json(201, &status)
 }
 
-fn response(req: &ObjectRequest, written: &Written) -> Result<Response, ApiError> {
+fn response(req: &ObjectRequest, written: &Stored) -> Result<Response, ApiError> {
     let code = if written.is_created { 201 } else { 200 };
-    Ok(respond::with_warnings(object_response(req, code, &written.object)?, &written.warnings))
+    Ok(respond::with_warnings(stored_response(req, code, &written.object)?, &written.warnings))
 }
 
 /// Reads the options from the body if there is one, and otherwise from the query.

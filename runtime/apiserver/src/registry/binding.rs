@@ -1,7 +1,8 @@
 //! The binding subresource, through which a scheduler assigns a pod to a node.
 
 use husk_api::RawObject;
-use husk_api::internal::json::{is_terminating, items, name, text};
+use husk_api::internal::json::{is_terminating, items, name};
+use husk_api::internal::view;
 use husk_core::reasons::POD_SCHEDULED;
 use serde_json::{Value, json};
 
@@ -61,9 +62,10 @@ impl Registry {
 
 /// Fails with a conflict unless the pod is waiting for a node.
 fn check_unbound(pod: &Value) -> Result<(), ApiError> {
-    let why = match text(&pod["spec"]["nodeName"]) {
+    let spec = view::Pod::new(pod).spec();
+    let why = match spec.node_name() {
         _ if is_terminating(pod) => "is being deleted, cannot be assigned to a host".to_owned(),
-        "" if items(&pod["spec"]["schedulingGates"]).is_empty() => return Ok(()),
+        "" if spec.scheduling_gates().is_empty() => return Ok(()),
         "" => "has non-empty .spec.schedulingGates".to_owned(),
         node => format!("is already assigned to node {node:?}"),
     };

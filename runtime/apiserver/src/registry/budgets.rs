@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-pub(crate) use husk_api::internal::json::has_finished as has_ended;
+use husk_api::internal::view;
 use husk_api::label_selector;
 use husk_core::pdb::{Budget, BudgetError, BudgetStatus, BudgetedPod, Share, budget_status, condition_reason};
 use husk_core::selector::Selector;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::{Map, Value, json};
 
-use crate::metadata::{instant, labels, now, timestamp};
+use crate::metadata::{instant, now, object_labels, timestamp};
 use crate::objects::Objects;
 use crate::resource::Resource;
+use crate::resources::PODS;
 use crate::resources::workloads::{DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS};
-use crate::resources::{BUDGETS, PODS, items};
-use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
+use crate::storage::{Expected, Key, Object, Shared, StorageError, revision_of};
 
 /// Maximum number of attempts to write a status when the budget is modified concurrently.
 const ATTEMPTS: usize = 16;
@@ -23,7 +23,7 @@ const ATTEMPTS: usize = 16;
 pub(crate) static SCALABLE: [&Resource; 4] = [&DEPLOYMENTS, &REPLICA_SETS, &STATEFUL_SETS, &REPLICATION_CONTROLLERS];
 
 /// The workloads that set the scale of pods, by the UID of the pods' controller.
-type Workloads = BTreeMap<String, Shared>;
+type Workloads = BTreeMap<String, Object>;
 
 /// Returns a budget's pod selector. An empty selector matches all pods of the namespace, and an invalid one matches
 /// none.
@@ -33,9 +33,8 @@ pub(crate) fn selector(budget: &Value) -> Selector {
 }
 
 /// Returns whether the pod's `Ready` condition is true.
-pub(crate) fn is_ready(pod: &Value) -> bool {
-    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+pub(crate) fn is_ready(status: view::PodStatus<'_>) -> bool {
+    status.conditions().any(|it| it.type_() == "Ready" && it.status() == "True")
 }
 
 /// Recomputes and stores a budget's status. Returns the budget if its status changed and it selects no pod.
@@ -44,11 +43,11 @@ pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<Option<Share
     for _ in 0..ATTEMPTS {
         let Some(current) = storage.get(key).await? else { return Ok(None) };
         // Read the pods after the budget, so that a concurrent eviction causes a conflict instead of being overwritten.
-        let mut pods = objects.list(&PODS.scope(Some(&key.namespace))).await?.items;
+        let mut pods = objects.read_all(&PODS.scope(Some(&key.namespace))).await?;
         let selector = selector(&current);
-        pods.retain(|pod| selector.matches(&labels(pod)));
+        pods.retain(|pod| selector.matches(&object_labels(pod)));
         let selects_nothing = pods.is_empty();
-        pods.retain(|pod| !has_ended(pod));
+        pods.retain(|pod| !matches!(pod.phase(), "Succeeded" | "Failed"));
         let workloads = workloads(objects, &key.namespace, &pods).await?;
         let mut budget = (*current).clone();
         budget["status"] = compute_status(&current, &pods, &workloads);
@@ -64,60 +63,53 @@ pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<Option<Share
 }
 
 /// Looks up the workloads that set the scale of the pods. For a ReplicaSet of a Deployment, that is the Deployment.
-async fn workloads(objects: &Objects, namespace: &str, pods: &[Shared]) -> Result<Workloads, StorageError> {
+async fn workloads(objects: &Objects, namespace: &str, pods: &[Object]) -> Result<Workloads, StorageError> {
     let mut workloads = Workloads::new();
-    for owner in pods.iter().filter_map(|pod| controller(pod)) {
-        if workloads.contains_key(uid(owner)) {
+    for pod in pods {
+        let Some(owner) = pod.meta().controller().filter(|owner| !workloads.contains_key(owner.uid())) else {
             continue;
-        }
-        let Some(mut workload) = scalable_owner(objects, namespace, owner).await? else { continue };
-        let is_replica_set = workload["kind"] == REPLICA_SETS.kind;
-        if let Some(parent) =
-            controller(&workload).filter(|parent| is_replica_set && parent["kind"] == DEPLOYMENTS.kind)
-            && let Some(deployment) = scalable_owner(objects, namespace, parent).await?
-        {
-            workload = deployment;
-        }
-        workloads.insert(uid(owner).into(), workload);
+        };
+        let Some(workload) = scalable_owner(objects, namespace, owner).await? else { continue };
+
+        let parent = workload.meta().controller().unwrap_or_default();
+        let has_deployment = workload.kind() == REPLICA_SETS.kind && parent.kind() == DEPLOYMENTS.kind;
+        let deployment = if has_deployment { scalable_owner(objects, namespace, parent).await? } else { None };
+        workloads.insert(owner.uid().into(), deployment.unwrap_or(workload));
     }
     Ok(workloads)
 }
 
 /// Returns the object that an owner reference identifies, if it exists and has a scale.
-async fn scalable_owner(objects: &Objects, namespace: &str, owner: &Value) -> Result<Option<Shared>, StorageError> {
-    let Some(resource) = SCALABLE.iter().find(|resource| owner["kind"] == resource.kind) else { return Ok(None) };
-    let found = objects.get(&resource.key(namespace, owner["name"].as_str().unwrap_or_default())).await?;
-    Ok(found.filter(|found| uid(&found["metadata"]) == uid(owner)))
-}
-
-/// Returns the UID in an owner reference or in metadata.
-fn uid(holder: &Value) -> &str {
-    holder["uid"].as_str().unwrap_or_default()
+async fn scalable_owner(
+    objects: &Objects,
+    namespace: &str,
+    owner: view::OwnerReference<'_>,
+) -> Result<Option<Object>, StorageError> {
+    let Some(resource) = SCALABLE.iter().find(|resource| owner.kind() == resource.kind) else { return Ok(None) };
+    let found = objects.read(&resource.key(namespace, owner.name())).await?;
+    Ok(found.filter(|found| found.uid() == owner.uid()))
 }
 
 /// Computes the status of a budget from the pods that it selects.
-fn compute_status(budget: &Value, pods: &[Shared], workloads: &Workloads) -> Value {
+fn compute_status(budget: &Value, pods: &[Object], workloads: &Workloads) -> Value {
     let disrupted = &budget["status"]["disruptedPods"];
     let time = |text: &Value| text.as_str().and_then(|text| text.parse().ok()).map(instant);
     // The ReplicaSets of one Deployment count as one owner.
-    let scaled_by = |owner: &Value| uid(workloads.get(uid(owner)).map_or(owner, |found| &found["metadata"])).to_owned();
+    let scaled_by =
+        |owner: view::OwnerReference<'_>| workloads.get(owner.uid()).map_or(owner.uid(), Object::uid).to_owned();
     let scale = |owner: &str| {
-        let workload = workloads.values().find(|workload| uid(&workload["metadata"]) == owner)?;
-        workload["spec"]["replicas"].as_i64()?.try_into().ok()
+        let workload = workloads.values().find(|workload| workload.uid() == owner)?;
+        workload.spec().get("replicas").as_i64()?.try_into().ok()
     };
-    let counted: Vec<BudgetedPod> = pods
-        .iter()
-        .map(|pod| {
-            let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-            BudgetedPod {
-                name: name.into(),
-                owner: controller(pod).map(scaled_by),
-                ready: is_ready(pod),
-                deleting: !pod["metadata"]["deletionTimestamp"].is_null(),
-                evicted_at: time(&disrupted[name]),
-            }
-        })
-        .collect();
+    let count = |pod: &Object| BudgetedPod {
+        name: pod.name().into(),
+        owner: pod.meta().controller().map(scaled_by),
+        ready: is_ready(pod.pod_status()),
+        deleting: pod.is_terminating(),
+        evicted_at: time(&disrupted[pod.name()]),
+    };
+
+    let counted: Vec<BudgetedPod> = pods.iter().map(count).collect();
     let status = budget_spec(budget).and_then(|budget| budget_status(budget, &counted, scale, instant(now())));
     status_json(budget, &status)
 }
@@ -129,11 +121,6 @@ fn budget_spec(budget: &Value) -> Result<Budget, BudgetError> {
         (Value::Null, min) => read(min).map(Budget::MinAvailable),
         (max, _) => read(max).map(Budget::MaxUnavailable),
     }
-}
-
-/// Returns the reference to an object's controller.
-pub(crate) fn controller(object: &Value) -> Option<&Value> {
-    items(&object["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true)
 }
 
 fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Value {
@@ -167,11 +154,6 @@ fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Va
     status
 }
 
-pub(crate) fn key_of(budget: &Value) -> Key {
-    let text = |field: &str| budget["metadata"][field].as_str().unwrap_or_default();
-    BUDGETS.key(text("namespace"), text("name"))
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -180,6 +162,7 @@ mod tests {
     use async_trait::async_trait;
 
     use super::*;
+    use crate::resources::BUDGETS;
     use crate::storage::changes::Watch;
     use crate::storage::memory::Memory;
     use crate::storage::{Page, Scope, Storage};

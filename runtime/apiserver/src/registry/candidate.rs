@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use husk_api::RawObject;
 use husk_api::internal::placeholder;
+use husk_api::internal::view;
 use serde_json::Value;
 
 use crate::metadata::{remove_duplicate_owners, remove_metadata, take_managed_fields};
@@ -142,14 +143,14 @@ pub(super) async fn candidate(
 
 /// Checks the UID and the resource version, if the client specified them.
 pub(super) fn preconditions(resource: &Resource, name: &str, current: &Value, object: &Value) -> Result<(), ApiError> {
-    let text = |object: &Value, field: &str| object["metadata"][field].as_str().unwrap_or_default().to_owned();
-    let (requested, actual) = (text(object, "uid"), text(current, "uid"));
+    let requested = view::meta(object).uid();
+    let actual = view::meta(current).uid();
     if !requested.is_empty() && requested != actual {
         let why = format!("Precondition failed: UID in precondition: {requested}, UID in object meta: {actual}");
         return Err(ApiError::conflict(resource, name, &why));
     }
-    let requested = text(object, "resourceVersion");
-    if !requested.is_empty() && requested != text(current, "resourceVersion") {
+    let requested = view::meta(object).resource_version();
+    if !requested.is_empty() && requested != view::meta(current).resource_version() {
         return Err(ApiError::outdated(resource, name));
     }
     Ok(())

@@ -1,17 +1,20 @@
 //! Creating objects.
 
-use husk_api::RawObject;
+use std::cell::Cell;
+
+use husk_api::internal::view;
+use husk_api::{FieldError, RawObject};
 use serde_json::Value;
 
 use crate::metadata::{remove_metadata, set_identity};
 use crate::registry::admission::{Admission, limits};
 use crate::registry::incoming::{self, FieldValidation, Origin, apply_path_identity};
 use crate::registry::managed::{FieldManager, Owners};
-use crate::registry::{ObjectRef, Registry, WriteOptions, Written, replicas, services};
-use crate::resource::Resource;
-use crate::resources::{NAMESPACES, as_decoded};
+use crate::registry::{ObjectRef, Registry, Stored, WriteOptions, replicas, services};
+use crate::resource::{NodeInfo, Resource};
+use crate::resources::{NAMESPACES, PODS, as_decoded, pods};
 use crate::status::{ApiError, Cause, api_error};
-use crate::storage::{Expected, Shared, StorageError};
+use crate::storage::{Expected, Object, StorageError};
 use crate::types::{Stage, Type, canonicalize};
 
 /// Alphabet of generated name suffixes. It has no vowels, so that suffixes cannot form words.
@@ -21,100 +24,181 @@ const MAX_NAME_LENGTH: usize = 63;
 /// Maximum number of attempts to generate an unused name.
 const NAME_ATTEMPTS: usize = 8;
 
+/// Metadata that a client cannot set on a new object.
+const IGNORED_METADATA: [&str; 6] =
+    ["deletionTimestamp", "deletionGracePeriodSeconds", "generation", "managedFields", "resourceVersion", "selfLink"];
+
+/// A new object with its identity and its defaults, before admission.
+struct Draft {
+    object: Value,
+    owners: Owners,
+    warnings: Vec<String>,
+    /// Errors about unsupported fields, which are reported with those of validation.
+    refused: Vec<FieldError>,
+    has_generated_name: bool,
+}
+
 /// Defaults, validates and stores a new object. `applied` has its owners if a server-side apply creates it.
 pub(super) async fn create(
     registry: &Registry,
     target: ObjectRef<'_>,
-    decoded: RawObject,
+    mut request: RawObject,
     options: &WriteOptions,
     applied: Option<Owners>,
-) -> Result<Written, ApiError> {
-    let (resource, validation) = (target.resource, options.field_validation);
-    let (reading, mut warnings) = incoming::read(resource, &decoded, Origin::Body, validation)?;
-    drop(decoded);
-    let mut object = reading.object;
-    apply_path_identity(resource, &mut object, target.namespace, target.name)?;
-    if object["metadata"]["resourceVersion"].as_str().is_some_and(|version| !version.is_empty()) {
+) -> Result<Stored, ApiError> {
+    let mut attempts = 1;
+    loop {
+        let draft = Draft::new(registry.node_info(), target, &request, options, applied.clone())?;
+        let may_retry = draft.has_generated_name && attempts < NAME_ATTEMPTS;
+        if !may_retry {
+            // The request may be large, and the write waits for the disk.
+            request = RawObject::default();
+        }
+
+        match store(registry, target, draft, options).await {
+            Err(error) if may_retry && error.is_already_exists() => attempts += 1,
+            result => return result,
+        }
+    }
+}
+
+impl Draft {
+    fn new(
+        node: &NodeInfo,
+        target: ObjectRef<'_>,
+        request: &RawObject,
+        options: &WriteOptions,
+        applied: Option<Owners>,
+    ) -> Result<Self, ApiError> {
+        let resource = target.resource;
+        let strategy = &resource.strategy;
+
+        // Each step of the pods' strategy converts the pod to its type and back. Most pods need that only once.
+        let is_defaulted = Cell::new(false);
+        let decode = |json: &Value| -> Result<_, String> {
+            if std::ptr::eq(resource, &PODS)
+                && let Some(pod) = pods::read_with_defaults(json, &node.gates)?
+            {
+                is_defaulted.set(true);
+                return Ok(pod);
+            }
+            (strategy.read)(json)
+        };
+        let (reading, mut warnings) =
+            incoming::read_with(resource, request, Origin::Body, options.field_validation, &decode)?;
+        let is_defaulted = is_defaulted.get();
+
+        let mut object = reading.object;
+        reset_metadata(target, &mut object)?;
+
+        let manager = FieldManager::new(target, options);
+        let owners = match applied {
+            Some(owners) => owners,
+            // The objects of controllers have no owners, which saves flash.
+            None if options.field_manager.is_none() => Owners::default(),
+            None if is_defaulted => {
+                canonicalize(Type::from_resource(resource), &mut object, Stage::Decoded);
+                manager.create(&object)
+            }
+            None => manager.create(&as_decoded(resource, &object)),
+        };
+
+        let has_generated_name = assign_name(&mut object);
+        if is_defaulted {
+            pods::prepare_defaulted(&mut object);
+        } else {
+            let disabled = (strategy.drop_disabled)(None, &mut object, node);
+            if options.field_validation != FieldValidation::Ignore {
+                warnings.extend(disabled);
+            }
+            (strategy.prepare_create)(&mut object);
+            (strategy.default)(&mut object);
+        }
+
+        canonicalize_if_tracked(resource, &mut object, options);
+        Ok(Self { object, owners, warnings, refused: reading.refused, has_generated_name })
+    }
+}
+
+/// Admits, validates and writes a new object.
+async fn store(
+    registry: &Registry,
+    target: ObjectRef<'_>,
+    draft: Draft,
+    options: &WriteOptions,
+) -> Result<Stored, ApiError> {
+    let Draft { mut object, owners, mut warnings, refused: mut errors, .. } = draft;
+    let resource = target.resource;
+    let key = resource.key(target.namespace, view::meta(&object).name());
+    let failed = |error| match error {
+        StorageError::Conflict => ApiError::already_exists(resource, &key.name),
+        error => api_error(error, resource, &key.name),
+    };
+
+    Admission { registry, resource, subresource: "", object: &mut object, old: None, warnings: &mut warnings }
+        .run()
+        .await?;
+    errors.extend((resource.strategy.validate)(&object, registry.node_info()));
+    if !errors.is_empty() {
+        return Err(ApiError::invalid_in(resource, &object, errors));
+    }
+    check_namespace(registry, target, &key.name).await?;
+
+    // The client was warned about the template from which a controller creates an object.
+    if options.field_manager.is_some() {
+        warnings.append(&mut husk_api::internal::warnings::for_write(&object, None));
+    }
+
+    // Sets the fields that depend on this node or on the name, such as a pod's `spec.nodeName`.
+    (resource.strategy.settle)(&mut object, registry.node_info());
+    let allocation = services::allocate(registry, resource, &mut object, None).await?;
+    let allocation = limits::enforce(registry, resource, &object, None, allocation).await?;
+    canonicalize_if_tracked(resource, &mut object, options);
+    owners.write_if_fitting(resource, &mut object, None)?;
+
+    let written = if options.dry_run {
+        match registry.objects().read(&key).await.map_err(failed)? {
+            Some(_) => Err(StorageError::Conflict),
+            None => Ok(Object::from_value(&object)),
+        }
+    } else if let Some(allocation) = allocation {
+        allocation.put(registry, &key, Expected::Absent, object).await
+    } else {
+        registry.objects().insert(&key, object).await
+    };
+    Ok(Stored { object: written.map_err(failed)?, warnings, is_created: true })
+}
+
+/// Replaces the metadata that the request's path or the server determines.
+fn reset_metadata(target: ObjectRef<'_>, object: &mut Value) -> Result<(), ApiError> {
+    apply_path_identity(target.resource, object, target.namespace, target.name)?;
+    if !view::meta(object).resource_version().is_empty() {
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
-    // `metadata` is always present after typed decoding.
-    remove_metadata(
-        &mut object,
-        &[
-            "deletionTimestamp",
-            "deletionGracePeriodSeconds",
-            "generation",
-            "managedFields",
-            "resourceVersion",
-            "selfLink",
-        ],
-    );
-    set_identity(&mut object);
-    replicas::remove_marks(&mut object);
 
-    // The objects of controllers have no owners, which saves flash. They also keep the spelling of their templates.
-    let is_tracked = options.field_manager.is_some();
-    let canonical = |object: &mut Value| {
-        if is_tracked {
-            canonicalize(Type::from_resource(resource), object, Stage::Stored);
-        }
-    };
-    let created = || is_tracked.then(|| FieldManager::new(target, options).create(&as_decoded(resource, &object)));
-    let owners = applied.or_else(created).unwrap_or_default();
+    remove_metadata(object, &IGNORED_METADATA);
+    set_identity(object);
+    replicas::remove_marks(object);
+    Ok(())
+}
 
-    let disabled = (resource.strategy.drop_disabled)(None, &mut object, registry.node_info());
-    if validation != FieldValidation::Ignore {
-        warnings.extend(disabled);
+/// Brings a client's object into its stored form. The objects of controllers keep the spelling of their templates.
+fn canonicalize_if_tracked(resource: &Resource, object: &mut Value, options: &WriteOptions) {
+    if options.field_manager.is_some() {
+        canonicalize(Type::from_resource(resource), object, Stage::Stored);
     }
-    (resource.strategy.prepare_create)(&mut object);
+}
 
-    let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default().to_owned();
-    let is_generated = !prefix.is_empty() && object["metadata"]["name"].as_str().unwrap_or_default().is_empty();
-    for attempt in 0..NAME_ATTEMPTS {
-        if is_generated {
-            object["metadata"]["name"] = generate_name(&prefix).into();
-        }
-        let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        if attempt == 0 {
-            (resource.strategy.default)(&mut object);
-            canonical(&mut object);
-            let (object_ref, warnings) = (&mut object, &mut warnings);
-            Admission { registry, resource, subresource: "", object: object_ref, old: None, warnings }.run().await?;
-            let mut errors = reading.refused.clone();
-            errors.extend((resource.strategy.validate)(&object, registry.node_info()));
-            if !errors.is_empty() {
-                return Err(ApiError::invalid_in(resource, &object, errors));
-            }
-            check_namespace(registry, target, &name).await?;
-            // The client was warned about the template from which a controller creates an object.
-            if is_tracked {
-                warnings.append(&mut husk_api::internal::warnings::for_write(&object, None));
-            }
-        }
-        // Sets the fields that depend on this node or on the name, such as a pod's `spec.nodeName`.
-        (resource.strategy.settle)(&mut object, registry.node_info());
-        let key = resource.key(target.namespace, &name);
-        let storage = registry.objects().storage(&key.resource);
-        let allocation = services::allocate(registry, resource, &mut object, None).await?;
-        let allocation = limits::enforce(registry, resource, &object, None, allocation).await?;
-        canonical(&mut object);
-        owners.clone().write_if_fitting(resource, &mut object, None)?;
-        let written = if options.dry_run {
-            let existing = storage.get(&key).await.map_err(|error| api_error(error, resource, &name))?;
-            if existing.is_some() { Err(StorageError::Conflict) } else { Ok(Shared::new(object.clone())) }
-        } else if let Some(allocation) = allocation {
-            allocation.put(registry, &key, Expected::Absent, object.clone()).await
-        } else {
-            registry.objects().create(&key, object.clone()).await
-        };
-        match written {
-            Ok(object) => return Ok(Written { object, warnings, is_created: true }),
-            Err(StorageError::Conflict) if is_generated && attempt + 1 < NAME_ATTEMPTS => {}
-            Err(StorageError::Conflict) => return Err(ApiError::already_exists(resource, &name)),
-            Err(error) => return Err(api_error(error, resource, &name)),
-        }
+/// Names an object that has only a `generateName`. Returns whether it did.
+fn assign_name(object: &mut Value) -> bool {
+    let meta = view::meta(object);
+    if meta.generate_name().is_empty() || !meta.name().is_empty() {
+        return false;
     }
-    Err(ApiError::already_exists(resource, &prefix))
+
+    let name = generate_name(meta.generate_name());
+    object["metadata"]["name"] = name.into();
+    true
 }
 
 /// Checks that the namespace exists and is not terminating.
@@ -124,16 +208,12 @@ async fn check_namespace(registry: &Registry, target: ObjectRef<'_>, name: &str)
         return Ok(());
     }
     let namespace = target.namespace;
-    let found = registry.objects().get(&NAMESPACES.key("", namespace)).await;
+    let found = registry.objects().read(&NAMESPACES.key("", namespace)).await;
     match found.map_err(|error| api_error(error, &NAMESPACES, namespace))? {
         None => Err(ApiError::not_found(&NAMESPACES, namespace)),
-        Some(found) if is_terminating(&found) => Err(no_new_content(resource, name, namespace)),
+        Some(found) if found.is_terminating() => Err(no_new_content(resource, name, namespace)),
         Some(_) => Ok(()),
     }
-}
-
-fn is_terminating(namespace: &Value) -> bool {
-    !namespace["metadata"]["deletionTimestamp"].is_null()
 }
 
 fn no_new_content(resource: &Resource, name: &str, namespace: &str) -> ApiError {

@@ -1,5 +1,6 @@
 //! Deletion of objects: immediately, after a grace period, or after their contents are deleted.
 
+use husk_api::internal::view;
 use husk_core::deletion::{self, Deletion, Target, Verdict};
 use husk_core::status::Phase;
 use serde::Deserialize;
@@ -11,7 +12,7 @@ use crate::resource::{Removal, Resource};
 use crate::resources::workloads::{JOBS, REPLICATION_CONTROLLERS};
 use crate::resources::{EVENTS, items, put};
 use crate::status::{ApiError, Cause, api_error};
-use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
+use crate::storage::{Expected, Key, Shared, StorageError, revision_of, set_revision};
 
 /// Maximum number of attempts for a deletion that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
@@ -119,9 +120,9 @@ pub(super) async fn remove(
         let written = if options.is_dry() {
             Ok(Shared::new(object))
         } else if is_gone {
-            storage.delete(key, revision_of(&current)).await.map(|removed| {
+            storage.erase(key, revision_of(&current)).await.map(|removed| {
                 let mut object = object;
-                crate::storage::set_revision(&mut object, revision_of(&removed));
+                set_revision(&mut object, removed.revision());
                 Shared::new(object)
             })
         } else {
@@ -147,7 +148,7 @@ fn marked(registry: &Registry, resource: &Resource, current: &Value, options: &D
     match resource.strategy.removal {
         // A mirror pod has no containers to wait for. If it were still there after the response, kubectl could mistake
         // its replacement for it.
-        Removal::Graceful if current["metadata"]["annotations"][MIRROR].is_string() => {
+        Removal::Graceful if view::meta(current).annotations().contains_key(MIRROR) => {
             object = graceful(object, Some(0))?;
         }
         Removal::Graceful => object = graceful(object, options.grace_period_seconds)?,
@@ -198,22 +199,22 @@ fn increment_generation(object: &mut Value) {
 
 /// Applies the core's graceful deletion rules to a pod. Returns `None` if its current grace period continues.
 fn graceful(mut pod: Value, requested: Option<i64>) -> Option<Value> {
-    let metadata = &pod["metadata"];
-    let deletion = metadata["deletionTimestamp"].as_str().map(|timestamp| Deletion {
-        grace_seconds: metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0),
+    let current = view::Pod::new(&pod);
+    let deletion = current.meta().deletion_timestamp().map(|timestamp| Deletion {
+        grace_seconds: current.meta().deletion_grace_period_seconds().unwrap_or(0),
         timestamp: instant(timestamp.parse().unwrap_or_else(|_| now())),
     });
-    let phase = match pod["status"]["phase"].as_str() {
-        Some("Running") => Phase::Running,
-        Some("Succeeded") => Phase::Succeeded,
-        Some("Failed") => Phase::Failed,
-        Some("Unknown") => Phase::Unknown,
+    let phase = match current.status().phase() {
+        "Running" => Phase::Running,
+        "Succeeded" => Phase::Succeeded,
+        "Failed" => Phase::Failed,
+        "Unknown" => Phase::Unknown,
         _ => Phase::Pending,
     };
     let target = Target {
         deletion,
-        spec_grace_seconds: pod["spec"]["terminationGracePeriodSeconds"].as_i64(),
-        scheduled: pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty()),
+        spec_grace_seconds: current.spec().termination_grace_period_seconds(),
+        scheduled: !current.spec().node_name().is_empty(),
         phase,
     };
     let set = match deletion::decide(&target, requested, instant(now())) {
@@ -238,8 +239,10 @@ pub(crate) fn preconditions(
     options: &DeleteOptions,
 ) -> Result<(), ApiError> {
     let Some(Preconditions { uid, resource_version }) = &options.preconditions else { return Ok(()) };
-    for (expected, field, what) in [(uid, "uid", "UID"), (resource_version, "resourceVersion", "ResourceVersion")] {
-        let actual = current["metadata"][field].as_str().unwrap_or_default();
+    let meta = view::meta(current);
+    for (expected, actual, what) in
+        [(uid, meta.uid(), "UID"), (resource_version, meta.resource_version(), "ResourceVersion")]
+    {
         if let Some(expected) = expected.as_ref().filter(|expected| *expected != actual) {
             let why =
                 format!("Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}");

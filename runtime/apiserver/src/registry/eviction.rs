@@ -1,5 +1,6 @@
 //! The eviction subresource: pod deletion subject to disruption budgets.
 
+use husk_api::internal::view;
 use husk_core::time::Instant;
 use serde_json::Value;
 
@@ -30,8 +31,8 @@ pub(super) async fn evict(registry: &Registry, key: Key, mut options: DeleteOpti
 
 /// Returns whether budgets apply to the pod. They do not if it is pending, finished or already being deleted.
 fn is_subject_to_budget(pod: &Value) -> bool {
-    let phase = pod["status"]["phase"].as_str().unwrap_or_default();
-    !matches!(phase, "Succeeded" | "Failed" | "Pending") && pod["metadata"]["deletionTimestamp"].is_null()
+    let pod = view::Pod::new(pod);
+    !matches!(pod.status().phase(), "Succeeded" | "Failed" | "Pending") && !pod.meta().is_terminating()
 }
 
 /// Checks the pod's budget and decrements its allowed disruptions.
@@ -55,34 +56,35 @@ async fn charge_budget(registry: &Registry, pod_key: &Key, pod: &Shared, dry_run
     budgets::refresh(registry.objects(), &key).await.map_err(|error| api_error(error, &BUDGETS, &key.name))?;
     let mut refusal = None;
     let at = instant(now());
-    let changed = registry.objects().update(&key, |budget| {
+    let mut charge = |budget: &mut Value| {
         refusal = check_allowed(budget, pod).err();
         if refusal.is_some() || dry_run || is_exempt(budget, pod) {
             return false;
         }
         record_disruption(budget, &pod_key.name, at);
         true
-    });
-    changed.await.map_err(|error| api_error(error, &BUDGETS, &key.name))?;
+    };
+    registry.objects().modify(&key, &mut charge).await.map_err(|error| api_error(error, &BUDGETS, &key.name))?;
     refusal.map_or(Ok(()), Err)
 }
 
 /// Returns whether an unhealthy pod may be evicted without charging the budget: the budget is met, or its policy is
 /// `AlwaysAllow`.
 fn is_exempt(budget: &Value, pod: &Value) -> bool {
-    let status = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
-    let always = budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
-    let is_met = status("currentHealthy") >= status("desiredHealthy") && status("desiredHealthy") > 0;
-    !budgets::is_ready(pod) && (always || is_met)
+    let status = view::PodDisruptionBudget::new(budget).status();
+    let always = view::PodDisruptionBudget::new(budget).spec().unhealthy_pod_eviction_policy() == "AlwaysAllow";
+    let is_met = status.desired_healthy() > Some(0) && status.current_healthy() >= status.desired_healthy();
+    !budgets::is_ready(view::Pod::new(pod).status()) && (always || is_met)
 }
 
 fn check_allowed(budget: &Value, pod: &Value) -> Result<(), ApiError> {
-    let status = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
-    if is_exempt(budget, pod) || status("disruptionsAllowed") > 0 {
+    let status = view::PodDisruptionBudget::new(budget).status();
+    if is_exempt(budget, pod) || status.disruptions_allowed() > Some(0) {
         return Ok(());
     }
     let name = budget["metadata"]["name"].as_str().unwrap_or_default();
-    let (needed, current) = (status("desiredHealthy"), status("currentHealthy"));
+    let needed = status.desired_healthy().unwrap_or(0);
+    let current = status.current_healthy().unwrap_or(0);
     let message = "Cannot evict pod as it would violate the pod's disruption budget.";
     // Omit `retryAfterSeconds`. With it, clients retry silently many times before they report the error.
     Err(ApiError::new(429, "TooManyRequests", message).causes([Cause {
@@ -93,7 +95,7 @@ fn check_allowed(budget: &Value, pod: &Value) -> Result<(), ApiError> {
 }
 
 fn record_disruption(budget: &mut Value, pod: &str, at: Instant) {
-    let allowed = budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0);
+    let allowed = view::PodDisruptionBudget::new(budget).status().disruptions_allowed().unwrap_or(0);
     budget["status"]["disruptionsAllowed"] = (allowed - 1).max(0).into();
     budget["status"]["disruptedPods"][pod] = timestamp(at).to_string().into();
 }
@@ -109,7 +111,7 @@ async fn add_disruption_condition(registry: &Registry, key: &Key, options: &mut 
         "lastTransitionTime": now().to_string(),
     });
     let mut precondition_result = Ok(());
-    let changed = registry.objects().update(key, |pod| {
+    let mut add = |pod: &mut Value| {
         precondition_result = delete::preconditions(&PODS, &key.name, pod, options);
         if precondition_result.is_err() {
             return false;
@@ -121,8 +123,8 @@ async fn add_disruption_condition(registry: &Registry, key: &Key, options: &mut 
         conditions.push(condition.clone());
         pod["status"]["conditions"] = conditions.into();
         true
-    });
-    changed.await.map_err(|error| api_error(error, &PODS, &key.name))?;
+    };
+    registry.objects().modify(key, &mut add).await.map_err(|error| api_error(error, &PODS, &key.name))?;
     precondition_result?;
     options.preconditions.get_or_insert_default().resource_version = None;
     Ok(())

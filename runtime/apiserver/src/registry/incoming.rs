@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use husk_api::RawObject;
+use husk_api::internal::view;
 use serde_json::Value;
 
 use crate::metadata::{remove_duplicate_owners, remove_metadata};
@@ -38,17 +39,29 @@ pub(super) fn read(
     origin: Origin,
     validation: FieldValidation,
 ) -> Result<(DecodedObject, Vec<String>), ApiError> {
+    read_with(resource, decoded, origin, validation, &resource.strategy.read)
+}
+
+/// Like [`read`], with another decoder than that of the resource's strategy.
+pub(super) fn read_with(
+    resource: &Resource,
+    decoded: &RawObject,
+    origin: Origin,
+    validation: FieldValidation,
+    decode: &dyn Fn(&Value) -> Result<DecodedObject, String>,
+) -> Result<(DecodedObject, Vec<String>), ApiError> {
     let object = &*with_default_kind(resource, &decoded.value);
     check_kind(resource, object)?;
-    let version = resource.api_version();
+
     let decode_error = |why: &str| match origin {
         Origin::Patch => ApiError::invalid_patch(why),
         Origin::Body => {
             let kind = resource.kind;
+            let version = resource.api_version();
             ApiError::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
         }
     };
-    let mut reading = (resource.strategy.read)(object).map_err(|why| decode_error(&why))?;
+    let mut reading = decode(object).map_err(|why| decode_error(&why))?;
     if origin == Origin::Body {
         remove_duplicate_owners(&mut reading.object);
     }
@@ -85,8 +98,8 @@ pub(super) fn check_applied_kind(resource: &Resource, applied: &Value) -> Result
 }
 
 fn check_kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {
-    let text = |field: &str| object[field].as_str().unwrap_or_default();
-    let (version, kind) = (text("apiVersion"), text("kind"));
+    let version = view::Object::new(object).api_version();
+    let kind = view::Object::new(object).kind();
     if kind.is_empty() {
         return Err(ApiError::bad_request("Object 'Kind' is missing in the body"));
     }
@@ -107,8 +120,8 @@ pub(crate) fn apply_path_identity(
     namespace: &str,
     name: &str,
 ) -> Result<(), ApiError> {
-    let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
-    let (object_namespace, object_name) = (text("namespace").to_owned(), text("name"));
+    let object_namespace = view::meta(object).namespace();
+    let object_name = view::meta(object).name();
     if !name.is_empty() && !object_name.is_empty() && object_name != name {
         return Err(ApiError::bad_request(format!(
             "the name of the object ({object_name}) does not match the name on the URL ({name})"

@@ -30,7 +30,7 @@ use crate::registry::services::ServiceConfig;
 use crate::resource::{NodeInfo, Resource, Subresource};
 use crate::resources::{NAMESPACES, PODS};
 use crate::status::ApiError;
-use crate::storage::{Key, Shared, StorageError};
+use crate::storage::{Key, Object, Shared, StorageError};
 
 pub use self::delete::{DeleteOptions, Deleted, Preconditions};
 pub use self::incoming::FieldValidation;
@@ -105,6 +105,23 @@ pub struct Written {
     pub is_created: bool,
 }
 
+/// Like [`Written`], with the object in its encoded form.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    /// The object as stored.
+    pub object: Object,
+    /// Warnings for the client.
+    pub warnings: Vec<String>,
+    /// Whether the object is new.
+    pub is_created: bool,
+}
+
+impl Stored {
+    pub(crate) fn decode(self) -> Written {
+        Written { object: Shared::new(self.object.to_value()), warnings: self.warnings, is_created: self.is_created }
+    }
+}
+
 impl Registry {
     /// Creates a registry for the objects of one node.
     pub fn new(objects: Objects, node_info: NodeInfo) -> Self {
@@ -136,7 +153,6 @@ impl Registry {
     }
 
     /// Sets the configuration of Services for this registry and its clones. Only the first call has an effect.
-    /// Sets the range of cluster IPs and the port of the Service `kubernetes`.
     #[must_use]
     pub fn with_services(self, config: ServiceConfig) -> Self {
         self.set_service_config(config);
@@ -158,6 +174,17 @@ impl Registry {
         object: RawObject,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
+        self.create_object(target, object, options).await.map(Stored::decode)
+    }
+
+    /// Like [`create`](Self::create), but does not decode the result.
+    #[doc(hidden)]
+    pub async fn create_object(
+        &self,
+        target: ObjectRef<'_>,
+        object: RawObject,
+        options: &WriteOptions,
+    ) -> Result<Stored, ApiError> {
         create::create(self, target, object, options, None).await
     }
 
@@ -168,6 +195,17 @@ impl Registry {
         object: RawObject,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
+        self.update_object(target, object, options).await.map(Stored::decode)
+    }
+
+    /// Like [`update`](Self::update), but does not decode the result.
+    #[doc(hidden)]
+    pub async fn update_object(
+        &self,
+        target: ObjectRef<'_>,
+        object: RawObject,
+        options: &WriteOptions,
+    ) -> Result<Stored, ApiError> {
         update::replace(self, target, object, options).await
     }
 
@@ -177,7 +215,7 @@ impl Registry {
         target: ObjectRef<'_>,
         object: RawObject,
         options: &WriteOptions,
-    ) -> Result<Written, ApiError> {
+    ) -> Result<Stored, ApiError> {
         update::put(self, target, object, options).await
     }
 
@@ -186,7 +224,7 @@ impl Registry {
         target: ObjectRef<'_>,
         patch: &Patch,
         options: &WriteOptions,
-    ) -> Result<Written, ApiError> {
+    ) -> Result<Stored, ApiError> {
         update::patch(self, target, patch, options).await
     }
 
@@ -217,7 +255,7 @@ impl Registry {
             });
             (NAMESPACES.strategy.prepare_create)(&mut namespace);
             (NAMESPACES.strategy.default)(&mut namespace);
-            match self.objects.create(&NAMESPACES.key("", name), namespace).await {
+            match self.objects.insert(&NAMESPACES.key("", name), namespace).await {
                 Ok(_) | Err(StorageError::Conflict) => {}
                 Err(error) => return Err(error),
             }

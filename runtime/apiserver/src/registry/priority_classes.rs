@@ -29,7 +29,7 @@ pub(super) async fn create_system_classes(objects: &Objects) {
     for (name, ..) in SYSTEM_PRIORITY_CLASSES {
         let Some(mut class) = system_class(name) else { continue };
         set_identity(&mut class);
-        match objects.create(&PRIORITY_CLASSES.key("", name), class).await {
+        match objects.insert(&PRIORITY_CLASSES.key("", name), class).await {
             Ok(_) | Err(StorageError::Conflict) => {}
             Err(error) => tracing::warn!(name, %error, "cannot store a system PriorityClass until the next start"),
         }

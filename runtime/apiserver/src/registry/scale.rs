@@ -64,7 +64,11 @@ impl Registry {
         let written = Box::pin(update::change(self, target, options, &desired)).await?;
         let mut warnings: Vec<String> = warnings.into_inner().unwrap_or_default();
         warnings.extend(written.warnings);
-        Ok(Written { object: Shared::new(scale_of(&written.object)), warnings, is_created: false })
+        Ok(Written {
+            object: Shared::new(scale_of(&written.object.without_managed_fields())),
+            warnings,
+            is_created: false,
+        })
     }
 
     /// Returns the workload after a write to its `Scale`, and warnings for the client.

@@ -3,6 +3,7 @@
 //! The stored Services are the only record of what is allocated. A lock covers the time from reading them to storing
 //! the new one.
 
+use husk_api::internal::view;
 use husk_api::{
     DEFAULT_NAMESPACE, DEFAULT_SERVICE_RANGE, KUBERNETES_SERVICE, ServiceAllocator, from_json, kubernetes_service,
 };
@@ -17,7 +18,7 @@ use crate::registry::admission::quotas::Charge;
 use crate::resource::Resource;
 use crate::resources::SERVICES;
 use crate::status::{ApiError, api_error};
-use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
+use crate::storage::{Expected, Key, Object, StorageError, revision_of};
 
 /// Maximum number of attempts to write `default/kubernetes` when it is modified concurrently.
 const ATTEMPTS: usize = 8;
@@ -56,11 +57,11 @@ impl Allocation {
         key: &Key,
         expected: Expected,
         object: Value,
-    ) -> Result<Shared, StorageError> {
+    ) -> Result<Object, StorageError> {
         let (objects, key) = (registry.objects().clone(), key.clone());
         // A write can complete after its request was cancelled, so a separate task holds the lock until then.
         let write = tokio::spawn(async move {
-            let written = objects.storage(&key.resource).put(&key, expected, object).await;
+            let written = objects.storage(&key.resource).write(&key, expected, object).await;
             drop(self.addresses);
             if let Some(charge) = self.quota.filter(|_| written.is_ok()) {
                 charge.publish(&objects).await;
@@ -103,10 +104,11 @@ async fn lock_allocator(
 ) -> Result<(ServiceAllocator, Allocation), ApiError> {
     let identity = |service: &Service| (service.metadata.namespace.clone(), service.metadata.name.clone());
     let lock = registry.objects().service_allocation.clone().lock_owned().await;
-    let stored = registry.objects().list(&SERVICES.scope(None)).await;
+    let stored = registry.objects().snapshot(&SERVICES.scope(None)).await;
     let mut allocator = ServiceAllocator::new(registry.service_config().range);
-    for other in stored.map_err(|error| api_error(error, &SERVICES, ""))?.items {
-        let other = decode(&other)?;
+    let failed = |error| api_error(error, &SERVICES, "");
+    for other in stored.map_err(failed)? {
+        let other = decode(&other.map_err(failed)?.without_managed_fields())?;
         if Some(identity(&other)) != replaced.map(identity) {
             allocator.reserve(&other);
         }
@@ -160,5 +162,5 @@ fn adapt(current: &Value, desired: &Value, has_first_address: bool) -> Option<Va
     for field in fields {
         adapted["spec"][field] = desired["spec"][field].clone();
     }
-    (current["spec"]["type"] == "ClusterIP" && adapted != *current).then_some(adapted)
+    (view::Service::new(current).spec().type_() == "ClusterIP" && adapted != *current).then_some(adapted)
 }

@@ -1,6 +1,7 @@
 //! The `update` and `patch` verbs, for objects and their subresources.
 
 use husk_api::internal::placeholder;
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError, RawObject};
 use serde_json::Value;
 
@@ -11,9 +12,9 @@ use crate::registry::incoming::{self, Origin};
 use crate::registry::live::Live;
 use crate::registry::managed::{FieldManager, Owners};
 use crate::registry::patch::Patch;
-use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, replicas, services};
+use crate::registry::{ObjectRef, Registry, Stored, WriteOptions, create, replicas, services};
 use crate::status::{ApiError, api_error};
-use crate::storage::{Expected, Shared, StorageError, revision_of};
+use crate::storage::{Expected, Object, StorageError};
 
 /// Maximum number of attempts for an unconditional update that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
@@ -39,7 +40,7 @@ pub(super) async fn replace(
     target: ObjectRef<'_>,
     decoded: RawObject,
     options: &WriteOptions,
-) -> Result<Written, ApiError> {
+) -> Result<Stored, ApiError> {
     let raw = || RawObject { value: decoded.value.clone(), repeated: decoded.repeated.clone() };
     let desired = |_: &Live| Ok(Desired { raw: raw(), ownership: Ownership::Updated(Origin::Body) });
     change(registry, target, options, &desired).await
@@ -51,13 +52,13 @@ pub(super) async fn put(
     target: ObjectRef<'_>,
     decoded: RawObject,
     options: &WriteOptions,
-) -> Result<Written, ApiError> {
+) -> Result<Stored, ApiError> {
     let resource = target.resource;
     if CREATED_BY_UPDATE.contains(&resource.kind) && is_creatable(registry, target).await? {
         return create_missing(registry, target, decoded, options, None).await;
     }
 
-    let has_version = decoded.value["metadata"]["resourceVersion"].as_str().is_some_and(|version| !version.is_empty());
+    let has_version = !view::meta(&decoded.value).resource_version().is_empty();
     let is_missing = !exists(registry, target).await?;
     let needs_version = VERSION_REQUIRED.contains(&resource.kind) && !has_version;
     if is_missing || needs_version {
@@ -79,7 +80,7 @@ pub(super) async fn patch(
     target: ObjectRef<'_>,
     patch: &Patch,
     options: &WriteOptions,
-) -> Result<Written, ApiError> {
+) -> Result<Stored, ApiError> {
     let Patch::Apply { object: applied, duplicates } = patch else {
         let patched = |live: &Live| {
             let raw = RawObject { value: patch.apply_to(target.resource, live.document())?, repeated: Vec::new() };
@@ -102,7 +103,7 @@ pub(super) async fn patch(
         let (raw, owners) = apply(None)?;
         match create_missing(registry, target, raw, options, Some(owners)).await {
             // Another client was faster, so the configuration is applied to its object.
-            Err(error) if error.reason == "AlreadyExists" => {}
+            Err(error) if error.is_already_exists() => {}
             result => return result,
         }
     }
@@ -112,7 +113,7 @@ pub(super) async fn patch(
 }
 
 async fn exists(registry: &Registry, target: ObjectRef<'_>) -> Result<bool, ApiError> {
-    let found = registry.objects().get(&target.key()).await;
+    let found = registry.objects().read(&target.key()).await;
     Ok(found.map_err(|error| api_error(error, target.resource, target.name))?.is_some())
 }
 
@@ -128,20 +129,23 @@ async fn create_missing(
     mut raw: RawObject,
     options: &WriteOptions,
     applied: Option<Owners>,
-) -> Result<Written, ApiError> {
-    if let Some(uid) = raw.value["metadata"]["uid"].as_str().filter(|uid| !uid.is_empty()) {
+) -> Result<Stored, ApiError> {
+    let uid = view::meta(&raw.value).uid();
+    if !uid.is_empty() {
         let why = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
         return Err(ApiError::conflict(target.resource, target.name, &why));
     }
-    let version = raw.value["metadata"]["resourceVersion"].clone();
+    let version = view::meta(&raw.value).resource_version().to_owned();
     if raw.value["metadata"].is_object() {
         remove_metadata(&mut raw.value, &["resourceVersion"]);
     }
 
     let mut written = Box::pin(create::create(registry, target, raw, options, applied)).await?;
     // As upstream, a dry run returns the client's version, because it gets none of its own.
-    if options.dry_run && version.as_str().is_some_and(|version| !version.is_empty()) {
-        Shared::make_mut(&mut written.object)["metadata"]["resourceVersion"] = version;
+    if options.dry_run && !version.is_empty() {
+        let mut object = written.object.to_value();
+        object["metadata"]["resourceVersion"] = version.into();
+        written.object = Object::from_value(&object);
     }
     Ok(written)
 }
@@ -153,19 +157,20 @@ pub(super) async fn change(
     target: ObjectRef<'_>,
     options: &WriteOptions,
     desired: &(dyn Fn(&Live) -> Result<Desired, ApiError> + Sync),
-) -> Result<Written, ApiError> {
+) -> Result<Stored, ApiError> {
     let (resource, key) = (target.resource, target.key());
-    let updated = |object, warnings| Written { object, warnings, is_created: false };
+    let updated = |object, warnings| Stored { object, warnings, is_created: false };
     let storage = registry.objects().storage(&key.resource);
     let failed = |error| api_error(error, resource, target.name);
     for _ in 0..ATTEMPTS {
-        let current = storage.get(&key).await.map_err(failed)?;
+        let current = storage.read(&key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, target.name))?;
-        replicas::check_writable(resource, &current)?;
-        let live = Live::new(resource, current.clone());
+        let live = Live::new(resource, current.to_value());
+        replicas::check_writable(resource, &live.stored)?;
+
         let desired = desired(&live)?;
         let (mut object, owners, warnings) =
-            match placeholder::problem(&current).filter(|_| !placeholder::is_repairable(resource.kind)) {
+            match placeholder::problem(&live.stored).filter(|_| !placeholder::is_repairable(resource.kind)) {
                 None => candidate(registry, target, options, &live, desired).await?,
                 Some(problem) => {
                     (finalized_placeholder(&live.object, &desired.raw.value, problem)?, Owners::default(), Vec::new())
@@ -178,20 +183,20 @@ pub(super) async fn change(
         (resource.strategy.settle)(&mut object, registry.node_info());
         let allocation = services::allocate(registry, resource, &mut object, Some(&live.object)).await?;
         let allocation = limits::enforce(registry, resource, &object, Some(&live.object), allocation).await?;
-        live.finish(resource, &mut object);
-        drop(live);
-        owners.write_if_fitting(resource, &mut object, Some(&current))?;
+        let stored = live.finish(resource, &mut object);
+        owners.write_if_fitting(resource, &mut object, Some(&stored))?;
+        drop(stored);
         if options.dry_run {
-            return Ok(updated(Shared::new(object), warnings));
+            return Ok(updated(Object::from_value(&object), warnings));
         }
 
         let written = if is_removable(&object) {
             // The update removed the last finalizer of an object that is being deleted.
-            storage.delete(&key, revision_of(&current)).await.map(|_| Shared::new(object))
+            storage.erase(&key, current.revision()).await.map(|_| Object::from_value(&object))
         } else if let Some(allocation) = allocation {
-            allocation.put(registry, &key, Expected::Revision(revision_of(&current)), object).await
+            allocation.put(registry, &key, Expected::Revision(current.revision()), object).await
         } else {
-            storage.put(&key, Expected::Revision(revision_of(&current)), object).await
+            storage.write(&key, Expected::Revision(current.revision()), object).await
         };
         match written {
             // The next attempt checks the client's preconditions again.

@@ -15,7 +15,7 @@ mod namespaces;
 mod network;
 mod network_policies;
 mod nodes;
-mod pods;
+pub(crate) mod pods;
 pub(crate) mod quantities;
 mod scheduling;
 mod services;

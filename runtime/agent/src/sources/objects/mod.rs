@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::Problem;
+use husk_apiserver::internal::Object;
 use husk_apiserver::internal::is_alias;
 use husk_apiserver::{Key, ManifestKinds, Resource};
-use serde_json::Value;
 use tokio::sync::watch;
 
 /// The field manager of the objects that come from files.
@@ -105,8 +105,8 @@ fn stored_resources() -> impl Iterator<Item = &'static Resource> {
 }
 
 /// Returns the file that a stored object is annotated with.
-fn file_of(object: &Value) -> Option<&str> {
-    object["metadata"]["annotations"][FILE_ANNOTATION].as_str()
+fn file_of(object: &Object) -> Option<&str> {
+    object.meta().annotations().get(FILE_ANNOTATION)
 }
 
 /// Formats an object's kind, namespace and name for a message.

@@ -1,9 +1,9 @@
 //! Deletes the objects whose documents have been removed.
 
-use husk_api::internal::placeholder::is_placeholder;
+use husk_api::internal::view;
 use husk_api::static_pod::BUNDLE_PREFIX;
-use husk_apiserver::{ApiError, DeleteOptions, Key, ObjectRef, Preconditions, Registry, Resource};
-use serde_json::Value;
+use husk_apiserver::internal::Object;
+use husk_apiserver::{ApiError, DeleteOptions, Key, ObjectRef, Preconditions, Registry, Resource, StorageError};
 
 use super::{MANAGER, Snapshot, describe, file_of, stored_resources};
 
@@ -18,16 +18,26 @@ pub(super) async fn prune(
 ) -> Vec<String> {
     let mut errors = Vec::new();
     for resource in stored_resources().filter(|resource| resource.kind != "Pod") {
-        let stored = match registry.objects().list(&resource.scope(None)).await {
-            Ok(page) => page.items,
+        let failed = |error: StorageError| format!("cannot list the {} to prune them: {error}", resource.plural);
+        let stored = match registry.objects().snapshot(&resource.scope(None)).await {
+            Ok(stored) => stored,
             Err(error) => {
-                errors.push(format!("cannot list the {} to prune them: {error}", resource.plural));
+                errors.push(failed(error));
                 continue;
             }
         };
-        for object in stored.iter().filter(|object| object["metadata"]["deletionTimestamp"].is_null()) {
-            let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
-            let key = resource.key(text("namespace"), text("name"));
+
+        for object in stored {
+            let object = &match object {
+                Ok(object) if object.is_terminating() => continue,
+                Ok(object) => object,
+                Err(error) => {
+                    errors.push(failed(error));
+                    break;
+                }
+            };
+
+            let key = resource.key(object.namespace(), object.name());
             let Some(file) = file_of(object).filter(|_| was_applied_here(object)) else { continue };
             if is_desired(&key) || !snapshot.proves_removal(file, &key.name) {
                 continue;
@@ -59,27 +69,26 @@ impl Snapshot {
 }
 
 /// Returns whether the object is a StatefulSet whose claims are deleted with it.
-fn deletes_claims(object: &Value) -> bool {
-    object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == "Delete"
+fn deletes_claims(object: &Object) -> bool {
+    object.spec().view::<view::StatefulSetSpec>().persistent_volume_claim_retention_policy().when_deleted() == "Delete"
 }
 
 /// Returns whether the object was applied from a file. The annotation does not prove this, because clients and
 /// controllers copy annotations to other objects.
-fn was_applied_here(object: &Value) -> bool {
-    object["metadata"]["managedFields"].as_array().into_iter().flatten().any(|entry| entry["manager"] == MANAGER)
+fn was_applied_here(object: &Object) -> bool {
+    object.meta().managed_fields().any(|entry| entry.get("manager").as_str() == Some(MANAGER))
 }
 
 /// Deletes an object and, in the background, its dependents. Does nothing if the object is already gone.
-pub(super) async fn delete(registry: &Registry, resource: &'static Resource, object: &Value) -> Result<(), ApiError> {
+pub(super) async fn delete(registry: &Registry, resource: &'static Resource, object: &Object) -> Result<(), ApiError> {
     // A placeholder is about to be replaced, and the new object adopts its dependents.
-    let policy = if is_placeholder(object) { "Orphan" } else { "Background" };
-    let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+    let policy = if object.is_placeholder() { "Orphan" } else { "Background" };
     let options = DeleteOptions {
-        preconditions: Some(Preconditions { uid: Some(text("uid").into()), resource_version: None }),
+        preconditions: Some(Preconditions { uid: Some(object.uid().into()), resource_version: None }),
         propagation_policy: Some(policy.into()),
         ..DeleteOptions::default()
     };
-    match registry.delete(ObjectRef::new(resource, text("namespace"), text("name")), &options).await {
+    match registry.delete(ObjectRef::new(resource, object.namespace(), object.name()), &options).await {
         Err(error) if error.code != 404 => Err(error),
         _ => Ok(()),
     }

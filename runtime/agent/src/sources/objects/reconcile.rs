@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::placeholder::{self, is_placeholder};
+use husk_api::internal::placeholder;
 use husk_api::manifest::template_path;
+use husk_apiserver::internal::Object;
 use husk_apiserver::{Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions};
-use husk_util::internal::{RestartableLoop, idle};
+use husk_util::internal::{Backoff, RestartableLoop, idle};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -19,8 +20,8 @@ use crate::node_events::{self, NodeEvent};
 /// Delay before a deleted object is recreated, and before the first retry. It limits the rate of writes if a client
 /// keeps deleting an object.
 const MIN_DELAY: Duration = Duration::from_secs(1);
-/// Maximum delay between retries.
-const MAX_DELAY: Duration = Duration::from_mins(5);
+/// Delays between retries.
+const BACKOFF: Backoff = Backoff::new(MIN_DELAY, Duration::from_mins(5));
 /// Interval at which a persistent error is reported again, because events are kept for only an hour.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 /// Maximum number of errors that are logged at once.
@@ -39,7 +40,8 @@ async fn follow(snapshots: &mut Subscriber, registry: &Registry, node: &str) {
     // The API server does this too, but may not have started yet. An error shows when the objects are applied.
     let _ = registry.create_default_namespaces().await;
     let mut reporter = Reporter { reported: BTreeSet::new(), since: Instant::now() };
-    let (mut delay, mut needs_pruning) = (MIN_DELAY, true);
+    let mut retries = 0_u32;
+    let mut needs_pruning = true;
     loop {
         let snapshot = snapshots.current.borrow_and_update().clone();
         let mut desired = Desired::new();
@@ -58,12 +60,12 @@ async fn follow(snapshots: &mut Subscriber, registry: &Registry, node: &str) {
         reporter.report(registry.objects(), node, &errors).await;
         tokio::select! {
             changed = idle(snapshots.current.changed()) => match changed {
-                Ok(()) => (delay, needs_pruning) = (MIN_DELAY, true),
+                Ok(()) => (retries, needs_pruning) = (0, true),
                 // The scan has stopped, because the agent is shutting down.
                 Err(_) => idle(std::future::pending()).await,
             },
             Some(_) = disturbances.join_next() => {}
-            () = sleep(delay), if !errors.is_empty() => delay = (delay * 2).min(MAX_DELAY),
+            () = sleep(BACKOFF.after(retries)), if !errors.is_empty() => retries = retries.saturating_add(1),
         }
     }
 }
@@ -83,8 +85,8 @@ fn watch_objects(objects: &Objects, desired: &Desired<'_>) -> JoinSet<()> {
         let watch = objects.watch_from_now(Scope { resource, namespace: None });
         tasks.spawn(async move {
             if let Ok(mut watch) = watch {
-                while let Ok(change) = watch.next().await {
-                    let (before, after) = (change.before.as_deref().map(file_of), change.after.as_deref().map(file_of));
+                while let Ok(change) = watch.next_update().await {
+                    let (before, after) = (change.before.as_ref().map(file_of), change.after.as_ref().map(file_of));
                     let is_own_write = before.is_none() && after.flatten().is_some();
                     if keys.contains(&change.key) && before != after && !is_own_write {
                         break;
@@ -126,11 +128,11 @@ async fn apply_one(
 ) {
     let Some(first) = definitions.first() else { return };
     let name = describe(resource, &first.key);
-    let stored = match registry.objects().get(&first.key).await {
+    let stored = match registry.objects().read(&first.key).await {
         Ok(stored) => stored,
         Err(error) => return errors.push(first.problem(format!("cannot read {name}: {error}"))),
     };
-    let stored = stored.as_deref();
+    let stored = stored.as_ref();
     let chosen = definitions.iter().find(|found| Some(&*found.file) == stored.and_then(file_of)).unwrap_or(first);
     for other in definitions.iter().filter(|other| other.file != chosen.file) {
         errors.push(other.problem(format!("{name} is in {} already; remove one of them, or rename it", chosen.file)));
@@ -145,27 +147,27 @@ async fn apply(
     registry: &Registry,
     resource: &'static Resource,
     desired: &FileObject,
-    stored: Option<&Value>,
+    stored: Option<&Object>,
 ) -> Result<(), String> {
     if let Some(stored) = stored {
-        let metadata = &stored["metadata"];
-        let is_current =
-            file_of(stored) == Some(&desired.file) && metadata["annotations"][DIGEST_ANNOTATION] == desired.digest;
+        let digest = stored.meta().annotations().get(DIGEST_ANNOTATION);
+        let is_current = file_of(stored) == Some(&desired.file) && digest == Some(desired.digest.as_str());
         // An object that is being deleted is created again once it is gone.
-        if is_current || !metadata["deletionTimestamp"].is_null() {
+        if is_current || stored.is_terminating() {
             return Ok(());
         }
-        match placeholder::problem(stored).filter(|_| !placeholder::is_repairable(resource.kind)) {
+        let problem = placeholder::problem(&stored.metadata_only().without_managed_fields());
+        match problem.filter(|_| !placeholder::is_repairable(resource.kind)) {
             // The Job may have finished, and a new one would run again.
             Some(problem) if resource.kind == "Job" => return Err(problem),
             Some(_) => return delete(registry, resource, stored).await.map_err(|error| error.message),
             None => {}
         }
     }
-    let stored = stored.filter(|stored| !is_placeholder(stored));
+    let stored = stored.filter(|stored| !stored.is_placeholder());
     let mut object: Value = serde_json::from_str(&desired.json).map_err(|error| error.to_string())?;
     if let Some(stored) = stored.filter(|stored| file_of(stored).is_none() && !is_built_in(resource, &desired.key)) {
-        if resource.kind == "Namespace" && contains(stored, &object) {
+        if resource.kind == "Namespace" && contains(&stored.to_value(), &object) {
             return Ok(());
         }
         return Err(format!(

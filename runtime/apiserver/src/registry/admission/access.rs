@@ -1,12 +1,13 @@
 //! Admission for access control: privilege escalation, the ServiceAccounts of pods, and Pod Security.
 
+use husk_api::internal::view;
 use serde_json::Value;
 
 use super::Admission;
 use crate::access::attributes::Attributes;
 use crate::access::namespace_defaults::{DEFAULT_ACCOUNT, ensure_account};
 use crate::access::user::Requester;
-use crate::access::{escalation, list, pod_security, rbac, text};
+use crate::access::{escalation, pod_security, rbac};
 use crate::resources::PODS;
 use crate::resources::access::SERVICE_ACCOUNTS;
 use crate::status::{ApiError, api_error};
@@ -18,10 +19,10 @@ pub(super) async fn admit(admission: &mut Admission<'_>) -> Result<(), ApiError>
     }
     let (objects, requester) = (registry.objects(), Requester::current());
     if let Some(Requester { user, is_update, .. }) = requester.as_deref() {
-        let metadata = &admission.object["metadata"];
         // A patch or an update that creates the object has not been authorized to do so.
         if *is_update && old.is_none() {
-            let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
+            let namespace = view::meta(admission.object).namespace();
+            let name = view::meta(admission.object).name();
             let (group, resource) = (resource.group, resource.plural);
             let create = Attributes { verb: "create", path: None, group, resource, namespace, name };
             rbac::authorize(objects, user, &create).await?;
@@ -40,10 +41,10 @@ pub(super) async fn admit(admission: &mut Admission<'_>) -> Result<(), ApiError>
 
 /// Names the default account in a pod that projects a token, which is invalid without one. Other pods stay as written.
 fn name_default_account(pod: &mut Value) {
-    let mut sources = list(&pod["spec"]["volumes"]).iter().flat_map(|volume| list(&volume["projected"]["sources"]));
-    if text(&pod["spec"]["serviceAccountName"]).is_empty()
-        && sources.any(|source| !source["serviceAccountToken"].is_null())
-    {
+    let spec = view::Pod::new(pod).spec();
+    let has_token =
+        |volume: view::Volume<'_>| volume.projected().sources().any(|source| source.service_account_token().is_set());
+    if spec.service_account_name().is_empty() && spec.volumes().any(has_token) {
         for field in ["serviceAccountName", "serviceAccount"] {
             pod["spec"][field] = DEFAULT_ACCOUNT.into();
         }
@@ -52,8 +53,10 @@ fn name_default_account(pod: &mut Value) {
 
 /// Warns if a new pod names a ServiceAccount that does not exist. Unlike upstream, such a pod runs.
 async fn check_account(admission: &mut Admission<'_>, has_authority: bool) -> Result<(), ApiError> {
-    let (objects, pod) = (admission.registry.objects(), &*admission.object);
-    let (namespace, name) = (text(&pod["metadata"]["namespace"]), text(&pod["spec"]["serviceAccountName"]));
+    let objects = admission.registry.objects();
+    let pod = view::Pod::new(admission.object);
+    let namespace = pod.meta().namespace();
+    let name = pod.spec().service_account_name();
     if matches!(name, "" | DEFAULT_ACCOUNT) {
         // In a new namespace, the pod could otherwise start before the controller has created the account.
         if has_authority && let Err(error) = ensure_account(objects, namespace).await {
@@ -61,7 +64,7 @@ async fn check_account(admission: &mut Admission<'_>, has_authority: bool) -> Re
         }
         return Ok(());
     }
-    let account = objects.get(&SERVICE_ACCOUNTS.key(namespace, name)).await;
+    let account = objects.read(&SERVICE_ACCOUNTS.key(namespace, name)).await;
     if account.map_err(|error| api_error(error, &SERVICE_ACCOUNTS, name))?.is_none() {
         admission.warnings.push(format!(
             "spec.serviceAccountName: serviceaccount {name:?} not found; the pod runs without a token until it is created"

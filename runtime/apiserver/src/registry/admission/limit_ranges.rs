@@ -1,14 +1,16 @@
 //! Enforces LimitRanges, as upstream's admission plugin `LimitRanger` does.
 
+use husk_api::internal::view;
 use husk_core::quantity::Quantity;
 use husk_core::resources::{pod_limits, pod_requests};
 use husk_core::spec::{ResourceList, Resources};
 use serde_json::Value;
 
 use super::Admission;
-use crate::quota::usage::{pod_spec, qos_class};
+use crate::quota::usage::pod_spec;
 use crate::registry::Registry;
 use crate::resource::Resource;
+use crate::resources::pods::qos_class;
 use crate::resources::quantities::resource_list;
 use crate::resources::{LIMIT_RANGES, PERSISTENT_VOLUME_CLAIMS, PODS, items};
 use crate::status::{ApiError, MAX_CAUSES, api_error};
@@ -42,7 +44,8 @@ pub(super) async fn apply_defaults(admission: &mut Admission<'_>) -> Result<(), 
 
         if !notes.is_empty() {
             pod["metadata"]["annotations"][ANNOTATION] = format!("LimitRanger plugin set: {}", notes.join("; ")).into();
-            pod["status"]["qosClass"] = qos_class(pod).into();
+            let class = qos_class(view::Pod::new(pod).spec());
+            pod["status"]["qosClass"] = class.as_str().into();
         }
     }
     Ok(())
@@ -61,7 +64,7 @@ fn default_container(container: &mut Value, noun: &str, item: &Value) -> Vec<Str
         }
 
         if !set.is_empty() {
-            let name = container["name"].as_str().unwrap_or_default();
+            let name = view::Container::new(container).name();
             notes.push(format!("{} {what} for {noun} {name}", set.join(", ")));
         }
     }

@@ -1,5 +1,6 @@
 //! The last step before an object is stored: the LimitRanges and ResourceQuotas of its namespace.
 
+use husk_api::internal::view;
 use serde_json::Value;
 
 use super::limit_ranges;
@@ -21,10 +22,10 @@ pub(in crate::registry) async fn enforce(
     allocation: Option<Allocation>,
 ) -> Result<Option<Allocation>, ApiError> {
     let forbidden = |why: &str| {
-        let metadata = &object["metadata"];
+        let meta = view::meta(object);
         // A controller that retries gets the same message each time, so its events are aggregated.
-        let prefix = metadata["generateName"].as_str().filter(|_| old.is_none() && Requester::current().is_none());
-        ApiError::forbidden(resource, prefix.or(metadata["name"].as_str()).unwrap_or_default(), why)
+        let is_generated = old.is_none() && Requester::current().is_none() && !meta.generate_name().is_empty();
+        ApiError::forbidden(resource, if is_generated { meta.generate_name() } else { meta.name() }, why)
     };
 
     if let Some(why) = limit_ranges::violation(registry, resource, object, old).await? {

@@ -3,6 +3,7 @@
 mod priority;
 mod runtime_class;
 
+use husk_api::internal::view;
 use husk_api::{Gate, from_json, k8s};
 use husk_core::reasons::{POD_SCHEDULED, UNSCHEDULABLE};
 use husk_core::scheduling::Taint;
@@ -13,7 +14,7 @@ use crate::metadata::now;
 use crate::resource::Resource;
 use crate::resources::{NODES, POD_GROUPS, PODS, PRIORITY_CLASSES, RUNTIME_CLASSES};
 use crate::status::{ApiError, api_error};
-use crate::storage::Shared;
+use crate::storage::Object;
 
 /// Locations of the pod spec in a workload, a CronJob, a PodTemplate and a pod.
 const POD_SPECS: [&str; 4] = ["/spec/template/spec", "/spec/jobTemplate/spec/template/spec", "/template/spec", "/spec"];
@@ -61,19 +62,18 @@ async fn drop_class_warnings(admission: &mut Admission<'_>) -> Result<(), ApiErr
 /// Marks a pod as unschedulable if it is about to be bound to a cordoned node. The pod then stays unbound until the
 /// node admits it, so that `kubectl drain` does not evict it.
 async fn hold_if_cordoned(admission: &mut Admission<'_>) -> Result<(), ApiError> {
-    let is_gated = |pod: &Value| pod["spec"]["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty());
-    let spec = &admission.object["spec"];
-    let is_bound = spec["nodeName"].as_str().is_some_and(|node| !node.is_empty());
-    if is_bound || is_gated(admission.object) || admission.old.is_some_and(|old| !is_gated(old)) {
+    let is_gated = |pod: &Value| !view::Pod::new(pod).spec().scheduling_gates().is_empty();
+    let spec = view::Pod::new(admission.object).spec();
+    if !spec.node_name().is_empty() || is_gated(admission.object) || admission.old.is_some_and(|old| !is_gated(old)) {
         return Ok(());
     }
     let node = get(admission, &NODES, &admission.registry.node_info().node_name).await?;
-    if node.is_none_or(|node| node["spec"]["unschedulable"] != true) {
+    if node.is_none_or(|node| node.spec().view::<view::NodeSpec>().unschedulable() != Some(true)) {
         return Ok(());
     }
     let taint =
         Taint { key: "node.kubernetes.io/unschedulable".into(), value: String::new(), effect: "NoSchedule".into() };
-    let tolerations: Vec<k8s::Toleration> = from_json(&spec["tolerations"]).unwrap_or_default();
+    let tolerations: Vec<k8s::Toleration> = from_json(&spec.tolerations().json().tree()).unwrap_or_default();
     if tolerations.iter().any(|toleration| husk_api::toleration(toleration).tolerates(&taint)) {
         return Ok(());
     }
@@ -88,18 +88,17 @@ async fn hold_if_cordoned(admission: &mut Admission<'_>) -> Result<(), ApiError>
 }
 
 /// Returns a cluster-scoped object, if it exists.
-async fn get(admission: &Admission<'_>, resource: &Resource, name: &str) -> Result<Option<Shared>, ApiError> {
+async fn get(admission: &Admission<'_>, resource: &Resource, name: &str) -> Result<Option<Object>, ApiError> {
     if name.is_empty() {
         return Ok(None);
     }
-    admission.registry.objects().get(&resource.key("", name)).await.map_err(|error| api_error(error, resource, name))
+    admission.registry.objects().read(&resource.key("", name)).await.map_err(|error| api_error(error, resource, name))
 }
 
 /// Returns the error that rejects the object.
 fn forbidden(admission: &Admission<'_>, why: &str) -> ApiError {
-    let metadata = &admission.object["metadata"];
-    let is_generated = admission.old.is_none() && metadata["generateName"].is_string();
+    let meta = view::meta(admission.object);
     // A controller that retries gets the same message each time.
-    let name = &metadata[if is_generated { "generateName" } else { "name" }];
-    ApiError::forbidden(admission.resource, name.as_str().unwrap_or_default(), why)
+    let is_generated = admission.old.is_none() && !meta.generate_name().is_empty();
+    ApiError::forbidden(admission.resource, if is_generated { meta.generate_name() } else { meta.name() }, why)
 }

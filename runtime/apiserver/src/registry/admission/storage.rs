@@ -1,5 +1,6 @@
 //! Admission of claims and volumes: the default class, the protection finalizers, and permission to expand a claim.
 
+use husk_api::internal::view;
 use husk_api::storage::{self, CLAIM_PROTECTION, VOLUME_PROTECTION};
 use serde_json::Value;
 
@@ -48,13 +49,13 @@ async fn set_default_class(request: &mut Admission<'_>) -> Result<(), ApiError> 
 async fn check_expansion(request: &Admission<'_>, old: &Value) -> Result<(), ApiError> {
     let name = old["metadata"]["name"].as_str().unwrap_or_default();
     let forbidden = |why| Err(ApiError::forbidden(&PERSISTENT_VOLUME_CLAIMS, name, why));
-    if old["status"]["phase"] != "Bound" {
+    if view::PersistentVolumeClaim::new(old).status().phase() != "Bound" {
         return forbidden("Only bound persistent volume claims can be expanded");
     }
     let class_name = storage::class_name(old).unwrap_or_default();
-    let class = request.registry.objects().get(&STORAGE_CLASSES.key("", class_name)).await;
+    let class = request.registry.objects().read(&STORAGE_CLASSES.key("", class_name)).await;
     let is_allowed = match class.map_err(|error| api_error(error, &STORAGE_CLASSES, class_name))? {
-        Some(class) => class["allowVolumeExpansion"] == true,
+        Some(class) => class.field("allowVolumeExpansion").as_bool() == Some(true),
         None => storage::is_implied_class(class_name),
     };
     if is_allowed {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::entries::Owners;
-use super::set::FieldSet;
+use super::set::{FieldSet, Reach};
 use super::walk::{fields_of, group};
 use crate::resource::Resource;
 use crate::types::{Container, Shape, Type};
@@ -25,7 +25,7 @@ pub(super) fn swap_versions(owners: &mut Owners, resource: &Resource) {
     for entry in owners.0.values_mut().filter(|entry| entry.api_version != api_version) {
         for (_, a, b) in RENAMED.iter().filter(|(kind, ..)| *kind == resource.kind) {
             let moved = [(a, b), (b, a)].map(|(from, to)| (entry.set.get(from).cloned(), to));
-            entry.set.remove_subtrees(&FieldSet::from_paths(&[a, b]));
+            entry.set.remove_paths(&[a, b], Reach::Subtree);
             for (subtree, to) in moved {
                 subtree.into_iter().for_each(|subtree| entry.set.descend(to).add(subtree));
             }

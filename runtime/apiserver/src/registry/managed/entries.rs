@@ -67,20 +67,22 @@ impl Owners {
     }
 
     /// Returns `managedFields` in upstream's order, or null if there are no owners.
-    pub(super) fn to_json(&self) -> Value {
-        let mut sorted = Vec::from_iter(&self.0);
-        sorted.sort_by_key(|(manager, entry)| (manager.operation != Operation::Apply, &entry.time));
-        let encode = |(manager, entry): (&Manager, &Entry)| {
+    pub(super) fn into_json(self) -> Value {
+        let mut encoded = Vec::new();
+        for (manager, entry) in self.0 {
             let operation = if manager.operation == Operation::Apply { "Apply" } else { "Update" };
-            let mut json = json!({"apiVersion": entry.api_version, "fieldsType": "FieldsV1", "operation": operation});
-            json["fieldsV1"] = entry.set.to_json();
-            put(&mut json, "time", entry.time.clone().into());
-            for (field, text) in [("manager", &manager.name), ("subresource", &manager.subresource)] {
-                put(&mut json, field, (!text.is_empty()).then_some(text.as_str()).into());
+            let mut json = json!({"fieldsType": "FieldsV1", "operation": operation});
+            json["apiVersion"] = entry.api_version.into();
+            json["fieldsV1"] = entry.set.into_json();
+            put(&mut json, "time", entry.time.into());
+            for (field, text) in [("manager", manager.name), ("subresource", manager.subresource)] {
+                put(&mut json, field, (!text.is_empty()).then_some(text).into());
             }
-            json
-        };
-        if sorted.is_empty() { Value::Null } else { sorted.into_iter().map(encode).collect() }
+            encoded.push(json);
+        }
+
+        encoded.sort_by(|a, b| position(a).cmp(&position(b)));
+        if encoded.is_empty() { Value::Null } else { encoded.into() }
     }
 
     /// Returns whether both have the same managers with the same fields, at whatever times.
@@ -105,6 +107,10 @@ impl Owners {
 
     /// Merges the oldest updaters into one entry for each API version, until [`MAX_UPDATERS`] remain.
     pub(super) fn limit_updaters(&mut self) {
+        if self.0.len() <= MAX_UPDATERS {
+            return;
+        }
+
         let updaters = self.0.iter().filter(|(manager, _)| manager.operation != Operation::Apply);
         let mut updaters: Vec<_> = updaters.map(|(manager, entry)| (entry.time.clone(), manager.clone())).collect();
         let mut excess = updaters.len().saturating_sub(MAX_UPDATERS);
@@ -128,6 +134,11 @@ impl Owners {
             excess -= 1;
         }
     }
+}
+
+/// Returns the sort key of an encoded entry: applies come first, and then older entries.
+fn position(entry: &Value) -> (bool, Option<&str>) {
+    (entry["operation"] != "Apply", entry["time"].as_str())
 }
 
 impl fmt::Display for Manager {

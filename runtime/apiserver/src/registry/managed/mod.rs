@@ -12,10 +12,11 @@ mod scale;
 mod set;
 mod walk;
 
+use husk_api::internal::view;
 use serde_json::Value;
 
 use self::entries::{Entry, Manager, Operation};
-use self::set::FieldSet;
+use self::set::{FieldSet, Reach};
 use self::walk::{Comparison, fields_of};
 use crate::metadata::{now, take_managed_fields};
 use crate::registry::{ObjectRef, WriteOptions};
@@ -89,15 +90,15 @@ impl Owners {
         old: Option<&Value>,
     ) -> Result<(), ApiError> {
         convert::swap_versions(&mut self, resource);
-        put(&mut object["metadata"], "managedFields", self.to_json());
+        let is_applied = self.0.keys().any(|manager| manager.operation == Operation::Apply);
+        put(&mut object["metadata"], "managedFields", self.into_json());
 
-        let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        let checked = size::check(resource, &name, object, old);
-        if checked.is_ok() || self.0.keys().any(|manager| manager.operation == Operation::Apply) {
+        let checked = size::check(resource, view::meta(object).name(), object, old);
+        if checked.is_ok() || is_applied {
             return checked;
         }
         take_managed_fields(object);
-        size::check(resource, &name, object, old)
+        size::check(resource, view::meta(object).name(), object, old)
     }
 }
 
@@ -141,7 +142,7 @@ impl<'a> FieldManager<'a> {
             entry.set.extract(&removed);
         }
 
-        changed.extract(&FieldSet::from_paths(&UNOWNED));
+        changed.remove_paths(&UNOWNED, Reach::Path);
         if !changed.is_empty() {
             changed.add(owners.0.remove(&manager).unwrap_or_default().set);
             owners.0.insert(manager, self.changed_entry(changed, before));
@@ -178,7 +179,7 @@ impl<'a> FieldManager<'a> {
         }
         self.take_fields(live, &object, owners)?;
 
-        set.extract(&FieldSet::from_paths(&UNOWNED));
+        set.remove_paths(&UNOWNED, Reach::Path);
         let entry = if object == *live {
             Entry { set, api_version: self.resource.api_version(), time }
         } else {
@@ -204,10 +205,9 @@ impl<'a> FieldManager<'a> {
         }
 
         check::check(self.root(), applied).map_err(|problem| {
-            let [namespace, name] =
-                ["namespace", "name"].map(|field| applied["metadata"][field].as_str().unwrap_or(""));
+            let meta = view::meta(applied);
             let Resource { group, version, kind, .. } = self.resource;
-            let object = format!("{namespace}/{name}; {group}/{version}, Kind={kind}");
+            let object = format!("{}/{}; {group}/{version}, Kind={kind}", meta.namespace(), meta.name());
             ApiError::untyped(format!("failed to create typed patch object ({object}): {problem}"))
         })
     }
@@ -260,7 +260,7 @@ impl<'a> FieldManager<'a> {
             ("status", _) => &["spec"],
             _ => return,
         };
-        set.remove_subtrees(&FieldSet::from_paths(reset));
+        set.remove_paths(reset, Reach::Subtree);
     }
 
     fn identity(self, operation: Operation) -> Manager {

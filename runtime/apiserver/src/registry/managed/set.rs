@@ -18,6 +18,15 @@ pub(super) struct FieldSet {
     pub(super) children: BTreeMap<String, FieldSet>,
 }
 
+/// The part of a set that the removal of a path affects.
+#[derive(Clone, Copy)]
+pub(super) enum Reach {
+    /// Only the path itself.
+    Path,
+    /// The path and all paths below it.
+    Subtree,
+}
+
 /// Returns the step to a field.
 pub(super) fn field_step(name: &str) -> String {
     ["f:", name].concat()
@@ -98,13 +107,13 @@ impl FieldSet {
     }
 
     /// Serializes the set as `fieldsV1`.
-    pub(super) fn to_json(&self) -> Value {
+    pub(super) fn into_json(self) -> Value {
         let mut fields = Map::new();
         if self.is_member && !self.children.is_empty() {
             fields.insert(".".into(), Map::new().into());
         }
-        for (step, child) in &self.children {
-            fields.insert(step.clone(), child.to_json());
+        for (step, child) in self.children {
+            fields.insert(step, child.into_json());
         }
         fields.into()
     }
@@ -149,16 +158,20 @@ impl FieldSet {
         extracted
     }
 
-    /// Removes the paths of `other` and all paths below them.
-    pub(super) fn remove_subtrees(&mut self, other: &Self) {
-        self.children.retain(|step, child| match other.children.get(step) {
-            Some(other) if other.is_member => false,
-            Some(other) => {
-                child.remove_subtrees(other);
+    /// Removes paths of field names that are separated by dots.
+    pub(super) fn remove_paths(&mut self, paths: &[&str], reach: Reach) {
+        for path in paths {
+            let (name, rest) = path.split_once('.').unwrap_or((*path, ""));
+            self.children.retain(|step, child| {
+                match (rest, reach) {
+                    _ if step.strip_prefix("f:") != Some(name) => return true,
+                    ("", Reach::Subtree) => return false,
+                    ("", Reach::Path) => child.is_member = false,
+                    _ => child.remove_paths(&[rest], reach),
+                }
                 !child.is_empty()
-            }
-            None => true,
-        });
+            });
+        }
     }
 
     /// Adds each field of a struct below which the set has a path.

@@ -1,6 +1,6 @@
 //! Operations on values that follow their type: listing, comparing and removing fields.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::Value;
 
@@ -58,8 +58,10 @@ impl Comparison {
         match shape {
             Shape::Leaf => result.changed.is_member = new.is_some(),
             Shape::Fields => {
-                let maps = [old, new].into_iter().flatten().filter_map(Value::as_object);
-                for name in maps.flat_map(serde_json::Map::keys).collect::<BTreeSet<_>>() {
+                let [old_names, new_names] = [old, new]
+                    .map(|value| value.and_then(Value::as_object).into_iter().flat_map(serde_json::Map::keys));
+                let added = new_names.filter(|name| old.is_none_or(|old| old.get(*name).is_none()));
+                for name in old_names.chain(added) {
                     let [old, new] = [old, new].map(|value| value?.get(name));
                     if let Some(field_type) = value_type.field(name) {
                         result.insert(|| field_step(name), Self::new(field_type, old, new));
@@ -68,7 +70,7 @@ impl Comparison {
             }
             Shape::Items => {
                 let [old, new] = [old, new].map(|list| group(value_type, list));
-                for step in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+                for step in old.keys().chain(new.keys().filter(|step| !old.contains_key(*step))) {
                     let [old, new] = [&old, &new].map(|groups| groups.get(step).map(Vec::as_slice).unwrap_or_default());
                     result.insert(|| step.clone(), Self::from_items(value_type.element(), old, new));
                 }

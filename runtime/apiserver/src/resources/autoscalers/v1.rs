@@ -14,11 +14,10 @@ use crate::resources::ingresses::with_warning;
 use crate::resources::network::items;
 use crate::resources::typed::{self, put};
 use crate::storage::Shared;
-use crate::storage::view::Conversion;
+use crate::resources::versions::Conversion;
 use crate::types::{Stage, Type, canonicalize};
 
 pub(crate) static AUTOSCALERS_AS_V1: Conversion = Conversion {
-    name: "horizontalpodautoscalers.v1.autoscaling",
     served: &AUTOSCALERS_V1,
     stored: &AUTOSCALERS,
     to_served: to_v1,

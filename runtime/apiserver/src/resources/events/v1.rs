@@ -6,11 +6,10 @@ use serde_json::Value;
 use super::{COLUMNS, EVENTS, row};
 use crate::resource::{DecodedObject, Endpoint, NodeInfo, Resource, Strategy};
 use crate::resources::typed::{self, put, text};
-use crate::storage::view::Conversion;
+use crate::resources::versions::Conversion;
 use crate::types::{Stage, Type, canonicalize};
 
 pub(crate) static EVENTS_AS_V1: Conversion = Conversion {
-    name: "events.events.k8s.io",
     served: &EVENTS_V1,
     stored: &EVENTS,
     to_served: |event| convert(&event, &EVENTS_V1).into(),

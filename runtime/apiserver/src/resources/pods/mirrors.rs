@@ -1,5 +1,6 @@
 //! Mirror pods, which represent static pods in the API. Only the node may create them.
 
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError};
 use serde_json::Value;
 
@@ -16,8 +17,14 @@ pub const STATIC_POD_UID: &str = "husk.dev/config.uid";
 /// Returns the uid under which the node runs the pod of an object. It differs from `metadata.uid` only for a mirror
 /// pod.
 pub fn node_pod_uid(object: &Value) -> &str {
-    let static_pod_uid = annotation(object, STATIC_POD_UID).as_str().filter(|_| annotation(object, SOURCE).is_string());
-    static_pod_uid.or(object["metadata"]["uid"].as_str()).unwrap_or_default()
+    let meta = view::meta(object);
+    static_pod_uid(meta).unwrap_or(meta.uid())
+}
+
+/// Returns the uid of a mirror pod's static pod, if the mirror has a different one.
+pub fn static_pod_uid(meta: view::ObjectMeta<'_>) -> Option<&str> {
+    let annotations = meta.annotations();
+    annotations.get(STATIC_POD_UID).filter(|_| annotations.contains_key(SOURCE))
 }
 
 /// Rejects mirror annotations on a pod that a client creates.
@@ -41,6 +48,6 @@ fn forbidden_changes(old: &Value, new: &Value) -> Vec<FieldError> {
         .collect()
 }
 
-fn annotation<'a>(object: &'a Value, key: &str) -> &'a Value {
-    &object["metadata"]["annotations"][key]
+fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
+    view::meta(object).annotations().get(key)
 }

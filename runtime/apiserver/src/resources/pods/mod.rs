@@ -5,16 +5,20 @@ pub(super) mod binding;
 pub(crate) mod mirrors;
 mod strategy;
 
+use husk_api::internal::view;
 use husk_api::{
-    FieldError, Gates, PodRow, default_pod, drop_disabled_fields, from_json, gates_with_used, read_pod,
+    FieldError, Gates, PodReading, PodRow, default_pod, drop_disabled_fields, from_json, gates_with_used, read_pod,
     validate_pod_update, validate_pod_with,
 };
-use husk_core::qos;
+use husk_core::qos::{self, QosClass};
 use husk_core::reasons::{POD_SCHEDULED, SCHEDULING_GATED, SCHEDULING_GATED_MESSAGE, UNSCHEDULABLE};
+use husk_core::spec::{ContainerSpec, PodSpec, Resources};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
+use super::network::modify;
+use super::quantities::resource_list;
 use super::typed::{self, malformed};
 use crate::resource::{Column, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
 
@@ -40,7 +44,7 @@ pub static PODS: Resource = Resource {
     ],
     strategy: Strategy {
         read,
-        default: |json| with_pod(json, default_pod),
+        default: |json| modify(json, default_pod),
         prepare_create,
         prepare_update: strategy::prepare_update,
         drop_disabled,
@@ -78,9 +82,28 @@ const fn endpoint(name: &'static str, endpoint: Endpoint, verbs: &'static [&'sta
 }
 
 fn read(json: &Value) -> Result<DecodedObject, String> {
-    let reading = read_pod(json).map_err(|problem| {
+    encode(decode(json)?)
+}
+
+/// Decodes a new pod and applies its defaults. Returns `None` if the pod uses a disabled feature: its writer owns the
+/// dropped fields too, so it needs the separate steps of the strategy.
+pub(crate) fn read_with_defaults(json: &Value, gates: &Gates) -> Result<Option<DecodedObject>, String> {
+    let mut reading = decode(json)?;
+    if !drop_disabled_fields(&mut reading.pod, gates).is_empty() {
+        return Ok(None);
+    }
+
+    default_pod(&mut reading.pod);
+    encode(reading).map(Some)
+}
+
+fn decode(json: &Value) -> Result<PodReading, String> {
+    read_pod(json).map_err(|problem| {
         if problem.path.is_empty() { problem.message } else { format!("{}: {}", problem.path, problem.message) }
-    })?;
+    })
+}
+
+fn encode(reading: PodReading) -> Result<DecodedObject, String> {
     // Do not warn about server-managed fields, which are present in every object that a client sends back.
     let concerns_client = |path: &str| !path.starts_with("metadata.") && path != "status";
     let remarks = reading.without_effect.into_iter().filter(|(path, _)| concerns_client(path));
@@ -98,12 +121,37 @@ fn prepare_create(pod: &mut Value) {
         default_pod(&mut pod);
         qos::qos_class(&husk_api::core_spec(&pod))
     });
+    initialize(pod, class.ok());
+}
+
+/// The `prepare_create` step for a pod that has its defaults.
+pub(crate) fn prepare_defaulted(pod: &mut Value) {
+    let class = qos_class(view::Pod::new(pod).spec());
+    initialize(pod, Some(class));
+}
+
+/// Returns the QoS class of a spec that has its defaults.
+pub(crate) fn qos_class(spec: view::PodSpec<'_>) -> QosClass {
+    let parse = |written: view::ResourceRequirements<'_>| Resources {
+        requests: resource_list(&written.requests().json().tree()),
+        limits: resource_list(&written.limits().json().tree()),
+    };
+
+    let mut amounts = PodSpec { resources: Some(parse(spec.resources())), ..PodSpec::default() };
+    for container in spec.init_containers().chain(spec.containers()) {
+        amounts.containers.push(ContainerSpec { resources: parse(container.resources()), ..ContainerSpec::default() });
+    }
+    qos::qos_class(&amounts)
+}
+
+/// Sets the first generation and the first status.
+fn initialize(pod: &mut Value, class: Option<QosClass>) {
     pod["metadata"]["generation"] = 1.into();
     pod["status"] = json!({"phase": "Pending"});
-    if let Ok(class) = class {
+    if let Some(class) = class {
         pod["status"]["qosClass"] = class.as_str().into();
     }
-    if !pod["spec"]["schedulingGates"][0].is_null() {
+    if !view::Pod::new(pod).spec().scheduling_gates().is_empty() {
         pod["status"]["conditions"] = json!([{
             "type": POD_SCHEDULED, "status": "False", "reason": SCHEDULING_GATED, "message": SCHEDULING_GATED_MESSAGE,
             "lastTransitionTime": crate::metadata::now().to_string(),
@@ -113,21 +161,28 @@ fn prepare_create(pod: &mut Value) {
 
 /// Binds a pod to the only node, unless it has scheduling gates or admission has marked it as unschedulable.
 fn bind(pod: &mut Value, node: &NodeInfo) {
-    let spec = &pod["spec"];
-    let is_gated = spec["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty());
-    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    let spec = view::Pod::new(pod).spec();
     let is_held =
-        conditions.any(|condition| condition["type"] == POD_SCHEDULED && condition["reason"] == UNSCHEDULABLE);
-    if !is_gated && !is_held && typed::text(pod, "/spec/nodeName", "").is_empty() && !node.node_name.is_empty() {
+        view::Pod::new(pod).status().conditions().any(|it| it.type_() == POD_SCHEDULED && it.reason() == UNSCHEDULABLE);
+    if spec.scheduling_gates().is_empty() && !is_held && spec.node_name().is_empty() && !node.node_name.is_empty() {
         pod["spec"]["nodeName"] = node.node_name.as_str().into();
     }
 }
 
 /// Drops the fields of disabled features and returns a warning for each.
 fn drop_disabled(old: Option<&Value>, new: &mut Value, node: &NodeInfo) -> Vec<String> {
-    let gates = gates_for(old, node);
-    let mut dropped = Vec::new();
-    with_pod(new, |pod| dropped = drop_disabled_fields(pod, &gates));
+    if old.is_some_and(|old| old["spec"] == new["spec"]) {
+        return Vec::new();
+    }
+
+    let Ok(mut pod) = from_json::<Pod>(new) else { return Vec::new() };
+    let dropped = drop_disabled_fields(&mut pod, &gates_for(old, node));
+    if !dropped.is_empty()
+        && let Ok(pod) = serde_json::to_value(&pod)
+    {
+        *new = pod;
+    }
+
     dropped
         .into_iter()
         .map(|(field, gate)| format!("{field}: ignored: the feature gate {} is off", gate.name()))
@@ -171,14 +226,6 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo
             errors
         }
         (Err(error), _) | (_, Err(error)) => vec![malformed(&error)],
-    }
-}
-
-fn with_pod(json: &mut Value, apply: impl FnOnce(&mut Pod)) {
-    let Ok(mut pod) = from_json::<Pod>(json) else { return };
-    apply(&mut pod);
-    if let Ok(pod) = serde_json::to_value(pod) {
-        *json = pod;
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use husk_api::internal::json::items;
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError};
 use husk_core::reasons::BUILT_IN_CONDITIONS;
 use serde_json::Value;
@@ -120,9 +121,8 @@ fn status(old: &Value, new: &mut Value) -> Vec<String> {
 /// Validates a status update.
 pub(super) fn validate_status(new: &Value) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    for (index, condition) in items(&new["status"]["conditions"]).iter().enumerate() {
-        let status = condition["status"].as_str().unwrap_or_default();
-        if !matches!(status, "True" | "False" | "Unknown") {
+    for (index, condition) in view::Pod::new(new).status().conditions().enumerate() {
+        if !matches!(condition.status(), "True" | "False" | "Unknown") {
             let detail = "supported values: \"False\", \"True\", \"Unknown\"".into();
             let field = format!("status.conditions[{index}].status");
             errors.push(FieldError { field, kind: ErrorKind::NotSupported, detail });
@@ -132,5 +132,5 @@ pub(super) fn validate_status(new: &Value) -> Vec<FieldError> {
 }
 
 fn is_built_in(condition: &Value) -> bool {
-    condition["type"].as_str().is_some_and(|kind| BUILT_IN_CONDITIONS.contains(&kind))
+    BUILT_IN_CONDITIONS.contains(&view::PodCondition::new(condition).type_())
 }

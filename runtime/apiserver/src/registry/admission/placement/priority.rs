@@ -1,5 +1,6 @@
 //! Sets a pod's priority and preemption policy from its PriorityClass (META-08).
 
+use husk_api::internal::view;
 use husk_api::scheduling::PREEMPT_LOWER_PRIORITY;
 use serde_json::Value;
 
@@ -7,15 +8,15 @@ use super::{Admission, forbidden, get};
 use crate::registry::priority_classes::system_class;
 use crate::resources::{PRIORITY_CLASSES, put};
 use crate::status::{ApiError, api_error};
-use crate::storage::Shared;
+use crate::storage::Object;
 
 /// Sets the priority fields of a new pod.
 ///
 /// Unlike upstream, the pod may set them itself unless a user's class applies, because manifests that predate
 /// PriorityClasses do so.
 pub(super) async fn resolve(admission: &mut Admission<'_>) -> Result<(), ApiError> {
-    let name = admission.object["spec"]["priorityClassName"].as_str().unwrap_or_default();
-    let system = system_class(name).map(Shared::new);
+    let name = view::Pod::new(admission.object).spec().priority_class_name();
+    let system = system_class(name).as_ref().map(Object::from_value);
     let is_system = system.is_some();
     let class = match system {
         None if name.is_empty() => default_class(admission).await?,
@@ -23,7 +24,7 @@ pub(super) async fn resolve(admission: &mut Admission<'_>) -> Result<(), ApiErro
         system => system,
     };
     let (priority, policy) = match &class {
-        Some(class) => (class["value"].clone(), class["preemptionPolicy"].clone()),
+        Some(class) => (class.field("value").to_value(), class.field("preemptionPolicy").to_value()),
         None => (0.into(), PREEMPT_LOWER_PRIORITY.into()),
     };
     for (field, label, computed) in [
@@ -47,7 +48,7 @@ pub(super) async fn resolve(admission: &mut Admission<'_>) -> Result<(), ApiErro
         }
     }
     if let Some(class) = class {
-        put(&mut admission.object["spec"], "priorityClassName", class["metadata"]["name"].clone());
+        put(&mut admission.object["spec"], "priorityClassName", class.name().into());
     }
     Ok(())
 }
@@ -63,12 +64,12 @@ pub(super) fn keep(old: &Value, new: &mut Value) {
 
 /// Rejects a PriorityClass that would be the second default.
 pub(super) async fn check_single_default(admission: &Admission<'_>) -> Result<(), ApiError> {
-    if admission.object["globalDefault"] != true {
+    if view::PriorityClass::new(admission.object).global_default() != Some(true) {
         return Ok(());
     }
     match default_class(admission).await? {
-        Some(other) if other["metadata"]["name"] != admission.object["metadata"]["name"] => {
-            let other = unquoted(&other["metadata"]["name"]);
+        Some(other) if other.name() != view::meta(admission.object).name() => {
+            let other = other.name();
             let why = format!("PriorityClass {other} is already marked as default. Only one default can exist");
             Err(forbidden(admission, &why))
         }
@@ -77,10 +78,11 @@ pub(super) async fn check_single_default(admission: &Admission<'_>) -> Result<()
 }
 
 /// Returns the default class. Of two that were created concurrently, the one with the lower value applies.
-async fn default_class(admission: &Admission<'_>) -> Result<Option<Shared>, ApiError> {
-    let page = admission.registry.objects().list(&PRIORITY_CLASSES.scope(None)).await;
-    let classes = page.map_err(|error| api_error(error, &PRIORITY_CLASSES, ""))?.items;
-    Ok(classes.into_iter().filter(|class| class["globalDefault"] == true).min_by_key(|class| class["value"].as_i64()))
+async fn default_class(admission: &Admission<'_>) -> Result<Option<Object>, ApiError> {
+    let classes = admission.registry.objects().read_all(&PRIORITY_CLASSES.scope(None)).await;
+    let classes = classes.map_err(|error| api_error(error, &PRIORITY_CLASSES, ""))?;
+    let defaults = classes.into_iter().filter(|class| class.field("globalDefault").as_bool() == Some(true));
+    Ok(defaults.min_by_key(|class| class.field("value").as_i64()))
 }
 
 fn unquoted(value: &Value) -> String {

@@ -2,24 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use husk_core::quantity::Quantity;
+use husk_api::internal::view;
 use serde_json::Value;
 
 use super::{Admission, forbidden, get};
+use crate::resources::quantities::resource_list;
 use crate::resources::{RUNTIME_CLASSES, put};
 use crate::status::ApiError;
 
 /// Applies the pod's RuntimeClass. A pod whose class does not exist is left as it is.
 pub(super) async fn apply(admission: &mut Admission<'_>) -> Result<(), ApiError> {
-    let name = admission.object["spec"]["runtimeClassName"].as_str().unwrap_or_default();
+    let name = view::Pod::new(admission.object).spec().runtime_class_name();
     let Some(class) = get(admission, &RUNTIME_CLASSES, name).await? else { return Ok(()) };
-    merge(&class, &mut admission.object["spec"]).map_err(|why| forbidden(admission, &why))
+    merge(&class.without_managed_fields(), &mut admission.object["spec"]).map_err(|why| forbidden(admission, &why))
 }
 
 fn merge(class: &Value, spec: &mut Value) -> Result<(), String> {
     let overhead = &class["overhead"]["podFixed"];
-    let written = amounts(&spec["overhead"]);
-    if !written.is_empty() && written != amounts(overhead) {
+    let written = resource_list(&spec["overhead"]);
+    if !written.is_empty() && written != resource_list(overhead) {
         return Err(match overhead {
             Value::Null => "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead".into(),
             _ => "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead".into(),
@@ -44,13 +45,4 @@ fn merge(class: &Value, spec: &mut Value) -> Result<(), String> {
         spec["tolerations"] = tolerations.into();
     }
     Ok(())
-}
-
-/// Parses a resource list, so that `1Ki` equals `1024`.
-fn amounts(list: &Value) -> Vec<(&String, Option<Quantity>)> {
-    let entries = list.as_object().into_iter().flatten();
-    let mut amounts: Vec<_> =
-        entries.map(|(name, amount)| (name, amount.as_str().and_then(|text| Quantity::parse(text).ok()))).collect();
-    amounts.sort_by_key(|(name, _)| *name);
-    amounts
 }
