@@ -1,5 +1,6 @@
 //! API errors, returned to clients as `Status` objects with a code, a reason and details.
 
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError};
 use serde_json::{Map, Value, json};
 
@@ -101,7 +102,7 @@ impl ApiError {
                 error.detail = format!("{value}{separator}{}", error.detail);
             }
         }
-        Self::invalid(resource, object["metadata"]["name"].as_str().unwrap_or_default(), &errors)
+        Self::invalid(resource, view::meta(object).name(), &errors)
     }
 
     /// Creates a 422 error for the options of a request, such as `PatchOptions`.

@@ -118,7 +118,7 @@ pub(super) async fn candidate(
         .run()
         .await?;
     let is_new_generation = object["spec"] != old["spec"] && !target.is_binding();
-    if let Some(generation) = old["metadata"]["generation"].as_i64().filter(|_| is_new_generation) {
+    if let Some(generation) = view::meta(old).generation().filter(|_| is_new_generation) {
         object["metadata"]["generation"] = (generation + 1).into();
     }
     if target.subresource.is_none_or(|subresource| subresource.name == "scale") {

@@ -140,7 +140,7 @@ pub(super) async fn remove(
 /// Returns the object marked for deletion, or `None` if the request changes nothing.
 fn marked(registry: &Registry, resource: &Resource, current: &Value, options: &DeleteOptions) -> Option<Value> {
     let mut object = current.clone();
-    let is_marked = !current["metadata"]["deletionTimestamp"].is_null();
+    let is_marked = view::meta(current).is_terminating();
     let is_being_emptied = is_marked && resource.strategy.removal == Removal::WithContents;
     if registry.has_garbage_collector() && !is_being_emptied {
         set_propagation(resource, &mut object, options.propagation_policy.as_deref().unwrap_or_default());
@@ -192,7 +192,7 @@ fn set_propagation(resource: &Resource, object: &mut Value, policy: &str) {
 
 /// Increments the generation, if the object has one, because its deletion changes the desired state.
 fn increment_generation(object: &mut Value) {
-    if let Some(generation) = object["metadata"]["generation"].as_i64() {
+    if let Some(generation) = view::meta(object).generation() {
         object["metadata"]["generation"] = (generation + 1).into();
     }
 }

@@ -51,7 +51,7 @@ async fn charge_budget(registry: &Registry, pod_key: &Key, pod: &Shared, dry_run
             return Err(ApiError::internal(message));
         }
     };
-    let key = BUDGETS.key(&pod_key.namespace, budget["metadata"]["name"].as_str().unwrap_or_default());
+    let key = BUDGETS.key(&pod_key.namespace, view::meta(budget).name());
     // Recompute the status, which may be stale.
     budgets::refresh(registry.objects(), &key).await.map_err(|error| api_error(error, &BUDGETS, &key.name))?;
     let mut refusal = None;
@@ -82,7 +82,7 @@ fn check_allowed(budget: &Value, pod: &Value) -> Result<(), ApiError> {
     if is_exempt(budget, pod) || status.disruptions_allowed() > Some(0) {
         return Ok(());
     }
-    let name = budget["metadata"]["name"].as_str().unwrap_or_default();
+    let name = view::meta(budget).name();
     let needed = status.desired_healthy().unwrap_or(0);
     let current = status.current_healthy().unwrap_or(0);
     let message = "Cannot evict pod as it would violate the pod's disruption budget.";

@@ -1,5 +1,6 @@
 //! Keeps clients and controllers from changing or forging the replicas of a joined cluster's objects.
 
+use husk_api::internal::view;
 use husk_api::replica::{ANNOTATION, FINALIZER, is_replica};
 use serde_json::Value;
 
@@ -12,7 +13,7 @@ pub(super) fn check_writable(resource: &Resource, current: &Value) -> Result<(),
         return Ok(());
     }
     let why = "it is a copy of an object in the cluster that this node has joined; change it through the cluster's API server";
-    Err(ApiError::forbidden(resource, current["metadata"]["name"].as_str().unwrap_or_default(), why))
+    Err(ApiError::forbidden(resource, view::meta(current).name(), why))
 }
 
 /// Removes the marks of a replica from a client's object, whose manifest may have been saved from one.

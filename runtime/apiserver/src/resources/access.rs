@@ -1,13 +1,13 @@
 //! Definitions of ServiceAccounts, the RBAC resources and the reviews for the generic request handlers.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 use serde_json::{Value, json};
 
-use super::typed::{self, CREATED, age, text};
-use crate::access::list;
-use crate::resource::{ALL_VERBS, Column, Endpoint, Removal, Resource, Strategy, Subresource};
+use super::typed::{self, age, text_row};
+use crate::resource::{ALL_VERBS, Column, Endpoint, Resource, Strategy, Subresource};
 
 /// The API group of roles and bindings.
 pub(crate) const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
@@ -37,7 +37,7 @@ pub static SERVICE_ACCOUNTS: Resource = Resource {
         ..typed::plain::<ServiceAccount>()
     },
     columns: &[NAME, AGE],
-    row: |account, now| vec![json!(text(account, "/metadata/name", "")), json!(age(account, CREATED, now))],
+    row: |account, now| vec![json!(view::meta(account).name()), json!(age(account, now))],
     ..typed::resource::<ServiceAccount>("serviceaccount")
 };
 
@@ -87,7 +87,9 @@ const ROLE: Resource = Resource {
     namespaced: true,
     verbs: ALL_VERBS,
     columns: &[NAME, Column { kind: "date", ..Column::text("Created At", "Time of creation") }],
-    row: |role, _| vec![json!(text(role, "/metadata/name", "")), json!(text(role, CREATED, ""))],
+    row: |role, _| {
+        vec![json!(view::meta(role).name()), json!(view::meta(role).creation_timestamp().unwrap_or_default())]
+    },
     ..review(RBAC_GROUP, "", "s")
 };
 
@@ -117,17 +119,7 @@ const fn review(group: &'static str, kind: &'static str, plural: &'static str) -
         categories: &[],
         verbs: &["create"],
         subresources: &[],
-        strategy: Strategy {
-            read: |_| Err("reviews are not stored".into()),
-            default: typed::noop_mutation,
-            prepare_create: typed::noop_mutation,
-            prepare_update: typed::noop_prepare_update,
-            drop_disabled: typed::noop_drop_disabled,
-            settle: typed::noop_settle,
-            validate: |_, _| Vec::new(),
-            validate_update: |_, _, _, _| Vec::new(),
-            removal: Removal::AtOnce,
-        },
+        strategy: Strategy { read: |_| Err("reviews are not stored".into()), ..typed::READ_ONLY },
         lists: &[],
         columns: &[],
         row: |_, _| Vec::new(),
@@ -144,7 +136,7 @@ fn trim_secret_references(account: &mut Value) {
 /// Sets the API group of the role and of the subjects. That of a ServiceAccount is the core group.
 fn default_binding(binding: &mut Value) {
     let default_group = |reference: &mut Value| {
-        if reference["kind"] != SERVICE_ACCOUNTS.kind && text(reference, "/apiGroup", "").is_empty() {
+        if reference["kind"] != SERVICE_ACCOUNTS.kind && view::RoleRef::new(reference).api_group().is_empty() {
             reference["apiGroup"] = RBAC_GROUP.into();
         }
     };
@@ -152,16 +144,17 @@ fn default_binding(binding: &mut Value) {
     binding.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten().for_each(default_group);
 }
 
-fn binding_row(binding: &Value, now: Timestamp) -> Vec<Value> {
+fn binding_row(object: &Value, now: Timestamp) -> Vec<Value> {
+    let binding = view::RoleBinding::new(object);
     let subjects = |kind: &str| {
-        let name = |subject: &Value| match kind {
-            "ServiceAccount" => format!("{}/{}", text(subject, "/namespace", ""), text(subject, "/name", "")),
-            _ => text(subject, "/name", "").to_owned(),
-        };
-        let of_kind = list(&binding["subjects"]).iter().filter(|subject| subject["kind"] == kind);
-        of_kind.map(name).collect::<Vec<_>>().join(", ")
+        let names = binding.subjects().filter(|subject| subject.kind() == kind).map(|subject| match kind {
+            "ServiceAccount" => format!("{}/{}", subject.namespace(), subject.name()),
+            _ => subject.name().to_owned(),
+        });
+        names.collect::<Vec<_>>().join(", ")
     };
-    let role = format!("{}/{}", text(binding, "/roleRef/kind", ""), text(binding, "/roleRef/name", ""));
-    let cells = [text(binding, "/metadata/name", "").to_owned(), role, age(binding, CREATED, now)];
-    cells.into_iter().chain(["User", "Group", "ServiceAccount"].map(subjects)).map(Value::String).collect()
+
+    let role = format!("{}/{}", binding.role_ref().kind(), binding.role_ref().name());
+    let [users, groups, accounts] = ["User", "Group", "ServiceAccount"].map(subjects);
+    text_row(&[binding.meta().name(), &role, &age(object, now), &users, &groups, &accounts])
 }

@@ -1,12 +1,13 @@
 //! Definition of the `poddisruptionbudgets` resource for the generic request handlers.
 
-use husk_api::internal::json::items;
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError};
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 
-use super::typed::{self, CREATED, age, text};
+use super::network::plain_text;
+use super::typed::{self, age};
 use crate::resource::{Column, Endpoint, NodeInfo, Resource, Strategy, Subresource};
 
 /// PodDisruptionBudgets.
@@ -38,8 +39,8 @@ pub static BUDGETS: Resource = Resource {
 /// Validates an update. As upstream, a budget's conditions need a time, unlike those of a Service.
 fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {
     let mut errors = typed::validate_update::<PodDisruptionBudget>(old, new, endpoint, node);
-    for (index, condition) in items(&new["status"]["conditions"]).iter().enumerate() {
-        if endpoint == Endpoint::Status && condition["lastTransitionTime"].is_null() {
+    for (index, condition) in view::PodDisruptionBudget::new(new).status().conditions().enumerate() {
+        if endpoint == Endpoint::Status && condition.last_transition_time().is_none() {
             let field = format!("status.conditions[{index}].lastTransitionTime");
             errors.push(FieldError { field, kind: ErrorKind::Required, detail: String::new() });
         }
@@ -47,17 +48,14 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo
     errors
 }
 
-fn row(budget: &Value, now: Timestamp) -> Vec<Value> {
-    let share = |field: &str| match &budget["spec"][field] {
-        Value::Null => "N/A".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    };
+fn row(object: &Value, now: Timestamp) -> Vec<Value> {
+    let budget = view::PodDisruptionBudget::new(object);
+    let share = |share: view::Json<'_>| if share.is_set() { plain_text(&share.tree()) } else { "N/A".into() };
     vec![
-        json!(text(budget, "/metadata/name", "")),
-        json!(share("minAvailable")),
-        json!(share("maxUnavailable")),
-        json!(budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0)),
-        json!(age(budget, CREATED, now)),
+        budget.meta().name().into(),
+        share(budget.spec().min_available()).into(),
+        share(budget.spec().max_unavailable()).into(),
+        budget.status().disruptions_allowed().unwrap_or(0).into(),
+        age(object, now).into(),
     ]
 }

@@ -2,11 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use serde_json::{Value, json};
 
-use super::typed::{self, CREATED, age, entries, text};
+use super::typed::{self, age};
 use crate::resource::{Column, Endpoint, Resource, Strategy};
 
 /// ConfigMaps.
@@ -19,8 +20,9 @@ pub static CONFIG_MAPS: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row: |object, now| {
-        let count = entries(object, "/data") + entries(object, "/binaryData");
-        vec![json!(text(object, "/metadata/name", "")), json!(count), json!(age(object, CREATED, now))]
+        let map = view::ConfigMap::new(object);
+        let count = map.data().len() + map.binary_data().len();
+        vec![json!(view::meta(object).name()), json!(count), json!(age(object, now))]
     },
     ..typed::resource::<ConfigMap>("configmap")
 };
@@ -48,14 +50,14 @@ pub static SECRETS: Resource = Resource {
 };
 
 fn secret_row(object: &Value, now: Timestamp) -> Vec<Value> {
-    let count = entries(object, "/data");
-    let kind = text(object, "/type", "");
-    vec![json!(text(object, "/metadata/name", "")), json!(kind), json!(count), json!(age(object, CREATED, now))]
+    let count = view::Secret::new(object).data().len();
+    let kind = view::Secret::new(object).type_();
+    vec![json!(view::meta(object).name()), json!(kind), json!(count), json!(age(object, now))]
 }
 
 fn default_secret(secret: &mut Value) {
-    if let Some(defaulted) = husk_api::default_json(secret) {
-        *secret = defaulted;
+    if view::Secret::new(secret).type_().is_empty() {
+        typed::put(secret, "type", "Opaque".into());
     }
 }
 

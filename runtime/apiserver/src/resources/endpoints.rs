@@ -1,13 +1,14 @@
 //! Definitions of the `endpoints` and `endpointslices` resources for the generic request handlers.
 
+use husk_api::internal::view;
 use husk_api::{default_endpoint_slice, default_endpoints};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Endpoints;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::{Value, json};
 
-use super::network::{self, items, plain_text};
-use super::typed::{self, CREATED, age, text};
+use super::network::{self, items};
+use super::typed::{self, age, or};
 use crate::resource::{Column, Resource, Strategy};
 use crate::types::{Stage, Type, canonicalize};
 
@@ -44,7 +45,7 @@ pub static ENDPOINT_SLICES: Resource = Resource {
             canonicalize(Type::from_resource(&ENDPOINT_SLICES), new, Stage::Stored);
             if ["/endpoints", "/ports", "/metadata/labels"].iter().any(|field| old.pointer(field) != new.pointer(field))
             {
-                new["metadata"]["generation"] = (old["metadata"]["generation"].as_i64().unwrap_or(0) + 1).into();
+                new["metadata"]["generation"] = (view::meta(old).generation().unwrap_or(0) + 1).into();
             }
             Vec::new()
         },
@@ -73,11 +74,11 @@ fn endpoints_row(endpoints: &Value, now: Timestamp) -> Vec<Value> {
         }
     }
     let cell = if subsets.is_empty() { "<none>".into() } else { abbreviate(listed, count) };
-    vec![json!(text(endpoints, "/metadata/name", "")), json!(cell), json!(age(endpoints, CREATED, now))]
+    vec![json!(view::meta(endpoints).name()), json!(cell), json!(age(endpoints, now))]
 }
 
 fn host_port(address: &Value, port: &Value) -> String {
-    match (text(address, "/ip", ""), port["port"].as_i64()) {
+    match (view::EndpointAddress::new(address).ip(), view::EndpointPort::new(port).port()) {
         (ip, None) => ip.into(),
         (ip, Some(port)) if ip.contains(':') => format!("[{ip}]:{port}"),
         (ip, Some(port)) => format!("{ip}:{port}"),
@@ -85,18 +86,19 @@ fn host_port(address: &Value, port: &Value) -> String {
 }
 
 fn slice_row(slice: &Value, now: Timestamp) -> Vec<Value> {
-    let port = |port: &Value| port["port"].as_i64().map_or_else(|| text(port, "/name", "*").into(), |n| n.to_string());
-    let addresses = items(&slice["endpoints"]).iter().flat_map(|endpoint| items(&endpoint["addresses"]));
+    let fields = view::EndpointSlice::new(slice);
+    let ports = fields.ports().map(|port| port.port().map_or_else(|| or(port.name(), "*").into(), |n| n.to_string()));
+    let addresses = fields.endpoints().flat_map(|endpoint| endpoint.addresses());
     let cell = |parts: Vec<String>| match parts.len() {
         0 => json!("<unset>"),
         count => json!(abbreviate(parts, count)),
     };
     vec![
-        json!(text(slice, "/metadata/name", "")),
-        json!(text(slice, "/addressType", "")),
-        cell(items(&slice["ports"]).iter().map(port).collect()),
-        cell(addresses.map(plain_text).collect()),
-        json!(age(slice, CREATED, now)),
+        json!(view::meta(slice).name()),
+        json!(fields.address_type()),
+        cell(ports.collect()),
+        cell(addresses.map(str::to_owned).collect()),
+        json!(age(slice, now)),
     ]
 }
 

@@ -2,13 +2,14 @@
 
 mod v1;
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub(crate) use self::v1::EVENTS_AS_V1;
 pub(crate) use self::v1::EVENTS_V1;
-use super::typed::{self, CREATED, age, text};
+use super::typed::{self, or, since};
 use crate::resource::{Column, Resource};
 
 pub(crate) static EVENTS: Resource = Resource {
@@ -46,24 +47,21 @@ const COLUMNS: &[Column] = &[
 ];
 
 fn row(event: &Value, now: Timestamp) -> Vec<Value> {
-    let since = |pointers: &[&str]| {
-        let known = pointers.iter().find(|pointer| !text(event, pointer, "").is_empty());
-        age(event, known.unwrap_or(&CREATED), now)
-    };
-    let kind = text(event, "/involvedObject/kind", "").to_lowercase();
-    let object = format!("{kind}/{}", text(event, "/involvedObject/name", ""));
-    let host = text(event, "/source/host", "");
-    let source = text(event, "/source/component", text(event, "/reportingComponent", ""));
+    let event = view::Event::new(event);
+    let elapsed = |time: Option<&str>| since(time.or(event.event_time()).or(event.meta().creation_timestamp()), now);
+    let object = event.involved_object();
+    let host = event.source().host();
+    let source = or(event.source().component(), event.reporting_component());
     vec![
-        json!(since(&["/series/lastObservedTime", "/lastTimestamp", "/eventTime"])),
-        json!(text(event, "/type", "")),
-        json!(text(event, "/reason", "")),
-        json!(object),
-        json!(text(event, "/involvedObject/fieldPath", "")),
-        json!(if host.is_empty() { source.to_owned() } else { format!("{source}, {host}") }),
-        json!(text(event, "/message", "").trim()),
-        json!(since(&["/firstTimestamp", "/eventTime"])),
-        json!(event["series"]["count"].as_i64().or(event["count"].as_i64()).unwrap_or(1)),
-        json!(text(event, "/metadata/name", "")),
+        elapsed(event.series().last_observed_time().or(event.last_timestamp())).into(),
+        event.type_().into(),
+        event.reason().into(),
+        format!("{}/{}", object.kind().to_lowercase(), object.name()).into(),
+        object.field_path().into(),
+        if host.is_empty() { source.into() } else { format!("{source}, {host}").into() },
+        event.message().trim().into(),
+        elapsed(event.first_timestamp()).into(),
+        event.series().count().or(event.count()).unwrap_or(1).into(),
+        event.meta().name().into(),
     ]
 }

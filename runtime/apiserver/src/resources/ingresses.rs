@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError};
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use serde_json::{Value, json};
 
-use super::network::items;
-use super::typed::{self, CREATED, age, text};
+use super::typed::{self, age, or};
 use crate::resource::{Column, DecodedObject, NodeInfo, Resource, Strategy, Subresource};
 
 /// The deprecated annotation that names the class of an Ingress.
@@ -73,9 +73,9 @@ pub(crate) static INGRESS_CLASSES: Resource = Resource {
 
 /// Adds a warning that consists of the object's kind and name, followed by `predicate`.
 pub(super) fn with_warning(mut decoded: DecodedObject, predicate: &str) -> DecodedObject {
-    let object = &decoded.object;
-    let name = text(object, "/metadata/name", text(object, "/metadata/generateName", ""));
-    decoded.remarks.push(format!("{} {name:?} {predicate}", text(object, "/kind", "")));
+    let object = view::Object::new(&decoded.object);
+    let name = or(object.meta().name(), object.meta().generate_name());
+    decoded.remarks.push(format!("{} {name:?} {predicate}", object.kind()));
     decoded
 }
 
@@ -104,8 +104,8 @@ fn read_ingress(json: &Value) -> Result<DecodedObject, String> {
 fn validate_ingress(ingress: &Value, node: &NodeInfo) -> Vec<FieldError> {
     let mut errors = typed::validate::<Ingress>(ingress, node);
 
-    let annotated = ingress["metadata"]["annotations"][CLASS_ANNOTATION].as_str();
-    if annotated.zip(ingress["spec"]["ingressClassName"].as_str()).is_some_and(|(a, b)| a != b) {
+    let annotated = view::meta(ingress).annotations().get(CLASS_ANNOTATION);
+    if annotated.zip(view::Ingress::new(ingress).spec().ingress_class_name_opt()).is_some_and(|(a, b)| a != b) {
         errors.push(FieldError {
             field: format!("annotations.{CLASS_ANNOTATION}"),
             kind: ErrorKind::Invalid,
@@ -116,41 +116,41 @@ fn validate_ingress(ingress: &Value, node: &NodeInfo) -> Vec<FieldError> {
 }
 
 fn ingress_row(ingress: &Value, now: Timestamp) -> Vec<Value> {
-    let rules = items(&ingress["spec"]["rules"]);
-    let mut hosts: Vec<&str> = rules.iter().map(|rule| text(rule, "/host", "")).filter(|it| !it.is_empty()).collect();
+    let spec = view::Ingress::new(ingress).spec();
+    let mut hosts: Vec<&str> = spec.rules().map(|rule| rule.host()).filter(|it| !it.is_empty()).collect();
     let more = match hosts.len().saturating_sub(MAX_SHOWN_HOSTS) {
         0 => String::new(),
         count => format!(" + {count} more..."),
     };
     hosts.truncate(MAX_SHOWN_HOSTS);
 
-    let points = items(&ingress["status"]["loadBalancer"]["ingress"]).iter();
-    let addresses: BTreeSet<&str> = points.map(|point| text(point, "/ip", text(point, "/hostname", ""))).collect();
+    let points = view::Ingress::new(ingress).status().load_balancer().ingress();
+    let addresses: BTreeSet<&str> = points.map(|point| or(point.ip(), point.hostname())).collect();
 
     vec![
-        text(ingress, "/metadata/name", "").into(),
-        text(ingress, "/spec/ingressClassName", "<none>").into(),
+        view::meta(ingress).name().into(),
+        or(spec.ingress_class_name(), "<none>").into(),
         if hosts.is_empty() { "*".into() } else { (hosts.join(",") + &more).into() },
         Vec::from_iter(addresses).join(",").into(),
-        if items(&ingress["spec"]["tls"]).is_empty() { "80" } else { "80, 443" }.into(),
-        age(ingress, CREATED, now).into(),
+        if spec.tls().is_empty() { "80" } else { "80, 443" }.into(),
+        age(ingress, now).into(),
     ]
 }
 
 fn class_row(class: &Value, now: Timestamp) -> Vec<Value> {
-    let parameters = &class["spec"]["parameters"];
-    let [kind, group, name] = ["/kind", "/apiGroup", "/name"].map(|field| text(parameters, field, ""));
-    let parameters = match (kind, group) {
+    let spec = view::IngressClass::new(class).spec();
+    let name = spec.parameters().name();
+    let parameters = match (spec.parameters().kind(), spec.parameters().api_group()) {
         ("", _) => "<none>".to_owned(),
-        (_, "") => format!("{kind}/{name}"),
-        _ => format!("{kind}.{group}/{name}"),
+        (kind, "") => format!("{kind}/{name}"),
+        (kind, group) => format!("{kind}.{group}/{name}"),
     };
 
     let mark = if is_default_class(class) { " (default)" } else { "" };
     vec![
-        format!("{}{mark}", text(class, "/metadata/name", "")).into(),
-        text(class, "/spec/controller", "").into(),
+        format!("{}{mark}", view::meta(class).name()).into(),
+        spec.controller().into(),
         parameters.into(),
-        age(class, CREATED, now).into(),
+        age(class, now).into(),
     ]
 }

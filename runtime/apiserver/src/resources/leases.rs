@@ -1,10 +1,11 @@
 //! Leases, which carry node heartbeats.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::{Value, json};
 
-use super::typed::{self, CREATED, age, text};
+use super::typed::{self, age};
 use crate::resource::{Column, Resource};
 
 pub(crate) static LEASES: Resource = Resource {
@@ -15,8 +16,8 @@ pub(crate) static LEASES: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row: |lease: &Value, now: Timestamp| {
-        let name = text(lease, "/metadata/name", "");
-        vec![json!(name), json!(text(lease, "/spec/holderIdentity", "")), json!(age(lease, CREATED, now))]
+        let name = view::meta(lease).name();
+        vec![json!(name), json!(view::Lease::new(lease).spec().holder_identity()), json!(age(lease, now))]
     },
     ..typed::resource::<Lease>("lease")
 };

@@ -1,11 +1,12 @@
 //! Definitions of the resources `limitranges` and `resourcequotas`.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LimitRange, ResourceQuota};
 use serde_json::{Value, json};
 
 use super::quantities::normalize_maps;
-use super::typed::{self, CREATED, age, text};
+use super::typed::{self, age};
 use crate::resource::{Column, DecodedObject, Resource, Strategy, Subresource};
 
 /// LimitRanges.
@@ -16,7 +17,9 @@ pub(crate) static LIMIT_RANGES: Resource = Resource {
         Column::text("Name", "Name of the limit range"),
         Column { name: "Created At", kind: "date", wide: false, description: "Time of creation" },
     ],
-    row: |range, _| vec![text(range, "/metadata/name", "").into(), text(range, CREATED, "").into()],
+    row: |range, _| {
+        vec![view::meta(range).name().into(), view::meta(range).creation_timestamp().unwrap_or_default().into()]
+    },
     ..typed::resource::<LimitRange>("limitrange")
 };
 
@@ -78,15 +81,15 @@ fn read_quota(json: &Value) -> Result<DecodedObject, String> {
 }
 
 fn quota_row(quota: &Value, now: Timestamp) -> Vec<Value> {
-    let status = &quota["status"];
+    let status = view::ResourceQuota::new(quota).status();
     let mut requests = Vec::new();
     let mut limits = Vec::new();
-    for (name, hard) in status["hard"].as_object().into_iter().flatten() {
-        let used = status["used"][name].as_str().unwrap_or("0");
+    for (name, hard) in status.hard().iter() {
+        let used = status.used().get(name).and_then(view::Json::as_str).unwrap_or("0");
         let column = if name.starts_with("limits.") { &mut limits } else { &mut requests };
         column.push(format!("{name}: {used}/{}", hard.as_str().unwrap_or_default()));
     }
 
-    let name = text(quota, "/metadata/name", "").to_owned();
-    [name, requests.join(", "), limits.join(", "), age(quota, CREATED, now)].map(Value::from).into()
+    let name = view::meta(quota).name().to_owned();
+    [name, requests.join(", "), limits.join(", "), age(quota, now)].map(Value::from).into()
 }

@@ -1,11 +1,12 @@
 //! Definition of the `namespaces` resource for the generic request handlers.
 
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError};
 use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};
 
 use super::network::items;
-use super::typed::{self, CREATED, age, text};
+use super::typed::{self, age};
 use crate::resource::{Column, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
 
 /// Label with the namespace's name. It is set on every namespace, so that selectors can match by name.
@@ -29,7 +30,7 @@ pub static NAMESPACES: Resource = Resource {
             if let Some(name) = namespace["metadata"]["name"].as_str().map(str::to_owned) {
                 namespace["metadata"]["labels"][NAME_LABEL] = name.into();
             }
-            if text(namespace, "/status/phase", "").is_empty() {
+            if view::Namespace::new(namespace).status().phase().is_empty() {
                 namespace["status"]["phase"] = "Active".into();
             }
         },
@@ -49,11 +50,11 @@ pub static NAMESPACES: Resource = Resource {
             };
             typed::keep_status(old, new, endpoint)
         },
-        drop_disabled: typed::noop_drop_disabled,
-        settle: typed::noop_settle,
+
         validate: typed::validate::<Namespace>,
         validate_update,
         removal: Removal::WithContents,
+        ..typed::READ_ONLY
     },
     columns: &[
         Column::text("Name", "Name of the namespace"),
@@ -61,8 +62,8 @@ pub static NAMESPACES: Resource = Resource {
         Column::text("Age", "Time since creation"),
     ],
     row: |object: &Value, now| {
-        let name = text(object, "/metadata/name", "");
-        vec![json!(name), json!(text(object, "/status/phase", "")), json!(age(object, CREATED, now))]
+        let name = view::meta(object).name();
+        vec![json!(name), json!(view::Namespace::new(object).status().phase()), json!(age(object, now))]
     },
     selectable: &["status.phase"],
     ..typed::resource::<Namespace>("namespace")
@@ -70,9 +71,8 @@ pub static NAMESPACES: Resource = Resource {
 
 fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {
     let mut errors = typed::validate_update::<Namespace>(old, new, endpoint, node);
-    let (phase, negation) =
-        if new["metadata"]["deletionTimestamp"].is_null() { ("Active", "") } else { ("Terminating", "not ") };
-    if endpoint == Endpoint::Status && new["status"]["phase"] != phase {
+    let (phase, negation) = if view::meta(new).is_terminating() { ("Terminating", "not ") } else { ("Active", "") };
+    if endpoint == Endpoint::Status && view::Namespace::new(new).status().phase() != phase {
         let detail = format!("may only be '{phase}' if `deletionTimestamp` is {negation}empty");
         errors.push(FieldError { field: "status.phase".into(), kind: ErrorKind::Invalid, detail });
     }

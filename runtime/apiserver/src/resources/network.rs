@@ -1,6 +1,7 @@
 //! Building blocks that the definitions of Services, endpoints and network policies share.
 
 pub(crate) use husk_api::internal::json::items;
+use husk_api::internal::view;
 use husk_api::{from_json, network_warnings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,8 +31,8 @@ pub(super) fn plain_text(value: &Value) -> String {
 }
 
 /// Returns `key=value` for each entry of a map of labels.
-pub(super) fn label_pairs(labels: &Value) -> Vec<String> {
-    labels.as_object().into_iter().flatten().map(|(key, value)| format!("{key}={}", plain_text(value))).collect()
+pub(super) fn label_pairs<'a>(labels: view::Map<'a, &'a str>) -> Vec<String> {
+    labels.iter().map(|(key, value)| format!("{key}={value}")).collect()
 }
 
 /// Joins the parts of a table cell, or returns `<none>` if there are none.

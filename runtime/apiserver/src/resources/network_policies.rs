@@ -1,12 +1,13 @@
 //! Definition of the `networkpolicies` resource for the generic request handlers.
 
 use husk_api::default_network_policy;
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::network::{self, items, label_pairs, or_none, plain_text};
-use super::typed::{self, CREATED, age, text};
+use super::network::{self, label_pairs, or_none};
+use super::typed::{self, age, text_row};
 use crate::resource::{Column, Resource, Strategy};
 
 /// NetworkPolicies.
@@ -28,17 +29,17 @@ pub static NETWORK_POLICIES: Resource = Resource {
 };
 
 fn row(policy: &Value, now: Timestamp) -> Vec<Value> {
-    let selector = &policy["spec"]["podSelector"];
-    let mut requirements = label_pairs(&selector["matchLabels"]);
-    requirements.extend(items(&selector["matchExpressions"]).iter().map(requirement));
-    vec![json!(text(policy, "/metadata/name", "")), json!(or_none(requirements)), json!(age(policy, CREATED, now))]
+    let selector = view::NetworkPolicy::new(policy).spec().pod_selector();
+    let mut requirements = label_pairs(selector.match_labels());
+    requirements.extend(selector.match_expressions().map(requirement));
+    text_row(&[view::meta(policy).name(), &or_none(requirements), &age(policy, now)])
 }
 
 /// Formats an entry of `matchExpressions` in the syntax of `--selector`.
-fn requirement(expression: &Value) -> String {
-    let key = text(expression, "/key", "");
-    let values: Vec<String> = items(&expression["values"]).iter().map(plain_text).collect();
-    match text(expression, "/operator", "") {
+fn requirement(expression: view::LabelSelectorRequirement<'_>) -> String {
+    let key = expression.key();
+    let values: Vec<&str> = expression.values().collect();
+    match expression.operator() {
         "Exists" => key.into(),
         "DoesNotExist" => format!("!{key}"),
         operator => format!("{key} {} ({})", operator.to_lowercase(), values.join(",")),

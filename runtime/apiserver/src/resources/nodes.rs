@@ -1,11 +1,12 @@
 //! Definition of the `nodes` resource for the generic request handlers.
 
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::typed::{self, CREATED, age, text};
+use super::typed::{self, age, or, text_row};
 use crate::resource::{Column, Endpoint, NodeInfo, Resource, Strategy, Subresource};
 
 const NONE: &str = "<none>";
@@ -55,36 +56,30 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo
     errors
 }
 
-fn row(node: &Value, now: Timestamp) -> Vec<Value> {
-    let items = |pointer: &str| node.pointer(pointer).and_then(Value::as_array).cloned().unwrap_or_default();
-    let conditions = items("/status/conditions");
-    let ready = conditions.iter().find(|condition| condition["type"] == "Ready");
-    let mut status = match ready.map(|condition| &condition["status"]) {
-        Some(status) if status == "True" => "Ready".to_owned(),
+fn row(object: &Value, now: Timestamp) -> Vec<Value> {
+    let node = view::Node::new(object);
+    let mut status = match node.status().conditions().find(|condition| condition.type_() == "Ready") {
+        Some(ready) if ready.status() == "True" => "Ready".to_owned(),
         Some(_) => "NotReady".into(),
         None => "Unknown".into(),
     };
-    if node["spec"]["unschedulable"] == true {
+    if node.spec().unschedulable() == Some(true) {
         status.push_str(",SchedulingDisabled");
     }
-    let labels = node["metadata"]["labels"].as_object();
-    let roles: Vec<&str> = labels.into_iter().flatten().filter_map(|(key, _)| key.strip_prefix(ROLE_PREFIX)).collect();
-    let addresses = items("/status/addresses");
-    let address = |kind: &str| {
-        let found = addresses.iter().find(|address| address["type"] == kind);
-        found.and_then(|address| address["address"].as_str()).unwrap_or(NONE).to_owned()
-    };
-    let info = |field: &str| text(node, &format!("/status/nodeInfo/{field}"), UNKNOWN).to_owned();
-    vec![
-        json!(text(node, "/metadata/name", "")),
-        json!(status),
-        json!(if roles.is_empty() { NONE.into() } else { roles.join(",") }),
-        json!(age(node, CREATED, now)),
-        json!(text(node, "/status/nodeInfo/kubeletVersion", "")),
-        json!(address("InternalIP")),
-        json!(address("ExternalIP")),
-        json!(info("osImage")),
-        json!(info("kernelVersion")),
-        json!(info("containerRuntimeVersion")),
-    ]
+
+    let roles: Vec<&str> = node.meta().labels().keys().filter_map(|key| key.strip_prefix(ROLE_PREFIX)).collect();
+    let address = |kind: &str| node.status().addresses().find(|it| it.type_() == kind).map_or(NONE, |it| it.address());
+    let info = node.status().node_info();
+    text_row(&[
+        node.meta().name(),
+        &status,
+        or(&roles.join(","), NONE),
+        &age(object, now),
+        info.kubelet_version(),
+        address("InternalIP"),
+        address("ExternalIP"),
+        or(info.os_image(), UNKNOWN),
+        or(info.kernel_version(), UNKNOWN),
+        or(info.container_runtime_version(), UNKNOWN),
+    ])
 }

@@ -1,24 +1,21 @@
 //! Definitions of the `priorityclasses`, `runtimeclasses`, `podgroups` and `compositepodgroups` resources.
 
+use husk_api::internal::view;
 use husk_api::scheduling;
 use jiff::Timestamp;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use serde_json::{Value, json};
 
-use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, DecodedObject, Removal, Resource, Strategy, Subresource};
+use super::typed::{self, age, or};
+use crate::resource::{ALL_VERBS, Column, DecodedObject, Resource, Strategy, Subresource};
 
 const STRATEGY: Strategy = Strategy {
     read,
     default: scheduling::default,
-    prepare_create: typed::noop_mutation,
-    prepare_update: typed::noop_prepare_update,
-    drop_disabled: typed::noop_drop_disabled,
-    settle: typed::noop_settle,
     validate: |object, _| scheduling::validate(object),
     validate_update: |old, new, _, _| scheduling::validate_update(old, new),
-    removal: Removal::AtOnce,
+    ..typed::READ_ONLY
 };
 const AGE: Column = Column::text("Age", "Time since creation");
 
@@ -38,7 +35,7 @@ pub static PRIORITY_CLASSES: Resource = Resource {
             name(class),
             class["value"].clone(),
             (class["globalDefault"] == true).into(),
-            age(class, CREATED, now).into(),
+            age(class, now).into(),
             class["preemptionPolicy"].clone(),
         ]
     },
@@ -49,7 +46,7 @@ pub static PRIORITY_CLASSES: Resource = Resource {
 pub static RUNTIME_CLASSES: Resource = Resource {
     strategy: STRATEGY,
     columns: &[Column::text("Name", "Name of the class"), Column::text("Handler", "Name of the runtime"), AGE],
-    row: |class, now| vec![name(class), class["handler"].clone(), age(class, CREATED, now).into()],
+    row: |class, now| vec![name(class), class["handler"].clone(), age(class, now).into()],
     ..typed::resource::<RuntimeClass>("runtimeclass")
 };
 
@@ -102,17 +99,18 @@ fn read(json: &Value) -> Result<DecodedObject, String> {
 }
 
 fn name(object: &Value) -> Value {
-    text(object, "/metadata/name", "").into()
+    view::meta(object).name().into()
 }
 
 fn group_row(group: &Value, now: Timestamp) -> Vec<Value> {
-    let policy = if group["spec"]["schedulingPolicy"]["gang"].is_null() { "Basic" } else { "Gang" };
-    let mut conditions = group["status"]["conditions"].as_array().into_iter().flatten();
-    let status = match conditions.find(|condition| text(condition, "/type", "").ends_with("InitiallyScheduled")) {
+    let spec = view::PodGroup::new(group).spec();
+    let policy = if spec.scheduling_policy().gang().is_set() { "Gang" } else { "Basic" };
+    let mut conditions = view::PodGroup::new(group).status().conditions();
+    let status = match conditions.find(|condition| condition.type_().ends_with("InitiallyScheduled")) {
         None => "Pending",
-        Some(condition) if condition["status"] == "True" => "Scheduled",
+        Some(condition) if condition.status() == "True" => "Scheduled",
         Some(_) => "Unschedulable",
     };
-    let workload = text(group, "/spec/workloadRef/workloadName", "<none>");
-    vec![name(group), policy.into(), workload.into(), status.into(), age(group, CREATED, now).into()]
+    let workload = or(spec.workload_ref().workload_name(), "<none>");
+    vec![name(group), policy.into(), workload.into(), status.into(), age(group, now).into()]
 }

@@ -1,12 +1,13 @@
 //! Definition of the `services` resource for the generic request handlers.
 
+use husk_api::internal::view;
 use husk_api::{from_json, prepare_service};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 
-use super::network::{self, items, label_pairs, or_none, plain_text};
-use super::typed::{self, CREATED, age, text};
+use super::network::{self, label_pairs, or_none};
+use super::typed::{self, age, or, text_row};
 use crate::resource::{Column, Endpoint, Resource, Strategy, Subresource};
 
 /// Services.
@@ -22,7 +23,7 @@ pub static SERVICES: Resource = Resource {
         },
         prepare_update: |old, new, endpoint| {
             let warnings = typed::keep_status(old, new, endpoint);
-            if endpoint == Endpoint::Main && new["spec"]["type"] != "LoadBalancer" {
+            if endpoint == Endpoint::Main && view::Service::new(new).spec().type_() != "LoadBalancer" {
                 new["status"]["loadBalancer"] = json!({});
             }
             prepare(new, from_json(old).ok().as_ref());
@@ -52,33 +53,33 @@ fn prepare(object: &mut Value, old: Option<&Service>) {
     });
 }
 
-fn row(service: &Value, now: Timestamp) -> Vec<Value> {
-    let spec = &service["spec"];
-    let port = |port: &Value| {
-        let node_port = port["nodePort"].as_i64().map(|number| format!(":{number}")).unwrap_or_default();
-        format!("{}{node_port}/{}", port["port"], text(port, "/protocol", ""))
+fn row(object: &Value, now: Timestamp) -> Vec<Value> {
+    let service = view::Service::new(object);
+    let spec = service.spec();
+    let port = |port: view::ServicePort<'_>| {
+        let node_port = port.node_port().map(|number| format!(":{number}")).unwrap_or_default();
+        format!("{}{node_port}/{}", port.port().unwrap_or(0), port.protocol())
     };
-    vec![
-        json!(text(service, "/metadata/name", "")),
-        json!(text(spec, "/type", "")),
-        json!(text(spec, "/clusterIP", "<none>")),
-        json!(external_ips(service)),
-        json!(or_none(items(&spec["ports"]).iter().map(port).collect())),
-        json!(age(service, CREATED, now)),
-        json!(or_none(label_pairs(&spec["selector"]))),
-    ]
+    text_row(&[
+        service.meta().name(),
+        spec.type_(),
+        or(spec.cluster_ip(), "<none>"),
+        &external_ips(service),
+        &or_none(spec.ports().map(port).collect()),
+        &age(object, now),
+        &or_none(label_pairs(spec.selector())),
+    ])
 }
 
-fn external_ips(service: &Value) -> String {
-    let explicit = items(&service["spec"]["externalIPs"]).iter().map(plain_text);
-    match text(service, "/spec/type", "") {
-        "ExternalName" => text(service, "/spec/externalName", "").into(),
+fn external_ips(service: view::Service<'_>) -> String {
+    let explicit = service.spec().external_ips();
+    match service.spec().type_() {
+        "ExternalName" => service.spec().external_name().into(),
         "LoadBalancer" => {
-            let address = |ingress| text(ingress, "/ip", text(ingress, "/hostname", "")).to_owned();
-            let mut all: Vec<_> = items(&service["status"]["loadBalancer"]["ingress"]).iter().map(address).collect();
-            all.extend(explicit);
+            let assigned = service.status().load_balancer().ingress().map(|point| or(point.ip(), point.hostname()));
+            let all: Vec<&str> = assigned.chain(explicit).collect();
             if all.is_empty() { "<pending>".into() } else { all.join(",") }
         }
-        _ => or_none(explicit.collect()),
+        _ => or_none(explicit.map(str::to_owned).collect()),
     }
 }

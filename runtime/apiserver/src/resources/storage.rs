@@ -1,5 +1,6 @@
 //! Definitions of the resources `persistentvolumeclaims`, `persistentvolumes` and `storageclasses`.
 
+use husk_api::internal::view;
 use husk_api::storage::{self, PersistentVolume};
 use husk_api::{FieldError, ObjectRules as _};
 use jiff::Timestamp;
@@ -7,10 +8,9 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
-use super::network::items;
-use super::typed::{self, CREATED, age, text};
+use super::typed::{self, age, or, text_row};
 use crate::metadata::now;
-use crate::resource::{Column, DecodedObject, Endpoint, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, DecodedObject, Endpoint, Resource, Strategy, Subresource};
 
 /// PersistentVolumeClaims.
 pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
@@ -55,11 +55,10 @@ pub static PERSISTENT_VOLUMES: Resource = Resource {
             volume["status"] = json!({"phase": "Pending", "lastPhaseTransitionTime": now().to_string()});
         },
         prepare_update: prepare_volume_update,
-        drop_disabled: typed::noop_drop_disabled,
-        settle: typed::noop_settle,
+
         validate: |volume, _| validate_volume(None, volume),
         validate_update: |old, new, _, _| validate_volume(Some(old), new),
-        removal: Removal::AtOnce,
+        ..typed::READ_ONLY
     },
     columns: &[
         Column::text("Name", "Name of the volume"),
@@ -135,7 +134,7 @@ fn default_claim(claim: &mut Value) {
 }
 
 fn default_phase(volume: &mut Value) {
-    if text(volume, "/status/phase", "").is_empty() {
+    if view::PersistentVolume::new(volume).status().phase().is_empty() {
         volume["status"]["phase"] = "Pending".into();
     }
 }
@@ -169,61 +168,66 @@ fn validate_volume(old: Option<&Value>, new: &Value) -> Vec<FieldError> {
 }
 
 fn claim_row(claim: &Value, now: Timestamp) -> Vec<Value> {
-    let cells = [
-        text(claim, "/metadata/name", ""),
-        phase(claim),
-        text(claim, "/spec/volumeName", ""),
-        text(claim, "/status/capacity/storage", if claim["spec"]["volumeName"].is_null() { "" } else { "0" }),
-        &access_modes(&claim["status"]),
+    let spec = view::PersistentVolumeClaim::new(claim).spec();
+    let status = view::PersistentVolumeClaim::new(claim).status();
+    text_row(&[
+        view::meta(claim).name(),
+        phase(claim, status.phase()),
+        spec.volume_name(),
+        size(status.capacity()).unwrap_or(if spec.volume_name().is_empty() { "" } else { "0" }),
+        &access_modes(status.access_modes()),
         storage::class_name(claim).unwrap_or_default(),
-        text(claim, "/spec/volumeAttributesClassName", "<unset>"),
-        &age(claim, CREATED, now),
-        text(claim, "/spec/volumeMode", "<unset>"),
-    ];
-    cells.into_iter().map(Value::from).collect()
+        or(spec.volume_attributes_class_name(), "<unset>"),
+        &age(claim, now),
+        or(spec.volume_mode(), "<unset>"),
+    ])
 }
 
 fn volume_row(volume: &Value, now: Timestamp) -> Vec<Value> {
-    let claim = match &volume["spec"]["claimRef"] {
-        Value::Null => String::new(),
-        claim => format!("{}/{}", text(claim, "/namespace", ""), text(claim, "/name", "")),
-    };
-    let cells = [
-        text(volume, "/metadata/name", ""),
-        text(volume, "/spec/capacity/storage", "0"),
-        &access_modes(&volume["spec"]),
-        text(volume, "/spec/persistentVolumeReclaimPolicy", ""),
-        phase(volume),
+    let spec = view::PersistentVolume::new(volume).spec();
+    let status = view::PersistentVolume::new(volume).status();
+    let claim = spec.claim_ref();
+    let claim = if claim.is_set() { format!("{}/{}", claim.namespace(), claim.name()) } else { String::new() };
+    text_row(&[
+        view::meta(volume).name(),
+        size(spec.capacity()).unwrap_or("0"),
+        &access_modes(spec.access_modes()),
+        spec.persistent_volume_reclaim_policy(),
+        phase(volume, status.phase()),
         &claim,
         storage::class_name(volume).unwrap_or_default(),
-        text(volume, "/spec/volumeAttributesClassName", "<unset>"),
-        text(volume, "/status/reason", ""),
-        &age(volume, CREATED, now),
-        text(volume, "/spec/volumeMode", "<unset>"),
-    ];
-    cells.into_iter().map(Value::from).collect()
+        or(spec.volume_attributes_class_name(), "<unset>"),
+        status.reason(),
+        &age(volume, now),
+        or(spec.volume_mode(), "<unset>"),
+    ])
 }
 
-fn class_row(class: &Value, now: Timestamp) -> Vec<Value> {
-    let suffix = if storage::default_class([class]).is_some() { " (default)" } else { "" };
+fn class_row(object: &Value, now: Timestamp) -> Vec<Value> {
+    let class = view::StorageClass::new(object);
+    let suffix = if storage::default_class([object]).is_some() { " (default)" } else { "" };
     vec![
-        json!(format!("{}{suffix}", text(class, "/metadata/name", ""))),
-        json!(text(class, "/provisioner", "")),
-        json!(text(class, "/reclaimPolicy", "Delete")),
-        json!(text(class, "/volumeBindingMode", "Immediate")),
-        json!(class["allowVolumeExpansion"] == true),
-        json!(age(class, CREATED, now)),
+        format!("{}{suffix}", class.meta().name()).into(),
+        class.provisioner().into(),
+        or(class.reclaim_policy(), "Delete").into(),
+        or(class.volume_binding_mode(), "Immediate").into(),
+        class.allow_volume_expansion().unwrap_or(false).into(),
+        age(object, now).into(),
     ]
 }
 
-fn phase(object: &Value) -> &str {
-    if object["metadata"]["deletionTimestamp"].is_null() { text(object, "/status/phase", "") } else { "Terminating" }
+fn phase<'a>(object: &Value, phase: &'a str) -> &'a str {
+    if view::meta(object).is_terminating() { "Terminating" } else { phase }
+}
+
+fn size<'a>(capacity: view::Map<'a, view::Json<'a>>) -> Option<&'a str> {
+    capacity.get("storage")?.as_str()
 }
 
 /// Abbreviates the `accessModes` of a spec or a status.
-fn access_modes(parent: &Value) -> String {
+fn access_modes<'a>(modes: view::List<'a, &'a str>) -> String {
     let all =
         [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
-    let present = all.into_iter().filter(|(mode, _)| items(&parent["accessModes"]).iter().any(|item| item == mode));
+    let present = all.into_iter().filter(|(mode, _)| modes.contains(mode));
     present.map(|(_, short)| short).collect::<Vec<_>>().join(",")
 }

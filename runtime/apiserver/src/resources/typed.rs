@@ -4,6 +4,7 @@
 //! has generic ones that decode and validate through the kind's `k8s_openapi` type, no-ops for the steps that a kind
 //! does not need, and JSON helpers for strategies and table rows.
 
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError, ObjectRules, from_json, from_json_and_unknown};
 use jiff::Timestamp;
 use serde::Serialize;
@@ -137,16 +138,23 @@ pub(super) fn text<'a>(object: &'a Value, pointer: &str, fallback: &'a str) -> &
     object.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty()).unwrap_or(fallback)
 }
 
-/// Returns the number of entries in the map at a JSON pointer.
-pub(super) fn entries(object: &Value, pointer: &str) -> usize {
-    object.pointer(pointer).and_then(Value::as_object).map_or(0, serde_json::Map::len)
+/// Returns the text, or the fallback if the text is empty.
+pub(super) fn or<'a>(text: &'a str, fallback: &'a str) -> &'a str {
+    if text.is_empty() { fallback } else { text }
 }
 
-/// Formats the age of the timestamp at a JSON pointer.
-pub(super) fn age(object: &Value, pointer: &str, now: Timestamp) -> String {
-    let then = text(object, pointer, "").parse::<Timestamp>();
-    then.map_or_else(|_| "<unknown>".into(), |then| husk_api::age(then, now))
+/// Formats the age of an object.
+pub(super) fn age(object: &Value, now: Timestamp) -> String {
+    since(view::meta(object).creation_timestamp(), now)
 }
 
-/// JSON pointer to the creation timestamp.
-pub(super) const CREATED: &str = "/metadata/creationTimestamp";
+/// Formats the time that has passed since a timestamp.
+pub(super) fn since(time: Option<&str>, now: Timestamp) -> String {
+    let then = time.and_then(|time| time.parse::<Timestamp>().ok());
+    then.map_or_else(|| "<unknown>".into(), |then| husk_api::age(then, now))
+}
+
+/// Returns a table row that has only text.
+pub(super) fn text_row(cells: &[&str]) -> Vec<Value> {
+    cells.iter().map(|cell| Value::from(*cell)).collect()
+}

@@ -20,7 +20,7 @@ use crate::storage::Shared;
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 async fn ranges(registry: &Registry, object: &Value) -> Result<Vec<Shared>, ApiError> {
-    let scope = LIMIT_RANGES.scope(Some(object["metadata"]["namespace"].as_str().unwrap_or_default()));
+    let scope = LIMIT_RANGES.scope(Some(view::meta(object).namespace()));
     Ok(registry.objects().list(&scope).await.map_err(|error| api_error(error, &LIMIT_RANGES, ""))?.items)
 }
 

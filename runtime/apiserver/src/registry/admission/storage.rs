@@ -47,7 +47,7 @@ async fn set_default_class(request: &mut Admission<'_>) -> Result<(), ApiError> 
 }
 
 async fn check_expansion(request: &Admission<'_>, old: &Value) -> Result<(), ApiError> {
-    let name = old["metadata"]["name"].as_str().unwrap_or_default();
+    let name = view::meta(old).name();
     let forbidden = |why| Err(ApiError::forbidden(&PERSISTENT_VOLUME_CLAIMS, name, why));
     if view::PersistentVolumeClaim::new(old).status().phase() != "Bound" {
         return forbidden("Only bound persistent volume claims can be expanded");

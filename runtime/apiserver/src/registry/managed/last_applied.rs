@@ -1,5 +1,6 @@
 //! Lets `kubectl apply` move between client-side and server-side apply, by way of its annotation.
 
+use husk_api::internal::view;
 use serde_json::Value;
 
 use super::set::FieldSet;
@@ -14,7 +15,7 @@ const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const MAX_ANNOTATION_BYTES: usize = 256 << 10;
 
 fn annotation(object: &Value) -> Option<&str> {
-    object["metadata"]["annotations"][ANNOTATION].as_str().filter(|text| !text.is_empty())
+    view::meta(object).annotations().get(ANNOTATION).filter(|text| !text.is_empty())
 }
 
 /// Returns the fields that still have the values of the last client-side apply. `kubectl` takes them without a conflict.

@@ -1,11 +1,12 @@
 //! The table of HorizontalPodAutoscalers.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::resource::Column;
 use crate::resources::network::{items, plain_text};
-use crate::resources::typed::{CREATED, age, text};
+use crate::resources::typed::{age, text};
 
 /// Maximum number of metrics in a table cell.
 const MAX_SHOWN_METRICS: usize = 2;
@@ -32,13 +33,13 @@ pub(super) fn row(autoscaler: &Value, now: Timestamp) -> Vec<Value> {
     };
 
     vec![
-        text(autoscaler, "/metadata/name", "").into(),
+        view::meta(autoscaler).name().into(),
         format!("{}/{}", text(spec, "/scaleTargetRef/kind", ""), text(spec, "/scaleTargetRef/name", "")).into(),
         targets.into(),
         spec["minReplicas"].as_i64().unwrap_or(1).to_string().into(),
         spec["maxReplicas"].as_i64().unwrap_or(0).into(),
         status["currentReplicas"].as_i64().unwrap_or(0).into(),
-        age(autoscaler, CREATED, now).into(),
+        age(autoscaler, now).into(),
     ]
 }
 

@@ -232,6 +232,6 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo
 fn row(json: &Value, now: Timestamp) -> Vec<Value> {
     match from_json::<Pod>(json) {
         Ok(pod) => PodRow::of(&pod, now).cells().iter().map(|cell| (*cell).into()).collect(),
-        Err(_) => vec![typed::text(json, "/metadata/name", "").into()],
+        Err(_) => vec![view::meta(json).name().into()],
     }
 }

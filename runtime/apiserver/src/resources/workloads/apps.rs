@@ -1,5 +1,6 @@
 //! Definitions of the resources in the group `apps`.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use serde_json::Value;
@@ -8,8 +9,8 @@ use super::columns::{self, AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count};
 use super::strategy::{self, increment_generation, workload};
 use super::{SCALE, STATUS};
 use crate::resource::{Column, Endpoint, Resource, Strategy};
-use crate::resources::network::{items, label_pairs, or_none};
-use crate::resources::typed::{self, CREATED, age, text};
+use crate::resources::network::{label_pairs, or_none};
+use crate::resources::typed::{self, age};
 
 /// The annotation that counts the changes of a DaemonSet's template.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -117,11 +118,10 @@ pub static CONTROLLER_REVISIONS: Resource = Resource {
 /// As upstream, changing them starts a new generation, except in a status write, with which the controller records the
 /// revision.
 fn prepare_deployment_update(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
-    let annotations =
-        |object: &Value| object["metadata"]["annotations"].as_object().filter(|map| !map.is_empty()).cloned();
+    let [before, after] = [old, &*new].map(|object| view::meta(object).annotations());
     if endpoint == Endpoint::Status {
         typed::put(&mut new["metadata"], "labels", old["metadata"]["labels"].clone());
-    } else if annotations(new) != annotations(old) {
+    } else if !before.iter().eq(after.iter()) {
         increment_generation(old, new);
     }
     typed::keep_status(old, new, endpoint)
@@ -129,13 +129,13 @@ fn prepare_deployment_update(old: &Value, new: &mut Value, endpoint: Endpoint) -
 
 /// Sets a DaemonSet's missing template generation to 0, as upstream's decoder does.
 pub(crate) fn default_template_generation(object: &mut Value) {
-    if object["metadata"]["annotations"].get(TEMPLATE_GENERATION).is_none() {
+    if !view::meta(object).annotations().contains_key(TEMPLATE_GENERATION) {
         set_template_generation(object, 0);
     }
 }
 
 fn template_generation(object: &Value) -> i64 {
-    let written = object["metadata"]["annotations"][TEMPLATE_GENERATION].as_str();
+    let written = view::meta(object).annotations().get(TEMPLATE_GENERATION);
     written.and_then(|text| text.parse().ok()).unwrap_or(1).max(1)
 }
 
@@ -144,24 +144,25 @@ fn set_template_generation(object: &mut Value, generation: i64) {
 }
 
 fn daemon_set_row(object: &Value, now: Timestamp) -> Vec<Value> {
+    let set = view::DaemonSet::new(object);
+    let status = set.status();
     let counters = [
-        "/desiredNumberScheduled",
-        "/currentNumberScheduled",
-        "/numberReady",
-        "/updatedNumberScheduled",
-        "/numberAvailable",
+        status.desired_number_scheduled(),
+        status.current_number_scheduled(),
+        status.number_ready(),
+        status.updated_number_scheduled(),
+        status.number_available(),
     ];
-    let mut cells: Vec<Value> = counters.iter().map(|at| count(&object["status"], at).into()).collect();
-    cells.push(or_none(label_pairs(&object["spec"]["template"]["spec"]["nodeSelector"])).into());
+    let mut cells: Vec<Value> = counters.iter().map(|counter| counter.unwrap_or(0).into()).collect();
+    cells.push(or_none(label_pairs(set.spec().template().spec().node_selector())).into());
     columns::row(object, &cells, now)
 }
 
 fn revision_row(object: &Value, now: Timestamp) -> Vec<Value> {
-    let owner = items(&object["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true);
-    let controller = owner.map_or("<none>".into(), |owner| {
-        let group = text(owner, "/apiVersion", "").split_once('/').map(|(group, _)| format!(".{group}"));
-        format!("{}{}/{}", text(owner, "/kind", "").to_lowercase(), group.unwrap_or_default(), text(owner, "/name", ""))
+    let controller = view::meta(object).controller().map_or("<none>".into(), |owner| {
+        let group = owner.api_version().split_once('/').map(|(group, _)| format!(".{group}"));
+        format!("{}{}/{}", owner.kind().to_lowercase(), group.unwrap_or_default(), owner.name())
     });
-    let name = text(object, "/metadata/name", "");
-    vec![name.into(), controller.into(), count(object, "/revision").into(), age(object, CREATED, now).into()]
+    let name = view::meta(object).name();
+    vec![name.into(), controller.into(), count(object, "/revision").into(), age(object, now).into()]
 }

@@ -1,15 +1,15 @@
 //! Definitions of the resources in the group `batch`.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use serde_json::Value;
 
-use super::columns::{self, AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count};
+use super::columns::{self, AGE, CONTAINERS, IMAGES, NAME, SELECTOR};
 use super::strategy::{self, workload};
 use super::{STATUS, job_labels};
 use crate::resource::{Column, Resource, Strategy};
-use crate::resources::network::items;
-use crate::resources::typed::{self, age, text};
+use crate::resources::typed::{self, or, since};
 
 /// Jobs.
 pub static JOBS: Resource = Resource {
@@ -62,36 +62,37 @@ pub static CRON_JOBS: Resource = Resource {
 };
 
 fn job_row(job: &Value, now: Timestamp) -> Vec<Value> {
-    let succeeded = count(job, "/status/succeeded");
-    let completions = match (job["spec"]["completions"].as_i64(), count(job, "/spec/parallelism")) {
+    let spec = view::Job::new(job).spec();
+    let status = view::Job::new(job).status();
+    let succeeded = status.succeeded().unwrap_or(0);
+    let completions = match (spec.completions(), spec.parallelism().unwrap_or(0)) {
         (Some(completions), _) => format!("{succeeded}/{completions}"),
         (None, parallelism @ 2..) => format!("{succeeded}/1 of {parallelism}"),
         (None, _) => format!("{succeeded}/1"),
     };
-    let time = |pointer| text(job, pointer, "").parse::<Timestamp>().ok();
-    let end = time("/status/completionTime").unwrap_or(now);
-    let duration = time("/status/startTime").map(|start| husk_api::age(start, end)).unwrap_or_default();
+    let time = |text: Option<&str>| text?.parse::<Timestamp>().ok();
+    let end = time(status.completion_time()).unwrap_or(now);
+    let duration = time(status.start_time()).map(|start| husk_api::age(start, end)).unwrap_or_default();
     columns::row(job, &[job_status(job).into(), completions.into(), duration.into()], now)
 }
 
 fn job_status(job: &Value) -> &'static str {
-    let conditions = items(&job["status"]["conditions"]);
-    let holds =
-        |name: &&str| conditions.iter().any(|condition| condition["type"] == *name && condition["status"] == "True");
-    let terminating = (!job["metadata"]["deletionTimestamp"].is_null()).then_some("Terminating");
+    let job = view::Job::new(job);
+    let holds = |name: &&str| job.status().conditions().any(|it| it.type_() == *name && it.status() == "True");
+    let terminating = job.meta().is_terminating().then_some("Terminating");
     let ended = ["Complete", "Failed"].into_iter().find(holds);
     let stopping = || ["Suspended", "FailureTarget", "SuccessCriteriaMet"].into_iter().find(holds);
     ended.or(terminating).or_else(stopping).unwrap_or("Running")
 }
 
 fn cron_job_row(object: &Value, now: Timestamp) -> Vec<Value> {
-    const LAST: &str = "/status/lastScheduleTime";
+    let cron = view::CronJob::new(object);
     let cells = [
-        text(object, "/spec/schedule", "").into(),
-        text(object, "/spec/timeZone", "<none>").into(),
-        if object["spec"]["suspend"] == true { "True" } else { "False" }.into(),
-        items(&object["status"]["active"]).len().into(),
-        object.pointer(LAST).map_or("<none>".into(), |_| age(object, LAST, now).into()),
+        cron.spec().schedule().into(),
+        or(cron.spec().time_zone(), "<none>").into(),
+        if cron.spec().suspend() == Some(true) { "True" } else { "False" }.into(),
+        cron.status().active().len().into(),
+        cron.status().last_schedule_time().map_or("<none>".into(), |time| since(Some(time), now).into()),
     ];
     columns::row(object, &cells, now)
 }

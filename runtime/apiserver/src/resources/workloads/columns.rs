@@ -1,5 +1,6 @@
 //! The table columns and cells that the workload kinds share.
 
+use husk_api::internal::view;
 use husk_api::{from_json, label_selector};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -7,8 +8,8 @@ use serde_json::Value;
 
 use super::template;
 use crate::resource::Column;
-use crate::resources::network::{items, label_pairs};
-use crate::resources::typed::{CREATED, age, text};
+use crate::resources::network::label_pairs;
+use crate::resources::typed::{age, or};
 
 pub(super) const NAME: Column = Column::text("Name", "Name of the object");
 pub(super) const AGE: Column = Column::text("Age", "Time since creation");
@@ -35,18 +36,19 @@ pub(super) fn replicas_row(object: &Value, now: Timestamp) -> Vec<Value> {
 
 /// Returns a row of the name, `cells`, the age, the containers, the images and the selector.
 pub(super) fn row(object: &Value, cells: &[Value], now: Timestamp) -> Vec<Value> {
-    let mut row = vec![text(object, "/metadata/name", "").into()];
+    let mut row = vec![view::meta(object).name().into()];
     row.extend_from_slice(cells);
-    row.push(age(object, CREATED, now).into());
-    row.extend([containers(object, "/name"), containers(object, "/image")]);
-    row.push(Some(selector(object)).filter(|text| !text.is_empty()).unwrap_or_else(|| "<none>".into()).into());
+    row.push(age(object, now).into());
+    row.extend(containers(object));
+    row.push(or(&selector(object), "<none>").into());
     row
 }
 
-/// Joins one field of all containers in the template.
-pub(super) fn containers(object: &Value, pointer: &str) -> Value {
-    let containers = items(&template::get(object)["spec"]["containers"]);
-    containers.iter().map(|container| text(container, pointer, "")).collect::<Vec<_>>().join(",").into()
+/// Returns the cells with the names and the images of the containers in the template.
+pub(super) fn containers(object: &Value) -> [Value; 2] {
+    let containers = view::PodTemplateSpec::new(template::get(object)).spec().containers();
+    let (names, images): (Vec<&str>, Vec<&str>) = containers.map(|it| (it.name(), it.image())).unzip();
+    [names.join(",").into(), images.join(",").into()]
 }
 
 /// Returns the number at a JSON pointer, or 0 if it is absent.
@@ -63,7 +65,7 @@ pub(super) fn ready(object: &Value) -> Value {
 pub(super) fn selector(object: &Value) -> String {
     let written = &object["spec"]["selector"];
     if object["kind"] == "ReplicationController" {
-        return label_pairs(written).join(",");
+        return label_pairs(view::ReplicationController::new(object).spec().selector()).join(",");
     }
     let selector = from_json::<LabelSelector>(written).ok().and_then(|written| label_selector(Some(&written)).ok());
     selector.map(|selector| selector.to_string()).unwrap_or_default()

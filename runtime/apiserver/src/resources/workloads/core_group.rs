@@ -1,5 +1,6 @@
 //! Definitions of the workload resources in the core group.
 
+use husk_api::internal::view;
 use k8s_openapi::api::core::v1::{PodTemplate, ReplicationController};
 
 use super::columns::{self, NAME};
@@ -7,7 +8,7 @@ use super::strategy::{increment_generation, keep_status_and_inherit_labels, work
 use super::{SCALE, STATUS};
 use crate::resource::{Column, Resource, Strategy};
 use crate::resources::network::{label_pairs, or_none};
-use crate::resources::typed::{self, text};
+use crate::resources::typed;
 
 /// ReplicationControllers.
 pub static REPLICATION_CONTROLLERS: Resource = Resource {
@@ -39,12 +40,9 @@ pub static POD_TEMPLATES: Resource = Resource {
         Column::text("Pod Labels", "Labels of the template"),
     ],
     row: |object, _| {
-        vec![
-            text(object, "/metadata/name", "").into(),
-            columns::containers(object, "/name"),
-            columns::containers(object, "/image"),
-            or_none(label_pairs(&object["template"]["metadata"]["labels"])).into(),
-        ]
+        let [names, images] = columns::containers(object);
+        let labels = view::PodTemplate::new(object).template().meta().labels();
+        vec![view::meta(object).name().into(), names, images, or_none(label_pairs(labels)).into()]
     },
     ..typed::resource::<PodTemplate>("podtemplate")
 };

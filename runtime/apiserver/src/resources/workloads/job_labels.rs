@@ -1,5 +1,6 @@
 //! Generation of a Job's selector and of the labels that tie its pods to it.
 
+use husk_api::internal::view;
 use husk_api::{JOB_NAME_LABELS, JOB_UID_LABELS};
 use serde_json::Value;
 
@@ -9,7 +10,7 @@ use crate::resource::NodeInfo;
 /// Adds the selector and the template labels that hold the UID of a new Job. Conflicting values are left for
 /// validation to reject.
 pub(super) fn add_uid(job: &mut Value) {
-    if job["spec"]["manualSelector"] == true {
+    if view::Job::new(job).spec().manual_selector() == Some(true) {
         return;
     }
     let uid = job["metadata"]["uid"].clone();
@@ -25,10 +26,8 @@ pub(super) fn add_uid(job: &mut Value) {
 }
 
 /// Sets the template labels that hold the Job's name, and gives a Job without labels those of its template.
-///
-/// A generated name is replaced if it is already in use, so this step may run again with another name.
 pub(super) fn add_name(job: &mut Value, _: &NodeInfo) {
-    if job["spec"]["manualSelector"] != true {
+    if view::Job::new(job).spec().manual_selector() != Some(true) {
         let name = job["metadata"]["name"].clone();
         for key in JOB_NAME_LABELS {
             let previous = std::mem::replace(&mut job["spec"]["template"]["metadata"]["labels"][key], name.clone());
@@ -45,7 +44,7 @@ pub(super) fn add_name(job: &mut Value, _: &NodeInfo) {
 
 /// Gives a workload without labels those of its template.
 pub(crate) fn inherit_labels(job: &mut Value) {
-    let has_labels = |object: &Value| object["metadata"]["labels"].as_object().is_some_and(|labels| !labels.is_empty());
+    let has_labels = |object: &Value| !view::meta(object).labels().is_empty();
     if !has_labels(job) && has_labels(&job["spec"]["template"]) {
         job["metadata"]["labels"] = job["spec"]["template"]["metadata"]["labels"].clone();
     }

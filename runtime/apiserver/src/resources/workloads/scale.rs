@@ -1,13 +1,14 @@
 //! The `Scale` object, which presents the number of replicas of a workload.
 
+use husk_api::internal::view;
 use husk_api::{FieldError, from_json_and_unknown};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use serde_json::{Value, json};
 
 use super::columns::{self, AGE, NAME, count};
 use super::strategy::negative_field;
-use crate::resource::{Column, DecodedObject, NodeInfo, Removal, Resource, Strategy};
-use crate::resources::typed::{self, CREATED, age, put, text};
+use crate::resource::{Column, DecodedObject, NodeInfo, Resource, Strategy};
+use crate::resources::typed::{self, age, put};
 use crate::types::{Stage, Type, canonicalize};
 
 /// The payload of the scale subresource. It is not a served resource, and is never stored.
@@ -22,17 +23,7 @@ pub(crate) static SCALES: Resource = Resource {
     categories: &[],
     verbs: &[],
     subresources: &[],
-    strategy: Strategy {
-        read,
-        default: typed::noop_mutation,
-        prepare_create: typed::noop_mutation,
-        prepare_update: typed::noop_prepare_update,
-        drop_disabled: typed::noop_drop_disabled,
-        settle: typed::noop_settle,
-        validate,
-        validate_update: |_, new, _, node| validate(new, node),
-        removal: Removal::AtOnce,
-    },
+    strategy: Strategy { read, validate, validate_update: |_, new, _, node| validate(new, node), ..typed::READ_ONLY },
     lists: &[],
     columns: &[
         NAME,
@@ -42,7 +33,7 @@ pub(crate) static SCALES: Resource = Resource {
     ],
     row: |scale, now| {
         let [desired, current] = ["/spec/replicas", "/status/replicas"].map(|at| count(scale, at).into());
-        vec![text(scale, "/metadata/name", "").into(), desired, current, age(scale, CREATED, now).into()]
+        vec![view::meta(scale).name().into(), desired, current, age(scale, now).into()]
     },
     selectable: &[],
 };

@@ -1,5 +1,6 @@
 //! The steps of create and update that all workload kinds share.
 
+use husk_api::internal::view;
 use husk_api::{ErrorKind, FieldError, WorkloadDefaults, WorkloadRules, from_json, from_json_and_unknown};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -85,7 +86,7 @@ pub(super) fn keep_status_and_inherit_labels(old: &Value, new: &mut Value, endpo
 
 /// Increments the generation for a change outside `spec`. The registry does so for a change of `spec`.
 pub(super) fn increment_generation(old: &Value, new: &mut Value) {
-    new["metadata"]["generation"] = (old["metadata"]["generation"].as_i64().unwrap_or(0) + 1).into();
+    new["metadata"]["generation"] = (view::meta(old).generation().unwrap_or(0) + 1).into();
 }
 
 fn validate_update<T: DeserializeOwned + WorkloadRules>(
