@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub use self::manager::{EvictionManager, Observation, Observations, Verdict};
 pub use self::storage::StorageLimits;
 pub use self::thresholds::{Amount, EvictionConfig, Signal, Threshold};
-use crate::io::PodUid;
+use crate::ids::PodUid;
 use crate::quantity::Quantity;
 use crate::spec::PodSpec;
 use crate::time::Instant;

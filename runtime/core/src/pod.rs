@@ -1,6 +1,6 @@
 //! The state machine of one pod.
 //!
-//! Inputs update the state ([`Pod::observe`]). [`Pod::sync`] then computes the required actions from the whole state.
+//! Inputs update the state. [`Pod::sync`] then computes the required actions from the whole state.
 
 mod admission_state;
 mod disruption;
@@ -10,6 +10,7 @@ mod observe;
 mod persisting;
 mod probing;
 mod readmission;
+mod recorder;
 mod report;
 mod resize;
 mod restoring;
@@ -29,6 +30,7 @@ use alloc::vec::Vec;
 use admission_state::AdmissionState;
 use generation::Generation;
 pub(crate) use probing::ProbeResult;
+use recorder::Recorder;
 use resize::Resize;
 pub(crate) use resize::{DeferredKey, Pending};
 use serde::{Deserialize, Serialize};
@@ -36,10 +38,11 @@ use slot::{Slot, SlotState};
 pub(crate) use termination::NodeVerdict;
 use termination::Termination;
 
+use crate::config::NodeConfig;
 use crate::deletion::Deletion;
-use crate::event::{Event, EventKind, Recorder};
-use crate::io::{Action, InstanceRef, PodUid};
-use crate::node::NodeConfig;
+use crate::event::{Event, EventKind};
+use crate::ids::{InstanceRef, PodUid};
+use crate::messages::Action;
 use crate::qos;
 use crate::reasons;
 use crate::runtime::{RuntimeStatus, Verdict};

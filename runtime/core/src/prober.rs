@@ -8,7 +8,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use crate::io::ProbeOutcome;
+use crate::messages::ProbeOutcome;
 use crate::runtime::Verdict;
 use crate::spec::{Probe, ProbeKind};
 use crate::status::Phase;

@@ -49,7 +49,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::deletion::Deletion;
 use crate::event::Event;
-use crate::io::PodUid;
+use crate::ids::PodUid;
+pub use crate::messages::Interruption;
 use crate::pod::Pod;
 use crate::spec::{PodMeta, PodSpec};
 use crate::status::PodStatus;
@@ -65,17 +66,6 @@ const VERSION: u8 = 1;
 pub struct PodRecord {
     saved_at: Instant,
     pod: Pod,
-}
-
-/// The interruption between saving a pod's record and restoring it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Interruption {
-    /// No interruption: the instances keep running, and pending actions will get their responses.
-    Handover,
-    /// The agent exited, in a crash or for an upgrade, and all instances with it. Volumes are unchanged.
-    AgentRestart,
-    /// The node lost power or rebooted. In addition, in-memory volumes are empty.
-    Reboot,
 }
 
 /// The reason why bytes are not a valid record.

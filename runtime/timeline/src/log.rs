@@ -6,7 +6,7 @@ use std::time::Duration;
 use husk_core::Instant;
 
 use crate::change::Change;
-use crate::runs::Runs;
+use crate::runs::{Runs, truncate_to_micros};
 
 /// Encoded changes in the order of recording. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
@@ -151,11 +151,6 @@ fn replaces(later: &Change, change: &Change) -> bool {
         (Change::Condition { kind: later, .. }, Change::Condition { kind, .. }) => later == kind,
         _ => discriminant(later) == discriminant(change),
     }
-}
-
-/// Truncates an instant to the log's microsecond resolution, so that it can be compared with logged times.
-pub(crate) fn truncate_to_micros(at: Instant) -> Instant {
-    Instant::from_nanos(micros(at) * 1_000)
 }
 
 fn micros(at: Instant) -> u64 {

@@ -11,8 +11,8 @@ use jiff::Timestamp;
 
 pub use self::saved::SavedTimeline;
 use crate::change::{Change, LaneState, Role};
-use crate::log::{Log, truncate_to_micros};
-use crate::runs::Runs;
+use crate::log::Log;
+use crate::runs::{Runs, truncate_to_micros};
 use crate::stretches::Stretches;
 use crate::timeline::{Lane, Timeline};
 

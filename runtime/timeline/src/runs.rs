@@ -10,8 +10,6 @@ use husk_core::Instant;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::log::truncate_to_micros;
-
 /// Maximum number of earlier runs whose wall-clock readings are kept.
 const MAX_READINGS: usize = 16;
 /// Differences between the two clocks below this limit are drift, and are ignored.
@@ -63,4 +61,9 @@ impl Runs {
         });
         gaps.filter(|gap| *gap >= MIN_GAP).fold(at, |at, gap| at + gap)
     }
+}
+
+/// Truncates an instant to the log's microsecond resolution, so that it can be compared with logged times.
+pub(crate) fn truncate_to_micros(at: Instant) -> Instant {
+    Instant::from_nanos(at.as_nanos() / 1_000 * 1_000)
 }

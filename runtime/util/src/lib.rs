@@ -10,6 +10,7 @@ mod http;
 #[cfg(feature = "http-client")]
 mod http_client;
 mod inodes;
+mod interner;
 mod limited;
 mod lost_found;
 mod progress;
@@ -81,6 +82,7 @@ pub mod internal {
     pub use crate::heap::trim_heap;
     pub use crate::http::{Tunnel, open_tunnel, percent_encode};
     pub use crate::inodes::{has_space, separate_inode};
+    pub use crate::interner::Interner;
     pub use crate::limited::{check_size, read_file_limited, read_limited};
     pub use crate::progress::blocking::run_blocking;
     pub use crate::progress::supervisor::{LoopStatus, STALL_TIMEOUT, Supervisor};

@@ -1,12 +1,10 @@
 //! Evaluates successive observations of the node against the eviction thresholds.
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::{EvictionConfig, PodUsage, Pressure, Shortage, Signal, Threshold};
-use crate::io::Input;
+use super::{EvictionConfig, Pressure, Signal, Threshold};
 use crate::quantity::{Notation, Quantity};
 use crate::time::Instant;
 
@@ -164,27 +162,11 @@ impl Verdict {
             Self::Over(pressure) => *pressure,
         }
     }
-
-    /// Converts the verdict to an input for the node, with the pods' usage measured at `as_of`. Without `usage` no pod
-    /// is evicted.
-    pub fn input(&self, as_of: Instant, usage: Option<Vec<PodUsage>>) -> Input {
-        let shortage = match *self {
-            Self::Short { signal, threshold, available, grace_seconds } => Some(Box::new(Shortage {
-                threshold: signal.quantity(threshold),
-                available: signal.quantity(available),
-                grace_seconds: grace_seconds.filter(|_| usage.is_some()),
-                as_of,
-                usage: usage.unwrap_or_default(),
-            })),
-            Self::Over(_) => None,
-        };
-        Input::Pressure { resource: self.pressure(), shortage }
-    }
 }
 
 impl Signal {
     /// Converts an amount to a quantity: binary notation for bytes, decimal for inodes.
-    fn quantity(self, amount: u64) -> Quantity {
+    pub(crate) fn quantity(self, amount: u64) -> Quantity {
         let notation = if self.pressure() == Pressure::Inodes { Notation::Decimal } else { Notation::Binary };
         Quantity::new(i64::try_from(amount).unwrap_or(i64::MAX), notation)
     }

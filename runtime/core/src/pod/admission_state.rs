@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::termination::{Cause, NodeVerdict};
 use super::{Pod, SyncContext};
 use crate::event::EventKind;
-use crate::io::Action;
+use crate::messages::Action;
 use crate::placement::Peer;
 use crate::reasons;
 use crate::status::{Condition, ConditionStatus, CowStr, Phase, PodStatus};

@@ -83,7 +83,7 @@ impl Pod {
     }
 
     /// Evicts the pod for exceeding one of its own limits, which is not a disruption.
-    pub(super) fn limit_exceeded(&mut self, message: String, context: &mut SyncContext<'_>) {
+    pub(crate) fn limit_exceeded(&mut self, message: String, context: &mut SyncContext<'_>) {
         if self.ending.is_some() || !self.is_admitted() {
             return;
         }

@@ -7,7 +7,8 @@ use super::slot::{Hold, HookRun, Live, SlotState, Stop};
 use super::termination::Cause;
 use super::{Pod, SandboxState, SyncContext};
 use crate::event::EventKind;
-use crate::io::{Action, Hook, Input, InstanceRef, Outcome, Trap};
+use crate::ids::InstanceRef;
+use crate::messages::{Action, Hook, Outcome, Trap};
 use crate::reasons;
 use crate::restart;
 use crate::runtime::{Instance, InstanceState, Sandbox, StopReason};
@@ -25,55 +26,27 @@ const MAX_INSTANCES_KEPT: usize = 2;
 const START_ERROR_CODE: i32 = 128;
 
 impl Pod {
-    /// Applies an input for this pod. Stale inputs are ignored.
-    pub(crate) fn observe(&mut self, input: Input, context: &mut SyncContext<'_>) {
-        match input {
-            // Handled by the node.
-            Input::Applied { .. }
-            | Input::Restored { .. }
-            | Input::NodeChanged { .. }
-            | Input::Pressure { .. }
-            | Input::Shutdown { .. }
-            | Input::GroupApplied { .. }
-            | Input::GroupRemoved { .. }
-            // Probe results have their own entry point in `probing.rs`.
-            | Input::ProbeResult { .. } => {}
-            Input::DeleteRequested { grace_seconds, .. } => self.delete(grace_seconds, context),
-            Input::SandboxReady { attempt, ips, .. } => self.sandbox_ready(attempt, ips),
-            Input::SandboxFailed { attempt, reason, message, .. } => self.sandbox_failed(attempt, reason, message, context),
-            Input::TryAgain { .. } => self.try_again(context.now),
-            Input::ImagePulling { instance } => self.image_pulling(&instance, context),
-            Input::ImageReady { instance, image_id, pulled } => {
-                self.image_ready(&instance, image_id, pulled, context);
-            }
-            Input::ImageFailed { instance, reason, message } => self.image_failed(&instance, reason, message, context),
-            Input::Started { instance, id } => self.handle_started(&instance, id, false, context),
-            Input::StartFailed { instance, reason, message } => self.start_failed(&instance, reason, message, context),
-            Input::Exited { instance, outcome, message } => self.handle_exited(&instance, outcome, message, context),
-            Input::HookDone { instance, hook, result } => self.hook_done(&instance, hook, result, context),
-            Input::Remark { instance, reason, message } => {
-                let index = self.slot_named(&instance.container);
-                if let Some(index) = index.filter(|index| self.slots[*index].is_current_attempt(instance.attempt)) {
-                    let kind = if reason == crate::reasons::COMPILING { EventKind::Normal } else { EventKind::Warning };
-                    self.event(context, Some(index), kind, reason, message);
-                }
-            }
-            Input::ConditionSet { condition, .. } => self.condition_set(condition, context),
-            Input::Evict { disruption, grace_seconds, .. } => self.disrupt(disruption, grace_seconds, context),
-            Input::LimitExceeded { message, .. } => self.limit_exceeded(message, context),
-            Input::ResourcesUpdated { instance, revision } => self.resources_updated(&instance, revision),
-            Input::ResourcesFailed { instance, revision, message } => {
-                self.resources_failed(&instance, revision, message, context);
-            }
-            Input::TornDown { attempt, .. } => {
-                if self.sandbox == (SandboxState::TearingDown { attempt }) {
-                    self.mark_torn_down();
-                }
-            }
+    pub(crate) fn remark(
+        &mut self,
+        instance: &InstanceRef,
+        reason: CowStr,
+        message: String,
+        context: &mut SyncContext<'_>,
+    ) {
+        let index = self.slot_named(&instance.container);
+        if let Some(index) = index.filter(|index| self.slots[*index].is_current_attempt(instance.attempt)) {
+            let kind = if reason == crate::reasons::COMPILING { EventKind::Normal } else { EventKind::Warning };
+            self.event(context, Some(index), kind, reason, message);
         }
     }
 
-    fn sandbox_ready(&mut self, attempt: u32, ips: alloc::vec::Vec<String>) {
+    pub(crate) fn teardown_done(&mut self, attempt: u32) {
+        if self.sandbox == (SandboxState::TearingDown { attempt }) {
+            self.mark_torn_down();
+        }
+    }
+
+    pub(crate) fn sandbox_ready(&mut self, attempt: u32, ips: alloc::vec::Vec<String>) {
         if self.sandbox != (SandboxState::SettingUp { attempt }) {
             return;
         }
@@ -87,7 +60,13 @@ impl Pod {
         self.runtime.ips = ips;
     }
 
-    fn sandbox_failed(&mut self, attempt: u32, reason: CowStr, message: String, context: &mut SyncContext<'_>) {
+    pub(crate) fn sandbox_failed(
+        &mut self,
+        attempt: u32,
+        reason: CowStr,
+        message: String,
+        context: &mut SyncContext<'_>,
+    ) {
         if self.sandbox != (SandboxState::SettingUp { attempt }) {
             return;
         }
@@ -96,7 +75,7 @@ impl Pod {
         context.emit(Action::Record { event });
     }
 
-    fn try_again(&mut self, now: Instant) {
+    pub(crate) fn try_again(&mut self, now: Instant) {
         if let SandboxState::None { retry_at: Some(retry_at) } = &mut self.sandbox {
             *retry_at = now.min(*retry_at);
         }
@@ -106,7 +85,13 @@ impl Pod {
         }
     }
 
-    fn handle_started(&mut self, instance: &InstanceRef, id: String, has_exited: bool, context: &mut SyncContext<'_>) {
+    pub(crate) fn handle_started(
+        &mut self,
+        instance: &InstanceRef,
+        id: String,
+        has_exited: bool,
+        context: &mut SyncContext<'_>,
+    ) {
         let Some(index) = self.slot_named(&instance.container) else { return };
         let SlotState::Starting { attempt, image_id, hash, unwanted } = &mut self.slots[index].state else { return };
         if *attempt != instance.attempt {
@@ -168,7 +153,13 @@ impl Pod {
         });
     }
 
-    fn start_failed(&mut self, instance: &InstanceRef, reason: CowStr, message: String, context: &mut SyncContext<'_>) {
+    pub(crate) fn start_failed(
+        &mut self,
+        instance: &InstanceRef,
+        reason: CowStr,
+        message: String,
+        context: &mut SyncContext<'_>,
+    ) {
         let Some(index) = self.slot_named(&instance.container) else { return };
         let SlotState::Starting { attempt, image_id, hash, unwanted } = &mut self.slots[index].state else { return };
         if *attempt != instance.attempt {
@@ -209,7 +200,7 @@ impl Pod {
         self.schedule_retry(index, reason, message, context);
     }
 
-    fn handle_exited(
+    pub(crate) fn handle_exited(
         &mut self,
         instance: &InstanceRef,
         outcome: Outcome,
@@ -279,7 +270,7 @@ impl Pod {
         }
     }
 
-    fn hook_done(
+    pub(crate) fn hook_done(
         &mut self,
         instance: &InstanceRef,
         hook: Hook,
@@ -327,7 +318,7 @@ impl Pod {
         self.arm_probes(index, context);
     }
 
-    fn condition_set(&mut self, condition: Condition, context: &mut SyncContext<'_>) {
+    pub(crate) fn condition_set(&mut self, condition: Condition, context: &mut SyncContext<'_>) {
         if !reasons::BUILT_IN_CONDITIONS.contains(&&*condition.kind) {
             self.set_condition(condition, context);
         }

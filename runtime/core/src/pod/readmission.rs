@@ -3,7 +3,7 @@
 use super::termination::Cause;
 use super::{Pod, SandboxState, SyncContext};
 use crate::event::EventKind;
-use crate::io::Action;
+use crate::messages::Action;
 use crate::reasons;
 use crate::spec::RestartPolicy;
 use crate::status::{CowStr, Phase};

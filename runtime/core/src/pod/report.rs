@@ -8,7 +8,7 @@ use super::termination::Cause;
 use super::{Pod, SyncContext};
 use crate::api_status::{self, StartFailure, StatusInput};
 use crate::conditions;
-use crate::io::Action;
+use crate::messages::Action;
 use crate::reasons;
 use crate::spec::PodSpec;
 use crate::status::{Condition, ContainerStatus, CowStr, Phase, PodStatus};

@@ -15,7 +15,8 @@ use super::slot::{Slot, SlotState};
 use super::{Pod, SyncContext};
 use crate::actions::{Actuated, ResizeUpdates};
 use crate::event::EventKind;
-use crate::io::{Action, InstanceRef};
+use crate::ids::InstanceRef;
+use crate::messages::Action;
 use crate::reasons;
 use crate::resources;
 use crate::runtime::{InstanceState, StopReason};
@@ -205,13 +206,13 @@ impl Pod {
         }
     }
 
-    pub(super) fn resources_updated(&mut self, instance: &InstanceRef, revision: u32) {
+    pub(crate) fn resources_updated(&mut self, instance: &InstanceRef, revision: u32) {
         let Some(update) = self.take_pending_update(instance, revision) else { return };
         self.resize.error = None;
         self.resize.actuated.insert(String::from(&*instance.container), update.resources);
     }
 
-    pub(super) fn resources_failed(
+    pub(crate) fn resources_failed(
         &mut self,
         instance: &InstanceRef,
         revision: u32,
@@ -336,5 +337,5 @@ pub(crate) struct DeferredKey {
     priority: core::cmp::Reverse<i32>,
     class: core::cmp::Reverse<Option<crate::qos::QosClass>>,
     since: Instant,
-    pub(crate) pod: crate::io::PodUid,
+    pub(crate) pod: crate::ids::PodUid,
 }

@@ -7,7 +7,8 @@ use super::slot::{Hold, Pulling, SlotState};
 use super::{Pod, SyncContext};
 use crate::backoff::{self, BackoffConfig, GoDuration};
 use crate::event::EventKind;
-use crate::io::{Action, InstanceRef};
+use crate::ids::InstanceRef;
+use crate::messages::Action;
 use crate::reasons;
 use crate::spec::{ContainerSpec, PullPolicy};
 use crate::status::CowStr;
@@ -73,7 +74,7 @@ impl Pod {
 
     /// Handles the start of a download. The `Pulling` event is recorded here unless the policy is Always, which already
     /// recorded it.
-    pub(super) fn image_pulling(&mut self, instance: &InstanceRef, context: &mut SyncContext<'_>) {
+    pub(crate) fn image_pulling(&mut self, instance: &InstanceRef, context: &mut SyncContext<'_>) {
         let Some(index) = self.slot_named(&instance.container) else { return };
         let slot = &mut self.slots[index];
         match slot.state {
@@ -87,7 +88,7 @@ impl Pod {
         }
     }
 
-    pub(super) fn image_ready(
+    pub(crate) fn image_ready(
         &mut self,
         instance: &InstanceRef,
         image_id: String,
@@ -123,7 +124,7 @@ impl Pod {
         context.emit(Action::Start { instance: instance.clone() });
     }
 
-    pub(super) fn image_failed(
+    pub(crate) fn image_failed(
         &mut self,
         instance: &InstanceRef,
         reason: CowStr,

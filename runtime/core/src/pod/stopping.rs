@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::slot::{HookRun, SlotState, Stop, StopStep};
 use super::{Pod, SyncContext};
 use crate::event::EventKind;
-use crate::io::{Action, Hook};
+use crate::messages::{Action, Hook};
 use crate::runtime::{InstanceState, StopReason};
 use crate::spec::Handler;
 use crate::status::CowStr;

@@ -7,7 +7,7 @@ use super::slot::{HookRun, Slot};
 use super::termination::Cause;
 use super::{Pod, SandboxState, SyncContext};
 use crate::actions::{self, PodActions, PodView};
-use crate::io::Action;
+use crate::messages::Action;
 use crate::restart;
 use crate::runtime::{InstanceState, StopReason};
 use crate::spec::{ContainerKind, ContainerSpec};

@@ -15,7 +15,7 @@ use crate::deletion::{self, Deletion};
 use crate::disruption::Disruption;
 use crate::event::EventKind;
 use crate::grace::{self, DEFAULT_GRACE_SECONDS};
-use crate::io::Action;
+use crate::messages::Action;
 use crate::reasons;
 use crate::runtime::StopReason;
 use crate::spec::ContainerSpec;
