@@ -2,10 +2,7 @@
 
 use std::io;
 
-use crate::check;
-
-/// `_LINUX_CAPABILITY_VERSION_3`, in which each set has two words.
-const VERSION: u32 = 0x2008_0522;
+use rustix::thread::{self, CapabilitySet};
 
 /// The capabilities that one of Husk's processes may need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,22 +31,18 @@ pub enum Capability {
 
 /// Removes all other capabilities, and keeps the programs that this process starts from gaining any.
 pub(crate) fn keep_only(kept: &[Capability]) -> io::Result<()> {
-    let mask = kept.iter().fold(0_u32, |mask, capability| mask | (1 << *capability as u32));
-    // SAFETY: this operation takes no pointer.
-    check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_usize, 0_usize, 0_usize, 0_usize) })?;
+    let bit = |number: u32| CapabilitySet::from_bits_retain(1 << number);
+    let kept: CapabilitySet = kept.iter().map(|capability| bit(*capability as u32)).collect();
+    thread::set_no_new_privs(true)?;
 
-    for number in (0..64_usize).filter(|number| u64::from(mask) & (1 << number) == 0) {
+    for capability in (0..u64::BITS).map(bit).filter(|capability| !kept.contains(*capability)) {
         // This fails for an unknown number, and without `CAP_SETPCAP`. The flag above is enough by itself.
-        // SAFETY: this operation takes no pointer.
-        unsafe { libc::prctl(libc::PR_CAPBSET_DROP, number, 0_usize, 0_usize, 0_usize) };
+        let _ = thread::remove_capability_from_bounding_set(capability);
     }
 
-    let mut header = [VERSION, 0];
-    // The effective, permitted and inheritable sets, and then their upper words.
-    let mut sets = [0_u32; 6];
-    // SAFETY: both arrays have the layout that the kernel expects for this version.
-    check(unsafe { libc::syscall(libc::SYS_capget, header.as_mut_ptr(), sets.as_mut_ptr()) })?;
-    let sets = [sets[0] & mask, sets[1] & mask, sets[2] & mask, 0, 0, 0];
-    // SAFETY: as above.
-    check(unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), sets.as_ptr()) })
+    let mut sets = thread::capabilities(None)?;
+    sets.effective &= kept;
+    sets.permitted &= kept;
+    sets.inheritable &= kept;
+    Ok(thread::set_capabilities(None, sets)?)
 }

@@ -15,8 +15,9 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use husk_mcu_node::parts::Part;
 use husk_mcu_wire::frame::{self, MAX_FRAME, MAX_PART, Reader};
-use husk_mcu_wire::message::{Refusal, Request, Response, Subject, Summary};
+use husk_mcu_wire::message::{Refusal, Request, Subject, Summary};
 use rustix::event::{PollFd, PollFlags, poll};
 
 const BAUD: u32 = 115_200;
@@ -102,23 +103,23 @@ impl Link {
     /// starts over if the board has lost that snapshot or the checksum does not match, and fails with
     /// [`Refusal::Interrupted`] once it has been retried for 30 seconds.
     pub fn read(&mut self, subject: Subject) -> Result<Vec<u8>> {
-        let (mut data, start) = (Vec::new(), Instant::now());
+        let start = Instant::now();
         loop {
-            match self.exchange(Request::Read { subject, offset: data.len() as u32 }) {
-                Ok(Part { total, checksum, bytes }) => {
-                    ensure!(total < MAX_RESPONSE_BYTES, "{}: the response is too large", self.address);
-                    data.extend(&bytes);
-                    if data.len() < total as usize && !bytes.is_empty() {
-                        continue;
-                    } else if frame::checksum(&data) == checksum {
-                        return Ok(data);
-                    }
-                }
-                Err(error) if is_refusal(&error, Refusal::Interrupted) => {}
-                Err(error) => return Err(error),
+            match self.read_once(subject) {
+                Err(error) if is_refusal(&error, Refusal::Interrupted) && start.elapsed() < REQUEST_TIMEOUT => {}
+                result => return result,
             }
-            ensure!(start.elapsed() < REQUEST_TIMEOUT, Refusal::Interrupted);
-            data.clear();
+        }
+    }
+
+    fn read_once(&mut self, subject: Subject) -> Result<Vec<u8>> {
+        let mut data = Vec::new();
+        loop {
+            let part = self.exchange(Request::Read { subject, offset: data.len() as u32 })?;
+            ensure!(part.total < MAX_RESPONSE_BYTES, "{}: the response is too large", self.address);
+            if part.append_to(&mut data)? {
+                return Ok(data);
+            }
         }
     }
 
@@ -196,29 +197,13 @@ impl Link {
             }
             let length @ 1.. = self.port.read(&mut bytes)? else { return Err(io::ErrorKind::UnexpectedEof.into()) };
             for byte in &bytes[..length] {
-                let Some(frame) = self.reader.feed(*byte).filter(|frame| frame.sequence == self.sequence) else {
-                    continue;
-                };
-                return Ok(Some(match frame.read() {
-                    Some(Response::Done) => Ok(Part::default()),
-                    Some(Response::Part { total, checksum, bytes }) => {
-                        Ok(Part { total, checksum, bytes: bytes.to_vec() })
-                    }
-                    Some(Response::Refused(refusal)) => Err(refusal),
-                    None => Err(Refusal::NotUnderstood),
-                }));
+                if let Some(frame) = self.reader.feed(*byte).filter(|frame| frame.sequence == self.sequence) {
+                    return Ok(Some(Part::from_frame(frame)));
+                }
             }
         }
         Ok(None)
     }
-}
-
-/// An owned [`Response::Part`]. It is empty for an acknowledgement.
-#[derive(Default)]
-struct Part {
-    total: u32,
-    checksum: u32,
-    bytes: Vec<u8>,
 }
 
 pub(crate) fn is_refusal(error: &anyhow::Error, refusal: Refusal) -> bool {

@@ -35,8 +35,7 @@ pub fn describe(bytes: &[u8]) -> Result<(String, Value), BundleError> {
         board.pool,
         memory - admission.end(),
     );
-    let digest: String = bytes[DIGEST].iter().map(|byte| format!("{byte:02x}")).collect();
-    let digest = format!("sha256:{digest}");
+    let digest = format!("sha256:{}", husk_text::text::hex(&bytes[DIGEST]));
     Ok((
         text,
         json!({"name": name, "board": board.name, "digest": digest, "flash": flash, "memory": memory, "pods": pods}),

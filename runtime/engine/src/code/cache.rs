@@ -21,10 +21,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::internal::{Durability, FileMode, Replacement, hex};
 use rustix::fs::{Mode, OFlags, XattrFlags};
 
-use crate::code::image::{PrecompiledCode, hex};
+use crate::code::image::PrecompiledCode;
 use crate::code::sha256::Sha256;
 use husk_util::internal::{Shortage, is_disk_fault};
 

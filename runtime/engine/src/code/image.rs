@@ -11,12 +11,12 @@ mod imports;
 pub(crate) mod literals;
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_compiler::working_dir::keep_release_1_conventions;
+use husk_util::internal::hex;
 
 pub(crate) use self::command::Search;
 #[cfg(target_os = "linux")]
@@ -412,11 +412,4 @@ fn unreadable(path: &Path, source: std::io::Error) -> ImageError {
         std::io::ErrorKind::NotFound => ImageError::NotFound { path: path.to_path_buf() },
         _ => ImageError::Unreadable { path: path.to_path_buf(), source },
     }
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

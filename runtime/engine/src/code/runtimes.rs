@@ -77,6 +77,7 @@ impl<G> Runtimes<G> {
         &self,
         load: impl Fn(&wasmtime::Engine) -> wasmtime::Result<T>,
     ) -> wasmtime::Result<(T, &Runtime<G>)> {
+        // wasmtime has no type for this error. Its text only selects the error that is reported.
         let is_other_counter = |error: &wasmtime::Error| format!("{error:#}").contains("incompatible version");
         let mut errors = Vec::new();
         for runtime in &self.selected {

@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::transport::Transport;
+use crate::parts::Part;
 
 /// Initial and maximum retransmission timeout.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -96,16 +97,10 @@ impl Line {
         Ok(())
     }
 
-    /// Sends a request of version 1, and returns the total size, the checksum and the bytes of a part. A refusal is the
-    /// error [`message::Refusal`].
-    pub(super) async fn send(&self, request: message::Request<'_>) -> Result<(u32, u32, Vec<u8>)> {
+    /// Sends a request of version 1. A refusal is the error [`message::Refusal`].
+    pub(super) async fn send(&self, request: message::Request<'_>) -> Result<Part> {
         let (version, message) = self.exchange(frame::VERSION, &request).await?;
-        match (Frame { version, sequence: 0, message: &message }).read() {
-            Some(message::Response::Done) => Ok(Default::default()),
-            Some(message::Response::Part { total, checksum, bytes }) => Ok((total, checksum, bytes.to_vec())),
-            Some(message::Response::Refused(refusal)) => Err(refusal.into()),
-            None => Err(message::Refusal::NotUnderstood.into()),
-        }
+        Ok(Part::from_frame(Frame { version, sequence: 0, message: &message })?)
     }
 
     /// Reads a subject. It starts again if the board loses its snapshot.
@@ -123,13 +118,9 @@ impl Line {
     async fn read_once(&self, subject: Subject) -> Result<Vec<u8>> {
         let mut data = Vec::new();
         loop {
-            let (total, checksum, bytes) =
-                self.send(message::Request::Read { subject, offset: data.len() as u32 }).await?;
-            ensure!(total < MAX_SUBJECT, message::Refusal::TooBig);
-
-            data.extend(&bytes);
-            if data.len() >= total as usize || bytes.is_empty() {
-                ensure!(frame::checksum(&data) == checksum, message::Refusal::Interrupted);
+            let part = self.send(message::Request::Read { subject, offset: data.len() as u32 }).await?;
+            ensure!(part.total < MAX_SUBJECT, message::Refusal::TooBig);
+            if part.append_to(&mut data)? {
                 return Ok(data);
             }
         }
