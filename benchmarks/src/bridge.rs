@@ -1,6 +1,6 @@
 //! The image `mqtt-bridge` beside mosquitto's bridge, each with its data on an ext4 loop device.
 
-mod peers;
+pub(super) mod peers;
 
 use std::fs;
 use std::path::Path;

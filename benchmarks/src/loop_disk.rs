@@ -27,12 +27,21 @@ impl LoopDisk {
 
     /// Syncs the file system, and returns the bytes that its device has received.
     pub(super) fn written(&self) -> Result<u64> {
+        Ok(self.counter(6)? * 512)
+    }
+
+    /// Syncs the file system, and returns the number of flushes that its device has received.
+    pub(super) fn flushes(&self) -> Result<u64> {
+        self.counter(15)
+    }
+
+    /// Returns a field of the device's `stat` file.
+    fn counter(&self, index: usize) -> Result<u64> {
         run_quietly(Command::new("sync").arg("-f").arg(&self.0))?;
         let device = fs::metadata(&self.0)?.dev();
         let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00));
         let counters = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat"))?;
-        let sectors: u64 = counters.split_whitespace().nth(6).context("no count of written sectors")?.parse()?;
-        Ok(sectors * 512)
+        Ok(counters.split_whitespace().nth(index).context("the kernel lacks a counter of the device")?.parse()?)
     }
 }
 

@@ -18,13 +18,14 @@ mod sample;
 mod scale;
 mod tools;
 mod wear;
+mod weight;
 mod workloads;
 
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use pico_args::Arguments;
 use xtask::run::{cargo, run, run_quietly, target_dir};
 use xtask::toolchain::{WASIP1, WASIP2};
@@ -55,9 +56,10 @@ enum Section {
     Wear,
     Bridge,
     Fleet,
+    Weight,
 }
 
-const SECTIONS: [(&str, Section); 19] = [
+const SECTIONS: [(&str, Section); 20] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -77,6 +79,7 @@ const SECTIONS: [(&str, Section); 19] = [
     ("wear", Section::Wear),
     ("bridge", Section::Bridge),
     ("fleet", Section::Fleet),
+    ("weight", Section::Weight),
 ];
 
 fn main() -> ExitCode {
@@ -86,6 +89,7 @@ fn main() -> ExitCode {
 fn bench(mut arguments: Arguments) -> Result<()> {
     let runs = arguments.opt_value_from_str("--runs")?.unwrap_or(RUNS);
     let husk_override: Option<PathBuf> = arguments.opt_value_from_str("--husk")?;
+    let baseline: Option<PathBuf> = arguments.opt_value_from_str("--baseline")?;
     let pod_counts: Vec<usize> = arguments.values_from_str("--pods")?;
     let fleet = fleet::Settings::parse(&mut arguments)?;
     let mut selected = Vec::new();
@@ -96,6 +100,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         selected.push(*section);
     }
     xtask::reject_extra_args(arguments)?;
+    ensure!(baseline.is_none() || selected.contains(&Section::Weight), "--baseline applies only to the section weight");
     let is_selected = |section| selected.is_empty() || selected.contains(&section);
     if is_selected(Section::Core) {
         run(cargo().args(["bench", "--quiet", "--package", "husk-core", "--bench", "scale"]))?;
@@ -106,6 +111,8 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     setup::targets(&[WASIP2, WASIP1])?;
     if selected == [Section::Bridge] {
         guests::build_named(&["mqtt-bridge", "pause"])?;
+    } else if selected == [Section::Weight] {
+        guests::build_named(&["hello-http"])?;
     } else if selected == [Section::Link] || selected == [Section::Jitter] {
         guests::build_named(&["crasher", "net-bench"])?;
     } else if selected != [Section::Fleet] && selected != [Section::Wear] {
@@ -177,6 +184,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if selected.contains(&Section::Fleet) {
         fleet.measure(&husk)?;
+    }
+    if selected.contains(&Section::Weight) {
+        weight::measure(&husk, baseline.as_deref(), pod_counts.first().copied().unwrap_or(weight::POD_COUNT))?;
     }
     Ok(())
 }

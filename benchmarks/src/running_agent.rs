@@ -10,12 +10,14 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
-use xtask::run::target_dir;
+use xtask::run::{run_quietly, target_dir};
 
 use super::loop_disk::LoopDisk;
 
 /// API path of the pods in the namespace that the benchmarks use.
 pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";
+
+const GUESTS: &[&str] = &["pause", "crasher", "hello-http", "mqtt-bridge", "net-bench"];
 
 /// Timeout for any wait.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -35,6 +37,8 @@ pub(super) struct BenchAgent {
     pub(super) kubelet_settings: &'static str,
     /// `maxPods`, for the next start.
     pub(super) max_pods: usize,
+    /// The guests that come from `target/guests` instead of the binary, for the next start.
+    pub(super) guests: &'static [&'static str],
 }
 
 impl BenchAgent {
@@ -51,7 +55,16 @@ impl BenchAgent {
         }
         fs::create_dir_all(dir.join("manifests"))?;
         let settings = json!({"cacheDir": target_dir().join("bench").join("modules").to_string_lossy()});
-        Ok(Self { husk: husk.to_owned(), dir, agent: None, disk: None, settings, kubelet_settings: "", max_pods: 2000 })
+        Ok(Self {
+            husk: husk.to_owned(),
+            dir,
+            agent: None,
+            disk: None,
+            settings,
+            kubelet_settings: "",
+            max_pods: 2000,
+            guests: GUESTS,
+        })
     }
 
     /// Like [`new`](Self::new), with the data directory on a loop device if this user can mount one.
@@ -75,6 +88,11 @@ impl BenchAgent {
         }
     }
 
+    /// Returns the number of flushes that the device of the data directory has received.
+    pub(super) fn flushes(&self) -> Result<u64> {
+        self.disk.as_ref().context("counting flushes needs a loop device; run the benchmark as root")?.flushes()
+    }
+
     /// Sets a field in the `husk` section of the configuration, for the next start.
     pub(super) fn configure(&mut self, field: &str, value: impl Into<Value>) {
         self.settings[field] = value.into();
@@ -96,6 +114,15 @@ impl BenchAgent {
     /// Starts the agent through a wrapper command, such as `taskset`.
     pub(super) fn start_with_wrapper(&mut self, wrapper: &[&str]) -> Result<Duration> {
         let started = Instant::now();
+        self.spawn(wrapper)?;
+        self.poll_until(Duration::from_millis(1), |bench_agent| {
+            Ok(bench_agent.request("GET", "/livez", None).is_ok().then_some(()))
+        })?;
+        Ok(started.elapsed())
+    }
+
+    /// Starts the agent's process without waiting for its API.
+    pub(super) fn spawn(&mut self, wrapper: &[&str]) -> Result<()> {
         let guests = target_dir().join("guests");
         let mut command = match wrapper {
             [] => Command::new(&self.husk),
@@ -108,16 +135,13 @@ impl BenchAgent {
         command.args(["agent", "--node-name", "bench", "--data-dir"]).arg(self.data_dir());
         command.arg("--socket").arg(self.socket()).arg("--static-pods").arg(self.dir.join("manifests"));
         command.arg("--config").arg(self.config()?);
-        for guest in ["pause", "crasher", "hello-http", "mqtt-bridge", "net-bench"] {
+        for guest in self.guests {
             command.arg("--image").arg(format!("{guest}={}", guests.join(format!("{guest}.wasm")).display()));
         }
         let log = fs::File::options().create(true).append(true).open(self.dir.join("log"))?;
         let agent = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
         self.agent = Some(agent.with_context(|| self.husk.display().to_string())?);
-        self.poll_until(Duration::from_millis(1), |bench_agent| {
-            Ok(bench_agent.request("GET", "/livez", None).is_ok().then_some(()))
-        })?;
-        Ok(started.elapsed())
+        Ok(())
     }
 
     /// Kills the agent, simulating a power cut.
@@ -127,6 +151,17 @@ impl BenchAgent {
             agent.wait()?;
         }
         Ok(())
+    }
+
+    /// Stops the agent gracefully, which removes the files of its pods in memory.
+    pub(super) fn stop(&mut self) -> Result<()> {
+        run_quietly(Command::new("sh").arg("-c").arg(format!("kill {}", self.pid()?)))?;
+        self.agent.take().map(|mut agent| agent.wait()).transpose()?;
+        Ok(())
+    }
+
+    pub(super) fn pid(&self) -> Result<u32> {
+        Ok(self.agent.as_ref().context("the agent is not running")?.id())
     }
 
     /// Sends an API request and returns the body of a 2xx response.
@@ -201,14 +236,12 @@ impl BenchAgent {
 
     /// Returns the number of files that the agent has open.
     pub(super) fn open_files(&self) -> Result<usize> {
-        let agent = self.agent.as_ref().context("the agent is not running")?;
-        Ok(fs::read_dir(format!("/proc/{}/fd", agent.id()))?.count())
+        Ok(fs::read_dir(format!("/proc/{}/fd", self.pid()?))?.count())
     }
 
     /// Reads a field from one of the agent's `/proc` files, such as `VmRSS` from `status`.
     pub(super) fn proc_value(&self, file: &str, name: &str) -> Result<u64> {
-        let agent = self.agent.as_ref().context("the agent is not running")?;
-        let text = fs::read_to_string(format!("/proc/{}/{file}", agent.id()))?;
+        let text = fs::read_to_string(format!("/proc/{}/{file}", self.pid()?))?;
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         let value = line.and_then(|line| line.split_whitespace().next());
         value.and_then(|value| value.parse().ok()).with_context(|| format!("no {name} in {file}"))

@@ -28,7 +28,7 @@ const MAPPINGS_PER_POD: f64 = 8.0;
 const CONFIG_MAPS: usize = 10_000;
 const CONFIG_MAPS_PATH: &str = "/api/v1/namespaces/default/configmaps";
 /// Time allowed for idle threads to exit and for free memory to be returned.
-const SETTLE_TIME: Duration = Duration::from_secs(21);
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(21);
 
 /// Runs the benchmarks and prints the results.
 pub(super) fn measure(husk: &Path, counts: &[usize]) -> Result<()> {
@@ -148,13 +148,13 @@ fn create_config_map(agent: &BenchAgent, name: &str) -> Result<()> {
 }
 
 /// Creates idle pods, and waits until the watch has seen them run.
-fn start(agent: &BenchAgent, watch: &PodWatch, names: &[String]) -> Result<()> {
+pub(super) fn start(agent: &BenchAgent, watch: &PodWatch, names: &[String]) -> Result<()> {
     in_parallel(names, |name| agent.request("POST", PODS, Some(&pod(name, &["pause"]))).map(drop))?;
     watch.wait_for(agent, names, Seen::Running)
 }
 
 /// Deletes pods gracefully, and waits until the watch has seen their removal.
-fn delete(agent: &BenchAgent, watch: &PodWatch, names: &[String]) -> Result<()> {
+pub(super) fn delete(agent: &BenchAgent, watch: &PodWatch, names: &[String]) -> Result<()> {
     in_parallel(names, |name| agent.request("DELETE", &format!("{PODS}/{name}"), None).map(drop))?;
     watch.wait_for(agent, names, Seen::Deleted)
 }

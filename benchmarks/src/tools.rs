@@ -3,18 +3,25 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde_json::json;
 use xtask::run::{cargo, run, target_dir, which};
 
 /// Returns the wasmtime CLI from the `PATH`, or else installs the major version that Husk uses from crates.io.
 pub(super) fn wasmtime() -> Result<PathBuf> {
-    let tools = target_dir().join("bench").join("tools");
-    let program = which("wasmtime").unwrap_or_else(|| tools.join("bin").join("wasmtime"));
-    if !program.is_file() {
-        run(cargo().args(["install", "wasmtime-cli", "--version", "^48", "--locked", "--root"]).arg(&tools))?;
+    if installed_wasmtime().is_none() {
+        run(cargo().args(["install", "wasmtime-cli", "--version", "^48", "--locked", "--root"]).arg(tools_dir()))?;
     }
-    Ok(program)
+    installed_wasmtime().context("`cargo install` has not installed wasmtime")
+}
+
+/// Returns the wasmtime CLI from the `PATH` or from an earlier run.
+pub(super) fn installed_wasmtime() -> Option<PathBuf> {
+    which("wasmtime").or_else(|| Some(tools_dir().join("bin").join("wasmtime")).filter(|program| program.is_file()))
+}
+
+fn tools_dir() -> PathBuf {
+    target_dir().join("bench").join("tools")
 }
 
 /// Creates an OCI runtime bundle that bind-mounts the host's system directories and runs one of its commands.

@@ -37,6 +37,23 @@ pub(super) fn measure(husk: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Returns the median number of flushes of three rolling updates.
+pub(super) fn rollout_flushes(agent: &BenchAgent, replicas: u32) -> Result<u64> {
+    roll_out(agent, "POST", DEPLOYMENTS, &deployment(replicas, "0"))?;
+    std::thread::sleep(SETTLE_TIME);
+
+    let mut counts = Vec::new();
+    for version in ["1", "2", "3"] {
+        let before = agent.flushes()?;
+        roll_out(agent, "PUT", &format!("{DEPLOYMENTS}/web"), &deployment(replicas, version))?;
+        std::thread::sleep(SETTLE_TIME);
+        counts.push(agent.flushes()? - before);
+    }
+
+    counts.sort_unstable();
+    Ok(counts[1])
+}
+
 /// Starts an agent that has compiled the guests.
 fn start(husk: &Path) -> Result<BenchAgent> {
     let mut agent = BenchAgent::counting_writes(husk)?;

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 const PAYLOAD: [u8; 100] = [b'x'; 100];
 
 /// A child process that is killed on drop.
-pub(super) struct Process(pub(super) Child);
+pub(crate) struct Process(pub(super) Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
@@ -25,12 +25,12 @@ impl Drop for Process {
     }
 }
 
-pub(super) fn free_port() -> Result<u16> {
+pub(crate) fn free_port() -> Result<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 /// Starts mosquitto with additional settings, which it reads from the new file `config`.
-pub(super) fn mosquitto(config: &Path, port: u16, settings: &str) -> Result<Process> {
+pub(crate) fn mosquitto(config: &Path, port: u16, settings: &str) -> Result<Process> {
     let common = "user root\nlog_dest none\nallow_anonymous true\nmax_queued_messages 10000000\nset_tcp_nodelay true";
     fs::write(config, format!("{common}\nlistener {port} 127.0.0.1\n{settings}\n"))?;
 

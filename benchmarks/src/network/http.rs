@@ -13,7 +13,8 @@ use super::{
     ROUNDS, ServerProcess, find_tool, free_address, http_server_pod, median, median_ratio, print_header, start_agent,
     start_pod,
 };
-use crate::tools::wasmtime;
+use crate::running_agent::BenchAgent;
+use crate::tools::{installed_wasmtime, wasmtime};
 
 /// Numbers of requests that one instance handles. The first is the default of both servers.
 const REQUESTS_PER_INSTANCE: [u32; 2] = [1, 128];
@@ -26,9 +27,7 @@ pub(crate) fn measure(husk: &Path) -> Result<()> {
     let agent = start_agent(husk)?;
     print_header(&["Requests per instance", "Husk, requests/s", &format!("{version}, requests/s"), "Ratio"]);
     for count in REQUESTS_PER_INSTANCE {
-        let mut pod = http_server_pod(&format!("hello-{count}"));
-        pod["metadata"]["annotations"] = json!({"husk.dev/http-requests-per-instance": count.to_string()});
-        let container = start_pod(&agent, &pod)?;
+        let container = start_server(&agent, count)?;
         let (_server, address) = start_wasmtime(&wasmtime, count)?;
         let (mut rates, mut baseline_rates) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
@@ -39,6 +38,42 @@ pub(crate) fn measure(husk: &Path) -> Result<()> {
         println!("| {count} | {:.0} | {:.0} | {ratio:.2} |", median(&rates), median(&baseline_rates));
     }
     Ok(())
+}
+
+/// The throughput of an agent with reused instances.
+pub(crate) struct Throughput {
+    pub(crate) requests_per_second: f64,
+    /// The ratio to `wasmtime serve`, if that is installed.
+    pub(crate) ratio: Option<f64>,
+}
+
+/// Measures several agents in alternating rounds. The result is empty without wrk.
+pub(crate) fn compare_with_reuse(agents: &[BenchAgent]) -> Result<Vec<Throughput>> {
+    let Some(wrk) = find_tool("wrk", "apt-get install wrk") else { return Ok(Vec::new()) };
+    let [_, count] = REQUESTS_PER_INSTANCE;
+    let peer = installed_wasmtime().map(|wasmtime| start_wasmtime(&wasmtime, count)).transpose()?;
+    let mut servers = agents.iter().map(|agent| start_server(agent, count)).collect::<Result<Vec<_>>>()?;
+    servers.extend(peer.as_ref().map(|(_, address)| *address));
+
+    let mut rates = vec![Vec::new(); servers.len()];
+    for _ in 0..ROUNDS {
+        for (server, rates) in servers.iter().zip(&mut rates) {
+            rates.push(request_rate(&wrk, *server)?);
+        }
+    }
+
+    let (own, peer_rates) = rates.split_at(agents.len());
+    let results = own.iter().map(|rates| Throughput {
+        requests_per_second: median(rates),
+        ratio: peer_rates.first().map(|peer| median_ratio(rates, peer)),
+    });
+    Ok(results.collect())
+}
+
+fn start_server(agent: &BenchAgent, requests_per_instance: u32) -> Result<SocketAddr> {
+    let mut pod = http_server_pod(&format!("hello-{requests_per_instance}"));
+    pod["metadata"]["annotations"] = json!({"husk.dev/http-requests-per-instance": requests_per_instance.to_string()});
+    start_pod(agent, &pod)
 }
 
 /// Starts `wasmtime serve` with the example component, and returns the process and its address.
