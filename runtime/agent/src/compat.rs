@@ -384,3 +384,9 @@ impl LocalNode {
         (**self).epoch()
     }
 }
+
+impl crate::Configuration {
+    #[doc(hidden)]
+    #[deprecated(note = "has no effect: `daemon_options` passes these settings to the agent")]
+    pub fn install_routes(&self, _: husk_images::internal::Helpers) {}
+}

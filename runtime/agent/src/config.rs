@@ -392,6 +392,7 @@ impl Configuration {
             writes_per_day: self.writes_per_day().unwrap_or_default(),
             fuel_counter: self.fuel_counter(),
             otlp: self.husk.otlp.settings().unwrap_or_default(),
+            access: self.registry_access(),
             managed: None,
             microcontrollers: self.husk.microcontrollers.clone(),
             #[cfg(feature = "cluster")]

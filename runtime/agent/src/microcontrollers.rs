@@ -19,13 +19,14 @@ use husk_images::bundle::PrivateKey;
 use husk_mcu_node::{BoardNode, Connection, Handle, Listener, Settings, board_backend};
 use husk_node::host::clock::Clock;
 use husk_store::{Opened, Options};
+use husk_util::internal::Uplink;
 use tokio::sync::watch;
 
 use crate::ClusterConfig;
 use crate::backup::boards::{self, BoardStores};
 use crate::backup_format::BOARDS;
 use crate::config::microcontrollers::{MicrocontrollerEntry, MicrocontrollersSection};
-use crate::daemon::tasks::{Tasks, named, restartable};
+use crate::daemon::tasks::{Tasks, named};
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::state::boot::boot;
@@ -48,8 +49,8 @@ pub(crate) struct Gateway {
     pub(crate) node: Arc<LocalNode>,
     pub(crate) data_dir: PathBuf,
     pub(crate) gates: Gates,
-    /// `husk.network.caFiles`, for downloads of firmware.
-    pub(crate) ca_files: Vec<PathBuf>,
+    /// The uplink for downloads of firmware.
+    pub(crate) uplink: Uplink,
     pub(crate) stores: BoardStores,
     pub(crate) cluster: Option<(ClusterConfig, watch::Receiver<Membership>)>,
 }
@@ -155,7 +156,7 @@ impl Gateway {
         tasks.spawn(named("the unreadable state", crate::state::salvage::run(store.clone(), None)));
         tasks.spawn(named("the references", references.follow(objects.clone())));
         tasks.spawn(named("the controllers", husk_apiserver::controllers::run(registry.clone())));
-        let updates = firmware::run(handle.clone(), objects, entry.name.clone(), dir.clone(), self.ca_files.clone());
+        let updates = firmware::run(handle.clone(), objects, entry.name.clone(), dir.clone(), self.uplink.clone());
         tasks.spawn(named("the firmware", updates));
         if let Some(gateway) = &self.cluster {
             let member = cluster::Member { entry: &entry, position, dir: &dir, api: &api, handle: &handle };
@@ -163,12 +164,11 @@ impl Gateway {
         }
 
         let mut firmware = handle.firmware();
-        let inputs = (registry, store.clone(), wear, entry.name.clone());
+        let workloads = crate::controllers::run(registry, store.clone(), wear, entry.name.clone());
         tasks.spawn(named("the workload controllers", async move {
             // A finished pod without a status would count as active.
             drop(firmware.wait_for(Option::is_some).await);
-            let run = |(registry, store, wear, name)| crate::controllers::run(registry, store, wear, name);
-            tokio::join!(restartable("workloads", inputs, run), encryption::complete(store, husk_update::is_on_trial));
+            tokio::join!(workloads, encryption::complete(store, husk_update::is_on_trial));
         }));
 
         let ended = tasks.join_next().await;

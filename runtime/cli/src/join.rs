@@ -86,8 +86,10 @@ impl Location {
         let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
         let data_dir = self.data_dir.clone().or_else(|| file.husk.data_dir.clone()).unwrap_or_else(default_data_dir);
         let file = husk_agent::internal::Managed::new(&data_dir, self.config.as_deref(), &file).configuration(file);
-        file.install_routes(husk_images::internal::Helpers::Ignored);
-        Ok(join_config(&file.cluster(), &data_dir))
+
+        let mut config = join_config(&file.cluster(), &data_dir);
+        config.uplink = file.uplink();
+        Ok(config)
     }
 }
 
@@ -149,7 +151,7 @@ impl Join {
     async fn join(&self, config: &JoinConfig, bootstrap: &Bootstrap) -> Result<()> {
         let (started, server, mut backoff) = (Instant::now(), bootstrap.server(), Backoff::default());
         while !self.no_wait
-            && let Err(error) = bootstrap.resolve().await
+            && let Err(error) = bootstrap.resolve_via(&config.uplink).await
         {
             let may_pass = error.is_transient() || error.is_not_found();
             ensure!(may_pass && started.elapsed() < DISCOVERY_RETRY.min(self.timeout), error);

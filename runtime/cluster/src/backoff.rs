@@ -10,9 +10,7 @@ use crate::{Error, simulation};
 /// Delays that double up to a maximum. Each is drawn from the upper half of the current step.
 #[derive(Clone, Debug)]
 pub struct Backoff {
-    initial: Duration,
-    max: Duration,
-    step: Duration,
+    steps: husk_util::internal::Backoff,
 }
 
 impl Default for Backoff {
@@ -25,22 +23,19 @@ impl Default for Backoff {
 impl Backoff {
     /// Returns a back-off whose first delay is at most `initial`, and whose delays never exceed `max`.
     pub fn new(initial: Duration, max: Duration) -> Self {
-        let initial = initial.min(max);
-        Self { initial, max, step: initial }
+        Self { steps: husk_util::internal::Backoff::new(initial, max) }
     }
 
     /// Returns the next delay.
     pub fn next_delay(&mut self) -> Duration {
-        let delay = jitter(self.step / 2, 1.0);
-        self.step = self.step.saturating_mul(2).min(self.max);
-        delay
+        jitter(self.steps.next_delay() / 2, 1.0)
     }
 
     /// Returns the delay after `error`, which is at least the error's [`Error::retry_after`].
     pub fn delay_after(&mut self, error: &Error) -> Duration {
         match (error, error.retry_after()) {
             // The client backs off between dials. A second back-off on top of it would delay the recovery.
-            (Error::Unreachable { .. }, Some(until_dial)) => until_dial + jitter(self.initial / 2, 1.0),
+            (Error::Unreachable { .. }, Some(until_dial)) => until_dial + jitter(self.steps.after(0) / 2, 1.0),
             (_, Some(requested)) => self.next_delay().max(jitter(requested, 0.25)),
             (_, None) => self.next_delay(),
         }
@@ -48,7 +43,7 @@ impl Backoff {
 
     /// Starts again from the first delay.
     pub fn reset(&mut self) {
-        self.step = self.initial;
+        self.steps.reset();
     }
 }
 

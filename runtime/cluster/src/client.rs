@@ -14,8 +14,8 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use flate2::read::GzDecoder;
-use http_body_util::{BodyExt as _, Full};
-use husk_util::internal::{idle, progress, read_limited};
+use http_body_util::BodyExt as _;
+use husk_util::internal::{http_client, idle, progress, read_limited};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
 use hyper::{Method, StatusCode};
@@ -177,8 +177,8 @@ impl Client {
         let request = if path.contains("watch=true") { request } else { request.header(ACCEPT_ENCODING, "gzip") };
         let request = request.header(USER_AGENT, concat!("husk/", env!("CARGO_PKG_VERSION")));
         let request = match body {
-            Some((kind, value)) => request.header(CONTENT_TYPE, kind).body(Full::from(value.to_string())),
-            None => request.body(Full::default()),
+            Some((kind, value)) => request.header(CONTENT_TYPE, kind).body(http_client::full(value.to_string().into())),
+            None => request.body(http_client::Body::default()),
         };
         let request = request.map_err(|error| Error::Invalid(format!("cannot request {path:?}: {error}")))?;
         let response = connection.within(self.timeout, connection.send(request)).await;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use husk_util::internal::Uplink;
 use husk_util::internal::text::decode_pasted;
 use ring::hmac;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -94,9 +95,15 @@ impl Bootstrap {
 
     /// Returns the credentials, after discovery if that is necessary.
     pub async fn resolve(&self) -> Result<Credentials, Error> {
+        self.resolve_via(&Uplink::default()).await
+    }
+
+    /// Like [`resolve`](Self::resolve). The discovery and the returned credentials use `uplink`.
+    #[doc(hidden)]
+    pub async fn resolve_via(&self, uplink: &Uplink) -> Result<Credentials, Error> {
         match self {
-            Self::Kubeconfig(credentials) => Ok(credentials.clone()),
-            Self::Command(command) => command.discover().await,
+            Self::Kubeconfig(credentials) => Ok(credentials.clone().via(uplink)),
+            Self::Command(command) => command.discover_via(uplink).await,
         }
     }
 }
@@ -142,12 +149,17 @@ impl JoinCommand {
     ///
     /// A token that the cluster does not know is reported with the code 404, because a new one takes a moment to appear.
     pub async fn discover(&self) -> Result<Credentials, Error> {
+        self.discover_via(&Uplink::default()).await
+    }
+
+    async fn discover_via(&self, uplink: &Uplink) -> Result<Credentials, Error> {
+        let anonymous = Credentials::new(self.server.clone(), Vec::new()).via(uplink);
         if let Some(token) = Token::parse(&self.token) {
-            return supervisor::discover(&self.server, &self.token, &token).await;
+            return supervisor::discover(&anonymous, &self.token, &token).await;
         }
 
         let (server, (id, secret)) = (&self.server, self.token.split_once('.').unwrap_or_default());
-        let unverified = Credentials { unverified: true, ..Credentials::new(server.clone(), Vec::new()) };
+        let unverified = Credentials { unverified: true, ..anonymous.clone() };
         let info = Client::quiet(unverified).get(CLUSTER_INFO).await.map_err(|error| match error.code() {
             Some(401 | 403 | 404) => Error::Invalid(format!(
                 "{server} does not publish kube-public/cluster-info: {error}; use a bootstrap kubeconfig instead"
@@ -168,7 +180,8 @@ impl JoinCommand {
         let actual: Vec<String> = authorities.iter().map(ca_hash).collect();
         // Other holders of the token could add their own CA to the bundle, so only the pinned ones are kept.
         let is_pinned = |ca: &CertificateDer<'_>| self.ca_hashes.is_empty() || self.ca_hashes.contains(&ca_hash(ca));
-        let mut credentials = Credentials::new(server.clone(), authorities.into_iter().filter(is_pinned).collect());
+        let mut credentials =
+            Credentials { authorities: authorities.into_iter().filter(is_pinned).collect(), ..anonymous };
         if credentials.authorities.is_empty() {
             return Err(Error::Invalid(format!(
                 "the CA of {server} has the hash {}, which does not match --discovery-token-ca-cert-hash; {NEW_COMMAND}",

@@ -2,8 +2,10 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use husk_util::internal::Uplink;
 use husk_util::internal::pem::normalize;
 use husk_util::internal::text::decode_pasted;
 use hyper::Uri;
@@ -113,6 +115,8 @@ pub struct Credentials {
     pub(crate) server_name: Option<String>,
     /// The HTTP proxy through which the server is reached.
     pub(crate) proxy: Option<Proxy>,
+    /// The node's way to the server. It is not part of a kubeconfig.
+    pub(crate) uplink: Arc<Uplink>,
     /// The program that provides the token or the certificate, if there is neither.
     pub(crate) plugin: Option<Plugin>,
     /// The server of k3s or RKE2 that issues the node's certificates.
@@ -124,8 +128,12 @@ pub struct Credentials {
 impl Credentials {
     /// Returns credentials for anonymous requests.
     pub fn new(server: Server, authorities: Vec<CertificateDer<'static>>) -> Self {
-        let (identity, token, server_name, proxy, plugin, supervisor) = Default::default();
-        Self { server, authorities, identity, token, server_name, proxy, plugin, supervisor, unverified: false }
+        let (identity, token, server_name, proxy, uplink, plugin, supervisor) = Default::default();
+        Self { server, authorities, identity, token, server_name, proxy, uplink, plugin, supervisor, unverified: false }
+    }
+
+    pub(crate) fn via(self, uplink: &Uplink) -> Self {
+        Self { uplink: Arc::new(uplink.clone()), ..self }
     }
 
     /// Reads a kubeconfig and the files that it names.

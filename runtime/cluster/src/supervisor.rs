@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited};
+use husk_util::internal::http_client::{full, start_http1};
+use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, HOST};
 use hyper::http::request::Builder;
 use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 
 use crate::certificates::digest;
@@ -67,8 +68,9 @@ impl<'a> Token<'a> {
 }
 
 /// Fetches and verifies the cluster's CA, and finds its API server. The token is sent only to the verified server.
-pub(crate) async fn discover(server: &Server, text: &str, token: &Token<'_>) -> Result<Credentials, Error> {
-    let unverified = Credentials { unverified: true, ..Credentials::new(server.clone(), Vec::new()) };
+pub(crate) async fn discover(anonymous: &Credentials, text: &str, token: &Token<'_>) -> Result<Credentials, Error> {
+    let server = &anonymous.server;
+    let unverified = Credentials { unverified: true, ..anonymous.clone() };
     let bundle = match send(&unverified, server, "cacerts", Request::builder(), Vec::new()).await {
         Err(error) if !error.is_transient() || error.code() == Some(401) => Vec::new(),
         fetched => fetched?,
@@ -83,7 +85,7 @@ pub(crate) async fn discover(server: &Server, text: &str, token: &Token<'_>) -> 
     if authorities.is_empty() {
         return Err(Error::Invalid(format!("the CA of {server} does not match the hash in the token; {NEW_TOKEN}")));
     }
-    let credentials = Credentials { token: Some(text.to_owned()), ..Credentials::new(server.clone(), authorities) };
+    let credentials = Credentials { token: Some(text.to_owned()), authorities, ..anonymous.clone() };
 
     // A load balancer may have changed the port, so both programs are tried.
     let programs = if server.port == RKE2_PORT { ["rke2", "k3s"] } else { ["k3s", "rke2"] };
@@ -159,12 +161,11 @@ async fn send(
     if let Some(token) = credentials.token.as_deref().and_then(Token::parse) {
         builder = builder.header(AUTHORIZATION, token.authorization());
     }
-    let request =
-        builder.body(Full::new(bytes::Bytes::from(body))).map_err(|error| Error::Invalid(error.to_string()))?;
+    let request = builder.body(full(body.into())).map_err(|error| Error::Invalid(error.to_string()))?;
 
     let exchange = async {
         let stream = Credentials { server: server.clone(), ..credentials.clone() }.connect_http1().await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let (mut sender, connection) = start_http1(http1::Builder::new(), Box::new(stream)).await?;
         let mut driver = tokio::task::JoinSet::new();
         driver.spawn(connection);
 

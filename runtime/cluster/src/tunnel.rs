@@ -5,7 +5,8 @@ mod dial;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
+use husk_util::internal::http_client::Body;
 use husk_util::internal::idle;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -102,7 +103,7 @@ async fn accept(mut sender: Sender, notice: Notice, server: Arc<Server>) {
     let connect = async move {
         // `CONNECT` requires an authority, which the relay ignores.
         let request = Request::connect("relay:443").header(protocol::CONNECTION_ID, notice.id);
-        let response = sender.send_request(request.body(Full::default()).ok()?).await.ok()?;
+        let response = sender.send_request(request.body(Body::default()).ok()?).await.ok()?;
         hyper::upgrade::on((response.status() == StatusCode::OK).then_some(response)?).await.ok()
     };
     let stream = tokio::select! {

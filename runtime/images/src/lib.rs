@@ -69,7 +69,7 @@ pub mod internal {
     #[cfg(feature = "pull")]
     pub use crate::registry::post::Poster;
     #[cfg(feature = "pull")]
-    pub use crate::registry::push::{Pushed, push_with_deltas};
+    pub use crate::registry::push::{Pushed, push_with_access, push_with_deltas};
     #[cfg(feature = "pull")]
     pub use crate::registry::update::open_update;
     pub use crate::store::export::{BlobSource, Export, SavedIndex, hash_output};

@@ -27,6 +27,7 @@ use crate::limiter::{ImageLocks, PullLimiter, RateLimits, Refusals, RegistryBack
 use crate::names::{ImageTable, Resolution, is_agent_state};
 use crate::pin::ModulePin;
 use crate::reference::Reference;
+use crate::registry::access::RegistryAccess;
 use crate::registry::{Keyring, PullErrorKind, Registries};
 use crate::signed_only;
 use crate::store::{ImageStore, LeasedImage};
@@ -38,6 +39,7 @@ pub struct Images(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     settings: sync::RwLock<Arc<Settings>>,
+    access: RegistryAccess,
     store: ImageStore,
     data_dir: PathBuf,
     /// `requireSignedBundles`, as configured when the agent started.
@@ -108,6 +110,18 @@ pub struct ImageUnavailable {
 impl Images {
     /// Creates the image manager for the store in `data_dir`.
     pub fn new(table: ImageTable, config: ImagesConfig, data_dir: &Path, metering: Metering) -> Self {
+        Self::with_access(table, config, data_dir, metering, RegistryAccess::default())
+    }
+
+    /// Like [`new`](Self::new), with the node's uplink, mirrors and client certificates.
+    #[doc(hidden)]
+    pub fn with_access(
+        table: ImageTable,
+        config: ImagesConfig,
+        data_dir: &Path,
+        metering: Metering,
+        access: RegistryAccess,
+    ) -> Self {
         let (limiter, signed_only) = (PullLimiter::new(max_parallel_pulls(&config)), config.signed_only);
         let settings = sync::RwLock::new(Arc::new(Settings { table, config, limiter }));
         let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
@@ -115,6 +129,7 @@ impl Images {
         let (data_dir, rate_limits) = (data_dir.to_owned(), RateLimits::default());
         Self(Arc::new(Inner {
             settings,
+            access,
             store,
             data_dir,
             signed_only,

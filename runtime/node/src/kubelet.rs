@@ -12,6 +12,7 @@ use husk_core::io::PodUid;
 use husk_core::{Input, Instant};
 use husk_engine::{Engine, EngineConfig, EngineError, Log};
 use husk_images::Images;
+use husk_images::internal::RegistryAccess;
 use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -132,7 +133,7 @@ impl Kubelet {
         restored: Option<RestoredState>,
         options: KubeletOptions,
     ) -> Result<Self, KubeletError> {
-        Self::start_trusting(config, network, restored, options, None)
+        Self::start_trusting(config, network, restored, options, None, RegistryAccess::default())
     }
 
     fn start_trusting(
@@ -141,6 +142,7 @@ impl Kubelet {
         restored: Option<RestoredState>,
         options: KubeletOptions,
         trusted_keys: Option<Vec<PathBuf>>,
+        access: RegistryAccess,
     ) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
@@ -161,8 +163,13 @@ impl Kubelet {
         let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
         let (commands, command_receiver) = mpsc::unbounded_channel();
         let (updates, _) = broadcast::channel(update_capacity());
-        let images =
-            Images::new(config.images.clone(), config.images_config.clone(), &config.data_dir, config.limits.metering);
+        let images = Images::with_access(
+            config.images.clone(),
+            config.images_config.clone(),
+            path,
+            config.limits.metering,
+            access,
+        );
         // A restored pod must not start with the code of a removed key.
         trusted_keys.into_iter().for_each(|paths| images.set_trusted_keys(paths));
         let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
@@ -427,6 +434,7 @@ pub fn start_trusting(
     restored: Option<RestoredState>,
     options: KubeletOptions,
     trusted_keys: Option<Vec<PathBuf>>,
+    access: RegistryAccess,
 ) -> Result<Kubelet, KubeletError> {
-    Kubelet::start_trusting(config, network, restored, options, trusted_keys)
+    Kubelet::start_trusting(config, network, restored, options, trusted_keys, access)
 }

@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
-use crate::lost_found;
+use crate::lost_found::{self, is_on_ext4};
 use crate::replace::{parent_dir, sync_dir};
 
 const BLOCK: usize = 4096;
@@ -45,10 +45,6 @@ pub fn separate_inode(copy: &Path, original: &Path) {
 /// Returns whether the file system of `path` has this many bytes available.
 pub fn has_space(path: &Path, bytes: u64) -> bool {
     rustix::fs::statvfs(path).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= bytes)
-}
-
-pub(crate) fn is_on_ext4(path: &Path) -> bool {
-    rustix::fs::statfs(path).is_ok_and(|disk| disk.f_type == 0xEF53)
 }
 
 /// The size of an inode is not known, but each size divides a block, and a group's table starts with a new block.

@@ -12,7 +12,6 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
 
-use crate::inodes::is_on_ext4;
 use crate::replace::parent_dir;
 
 /// The attribute holds the inode's number, which invalidates the label of a copy, and the path from the mount point.
@@ -72,7 +71,7 @@ pub fn reclaim_from(lost_found: &Path, top: &Path, below: &Path) {
         }
 
         match create_parents(top, label, below).and_then(|()| move_back(path, &target)) {
-            Ok(()) => crate::spare::report_repair(&target),
+            Ok(()) => crate::repairs::report_repair(&target),
             Err(error) => tracing::warn!("cannot move {} to {}: {error}", path.display(), target.display()),
         }
     }
@@ -238,6 +237,10 @@ fn is_directory(path: &Path) -> bool {
 /// After a failure, ext4 still commits the label within seconds.
 fn sync(path: &Path) {
     let _ = File::open(path).and_then(|file| file.sync_all());
+}
+
+pub(crate) fn is_on_ext4(path: &Path) -> bool {
+    rustix::fs::statfs(path).is_ok_and(|disk| disk.f_type == 0xEF53)
 }
 
 #[cfg(test)]

@@ -11,12 +11,12 @@ use std::hash::Hasher as _;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::internal::{
     Durability, FileMode, Replacement, Shortage, is_disk_fault, lost_found, parent_dir, separate_inode,
 };
+use crate::repairs::report_repair;
 
 /// The last bytes of a spare. The digit is the version of the format.
 const MAGIC: &[u8] = b"huskspr1";
@@ -24,13 +24,8 @@ const MAGIC: &[u8] = b"huskspr1";
 const MAX_FILE: u64 = 64 << 20;
 /// Maximum size of a file system's block in bytes.
 const MAX_BLOCK: u64 = 64 << 10;
-/// Maximum number of repairs that wait to be reported.
-const MAX_REPAIRS: usize = 64;
 /// Minimum number of consecutive letters and digits that are taken for a key or a digest.
 const KEY_LENGTH: usize = 8;
-
-/// The files that this process has repaired and not yet reported.
-static REPAIRS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 /// The meaning of a file's absence, or of the absence of its last lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,20 +126,6 @@ pub fn protect(path: &Path, removal: Removal, is_valid: fn(&str) -> bool) {
             _ => {}
         }
     }
-}
-
-/// Logs that a file was repaired, and keeps its path for [`take_repairs`].
-pub fn report_repair(path: &Path) {
-    tracing::warn!("{}: the file was damaged or missing, and has been repaired", path.display());
-    let mut repairs = REPAIRS.lock().unwrap_or_else(PoisonError::into_inner);
-    if repairs.len() < MAX_REPAIRS {
-        repairs.push(path.to_owned());
-    }
-}
-
-/// Returns the files that this process has repaired since the last call.
-pub fn take_repairs() -> Vec<PathBuf> {
-    std::mem::take(&mut REPAIRS.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// Returns `false` if the file may still be damaged.

@@ -77,7 +77,9 @@ fn download_trusts_ca_files() {
     certificates.serve(&address);
 
     let url = format!("https://{address}/update.husk");
-    let error = open_update(&url, 0, &[]).expect_err("an unknown CA");
+    let mut uplink = husk_images::internal::RegistryAccess::default().uplink;
+    let error = open_update(&url, 0, &uplink).expect_err("an unknown CA");
     assert!(error.to_string().contains("caFiles"), "{error}");
-    open_update(&url, 0, &["missing.pem", "ca.pem"].map(|name| directory.path().join(name))).expect("trusted");
+    uplink.roots = ["missing.pem", "ca.pem"].map(|name| directory.path().join(name)).into();
+    open_update(&url, 0, &uplink).expect("trusted");
 }

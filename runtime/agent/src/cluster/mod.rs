@@ -17,7 +17,7 @@ use husk_cluster::internal::{Preparer, follow_authorities, node_annotations, set
 use husk_cluster::{
     CertificateManager, JoinConfig, KubeletApiConfig, Membership, ReplicaConfig, Replicator, serve_kubelet_api,
 };
-use husk_util::internal::supervise;
+use husk_util::internal::{Uplink, supervise};
 use tokio::sync::watch;
 
 use self::report::Reporter;
@@ -52,6 +52,12 @@ impl ClusterConfig {
     /// Creates the configuration.
     pub fn new(join: JoinConfig, settings: ClusterSettings) -> Self {
         Self { join, settings }
+    }
+
+    /// Sets the uplink of the cluster's clients. A flag may have changed `metered` in the settings.
+    pub(crate) fn with_uplink(mut self, uplink: Uplink) -> Self {
+        self.join.uplink = Uplink { metered: self.settings.metered, ..uplink };
+        self
     }
 
     pub(crate) fn replica_config(&self, node_name: &str, gates: Gates) -> ReplicaConfig {
@@ -137,7 +143,7 @@ impl ClusterConfig {
                 .spawn(named("the node's report", async move { supervise("cluster-report", || reporter.run()).await }));
         }
 
-        let authorities = follow_authorities(self.join.clone(), client.clone(), self.settings.metered);
+        let authorities = follow_authorities(self.join.clone(), client.clone());
         tasks.spawn(named("the cluster's CAs", authorities));
         let state = state::reporter(self.join.clone(), &client, membership.clone(), replicator.connection());
         if *membership.borrow() == Membership::Member {

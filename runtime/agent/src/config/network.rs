@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use husk_engine::net::{Egress, Proxies};
-use husk_images::internal::{Helpers, RegistryAccess};
+use husk_images::internal::RegistryAccess;
 use husk_node::net::NetworkConfig;
-use husk_util::internal::OwnProxy;
+use husk_util::internal::{OwnProxy, Uplink};
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
@@ -61,20 +61,27 @@ impl Configuration {
         self.checked_network().unwrap_or_default()
     }
 
-    /// Makes the connections of this process use the proxy, the mirrors and the client certificates of the file.
+    /// Returns the settings of the node's own outgoing connections.
     #[doc(hidden)]
-    pub fn install_routes(&self, helpers: Helpers) {
+    pub fn uplink(&self) -> Uplink {
         let settings = &self.husk.network;
         let https = settings.https_proxy.clone().unwrap_or_default();
         let http = settings.http_proxy.clone().unwrap_or_else(|| https.clone());
-        OwnProxy { http, https, no_proxy: self.network().http.proxies.no_proxy }.install();
-        RegistryAccess { helpers, ..self.registry_access() }.install();
+
+        let has_proxy = !http.is_empty() || !https.is_empty();
+        let proxy = has_proxy.then(|| OwnProxy { http, https, no_proxy: self.network().http.proxies.no_proxy });
+        Uplink { proxy, roots: settings.ca_files.clone(), metered: self.cluster().metered }
     }
 
-    pub(super) fn registry_access(&self) -> RegistryAccess {
-        let (mirrors, client_certificates) =
-            (self.husk.registry_mirrors.clone(), self.husk.registry_client_certificates.clone());
-        RegistryAccess { mirrors, client_certificates, helpers: Helpers::Ignored, fuel_counter: self.fuel_counter() }
+    /// Returns the uplink, the mirrors and the client certificates of pulls.
+    #[doc(hidden)]
+    pub fn registry_access(&self) -> RegistryAccess {
+        RegistryAccess {
+            mirrors: self.husk.registry_mirrors.clone(),
+            client_certificates: self.husk.registry_client_certificates.clone(),
+            uplink: self.uplink(),
+            fuel_counter: self.fuel_counter(),
+        }
     }
 
     pub(super) fn checked_network(&self) -> Result<NetworkConfig, String> {

@@ -237,3 +237,16 @@ fn unserialized_settings_need_a_restart() {
         assert_eq!(running.differences(&changed), [(field.to_owned(), false)], "{text}");
     }
 }
+
+#[test]
+fn each_configuration_has_its_own_uplink() {
+    let uplink = |text: &str| Configuration::from_yaml(text).expect(text).daemon_options().access.uplink;
+
+    let first = uplink("husk: {network: {httpsProxy: 'http://u:secret@a.example', caFiles: [/ca.pem]}}");
+    assert!(first.proxy.as_ref().is_some_and(|proxy| proxy.http == "http://u:secret@a.example"));
+    assert_eq!(first.roots, [std::path::Path::new("/ca.pem")]);
+    assert!(!first.metered && !format!("{first:?}").contains("secret"));
+
+    let second = uplink("husk: {cluster: {metered: true}}");
+    assert!(second.proxy.is_none() && second.is_metered());
+}

@@ -53,6 +53,8 @@ pub struct DaemonOptions {
     pub writes_per_day: Option<u64>,
     /// The code that counts the fuel of guests.
     pub fuel_counter: husk_engine::FuelCounter,
+    /// The uplink of all outgoing clients, and the further settings of pulls.
+    pub(crate) access: husk_images::internal::RegistryAccess,
     /// The export of logs and metrics.
     pub(crate) otlp: Option<crate::config::otlp::OtlpSettings>,
     /// The microcontrollers that this node presents as nodes.

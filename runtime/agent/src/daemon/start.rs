@@ -15,7 +15,7 @@ use husk_node::internal::{WriteBudget, start_trusting};
 use husk_node::pod::directory::remove;
 use husk_node::{KubeletConfig, KubeletOptions, RestoredState, volumes};
 use husk_store::{Opened, Store};
-use husk_util::internal::{Supervisor, monitor};
+use husk_util::internal::{Backoff, Supervisor, monitor};
 use tokio::sync::watch;
 
 use super::listen::listen;
@@ -92,9 +92,6 @@ impl Daemon {
         supervisor: Supervisor,
     ) -> Result<Self, DaemonError> {
         let mut network = options.network;
-        // The node's own CA, which is added for pods below, is not one for updates.
-        #[cfg(feature = "microcontrollers")]
-        let ca_files = network.http.ca_files.clone();
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, ProtectedFiles::new(&config), on_change).await?;
         let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
@@ -114,7 +111,14 @@ impl Daemon {
         let mut kubelet_options = KubeletOptions::default();
         (kubelet_options.logs, kubelet_options.fuel_counter) = (options.logs, options.fuel_counter);
         let keys = config.bundles.as_ref().map(|bundles| bundles.keys.clone());
-        let kubelet = start_trusting(node_config, network, Some(restored), kubelet_options, keys.clone())?;
+        let kubelet = start_trusting(
+            node_config,
+            network,
+            Some(restored),
+            kubelet_options,
+            keys.clone(),
+            options.access.clone(),
+        )?;
         let node = Arc::new(LocalNode::from(kubelet));
         state.objects = with_resource_metrics(state.objects, &node);
         let inspector = Arc::new(NodeInspector::new(&node, state.clock, &config.node.data_dir));
@@ -136,13 +140,7 @@ impl Daemon {
         node.set_evictions(config.node.limits.evictions.clone());
 
         #[cfg(feature = "controllers")]
-        let volumes = crate::volumes::VolumeController::new(
-            api.registry().clone(),
-            state.store.clone(),
-            &config.node.data_dir,
-            name,
-        )
-        .await;
+        let volumes = crate::volumes::VolumeController::new(api.registry().clone(), &config.node.data_dir, name).await;
         let mut tasks = Tasks::new();
         tasks.spawn(named("the supervisor", supervisor.clone().run()));
         tasks.spawn(named("the stall events", stalls::report(supervisor, state.objects.clone(), name.into())));
@@ -163,9 +161,9 @@ impl Daemon {
         tasks.spawn(named("the access controller", api.clone().run_access_controller()));
         #[cfg(feature = "controllers")]
         {
-            let inputs = (api.registry().clone(), state.store.clone(), state.records.wear.clone(), name.to_owned());
-            let run = |(registry, store, wear, name)| crate::controllers::run(registry, store, wear, name);
-            tasks.spawn(named("the workload controllers", restartable("workloads", inputs, run)));
+            let wear = state.records.wear.clone();
+            let workloads = crate::controllers::run(api.registry().clone(), state.store.clone(), wear, name.to_owned());
+            tasks.spawn(named("the workload controllers", workloads));
         }
         tasks.spawn(named("the pods", pod_sync.run()));
         tasks.spawn(named("the pod groups", scheduling.run()));
@@ -188,7 +186,9 @@ impl Daemon {
         tasks.spawn(named("the Services", service_events));
         #[cfg(feature = "pull")]
         if let Some(settings) = options.otlp {
-            let export = crate::otlp::run(settings, api.clone(), node.clone(), config.node.data_dir.join("otlp"));
+            let uplink = options.access.uplink.clone();
+            let export =
+                crate::otlp::run(settings, uplink, api.clone(), node.clone(), config.node.data_dir.join("otlp"));
             tasks.spawn(named("the OTLP export", export));
         }
         #[cfg(not(feature = "pull"))]
@@ -204,12 +204,13 @@ impl Daemon {
             node: node.clone(),
             data_dir: config.node.data_dir.clone(),
             gates: config.gates,
-            ca_files,
+            uplink: options.access.uplink.clone(),
             stores: board_stores,
             cluster: None,
         };
         #[cfg(feature = "cluster")]
         if let Some(cluster) = options.cluster {
+            let cluster = cluster.with_uplink(options.access.uplink);
             let keys = crate::cluster::settings::Keys {
                 own: keys.unwrap_or_default(),
                 data_dir: config.node.data_dir.clone(),
@@ -411,10 +412,9 @@ async fn serve_api(api: Api, listeners: Vec<Listener>) {
     let registry = api.registry().clone();
     let mut has_namespaces = try_create_namespaces(&registry).await;
     let retry = async move {
-        let mut delay = Duration::from_secs(1);
+        let mut backoff = Backoff::new(Duration::from_secs(1), MAX_NAMESPACE_BACKOFF);
         while !has_namespaces {
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(MAX_NAMESPACE_BACKOFF);
+            tokio::time::sleep(backoff.next_delay()).await;
             has_namespaces = try_create_namespaces(&registry).await;
         }
         std::future::pending::<()>().await;

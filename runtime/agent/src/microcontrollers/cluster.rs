@@ -50,7 +50,7 @@ impl Member<'_> {
 
         tasks.spawn(named("the certificate", manager.run()));
         tasks.spawn(named("the membership", follow_gateway(config.join.clone(), own.0.join.clone(), own.1.clone())));
-        tasks.spawn(named("the CAs", follow_authorities(config.join.clone(), client.clone(), config.settings.metered)));
+        tasks.spawn(named("the CAs", follow_authorities(config.join.clone(), client.clone())));
         let kubelet_api =
             serve_kubelet_api(config.kubelet_api_config(name), client.clone(), self.api.clone(), endpoint_sender);
         tasks.spawn(named("the kubelet API", kubelet_api));
@@ -110,7 +110,7 @@ impl Member<'_> {
 
         let mut join = JoinConfig::new(&self.entry.name, self.dir);
         join.rotate = gateway.join.rotate;
-        ClusterConfig::new(join, settings)
+        ClusterConfig::new(join, settings).with_uplink(gateway.join.uplink.clone())
     }
 }
 

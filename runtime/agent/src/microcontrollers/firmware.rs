@@ -11,7 +11,7 @@ use husk_mcu_node::{Firmware, Handle};
 use husk_mcu_wire::bundle::Bundle;
 use husk_mcu_wire::node::{FIRMWARE, FirmwareAreas, Refusal};
 use husk_update::{Install, Phase, Slot, Status, Version};
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::internal::{Backoff, Durability, FileMode, Replacement, Uplink};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -22,9 +22,10 @@ use crate::system_update::node::{Request, event, request, set_status};
 
 /// Time for which a new firmware must answer without a restart before it is committed.
 const PROOF_TIME: Duration = Duration::from_secs(10);
-/// Delay after a failure of the store, and maximum delay before a failed transfer is repeated.
+/// Delay after a failure of the store.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
-const MAX_BACKOFF: Duration = Duration::from_secs(3600);
+/// Delays before a failed transfer is repeated.
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(3600));
 
 /// The last request that needs no further attempt.
 #[derive(Default, Serialize, Deserialize)]
@@ -50,20 +51,28 @@ struct Updater {
     objects: Objects,
     name: String,
     path: PathBuf,
-    ca_files: Vec<PathBuf>,
+    uplink: Uplink,
     record: Record,
     /// Whether the stored record could not be read. It may be all that keeps a broken firmware from another trial.
     is_record_unread: bool,
     /// The reported reason why the current request is invalid.
     invalid: Option<String>,
-    /// The request whose last attempt has failed, the cause, and the time of the next attempt.
-    failing: Option<(String, String, Instant)>,
-    backoff: Duration,
+    retry: Option<Retry>,
+}
+
+/// A request whose last attempt has failed.
+struct Retry {
+    /// Digest of the request.
+    request: String,
+    cause: String,
+    /// The time of the next attempt.
+    at: Instant,
+    backoff: Backoff,
 }
 
 /// Keeps the Node's labels and status up to date, and follows its request. Never returns.
-pub(super) async fn run(handle: Handle, objects: Objects, name: String, dir: PathBuf, ca_files: Vec<PathBuf>) {
-    let mut updater = Updater::new(handle, objects, name, &dir, ca_files);
+pub(super) async fn run(handle: Handle, objects: Objects, name: String, dir: PathBuf, uplink: Uplink) {
+    let mut updater = Updater::new(handle, objects, name, &dir, uplink);
 
     loop {
         if let Err(error) = updater.follow().await {
@@ -74,23 +83,12 @@ pub(super) async fn run(handle: Handle, objects: Objects, name: String, dir: Pat
 }
 
 impl Updater {
-    fn new(handle: Handle, objects: Objects, name: String, dir: &Path, ca_files: Vec<PathBuf>) -> Self {
+    fn new(handle: Handle, objects: Objects, name: String, dir: &Path, uplink: Uplink) -> Self {
         let path = dir.join(FIRMWARE_RECORD);
         let stored = read_record(&path);
         let is_record_unread = stored.is_err();
         let record = stored.unwrap_or_default();
-        Self {
-            handle,
-            objects,
-            name,
-            path,
-            ca_files,
-            record,
-            is_record_unread,
-            invalid: None,
-            failing: None,
-            backoff: RETRY_DELAY,
-        }
+        Self { handle, objects, name, path, uplink, record, is_record_unread, invalid: None, retry: None }
     }
 
     async fn follow(&mut self) -> Result<(), StorageError> {
@@ -104,7 +102,7 @@ impl Updater {
             }
 
             let is_on_trial = firmware.is_some_and(|firmware| firmware.is_on_trial == Some(true));
-            let retry = self.failing.as_ref().map(|(_, _, time)| *time).filter(|time| *time > Instant::now());
+            let retry = self.retry.as_ref().map(|retry| retry.at).filter(|time| *time > Instant::now());
             tokio::select! {
                 // Each session publishes the state again, which starts the proof again.
                 _ = states.changed() => {}
@@ -141,7 +139,7 @@ impl Updater {
         let Ok(wanted) = request else { return self.publish(&self.status(firmware, idle)).await };
 
         let id = wanted.as_ref().map(identify);
-        self.failing.take_if(|(failed, ..)| Some(&*failed) != id.as_ref());
+        self.retry.take_if(|retry| Some(&retry.request) != id.as_ref());
         if id.is_none() {
             self.record.request.clear();
             self.record.refusal = None;
@@ -149,19 +147,19 @@ impl Updater {
         }
 
         let is_due =
-            firmware.is_on_trial == Some(false) && self.failing.as_ref().is_none_or(|it| it.2 <= Instant::now());
+            firmware.is_on_trial == Some(false) && self.retry.as_ref().is_none_or(|retry| retry.at <= Instant::now());
         if let Some((install, id)) = wanted.zip(id).filter(|(_, id)| is_due && *id != self.record.request) {
             match self.install(&install, firmware, idle.clone()).await {
-                Ok(()) => self.failing = None,
+                Ok(()) => self.retry = None,
                 Err(Failure::Refused(cause)) => {
-                    self.failing = None;
+                    self.retry = None;
                     self.record = Record { request: id, refusal: Some(cause), ..Record::default() };
                     drop(self.save().await);
                 }
                 Err(Failure::Transient(cause)) => {
-                    self.backoff =
-                        if self.failing.is_some() { (self.backoff * 2).min(MAX_BACKOFF) } else { RETRY_DELAY };
-                    self.failing = Some((id, cause, Instant::now() + self.backoff));
+                    let mut backoff = self.retry.take().map_or(BACKOFF, |retry| retry.backoff);
+                    let at = Instant::now() + backoff.next_delay();
+                    self.retry = Some(Retry { request: id, cause, at, backoff });
                 }
             }
         }
@@ -182,7 +180,7 @@ impl Updater {
 
     fn status(&self, firmware: &Firmware, mut status: Status) -> Status {
         let Record { from, target, boot, refusal, .. } = &self.record;
-        let failure = self.failing.as_ref().map(|(_, cause, _)| cause).or(refusal.as_ref());
+        let failure = self.retry.as_ref().map(|retry| &retry.cause).or(refusal.as_ref());
         status.target.clone_from(target);
 
         (status.phase, status.message) = match target {
@@ -221,8 +219,8 @@ impl Updater {
 
         let url = install.url.clone().unwrap_or_default();
         let limit = FirmwareAreas::of(firmware.board).map_or(0, |areas| areas.active.len());
-        let ca_files = self.ca_files.clone();
-        let file = spawn_blocking(move || download(&url, limit, &ca_files)).await.map_err(|error| transient(&error))?;
+        let uplink = self.uplink.clone();
+        let file = spawn_blocking(move || download(&url, limit, &uplink)).await.map_err(|error| transient(&error))?;
         let file = file.map_err(|error| Failure::Transient(format!("cannot download the update: {error}")))?;
 
         let target = version_of(&file, firmware, limit).map_err(Failure::Refused)?;
@@ -290,9 +288,9 @@ fn identify(install: &Install) -> String {
 }
 
 /// Returns the file, of which one byte beyond `limit` is read.
-fn download(url: &str, limit: usize, ca_files: &[PathBuf]) -> io::Result<Vec<u8>> {
+fn download(url: &str, limit: usize, uplink: &Uplink) -> io::Result<Vec<u8>> {
     let mut file = Vec::new();
-    husk_images::internal::open_update(url, 0, ca_files)?.take(limit as u64 + 1).read_to_end(&mut file)?;
+    husk_images::internal::open_update(url, 0, uplink)?.take(limit as u64 + 1).read_to_end(&mut file)?;
     Ok(file)
 }
 
@@ -330,7 +328,8 @@ mod tests {
             objects.update(&NODES.key("", "n"), annotate).await.expect("annotated");
 
             let dir = tempfile::tempdir().expect("a directory");
-            let mut updater = Updater::new(Handle::default(), objects.clone(), "n".into(), dir.path(), Vec::new());
+            let mut updater =
+                Updater::new(Handle::default(), objects.clone(), "n".into(), dir.path(), Uplink::default());
             updater.record.request = "rolled back".into();
             let firmware = Firmware { board: &MPS2_AN505, version: "1.0.0".into(), boot: 1, is_on_trial };
             for _ in 0..2 {
@@ -352,7 +351,7 @@ mod tests {
         let path = dir.path().join(FIRMWARE_RECORD);
         std::fs::create_dir(&path).expect("created");
         let objects = Objects::new(Arc::new(Memory::default()));
-        let mut updater = Updater::new(Handle::default(), objects, "n".into(), dir.path(), Vec::new());
+        let mut updater = Updater::new(Handle::default(), objects, "n".into(), dir.path(), Uplink::default());
 
         let install = Install { stage_only: true, ..Install::default() };
         let firmware = Firmware { board: &MPS2_AN505, version: "1.0.0".into(), boot: 1, is_on_trial: Some(false) };

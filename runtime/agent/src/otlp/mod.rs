@@ -16,7 +16,7 @@ use husk_apiserver::internal::{Exposition, Sample, scrape_pods};
 use husk_apiserver::{Api, PODS};
 use husk_engine::task::spawn_blocking;
 use husk_images::internal::Poster;
-use husk_util::internal::{pem, read_file_limited};
+use husk_util::internal::{Uplink, pem, read_file_limited};
 use tokio::time::{Instant, sleep_until};
 
 use self::logs::LogBuffer;
@@ -36,6 +36,7 @@ const MAX_CA_BYTES: u64 = 1 << 20;
 
 struct Exporter {
     settings: OtlpSettings,
+    uplink: Uplink,
     node_name: String,
     logs: Arc<LogBuffer>,
     queue: Queue,
@@ -47,7 +48,7 @@ struct Exporter {
 }
 
 /// Exports until the future is dropped.
-pub(crate) async fn run(settings: OtlpSettings, api: Api, node: Arc<LocalNode>, dir: PathBuf) {
+pub(crate) async fn run(settings: OtlpSettings, uplink: Uplink, api: Api, node: Arc<LocalNode>, dir: PathBuf) {
     let limit = settings.queue_size;
     let Ok(queue) = spawn_blocking(move || Queue::open(dir, limit)).await else { return };
     let logs = Arc::new(LogBuffer::default());
@@ -55,6 +56,7 @@ pub(crate) async fn run(settings: OtlpSettings, api: Api, node: Arc<LocalNode>, 
     let node_name = node.node_name().to_owned();
     let mut exporter = Exporter {
         settings,
+        uplink,
         node_name,
         logs: logs.clone(),
         queue,
@@ -184,7 +186,9 @@ impl Exporter {
             Some(poster) => poster,
             empty => {
                 let settings = self.settings.clone();
-                empty.insert(spawn_blocking(move || connect(&settings)).await.map_err(|error| error.to_string())??)
+                let uplink = self.uplink.clone();
+                let connected = spawn_blocking(move || connect(&settings, &uplink)).await;
+                empty.insert(connected.map_err(|error| error.to_string())??)
             }
         };
         poster.post(batch.signal.path(), &batch.body).await
@@ -199,7 +203,7 @@ impl Drop for Exporter {
     }
 }
 
-fn connect(settings: &OtlpSettings) -> Result<Poster, String> {
+fn connect(settings: &OtlpSettings, uplink: &Uplink) -> Result<Poster, String> {
     let read = |path: &PathBuf| {
         read_file_limited(path, MAX_CA_BYTES).map_err(|error| format!("husk.otlp.caFile: {}: {error}", path.display()))
     };
@@ -207,5 +211,5 @@ fn connect(settings: &OtlpSettings) -> Result<Poster, String> {
 
     let own = settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let fixed = [("content-type", "application/json"), ("content-encoding", "gzip")];
-    Poster::new(&settings.endpoint, own.chain(fixed), ca.as_deref())
+    Poster::new(&settings.endpoint, own.chain(fixed), ca.as_deref(), uplink)
 }

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use husk_images::Reference;
 use husk_images::bundle::Bundle;
-use husk_images::internal::push_with_deltas;
+use husk_images::internal::push_with_access;
 
 use crate::image::pull::RegistryArgs;
 use crate::out::{err, out};
@@ -47,8 +47,9 @@ impl Push {
         let (skipped, names): (Vec<Reference>, _) = bundle.image_names().cloned().partition(Reference::is_official);
         ensure!(!names.is_empty(), "{path}: no image names a registry; use names such as registry.example.com/app:1.0");
         let (registries, keys) = (self.registry.registries(&names)?, self.registry.keyring()?);
+        let access = self.registry.access()?;
         for name in &names {
-            let pushed = push_with_deltas(&bundle, name, &registries, &keys, &self.delta_from)?;
+            let pushed = push_with_access(&bundle, name, &registries, &keys, &self.delta_from, &access)?;
             pushed.warning.iter().for_each(|warning| err(format_args!("{}: {warning}", style::yellow("warning"))));
             out(format_args!("pushed {name} {}", pushed.digest));
         }

@@ -7,13 +7,12 @@ use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt, Full};
 use husk_apiserver::Payload;
+use husk_util::internal::http_client::{Stream, erase, start_http1};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::handshake;
+use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, WARNING};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 
 use super::failure::{Failure, Status};
@@ -191,7 +190,7 @@ impl Agent {
         if let Some(board) = BOARD.get() {
             let (method, uri) = (request.method().clone(), request.uri().clone());
             return board
-                .request(method.as_str(), uri.path(), |stream| self.send_over(stream, request))
+                .request(method.as_str(), uri.path(), |stream| self.send_over(Box::new(stream), request))
                 .await
                 .map_err(board_failure)?;
         }
@@ -207,7 +206,7 @@ impl Agent {
         }
         let stream = UnixStream::connect(&self.socket).await;
         let stream = stream.map_err(|error| Failure::NoAgent { socket: self.socket.clone(), error })?;
-        self.send_over(stream, request).await
+        self.send_over(Box::new(stream), request).await
     }
 
     #[cfg(all(feature = "cluster", feature = "tools"))]
@@ -227,18 +226,18 @@ impl Agent {
             let server = &credentials.server;
             Failure::Other(format!("cannot connect to {peer} at {server}: {error}; check the network and {file}"))
         })?;
-        self.send_over(stream, request).await
+        self.send_over(Box::new(stream), request).await
     }
 
     async fn send_over(
         &self,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        stream: Box<dyn Stream>,
         request: Request<Payload>,
     ) -> Result<Response<Incoming>, Failure> {
         let lost = |error| Failure::Other(format!("the agent closed the connection: {error}"));
-        let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(lost)?;
-        tokio::spawn(connection.with_upgrades());
-        let response = sender.send_request(request).await.map_err(lost)?;
+        let (mut sender, connection) = start_http1(http1::Builder::new(), stream).await.map_err(lost)?;
+        tokio::spawn(connection);
+        let response = sender.send_request(request.map(erase)).await.map_err(lost)?;
         for warning in response.headers().get_all(WARNING) {
             // `299 - "text"`
             let text = String::from_utf8_lossy(warning.as_bytes());

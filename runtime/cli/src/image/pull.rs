@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use husk_images::bundle::trusted_keys;
-use husk_images::internal::Helpers;
+use husk_images::internal::RegistryAccess;
 use husk_images::{ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
 
 use crate::cells::bytes;
@@ -53,12 +53,13 @@ impl Pull {
     pub(super) fn run(&self, store: &ImageStore) -> Result<ExitCode> {
         let names: Vec<Reference> = self.names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
         let (registries, keys) = (self.registry.registries(&names)?, self.registry.keyring()?);
+        let access = self.registry.access()?;
         let data_dir = store.folder().parent().unwrap_or(store.folder());
         let own = trusted_keys(self.registry.configuration()?.trusted_keys.as_deref(), data_dir);
         let trusted = husk_images::internal::managed_keys_or(own, data_dir);
         let mut code = ExitCode::SUCCESS;
         for name in &names {
-            match Self::pull_one(store, name, &registries, &keys, &trusted) {
+            match Self::pull_one(store, name, &registries, &keys, &access, &trusted) {
                 Ok(Imported { digest, notes, .. }) => {
                     out(format_args!("pulled {name} {digest}"));
                     notes.iter().for_each(|note| err(format_args!("{}: {note}", style::yellow("warning"))));
@@ -77,9 +78,10 @@ impl Pull {
         name: &Reference,
         registries: &Registries,
         keys: &Keyring,
+        access: &RegistryAccess,
         trusted: &[PathBuf],
     ) -> Result<Imported> {
-        let pull = husk_images::Pull::new(store, name, registries, keys)?.with_trusted_keys(trusted);
+        let pull = husk_images::Pull::with_access(store, name, registries, keys, access)?.with_trusted_keys(trusted);
         let mut progress_line = ProgressLine::new(name);
         let mut progress = |progress| progress_line.progress(progress);
         let pulled = match puller() {
@@ -95,6 +97,7 @@ impl Pull {
 #[derive(Default)]
 struct Configured {
     registries: Registries,
+    access: RegistryAccess,
     trusted_keys: Option<Vec<PathBuf>>,
 }
 
@@ -102,14 +105,21 @@ impl RegistryArgs {
     #[cfg(target_os = "linux")]
     fn configuration(&self) -> Result<Configured> {
         let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
-        file.install_routes(Helpers::Run);
-        Ok(Configured { registries: file.registries(), trusted_keys: file.husk.trusted_keys })
+        Ok(Configured {
+            registries: file.registries(),
+            access: file.registry_access(),
+            trusted_keys: file.husk.trusted_keys,
+        })
     }
 
     #[cfg(not(target_os = "linux"))]
     fn configuration(&self) -> Result<Configured> {
-        husk_images::internal::RegistryAccess { helpers: Helpers::Run, ..Default::default() }.install();
         Ok(Configured::default())
+    }
+
+    /// Returns the uplink, the mirrors and the client certificates of the configuration.
+    pub(crate) fn access(&self) -> Result<RegistryAccess> {
+        Ok(self.configuration()?.access)
     }
 
     /// Returns the settings for the registries of these images.
@@ -127,7 +137,7 @@ impl RegistryArgs {
 
     /// Returns the credentials from `--creds-file`, or else from Docker's file.
     pub(crate) fn keyring(&self) -> Result<Keyring> {
-        let mut keys = Keyring::default();
+        let mut keys = Keyring::with_helpers();
         match &self.creds_file {
             Some(file) => {
                 std::fs::metadata(file).with_context(|| format!("--creds-file {}", file.display()))?;

@@ -98,17 +98,18 @@ pub fn describe_authorities(credentials: &Credentials) -> (Vec<String>, Option<S
 }
 
 /// Keeps the node's CAs equal to those that the cluster publishes. Never returns.
-pub async fn follow_authorities(config: JoinConfig, client: Client, is_metered: bool) {
+pub async fn follow_authorities(config: JoinConfig, client: Client) {
     supervise("cluster-authorities", || async {
         // The future is boxed so that a node outside any cluster does not hold its memory.
         client.ready().await;
-        Box::pin(follow(&config, &client, is_metered)).await;
+        Box::pin(follow(&config, &client)).await;
     })
     .await;
 }
 
-async fn follow(config: &JoinConfig, client: &Client, is_metered: bool) {
-    let mut watcher = Watcher::new(client.clone(), PATH, "metadata.name=kube-root-ca.crt").metered(is_metered);
+async fn follow(config: &JoinConfig, client: &Client) {
+    let mut watcher =
+        Watcher::new(client.clone(), PATH, "metadata.name=kube-root-ca.crt").metered(config.uplink.metered);
     let mut connections = client.connections();
     let mut backoff = Backoff::new(Duration::from_secs(10), MAX_RENEWAL_INTERVAL);
     let mut refusals = Refusals::default();

@@ -289,7 +289,7 @@ impl CertificateManager {
         key_name: &str,
         waiting: &(dyn Fn(&str) + Sync),
     ) -> Result<(Credentials, Credentials), Error> {
-        let credentials = source.as_ref().map_err(Error::clone)?.resolve().await?;
+        let credentials = source.as_ref().map_err(Error::clone)?.resolve_via(&self.config.uplink).await?;
         let current = self.client.credentials().borrow().as_ref().and_then(|current| current.identity.clone());
         let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(key_name));
         let request = Request { node_name, names: &[], key_file, replaces: current.as_ref() };

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_util::internal::parent_dir;
+use husk_util::internal::{Uplink, parent_dir};
 
 use super::authorities::Followed;
 use super::{Identity, digest, doorbell, files, read_file};
@@ -52,6 +52,9 @@ pub struct JoinConfig {
     pub bootstrap_kubeconfig: Option<PathBuf>,
     /// Whether the client certificate is renewed before it expires.
     pub rotate: bool,
+    /// The way to the cluster and its relay.
+    #[doc(hidden)]
+    pub uplink: Uplink,
 }
 
 /// The state of a request from [`JoinConfig::request_join`].
@@ -86,7 +89,14 @@ impl JoinConfig {
     /// Returns the configuration of a node that keeps its credentials in `data_dir`.
     pub fn new(node_name: &str, data_dir: &Path) -> Self {
         let dir = data_dir.join("cluster");
-        Self { node_name: node_name.to_owned(), dir, kubeconfig: None, bootstrap_kubeconfig: None, rotate: true }
+        Self {
+            node_name: node_name.to_owned(),
+            dir,
+            kubeconfig: None,
+            bootstrap_kubeconfig: None,
+            rotate: true,
+            uplink: Uplink::default(),
+        }
     }
 
     /// Returns the node's stored credentials, if there are usable ones.
@@ -204,7 +214,7 @@ impl JoinConfig {
         };
         let request = read_file(&self.dir.join(JOIN)).unwrap_or_default();
         State {
-            credentials,
+            credentials: credentials.map(|read| read.map(|credentials| credentials.via(&self.uplink))),
             join: stored(JOIN),
             recovery,
             bootstrap,

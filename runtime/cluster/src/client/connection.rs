@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::Full;
+use husk_util::internal::http_client::{Body, Executor, start_http2};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::header::AUTHORIZATION;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioTimer;
 use tokio::time::{Instant, timeout};
 
 use crate::replica::dependencies::MAX_WATCHES;
@@ -38,7 +37,7 @@ pub(super) struct Connection {
     pub(super) number: u64,
     /// The bearer token, which a plugin may replace.
     token: Mutex<Option<String>>,
-    sender: SendRequest<Full<Bytes>>,
+    sender: SendRequest<Body>,
     /// Closes the transport, which ends all streams at once.
     close: Arc<dyn Fn() + Send + Sync>,
     reads: Arc<AtomicUsize>,
@@ -56,10 +55,10 @@ impl Connection {
         let reads = Arc::clone(&transport.reads);
         let close = Arc::clone(&transport.close);
 
-        let mut builder = Builder::new(TokioExecutor::new());
+        let mut builder = Builder::new(Executor::default());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
         builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
-        let (sender, driver) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+        let (sender, driver) = start_http2(builder, Box::new(stream)).await.map_err(io::Error::other)?;
         tokio::spawn(driver);
         Ok(Self {
             credentials,
@@ -119,7 +118,7 @@ impl Connection {
 
     pub(super) fn send(
         &self,
-        request: Request<Full<Bytes>>,
+        request: Request<Body>,
     ) -> impl Future<Output = hyper::Result<Response<Incoming>>> + Send + use<> {
         let mut sender = self.sender.clone();
         async move { sender.send_request(request).await }
@@ -136,7 +135,7 @@ impl Connection {
         }
         let reads = self.reads.load(Ordering::Relaxed);
         let probe = async {
-            if let Ok(request) = self.request("/livez/ping").body(Full::default()) {
+            if let Ok(request) = self.request("/livez/ping").body(Body::default()) {
                 let _ = self.send(request).await;
             }
             std::future::pending::<()>().await;

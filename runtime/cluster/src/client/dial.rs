@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::{Tunnel, open_tunnel, own_proxy};
+use husk_util::internal::{Tunnel, open_tunnel};
 use hyper::header::HeaderValue;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -55,7 +55,7 @@ async fn dial_tls(credentials: &Credentials, protocol: &[u8]) -> io::Result<TlsS
     };
     match attempt(Route::Configured).await {
         Err(cause) if has_direct_route(credentials) => attempt(Route::Direct).await.map_err(|error| {
-            let proxy = if own_proxy().is_some() { "husk.network.httpsProxy" } else { "HTTPS_PROXY" };
+            let proxy = if credentials.uplink.proxy.is_some() { "husk.network.httpsProxy" } else { "HTTPS_PROXY" };
             io::Error::new(error.kind(), format!("through {proxy}: {cause}; without it: {error}"))
         }),
         result => result,
@@ -74,13 +74,13 @@ pub(crate) enum Route {
 /// Returns whether [`Route::Direct`] is another route. A fallback uplink may not reach the proxy, and one that is meant for
 /// guests may intercept TLS.
 pub(crate) fn has_direct_route(credentials: &Credentials) -> bool {
-    credentials.proxy.is_none() && node_proxy(&credentials.server).is_some()
+    credentials.proxy.is_none() && node_proxy(credentials).is_some()
 }
 
 /// Returns a TCP connection to the server. The kubeconfig's proxy takes precedence over that of the node.
 pub(crate) async fn dial_tcp(credentials: &Credentials, route: Route) -> io::Result<TcpStream> {
     let server = &credentials.server;
-    let stream = match (&credentials.proxy, node_proxy(server).filter(|_| route == Route::Configured)) {
+    let stream = match (&credentials.proxy, node_proxy(credentials).filter(|_| route == Route::Configured)) {
         (Some(proxy), _) => {
             through_proxy(&proxy.server, proxy.authorization().as_deref().map(str::as_bytes), server).await?
         }
@@ -91,9 +91,9 @@ pub(crate) async fn dial_tcp(credentials: &Credentials, route: Route) -> io::Res
     Ok(stream)
 }
 
-fn node_proxy(server: &Server) -> Option<Intercept> {
+fn node_proxy(Credentials { server, uplink, .. }: &Credentials) -> Option<Intercept> {
     let is_loopback = server.host == "localhost" || server.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let matcher = match own_proxy() {
+    let matcher = match &uplink.proxy {
         Some(proxy) => Matcher::builder().https(&*proxy.https).no(&*proxy.no_proxy).build(),
         // As in a kubelet, the proxy of the environment is not used for loopback.
         None if is_loopback || simulation::current().is_some() => return None,

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
+use husk_util::internal::http_client::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-
-use crate::kubelet_api::socket::Stream;
 
 /// A stream to the API server that can be observed and closed while HTTP/2 owns it.
 pub struct Transport {

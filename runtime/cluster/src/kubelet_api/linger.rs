@@ -7,11 +7,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use husk_apiserver::BoxFuture;
+use husk_util::internal::http_client::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
-
-use super::socket::Stream;
 
 /// Maximum time to wait for the peer to close the connection.
 const TIMEOUT: Duration = Duration::from_secs(30);

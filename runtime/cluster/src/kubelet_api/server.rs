@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use husk_apiserver::{Api, ApiError, KubeletAccess, serve_kubelet};
+use husk_util::internal::http_client::Stream;
 use hyper::{HeaderMap, Method};
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -18,7 +19,6 @@ use super::KubeletApiConfig;
 use super::access::{Access, Refusal};
 use super::linger::{Lingering, Slot};
 use super::pending::{PendingConnections, Ticket};
-use super::socket::Stream;
 use super::throttle::Throttle;
 use super::tls::{self, ServingCertificate};
 use crate::Client;

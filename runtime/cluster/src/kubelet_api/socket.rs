@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rustix::net::sockopt;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// Length of the queue of connections that have not been accepted yet.
@@ -15,11 +14,6 @@ const BACKLOG: u32 = 1024;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(240);
 /// Delay after `accept` has failed, most likely for lack of file descriptors.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-
-/// A type-erased connection.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Binds a listening socket. The address `::` includes IPv4.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {

@@ -59,7 +59,7 @@ impl ReplicaConfig {
 
     /// Returns whether the link is metered, by the setting or because a board is using such an interface.
     pub(crate) fn is_metered(&self) -> bool {
-        self.metered || husk_util::internal::is_metered()
+        self.metered || husk_util::internal::has_metered_interface()
     }
 
     pub(crate) fn renewal_interval(&self) -> Duration {

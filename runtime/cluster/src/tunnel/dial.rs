@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
+use husk_util::internal::http_client::{Body, Executor, start_http2};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::{Request, StatusCode};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioTimer;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -30,7 +30,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum length of a relay's error message in the log.
 const MAX_MESSAGE_LENGTH: usize = 512;
 
-pub(super) type Sender = SendRequest<Full<Bytes>>;
+pub(super) type Sender = SendRequest<Body>;
 
 /// An open tunnel. Dropping it makes the relay close the connection.
 pub(super) struct Tunnel {
@@ -64,7 +64,7 @@ async fn open_by(route: Route, credentials: &Credentials, config: &KubeletApiCon
         let route = if credentials.proxy.is_some() { " through the kubeconfig's proxy-url" } else { "" };
         Failure::Unreachable(format!("cannot connect: {error}; check that `husk relay` runs and can be reached{route}"))
     })?;
-    let is_metered = config.metered || husk_util::internal::is_metered();
+    let is_metered = config.metered || credentials.uplink.is_metered();
     let opened = timeout(OPEN_TIMEOUT, request(&credentials.server, Arc::new(tls).into(), stream, is_metered)).await;
     opened.unwrap_or_else(|_| Err("the request for a tunnel timed out".into())).map_err(Failure::Refused)
 }
@@ -74,6 +74,7 @@ fn credentials(relay: &Server, config: &KubeletApiConfig, client: &Client) -> Re
     let mut credentials = Credentials::new(relay.clone(), tls::authorities(config.relay_ca_file.as_deref(), client)?);
     if let Some(own) = &*client.credentials().borrow() {
         (credentials.identity, credentials.proxy) = (own.identity.clone(), own.proxy.clone());
+        credentials.uplink = own.uplink.clone();
     }
     if credentials.identity.is_none() {
         return Err("the node has no client certificate, which a relay requires".into());
@@ -106,19 +107,19 @@ async fn request(
     if presented.is_none_or(|info| info.node_name().is_some()) {
         return Err("the server presented the certificate of a node; give the relay a certificate of its own".into());
     }
-    let (mut sender, connection) = http2::Builder::new(TokioExecutor::new())
+
+    let mut builder = http2::Builder::new(Executor::default());
+    builder
         .timer(TokioTimer::new())
         .keep_alive_interval(if is_metered { METERED_PING_INTERVAL } else { PING_INTERVAL })
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_send_buf_size(STREAM_WINDOW as usize)
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| describe(&error))?;
+        .max_send_buf_size(STREAM_WINDOW as usize);
+    let (mut sender, connection) = start_http2(builder, Box::new(stream)).await.map_err(|error| describe(&error))?;
     tokio::spawn(connection);
-    let request = Request::get(format!("{relay}{TUNNEL_PATH}")).body(Full::<Bytes>::default());
+    let request = Request::get(format!("{relay}{TUNNEL_PATH}")).body(Body::default());
     let response = sender.send_request(request.map_err(|error| error.to_string())?).await;
     let (head, mut body) = response.map_err(|error| describe(&error))?.into_parts();
     if head.status != StatusCode::OK {

@@ -65,7 +65,9 @@ impl Node {
             Some((join, _)) => {
                 let manager = CertificateManager::new(join.clone());
                 let handles = (manager.client(), manager.membership());
-                let authorities = follow_authorities(join.clone(), manager.client(), self.config.metered);
+                let mut follower = join.clone();
+                follower.uplink.metered = self.config.metered;
+                let authorities = follow_authorities(follower, manager.client());
                 self.tasks.spawn(self.supervisor.scope(authorities));
                 self.tasks.spawn(self.supervisor.scope(manager.run()));
                 handles

@@ -79,9 +79,9 @@ impl Images {
             return Err(PullFailure::new(PullErrorKind::Node, "this husk was built without the feature `pull`"));
         }
         let host = reference.registry();
-        let (store, named, settings, keys) =
-            (self.0.store.clone(), reference.clone(), registries.clone(), context.keys.clone());
-        let pull = blocking(move || Pull::new(&store, &named, &settings, &keys)).await?;
+        let (inner, named, settings, keys) =
+            (self.0.clone(), reference.clone(), registries.clone(), context.keys.clone());
+        let pull = blocking(move || Pull::with_access(&inner.store, &named, &settings, &keys, &inner.access)).await?;
         let pull = pull.with_trusted_keys(&self.0.store.trusted_keys().unwrap_or_default());
         let mut pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
         pull.refused = self.0.refusals.get(reference);

@@ -1,13 +1,12 @@
-//! The settings of this process for reaching registries, for which the released [`Registries`](super::config::Registries)
+//! The settings for reaching registries, for which the released [`Registries`](super::config::Registries)
 //! has no room.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+
+use husk_util::internal::Uplink;
 
 use crate::Reference;
-
-static ACCESS: OnceLock<RegistryAccess> = OnceLock::new();
 
 /// Whether the credential helpers of a Docker config are run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,29 +18,20 @@ pub enum Helpers {
     Run,
 }
 
-/// Mirrors, client certificates and credential helpers.
+/// The uplink, mirrors and client certificates of pulls.
 #[derive(Clone, Debug, Default)]
 pub struct RegistryAccess {
     /// `husk.registryMirrors`: a host with an optional path, by the registry that it mirrors.
     pub mirrors: BTreeMap<String, String>,
     /// `husk.registryClientCertificates`: a PEM file with a certificate and its key, by registry.
     pub client_certificates: BTreeMap<String, PathBuf>,
-    /// Whether credential helpers are run.
-    pub helpers: Helpers,
+    /// The way to other machines.
+    pub uplink: Uplink,
     /// `husk.fuelCounter`, which selects the code that a pull downloads.
     pub fuel_counter: husk_engine::FuelCounter,
 }
 
 impl RegistryAccess {
-    /// Applies the settings to all later pulls and pushes. Only the first call has an effect.
-    pub fn install(self) {
-        ACCESS.get_or_init(|| self);
-    }
-
-    pub(super) fn current() -> Self {
-        ACCESS.get().cloned().unwrap_or_default()
-    }
-
     /// Returns the name of an image at the mirror of its registry, if there is one.
     pub(super) fn mirrored(&self, image: &Reference) -> Option<Reference> {
         let mirror = self.mirrors.get(image.registry())?.trim_end_matches('/');

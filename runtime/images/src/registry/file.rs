@@ -4,13 +4,14 @@ use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
+use husk_util::internal::Uplink;
 use reqwest::header::{CONTENT_RANGE, RANGE};
-use reqwest::{Client, Response, StatusCode};
+use reqwest::{Response, StatusCode};
 use tokio::runtime::Runtime;
 
-use super::proxy::ProxySettings;
+use super::proxy::{ProxySettings, client_builder};
 use super::tls::{self, Trust};
-use super::transport::root_cause;
+use super::transport::{USER_AGENT, root_cause};
 use crate::message::one_line;
 
 /// Maximum time to wait for a connection, a response or more data.
@@ -33,7 +34,14 @@ impl HttpFile {
     ///
     /// If the server does not support ranges, the bytes before `offset` are received and dropped.
     pub fn open(url: &str, offset: u64, ca: Option<&str>) -> io::Result<Self> {
-        let Some(proxy) = ProxySettings::current() else { return Self::open_through(None, url, offset, ca) };
+        Self::open_through(None, url, offset, ca)
+    }
+
+    /// Like [`open`](Self::open), with the proxy and the roots of `uplink`.
+    pub(super) fn open_via(uplink: &Uplink, url: &str, offset: u64) -> io::Result<Self> {
+        let roots = uplink.read_roots();
+        let ca = Some(roots.as_str());
+        let Some(proxy) = ProxySettings::from_uplink(uplink) else { return Self::open_through(None, url, offset, ca) };
 
         // A fallback uplink may not reach the proxy.
         Self::open_through(Some(&proxy), url, offset, ca)
@@ -45,13 +53,8 @@ impl HttpFile {
         let tls = tls::client_config(Trust::CaFileAndSystem, ca, None).map_err(invalid_input)?;
         let response = runtime.block_on(async {
             // After a redirect, `Referer` would pass the URL's query to another server.
-            let builder = Client::builder().tls_backend_preconfigured(tls).referer(false).connect_timeout(TIMEOUT);
-            let builder = match proxy {
-                Some(proxy) => proxy.apply(builder)?,
-                None => builder,
-            };
-            let client =
-                builder.read_timeout(TIMEOUT).user_agent(concat!("husk/", env!("CARGO_PKG_VERSION"))).build()?;
+            let builder = client_builder(tls, proxy)?.referer(false).connect_timeout(TIMEOUT);
+            let client = builder.read_timeout(TIMEOUT).user_agent(USER_AGENT).build()?;
             let request = client.get(url);
             let request = if offset > 0 { request.header(RANGE, format!("bytes={offset}-")) } else { request };
             request.send().await

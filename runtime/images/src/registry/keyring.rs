@@ -15,7 +15,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
 
-use super::access::{Helpers, RegistryAccess};
+use super::access::Helpers;
 use super::helper;
 use crate::{Reference, files};
 
@@ -54,6 +54,7 @@ pub struct Keyring {
     problems: Vec<String>,
     /// The credential helpers of the node's config, by registry. That of all others has an empty key.
     helpers: BTreeMap<String, String>,
+    helper_policy: Helpers,
 }
 
 /// Logins by registry, keyed by the name as written but without a scheme.
@@ -91,6 +92,12 @@ struct Entry {
 }
 
 impl Keyring {
+    /// Returns an empty keyring that runs the credential helpers of the files that are added to it.
+    #[doc(hidden)]
+    pub fn with_helpers() -> Self {
+        Self { helper_policy: Helpers::Run, ..Self::default() }
+    }
+
     /// Adds the credentials in a pod's image pull Secret. A Secret of another type is recorded as a problem.
     pub fn add_secret(&mut self, name: &str, secret: &Secret) {
         let from = format!("Secret `{name}`");
@@ -150,7 +157,7 @@ impl Keyring {
 
         let helpers: BTreeMap<_, _> =
             config.cred_helpers.into_iter().chain(config.creds_store.map(|name| (String::new(), name))).collect();
-        if ring == 1 && RegistryAccess::current().helpers == Helpers::Run {
+        if ring == 1 && self.helper_policy == Helpers::Run {
             self.helpers = helpers;
         } else if !helpers.is_empty() {
             self.problems.push(format!("{from} names credential helpers, which are not supported"));

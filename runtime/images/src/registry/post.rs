@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use husk_util::internal::Uplink;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Url};
 
-use super::proxy::ProxySettings;
+use super::proxy::{ProxySettings, client_builder};
 use super::tls::{self, Trust};
 
 /// Maximum time for one request.
@@ -29,6 +30,7 @@ impl Poster {
         base: &str,
         headers: impl Iterator<Item = (&'a str, &'a str)>,
         ca: Option<&str>,
+        uplink: &Uplink,
     ) -> Result<Self, String> {
         let base = Url::parse(base).map_err(|error| format!("the URL is not valid: {error}"))?;
         let header = |(name, value): (&str, &str)| {
@@ -40,15 +42,10 @@ impl Poster {
 
         let build = |proxy: Option<ProxySettings>| {
             // A redirect could take the headers to another server.
-            let builder =
-                Client::builder().tls_backend_preconfigured(tls.clone()).redirect(reqwest::redirect::Policy::none());
-            let builder = builder.default_headers(headers.clone()).timeout(TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT);
-            match proxy {
-                Some(proxy) => proxy.apply(builder)?.build(),
-                None => builder.build(),
-            }
+            let builder = client_builder(tls.clone(), proxy.as_ref())?.redirect(reqwest::redirect::Policy::none());
+            builder.default_headers(headers.clone()).timeout(TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT).build()
         };
-        let routes = ProxySettings::current().map(Some).into_iter().chain([None]).map(build);
+        let routes = ProxySettings::from_uplink(uplink).map(Some).into_iter().chain([None]).map(build);
         Ok(Self { routes: routes.collect::<Result<_, _>>().map_err(describe)?, base })
     }
 

@@ -249,7 +249,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hung_child_fails_the_pull() {
         let image = "registry.test/app:1".parse().expect("a name");
-        let request = Pull::without_store(&image, &Default::default(), &Default::default()).expect("a request");
+        let request = Pull::without_store(&image, &Default::default(), &Default::default(), &Default::default())
+            .expect("a request");
         let puller = Puller { program: "/bin/sleep".into(), arguments: vec!["100".into()] };
 
         let failure = puller.pull(&request, &mut |_| {}).await.expect_err("a timeout");

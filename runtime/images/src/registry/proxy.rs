@@ -1,5 +1,6 @@
 //! The configured proxy, for requests to registries and update servers.
 
+use husk_util::internal::Uplink;
 #[cfg(feature = "pull")]
 use reqwest::{ClientBuilder, NoProxy, Proxy};
 use serde::{Deserialize, Serialize};
@@ -13,19 +14,25 @@ pub(super) struct ProxySettings {
 }
 
 impl ProxySettings {
-    pub(super) fn current() -> Option<Self> {
-        let proxy = husk_util::internal::own_proxy()?.clone();
+    pub(super) fn from_uplink(uplink: &Uplink) -> Option<Self> {
+        let proxy = uplink.proxy.clone()?;
         Some(Self { http: proxy.http, https: proxy.https, no_proxy: proxy.no_proxy })
     }
+}
 
-    /// Makes a client use this proxy in place of that of the environment.
-    #[cfg(feature = "pull")]
-    pub(super) fn apply(&self, mut builder: ClientBuilder) -> reqwest::Result<ClientBuilder> {
-        let http = (!self.http.is_empty()).then(|| Proxy::http(&self.http));
-        let https = (!self.https.is_empty()).then(|| Proxy::https(&self.https));
-        for proxy in http.into_iter().chain(https) {
-            builder = builder.proxy(proxy?.no_proxy(NoProxy::from_string(&self.no_proxy)));
-        }
-        Ok(builder)
+/// Starts a client that uses `proxy`, or else the proxy of the environment.
+#[cfg(feature = "pull")]
+pub(super) fn client_builder(
+    tls: tokio_rustls::rustls::ClientConfig,
+    proxy: Option<&ProxySettings>,
+) -> reqwest::Result<ClientBuilder> {
+    let mut builder = ClientBuilder::new().tls_backend_preconfigured(tls);
+    let Some(settings) = proxy else { return Ok(builder) };
+
+    let http = (!settings.http.is_empty()).then(|| Proxy::http(&settings.http));
+    let https = (!settings.https.is_empty()).then(|| Proxy::https(&settings.https));
+    for proxy in http.into_iter().chain(https) {
+        builder = builder.proxy(proxy?.no_proxy(NoProxy::from_string(&settings.no_proxy)));
     }
+    Ok(builder)
 }

@@ -85,15 +85,28 @@ impl Pull {
         registries: &Registries,
         keys: &Keyring,
     ) -> Result<Self, PullFailure> {
-        let mirrored = RegistryAccess::current().mirrored(image);
+        Self::with_access(store, image, registries, keys, &RegistryAccess::default())
+    }
+
+    /// Like [`new`](Self::new), with the node's uplink, mirrors and client certificates.
+    #[doc(hidden)]
+    pub fn with_access(
+        store: &ImageStore,
+        image: &Reference,
+        registries: &Registries,
+        keys: &Keyring,
+        access: &RegistryAccess,
+    ) -> Result<Self, PullFailure> {
+        let mirrored = access.mirrored(image);
         if !registries.is_configured(image.registry()) && mirrored.is_none() {
             store.check_signed(Path::new(&image.to_string()), None)?;
         }
         let dir = std::path::absolute(store.folder());
         let dir = dir.map_err(|error| PullFailure::from_io(store.folder(), &error))?;
         let metering = metering_name(store.metering()).to_owned();
-        let mirror = mirrored.map(|name| Self::without_store(&name, registries, keys).map(Box::new)).transpose()?;
-        Ok(Self { store: dir, metering, mirror, ..Self::without_store(image, registries, keys)? })
+        let mirror =
+            mirrored.map(|name| Self::without_store(&name, registries, keys, access).map(Box::new)).transpose()?;
+        Ok(Self { store: dir, metering, mirror, ..Self::without_store(image, registries, keys, access)? })
     }
 
     /// Creates a request that has only the settings for reaching the registry.
@@ -101,6 +114,7 @@ impl Pull {
         image: &Reference,
         registries: &Registries,
         keys: &Keyring,
+        access: &RegistryAccess,
     ) -> Result<Self, PullFailure> {
         let config = registries.config_for(image.registry());
         let node = |message: String| PullFailure::new(PullErrorKind::Node, message);
@@ -111,8 +125,8 @@ impl Pull {
             let has_some = text.contains("-----BEGIN CERTIFICATE-----");
             if has_some { Ok(text) } else { Err(wrong("no certificates in PEM".into())) }
         });
-        let identity = RegistryAccess::current().client_certificates.remove(image.registry()).map(|path| {
-            let bytes = files::read(&path, MAX_CA_FILE_BYTES);
+        let identity = access.client_certificates.get(image.registry()).map(|path| {
+            let bytes = files::read(path, MAX_CA_FILE_BYTES);
             let wrong = |error| node(format!("husk.registryClientCertificates: {}: {error}", path.display()));
             bytes.map(|bytes| husk_util::internal::pem::normalize(&bytes)).map_err(wrong)
         });
@@ -131,10 +145,10 @@ impl Pull {
             idle: registries.patience,
             trusted_keys: Vec::new(),
             metering: String::new(),
-            uses_wasmtime_fuel: RegistryAccess::current().fuel_counter == FuelCounter::Wasmtime,
+            uses_wasmtime_fuel: access.fuel_counter == FuelCounter::Wasmtime,
             refused: None,
             identity: identity.transpose()?,
-            proxy: ProxySettings::current(),
+            proxy: ProxySettings::from_uplink(&access.uplink),
             mirror: None,
             #[cfg(target_os = "linux")]
             is_confined: husk_confine::internal::is_confined(),

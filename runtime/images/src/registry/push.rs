@@ -7,6 +7,7 @@ use husk_util::internal::{check_size, read_limited};
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use reqwest::{Method, Response, Url};
 
+use super::access::RegistryAccess;
 use super::client::Registry;
 use super::config::Registries;
 use super::failure::{Failure, PullErrorKind, PullFailure};
@@ -48,9 +49,21 @@ pub fn push_with_deltas(
     keys: &Keyring,
     bases: &[String],
 ) -> Result<Pushed, PullFailure> {
+    push_with_access(bundle, name, registries, keys, bases, &RegistryAccess::default())
+}
+
+/// Like [`push_with_deltas`], with the client certificates of `access`.
+pub fn push_with_access(
+    bundle: &Bundle,
+    name: &Reference,
+    registries: &Registries,
+    keys: &Keyring,
+    bases: &[String],
+    access: &RegistryAccess,
+) -> Result<Pushed, PullFailure> {
     let image = bundle.signed_image(name).ok_or_else(|| local(format!("the bundle has no image {name}")))?;
     // A workstation may share a node's configuration, but not its network.
-    let request = Pull { proxy: None, ..Pull::without_store(name, registries, keys)? };
+    let request = Pull { proxy: None, ..Pull::without_store(name, registries, keys, access)? };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| local(format!("cannot start Tokio: {error}")))?;
     runtime.block_on(push_with_logins(&request, &image, bases)).map_err(|failure| failure.reported)

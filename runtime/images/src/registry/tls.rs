@@ -2,13 +2,12 @@
 
 use std::sync::{Arc, LazyLock};
 
-use husk_engine::certificate_time;
-use tokio_rustls::rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use husk_util::internal::tls::{self, Chain, Servers};
+use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore};
 
 /// The CA certificates of the system. They are loaded on first use, and there may be none.
@@ -26,13 +25,6 @@ pub(super) enum Trust {
     Any,
 }
 
-#[derive(Debug)]
-struct Verifier {
-    trust: Trust,
-    ca_file: Vec<CertificateDer<'static>>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
 /// Returns a client configuration. `ca_file` is the content of the registry's `caFile`.
 /// `identity` has a client certificate and its key, in PEM.
 pub(super) fn client_config(
@@ -40,20 +32,48 @@ pub(super) fn client_config(
     ca_file: Option<&str>,
     identity: Option<&str>,
 ) -> Result<ClientConfig, String> {
-    let ca_file = CertificateDer::pem_slice_iter(ca_file.unwrap_or_default().as_bytes()).collect::<Result<_, _>>();
+    let ca_file = CertificateDer::pem_slice_iter(ca_file.unwrap_or_default().as_bytes()).collect::<Result<Vec<_>, _>>();
     let ca_file = ca_file.map_err(|_| "caFile is not valid PEM")?;
-    let provider = Arc::new(ring::default_provider());
-    let verifier = Verifier { trust, ca_file, algorithms: provider.signature_verification_algorithms };
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let servers = match trust {
+        Trust::CaFile => Servers::verified(move |chain| verify(chain, &ca_file, &[])),
+        Trust::CaFileAndSystem => Servers::verified(move |chain| verify(chain, &ca_file, &SYSTEM_CERTIFICATES)),
+        Trust::Any => Servers::Any,
+    };
 
-    let Some(identity) = identity.map(str::as_bytes) else { return Ok(builder.with_no_client_auth()) };
-    let chain = CertificateDer::pem_slice_iter(identity).filter_map(Result::ok).collect();
-    let config =
-        PrivateKeyDer::from_pem_slice(identity).ok().and_then(|key| builder.with_client_auth_cert(chain, key).ok());
-    config
-        .ok_or_else(|| "its file in husk.registryClientCertificates needs a certificate and its unencrypted key".into())
+    let unusable = "its file in husk.registryClientCertificates needs a certificate and its unencrypted key";
+    let identity = identity.map(|pem| parse_identity(pem.as_bytes()).ok_or(unusable)).transpose()?;
+
+    let mut config = tls::client_config(servers, identity).map_err(|error| error.to_string())?;
+    // This configuration never changes its certificate, and reconnects often on a poor link.
+    config.resumption = Resumption::default();
+    Ok(config)
+}
+
+fn parse_identity(pem: &[u8]) -> Option<Arc<CertifiedKey>> {
+    let chain = CertificateDer::pem_slice_iter(pem).filter_map(Result::ok).collect();
+    let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
+    CertifiedKey::from_der(chain, key, &ring::default_provider()).ok().map(Arc::new)
+}
+
+fn verify(
+    chain: &Chain<'_>,
+    ca_file: &[CertificateDer<'static>],
+    system: &[CertificateDer<'static>],
+) -> Result<(), Error> {
+    let trusted = || ca_file.iter().chain(system);
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(trusted().cloned());
+
+    match chain.verify(&roots) {
+        // A certificate that is itself trusted needs no issuer, and may be a CA, as `openssl req -x509` makes it.
+        // Its validity period has been checked by the time these errors occur.
+        Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)))
+            if trusted().any(|trusted| trusted.as_ref() == chain.end_entity.as_ref()) =>
+        {
+            Ok(())
+        }
+        verified => verified,
+    }
 }
 
 /// Returns the text of a failed handshake. That of rustls for an unknown algorithm is a list of bytes.
@@ -95,39 +115,4 @@ pub(super) fn remedy(error: &Error, trust: Trust) -> Option<&'static str> {
         }
         _ => return None,
     })
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let system: &[CertificateDer<'_>] = match self.trust {
-            Trust::Any => return Ok(ServerCertVerified::assertion()),
-            Trust::CaFile => &[],
-            Trust::CaFileAndSystem => &SYSTEM_CERTIFICATES,
-        };
-        let trusted = || self.ca_file.iter().chain(system);
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted().cloned());
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        let algorithms = self.algorithms.all;
-        let verify =
-            |time| verify_server_cert_signed_by_trust_anchor(&certificate, &roots, intermediates, time, algorithms);
-        match certificate_time::verify_from(now, verify) {
-            // A certificate that is itself trusted needs no issuer, and may be a CA, as `openssl req -x509` makes it.
-            // Its validity period has been checked by the time these errors occur.
-            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)))
-                if trusted().any(|trusted| trusted.as_ref() == end_entity.as_ref()) => {}
-            verified => verified?,
-        }
-        verify_server_name(&certificate, server_name)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    husk_util::verify_handshake_signatures!(algorithms);
 }

@@ -10,9 +10,12 @@ use reqwest::{Client, ClientBuilder, Method, Response, Url, redirect};
 use tokio_rustls::rustls;
 
 use super::failure::{Failure, PullErrorKind, Retry};
+use super::proxy::client_builder;
 use super::pull::Pull;
 use super::tls::{self, Trust};
 use crate::message::one_line;
+
+pub(super) const USER_AGENT: &str = concat!("husk/", env!("CARGO_PKG_VERSION"));
 
 /// The HTTP clients of one pull.
 pub(super) struct Transport {
@@ -35,15 +38,9 @@ impl Transport {
             Failure::new(PullErrorKind::Node, format!("cannot set up the client for registry {host}: {detail}"))
         };
         let client = |trust, identity| {
-            let builder = Client::builder()
-                .tls_backend_preconfigured(tls::client_config(trust, pull.ca.as_deref(), identity).map_err(failed)?)
-                .redirect(redirect::Policy::none())
-                .user_agent(concat!("husk/", env!("CARGO_PKG_VERSION")));
-            let builder = match &pull.proxy {
-                Some(proxy) => proxy.apply(builder),
-                None => Ok(builder),
-            };
-            builder
+            let tls = tls::client_config(trust, pull.ca.as_deref(), identity).map_err(failed)?;
+            client_builder(tls, pull.proxy.as_ref())
+                .map(|builder| builder.redirect(redirect::Policy::none()).user_agent(USER_AGENT))
                 .and_then(ClientBuilder::build)
                 .map(|client| (client, trust))
                 .map_err(|error| failed(root_cause(&error).to_string()))

@@ -1,22 +1,21 @@
 //! The rules for downloading an update, which are the same for a Linux board and for its microcontrollers.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use husk_util::internal::{METERED_FILE, pem};
+use husk_util::internal::{METERED_FILE, Uplink};
 
 use crate::HttpFile;
 use crate::internal::METERED_DOWNLOADS;
 
-/// Opens the URL of an update at `offset`, and trusts `ca_files` besides the system's roots.
+/// Opens the URL of an update at `offset`.
 ///
 /// # Errors
 /// Fails without any traffic if the uplink is metered, unless `update.downloadWhenMetered` is set.
-pub fn open_update(url: &str, offset: u64, ca_files: &[PathBuf]) -> io::Result<HttpFile> {
+pub fn open_update(url: &str, offset: u64, uplink: &Uplink) -> io::Result<HttpFile> {
+    // `uplink.metered` does not count, because such a node has no cheaper interface to wait for.
     check_uplink(Path::new(METERED_FILE), Path::new(METERED_DOWNLOADS))?;
-
-    let ca: String = ca_files.iter().flat_map(std::fs::read).map(|file| pem::normalize(&file)).collect();
-    HttpFile::open(url, offset, Some(&ca))
+    HttpFile::open_via(uplink, url, offset)
 }
 
 /// Fails if the marker file `metered` exists and `allowed` does not.

@@ -128,9 +128,7 @@ impl Host for BoardHost {
 
 #[cfg(feature = "pull")]
 fn open_url(url: &str, offset: u64) -> io::Result<Source> {
-    let configuration = configuration();
-    configuration.install_routes(husk_images::internal::Helpers::Ignored);
-    let file = husk_images::internal::open_update(url, offset, &configuration.husk.network.ca_files)?;
+    let file = husk_images::internal::open_update(url, offset, &configuration().uplink())?;
     Ok(Source { size: file.size(), reader: Box::new(file) })
 }
 

@@ -1,21 +1,15 @@
 //! An HTTP/1.1 or HTTP/2 connection to a pod's server, with or without TLS. Dropping it closes it.
 
 use http_body_util::Empty;
+use husk_util::internal::http_client::{Body, Stream, start_http1, start_http2};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper::header::{CONNECTION, HOST, HeaderValue};
 use hyper::{Request, Response, Uri};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::dial::{AddressMap, ConnectionError, Endpoint, dial};
 use super::task_scope::TaskScope;
 use super::tls;
-
-/// A byte stream with or without TLS. It is boxed so that the binary contains each HTTP client only once.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// An open connection on which requests can be sent.
 pub(crate) struct Connection {
@@ -24,8 +18,8 @@ pub(crate) struct Connection {
 }
 
 enum Sender {
-    Http1(http1::SendRequest<Empty<Bytes>>),
-    Http2(http2::SendRequest<Empty<Bytes>>),
+    Http1(http1::SendRequest<Body>),
+    Http2(http2::SendRequest<Body>),
 }
 
 /// The protocol for a connection.
@@ -64,22 +58,20 @@ impl Connection {
     async fn http1(stream: Box<dyn Stream>) -> Result<Self, ConnectionError> {
         let mut builder = http1::Builder::new();
         builder.preserve_header_case(true).title_case_headers(true);
-        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+        let (sender, connection) = start_http1(builder, stream).await?;
         Ok(Self { sender: Sender::Http1(sender), _tasks: TaskScope::with_connection(connection) })
     }
 
     async fn http2(stream: Box<dyn Stream>) -> Result<Self, ConnectionError> {
         let tasks = TaskScope::default();
-        let (sender, connection) = http2::handshake(tasks.spawner(), TokioIo::new(stream)).await?;
+        let (sender, connection) = start_http2(http2::Builder::new(tasks.spawner()), stream).await?;
         tasks.drive(connection);
         Ok(Self { sender: Sender::Http2(sender), _tasks: tasks })
     }
 
     /// Sends a request with an absolute URI. A `Host` header overrides the URI's authority.
-    pub(crate) async fn send(
-        &mut self,
-        mut request: Request<Empty<Bytes>>,
-    ) -> Result<Response<Incoming>, ConnectionError> {
+    pub(crate) async fn send(&mut self, request: Request<Empty<Bytes>>) -> Result<Response<Incoming>, ConnectionError> {
+        let mut request = request.map(|_| Body::default());
         let name = request.headers_mut().remove(HOST);
         match &mut self.sender {
             Sender::Http1(sender) => {

@@ -6,11 +6,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use husk_core::backoff::GoDuration;
+use husk_util::internal::http_client::{self, Stream, start_http2};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper::header::{CONTENT_TYPE, USER_AGENT};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -18,7 +18,6 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::connection::Stream;
 use super::dial::{AddressMap, ConnectionError, Endpoint, dial};
 use super::http::Caller;
 use super::preface::{Preface, PrefaceDetector};
@@ -131,7 +130,7 @@ async fn call(
 ) -> Result<i32, CheckError> {
     let tasks = TaskScope::default();
     let stream: Box<dyn Stream> = Box::new(PrefaceDetector::new(stream, preface.clone()));
-    let handshake = http2::handshake(tasks.spawner(), TokioIo::new(stream)).await;
+    let handshake = start_http2(http2::Builder::new(tasks.spawner()), stream).await;
     let (sender, connection) = handshake.map_err(ConnectionError::from)?;
     tasks.drive(connection);
     let scheme = if check.tls { "https" } else { "http" };
@@ -147,7 +146,7 @@ async fn call(
 }
 
 /// Adapts an HTTP/2 connection to the service interface of the gRPC client.
-struct Sender(http2::SendRequest<Body>);
+struct Sender(http2::SendRequest<http_client::Body>);
 
 impl tower_service::Service<Request<Body>> for Sender {
     type Response = Response<Incoming>;
@@ -160,7 +159,7 @@ impl tower_service::Service<Request<Body>> for Sender {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         request.headers_mut().insert(USER_AGENT, Caller::Probe.user_agent());
-        let response = self.0.send_request(request);
+        let response = self.0.send_request(request.map(http_client::erase));
         Box::pin(async move { only_grpc(response.await.map_err(unavailable)?) })
     }
 }

@@ -2,15 +2,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use husk_util::internal::http_client::Executor;
 use tokio::task::JoinSet;
 
 /// A set of tasks that are aborted when this value is dropped.
 #[derive(Default)]
 pub(super) struct TaskScope(Arc<Mutex<JoinSet<()>>>);
-
-/// An executor that adds tasks to the set, which HTTP/2 needs while the connection runs.
-#[derive(Clone)]
-pub(super) struct Spawner(Arc<Mutex<JoinSet<()>>>);
 
 impl TaskScope {
     /// Creates a scope that drives the given connection.
@@ -26,8 +23,9 @@ impl TaskScope {
     }
 
     /// Returns an executor for the connection's additional tasks.
-    pub(super) fn spawner(&self) -> Spawner {
-        Spawner(Arc::clone(&self.0))
+    pub(super) fn spawner(&self) -> Executor {
+        let tasks = Arc::clone(&self.0);
+        Executor::new(move |task| spawn(&tasks, task))
     }
 }
 
@@ -35,12 +33,6 @@ impl Drop for TaskScope {
     fn drop(&mut self) {
         // The tasks and the spawners can form a reference cycle, so abort the tasks explicitly.
         self.0.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
-    }
-}
-
-impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Spawner {
-    fn execute(&self, task: F) {
-        spawn(&self.0, task);
     }
 }
 

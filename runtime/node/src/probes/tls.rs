@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use husk_util::internal::unverified_client;
+use husk_util::internal::tls::{Servers, client_config};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -25,7 +25,7 @@ pub(super) async fn connect(
     host: &str,
     protocols: &[&[u8]],
 ) -> Result<TlsStream<TcpStream>, ConnectionError> {
-    let mut config = unverified_client().map_err(|error| ConnectionError::Tls(error.to_string()))?;
+    let mut config = client_config(Servers::Any, None).map_err(|error| ConnectionError::Tls(error.to_string()))?;
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     let name = ServerName::try_from(host.to_owned()).map_err(|error| ConnectionError::Tls(error.to_string()))?;
     TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map_err(|error| {

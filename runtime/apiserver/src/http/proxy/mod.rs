@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use husk_util::internal::http_client::{Stream, erase, start_http1};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
 use hyper::header::{CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION};
@@ -27,7 +28,7 @@ use crate::http::api::Api;
 use crate::http::body::Body;
 use crate::http::respond::{Payload, Response};
 use crate::http::route::Location;
-use crate::http::serve::{Completion, Stream};
+use crate::http::serve::Completion;
 use crate::http::upgrade;
 use crate::resource::Subresource;
 use crate::status::ApiError;
@@ -164,11 +165,12 @@ async fn send(
         Scheme::Https => Box::new(tls::connect(socket).await.map_err(|error| error.to_string())?),
     };
 
-    let handshake = http1::Builder::new().max_buf_size(MAX_BUFFER).handshake(TokioIo::new(stream)).await;
-    let (mut sender, driver) = handshake.map_err(|error| error.to_string())?;
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(MAX_BUFFER);
+    let (mut sender, driver) = start_http1(builder, stream).await.map_err(|error| error.to_string())?;
     // An error of the connection is also that of the response or of its body.
-    connection.spawn(async move { drop(driver.with_upgrades().await) });
-    sender.send_request(request).await.map_err(|error| error.to_string())
+    connection.spawn(async move { drop(driver.await) });
+    sender.send_request(request.map(erase)).await.map_err(|error| error.to_string())
 }
 
 /// Streams the pod's body into a response. `held` is dropped when either side ends or is idle for too long.

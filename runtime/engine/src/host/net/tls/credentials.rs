@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use tokio_rustls::rustls::client::{Resumption, WebPkiServerVerifier};
+use husk_util::internal::tls::{self, Servers};
+use tokio_rustls::rustls::client::VerifierBuilderError;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore, crypto};
 
 use super::{Failure, TlsCredentials};
-use husk_util::internal::certificate_time::Verifier;
 
 const CA: &str = "ca.crt";
 const CERTIFICATE: &str = "tls.crt";
@@ -117,15 +117,9 @@ impl Files {
 
 /// Returns settings that trust `roots` and have no client certificate. The error is a message for an event.
 pub(crate) fn client_config(roots: RootCertStore) -> Result<ClientConfig, String> {
-    let provider = Arc::new(crypto::ring::default_provider());
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
-    let verifier = Arc::new(Verifier(verifier.map_err(|error| error.to_string())?));
+    if roots.is_empty() {
+        return Err(VerifierBuilderError::NoRootAnchors.to_string());
+    }
 
-    let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
-
-    // Pods must not share sessions, and a resumed session would keep a replaced certificate.
-    config.resumption = Resumption::disabled();
-    Ok(config)
+    tls::client_config(Servers::verified(move |chain| chain.verify(&roots)), None).map_err(|error| error.to_string())
 }
