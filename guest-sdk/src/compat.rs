@@ -4,7 +4,7 @@
 #[deprecated(note = "renamed to `OpenErrorKind`")]
 pub use crate::devices::OpenErrorKind as Refusal;
 #[cfg(not(target_family = "wasm"))]
-use crate::sys::{devices::Duty, native};
+use crate::{devices::native::Duty, sys::native};
 
 #[cfg(not(target_family = "wasm"))]
 #[doc(hidden)]

@@ -66,7 +66,6 @@ pub fn send(to: &str, message: &[u8]) -> Result<(), SendError> {
 /// or a signal is pending. A `timeout` of `None` waits indefinitely.
 pub fn receive(buffer: &mut [u8; MAX_MESSAGE], timeout: Option<Duration>) -> Option<&[u8]> {
     // SAFETY: the host writes at most the given number of bytes to the buffer.
-    let length =
-        unsafe { node::message_receive(buffer.as_mut_ptr(), buffer.len(), crate::time::milliseconds(timeout)) };
+    let length = unsafe { node::message_receive(buffer.as_mut_ptr(), buffer.len(), crate::sys::milliseconds(timeout)) };
     buffer.get(..usize::try_from(length).ok()?)
 }

@@ -154,7 +154,7 @@ impl Socket {
     /// # Errors
     /// The socket remains usable after [`Error::Timeout`].
     pub fn receive<'a>(&mut self, buffer: &'a mut [u8], timeout: Option<Duration>) -> Result<&'a [u8], Error> {
-        let timeout = crate::time::milliseconds(timeout);
+        let timeout = crate::sys::milliseconds(timeout);
         // SAFETY: the host writes at most the given number of bytes to the buffer.
         let length = check(unsafe { node::receive(self.0, buffer.as_mut_ptr(), buffer.len(), timeout) })?;
         buffer.get(..length).ok_or(Error::Invalid)

@@ -11,12 +11,3 @@ pub fn now() -> Duration {
 pub fn sleep(time: Duration) {
     crate::sys::system::sleep(time);
 }
-
-/// Converts a timeout to the milliseconds that core module imports expect, with -1 for no timeout. Rounds up so that a
-/// wait never ends early.
-pub(crate) fn milliseconds(timeout: Option<Duration>) -> i64 {
-    let to_millis = |time: Duration| {
-        time.as_secs().saturating_mul(1000).saturating_add(time.subsec_nanos().div_ceil(1_000_000).into())
-    };
-    timeout.map_or(-1, |timeout| to_millis(timeout).try_into().unwrap_or(i64::MAX))
-}

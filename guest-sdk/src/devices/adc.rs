@@ -3,7 +3,7 @@
 use core::fmt;
 
 use super::OpenError;
-use crate::sys::devices as sys;
+use super::sys;
 
 const DOMAIN: &str = "adc";
 

@@ -4,8 +4,8 @@ use alloc::string::String;
 use core::fmt;
 use core::time::Duration;
 
+use super::sys::can as sys;
 use super::{CanFilter, CanFrame, OpenError};
-use crate::sys::devices::can as sys;
 use crate::time;
 
 const DOMAIN: &str = "can";

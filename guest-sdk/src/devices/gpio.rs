@@ -6,7 +6,7 @@ use core::time::Duration;
 use embedded_hal::digital::{Error, ErrorKind, ErrorType, InputPin, OutputPin, PinState, StatefulOutputPin};
 
 use super::OpenError;
-use crate::sys::devices as sys;
+use super::sys;
 
 const DOMAIN: &str = "gpio";
 

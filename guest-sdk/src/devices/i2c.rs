@@ -5,7 +5,7 @@ use core::fmt;
 use embedded_hal::i2c::{Error, ErrorKind, ErrorType, NoAcknowledgeSource, Operation};
 
 use super::OpenError;
-use crate::sys::devices as sys;
+use super::sys;
 
 const DOMAIN: &str = "i2c";
 

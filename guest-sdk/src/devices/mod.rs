@@ -58,12 +58,23 @@ mod pwm;
 mod serial;
 mod spi;
 
+#[cfg(not(target_family = "wasm"))]
+#[path = "sys/native.rs"]
+pub mod native;
+#[cfg(all(target_os = "wasi", target_env = "p2"))]
+#[path = "sys/component.rs"]
+mod sys;
+#[cfg(all(target_family = "wasm", not(target_env = "p2")))]
+#[path = "sys/core_module.rs"]
+mod sys;
+
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::sys::devices as sys;
+#[cfg(not(target_family = "wasm"))]
+use self::native as sys;
 
 pub use self::adc::{Adc, AdcError, Sample};
 pub use self::can::{Can, CanError};
@@ -76,8 +87,6 @@ pub use self::poll::Subscription;
 pub use self::pwm::{Pwm, PwmError};
 pub use self::serial::{Serial, SerialError};
 pub use self::spi::{Spi, SpiError};
-#[cfg(not(target_family = "wasm"))]
-pub use crate::sys::devices as native;
 
 pub use crate::compat::Refusal;
 

@@ -7,7 +7,7 @@ use core::time::Duration;
 use std::io;
 
 use super::OpenError;
-use crate::sys::devices as sys;
+use super::sys;
 
 const DOMAIN: &str = "serial";
 

@@ -5,7 +5,7 @@ use core::fmt;
 use embedded_hal::spi::{Error, ErrorKind, ErrorType, Operation, SpiDevice};
 
 use super::OpenError;
-use crate::sys::devices as sys;
+use super::sys;
 
 const DOMAIN: &str = "spi";
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use wasip2::clocks::monotonic_clock::subscribe_duration;
 use wasip2::io::poll::poll;
 
-use crate::signals::Signal;
+use super::signal::Signal;
 
 #[allow(missing_docs)]
 mod bindings {

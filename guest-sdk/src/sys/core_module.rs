@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use crate::signals::Signal;
+use super::signal::Signal;
 
 #[link(wasm_import_module = "husk:lifecycle")]
 unsafe extern "C" {
@@ -18,7 +18,7 @@ pub(crate) fn next() -> Option<Signal> {
 }
 
 pub(crate) fn wait(timeout: Option<Duration>) -> Option<Signal> {
-    Signal::from_number(signal_wait(crate::time::milliseconds(timeout)))
+    Signal::from_number(signal_wait(crate::sys::milliseconds(timeout)))
 }
 
 pub(crate) fn ready(is_ready: bool) {

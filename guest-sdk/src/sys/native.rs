@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::signals::Signal;
+use super::signal::Signal;
 
 thread_local! {
     static QUEUE: RefCell<Vec<(Instant, Signal)>> = const { RefCell::new(Vec::new()) };

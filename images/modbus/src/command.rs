@@ -6,33 +6,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use mqttbytes::v4::Publish;
 
-use crate::bus::{Outcome, Write};
+use crate::bus::{Outcome, Rejection, Write};
 use crate::map::Device;
-use crate::value::{self, EncodeError};
+use crate::value;
 use crate::yaml::{self, Field, Fields};
-
-/// The reason that a command was not sent to its device.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Rejection {
-    #[error("invalid command: {}", .0.message)]
-    Malformed(#[from] yaml::Error),
-    #[error("the message is retained; clear it, and publish commands without the retain flag")]
-    Retained,
-    #[error(
-        "`time` differs from the node's clock by more than MAX_WRITE_AGE; check both clocks and send a new command"
-    )]
-    Stale,
-    #[error("`time` is not after the register's previous command and the container's start; send a new command")]
-    Superseded,
-    #[error(transparent)]
-    Value(#[from] EncodeError),
-    #[error("too many writes are waiting for the device; send fewer commands")]
-    QueueFull,
-    #[error("the device was not available within MAX_WRITE_AGE")]
-    Expired,
-    #[error("the map changed or the container stopped before the write was sent")]
-    Cancelled,
-}
 
 /// Simultaneous readings of both clocks.
 #[derive(Clone, Copy)]

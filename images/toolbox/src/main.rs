@@ -10,9 +10,8 @@ mod applets;
 mod cmdline;
 mod http;
 mod permissions;
+mod regex;
 mod shell;
-mod stream;
-mod watch;
 
 use shell::Shell;
 
@@ -21,7 +20,7 @@ const OWN_NAMES: [&str; 2] = ["toolbox", "busybox"];
 
 fn main() {
     let mut args: Vec<String> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let shell = Shell::from_environment();
+    let shell = Shell::from_environment(applets::ALL);
     let path = args.first().cloned().unwrap_or_default();
     let called_as = base_name(&path);
     if applets::find(called_as).is_some() || shell::program_name(called_as) == "sh" {

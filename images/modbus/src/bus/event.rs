@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use mqtt_client::link::LinkError;
 
-use crate::command::Rejection;
 use crate::map::Device;
-use crate::value::Value;
+use crate::value::{EncodeError, Value};
+use crate::yaml;
 
 pub(crate) enum Event {
     Reading(Reading),
@@ -101,4 +101,27 @@ pub(crate) enum WriteError {
     /// The write was not confirmed, but may have taken effect.
     #[error(transparent)]
     Failed(#[from] Failure),
+}
+
+/// The reason that a command was not sent to its device.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error("invalid command: {}", .0.message)]
+    Malformed(#[from] yaml::Error),
+    #[error("the message is retained; clear it, and publish commands without the retain flag")]
+    Retained,
+    #[error(
+        "`time` differs from the node's clock by more than MAX_WRITE_AGE; check both clocks and send a new command"
+    )]
+    Stale,
+    #[error("`time` is not after the register's previous command and the container's start; send a new command")]
+    Superseded,
+    #[error(transparent)]
+    Value(#[from] EncodeError),
+    #[error("too many writes are waiting for the device; send fewer commands")]
+    QueueFull,
+    #[error("the device was not available within MAX_WRITE_AGE")]
+    Expired,
+    #[error("the map changed or the container stopped before the write was sent")]
+    Cancelled,
 }

@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use mqtt_client::link::{Link, Wakeup};
 
-pub(crate) use self::event::{Event, Failure, Outcome, Reading, Write, WriteError};
+pub(crate) use self::event::{Event, Failure, Outcome, Reading, Rejection, Write, WriteError};
 use self::frame::{Request, Response};
 pub(crate) use self::poller::Poller;
-use crate::command::Rejection;
 use crate::map::{Endpoint, Map};
 
 /// Maximum number of waiting writes for one device.

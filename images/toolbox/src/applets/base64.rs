@@ -9,7 +9,7 @@ use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use super::context::{about, for_each_chunk, read_up_to};
 use super::{Context, Failure, Status};
 use crate::cmdline;
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 const ENGINE: GeneralPurpose =
     GeneralPurpose::new(&STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));

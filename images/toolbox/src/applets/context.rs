@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use super::date::Zone;
 use super::{Failure, Status, strerror};
+use crate::shell::stream::Stream;
 use crate::shell::{Shell, bytes};
-use crate::stream::Stream;
 
 /// Size of the buffers that data is copied through.
 pub(super) const CHUNK: usize = 16 * 1024;

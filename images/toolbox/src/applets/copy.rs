@@ -11,7 +11,7 @@ use super::walk::{Entry, Follow, Walk};
 use super::{Context, Failure, Status, files};
 use crate::cmdline::{self, FLAG, OPTIONAL, Parsed, VALUE};
 use crate::permissions;
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// The long options that the three applets share.
 const LONG: [(&str, char); 11] = [

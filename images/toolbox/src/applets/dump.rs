@@ -4,9 +4,9 @@ use std::io::{self, Read, Write};
 
 use super::context::{about, for_each_chunk, read_up_to};
 use super::format::{Directive, escape, escape_letter};
-use super::regex::{Regex, Syntax};
 use super::{Context, Failure, Status};
 use crate::cmdline::{self, Parsed};
+use crate::regex::{Regex, Syntax};
 
 /// Maximum number of bytes in a row.
 const MAX_ROW: usize = 4096;

@@ -2,9 +2,9 @@
 
 use std::io::Write;
 
-use super::regex::{Captures, Regex, Syntax};
 use super::{Context, Status};
 use crate::cmdline;
+use crate::regex::{Captures, Regex, Syntax};
 
 /// `envsubst [VARIABLES]`. Replaces `$NAME` and `${NAME}` in the input, or only those that the operand contains.
 pub(super) fn run(context: &mut Context<'_>) -> Status {

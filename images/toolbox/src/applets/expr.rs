@@ -1,7 +1,7 @@
 //! `expr`.
 
-use super::regex::{Regex, Syntax};
 use super::{Context, Failure, Status};
+use crate::regex::{Regex, Syntax};
 
 /// The binary operators, from the lowest precedence to the highest.
 const LEVELS: [&[&str]; 6] =

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::io;
 
 use super::context::{chomp, read_line, write_line};
-use super::regex::{Options, Regex, Syntax};
 use super::walk::{Follow, Walk};
 use super::{Context, Failure, Status, fs};
 use crate::cmdline::{self, FLAG, OPTIONAL, Parsed, VALUE};
+use crate::regex::{Options, Regex, Syntax};
 
 const LONG: [(&str, char); 18] = [
     ("color", OPTIONAL),
@@ -138,7 +138,7 @@ impl Grep<'_> {
         let mut input = match context.open(name) {
             Ok(input) => input,
             // As in busybox, a directory has no lines, so `grep x *` works beside subdirectories.
-            Err(error) if error.kind() == io::ErrorKind::IsADirectory => crate::stream::Stream::Null,
+            Err(error) if error.kind() == io::ErrorKind::IsADirectory => crate::shell::stream::Stream::Null,
             Err(error) => {
                 if options.has("s") {
                     context.has_failed.set(true)

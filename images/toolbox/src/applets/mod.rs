@@ -39,7 +39,6 @@ mod nc;
 mod net;
 mod nmeter;
 mod ownership;
-pub(crate) mod regex;
 mod sed;
 mod seq;
 mod sleep;
@@ -54,7 +53,7 @@ mod timeout;
 mod tr;
 mod uniq;
 mod user;
-pub(crate) mod waiting;
+mod waiting;
 mod walk;
 mod wget;
 mod xargs;
@@ -63,7 +62,8 @@ use std::io::{self, Write};
 
 pub(crate) use context::Context;
 
-use crate::shell::Shell;
+use crate::shell::scheduler::boxed;
+use crate::shell::{Applets, CLOSED, Shell, program_name};
 
 /// The reason that an applet failed.
 #[derive(Debug)]
@@ -219,6 +219,13 @@ static APPLETS: &[(&str, Applet)] = &[
     ("zcat", gzip::run),
 ];
 
+/// The applets as the shell uses them.
+pub(crate) const ALL: Applets = Applets {
+    contains: |name| find(name).is_some(),
+    run,
+    start: |shell, args| boxed(move || waiting::run(shell, args)),
+};
+
 /// Returns the applet with the given name.
 pub(crate) fn find(name: &str) -> Option<Applet> {
     APPLETS.binary_search_by_key(&name, |(name, _)| name).ok().map(|index| APPLETS[index].1)
@@ -229,11 +236,9 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     APPLETS.iter().map(|(name, _)| *name).chain(["sh"])
 }
 
-/// Exit status of a process that `SIGPIPE` killed for writing to a pipe without a reader.
-pub(crate) const CLOSED: i32 = 141;
-
 /// Runs an applet in the shell and returns its exit status.
-pub(crate) fn run(applet: Applet, shell: &mut Shell, args: &[String]) -> i32 {
+fn run(shell: &mut Shell, args: &[String]) -> i32 {
+    let Some(applet) = find(program_name(&args[0])) else { return 127 };
     let mut context = Context::new(shell, args);
     let outcome = applet(&mut context);
     finish(context, outcome)

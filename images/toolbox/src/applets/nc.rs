@@ -11,8 +11,8 @@ use super::telnet::Negotiation;
 use super::{Context, Failure, Status, strerror};
 use crate::cmdline::{self, Parsed};
 use crate::shell::scheduler;
-use crate::stream::Stream;
-use crate::watch::{Stop, Watch, seconds};
+use crate::shell::stream::Stream;
+use crate::shell::watch::{Stop, Watch, seconds};
 
 const USAGE: &str =
     "usage: nc [-46Nntuvz] [-w SECONDS] [-q SECONDS] [-s ADDRESS] [-p PORT] HOST PORT, or nc -l [-k] [-p] PORT";

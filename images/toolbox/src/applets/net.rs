@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use guest_support::net;
 
 use super::{Context, Failure, Status};
-use crate::watch::{self, Stop, Watch};
+use crate::shell::watch::{self, Stop, Watch};
 
 /// The addresses of a name.
 type Lookup = Result<Vec<IpAddr>, net::Error>;

@@ -9,7 +9,7 @@ use super::context::{CHUNK, read_line, read_up_to};
 use super::head::{LONG, heading, with_option_letter};
 use super::{Context, Failure, Status, fs};
 use crate::cmdline;
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// Default interval at which a followed file is polled.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -38,7 +38,7 @@ pub(super) async fn run(context: &mut Context<'_>) -> Status {
     let count = cmdline::size(text.trim_start_matches(['+', '-']))?;
     let part = Part { count, counts_bytes: options.has("c"), is_from_start: text.starts_with('+') };
     let period =
-        options.value("s").map_or(Some(PERIOD), crate::watch::seconds).ok_or("-s: needs a number of seconds")?;
+        options.value("s").map_or(Some(PERIOD), crate::shell::watch::seconds).ok_or("-s: needs a number of seconds")?;
     let (mut followed, mut has_heading, mut follows_stream) = (Vec::new(), false, false);
     let mut shown = None;
     for &name in options.inputs() {

@@ -7,7 +7,7 @@ use std::io::IsTerminal;
 use super::fs::{self, Kind};
 use super::{Context, Failure, Status, mode, user};
 use crate::permissions::{self, Attributes};
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// `test EXPRESSION`, `[ EXPRESSION ]`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
@@ -98,7 +98,7 @@ impl<'a> Test<'a, '_, '_> {
             "-n" => !operand.is_empty(),
             "-z" => operand.is_empty(),
             // The applets and the standard streams need not be files.
-            "-e" | "-x" if operand.starts_with('/') && crate::shell::is_built_in(operand) => true,
+            "-e" | "-x" if operand.starts_with('/') && self.context.shell.is_built_in(operand) => true,
             "-e" | "-r" | "-w" if operand.starts_with("/dev/std") || operand == "/dev/null" => true,
             "-e" => path.exists(),
             "-r" => permissions::access(&path, 4).is_ok(),

@@ -4,8 +4,9 @@ use std::io::Write;
 
 use super::context::for_each_chunk;
 use super::format::escape;
-use super::{Context, Status, regex};
+use super::{Context, Status};
 use crate::cmdline;
+use crate::regex;
 
 /// `tr [-cds] SET1 [SET2]`. As in busybox, the sets consist of bytes.
 pub(super) fn run(context: &mut Context<'_>) -> Status {

@@ -7,7 +7,7 @@ use super::context::about;
 use super::{Context, Failure, Status, fs, strerror};
 use crate::cmdline::{self, FLAG, VALUE};
 use crate::http::{Body, Error, Headers, Request, Response, TRUST_REMEDY, Url};
-use crate::watch::{Stop, Watch};
+use crate::shell::watch::{Stop, Watch};
 
 /// Maximum number of redirects to follow.
 const MAX_REDIRECTS: usize = 10;

@@ -6,7 +6,7 @@ use super::context::{about, chomp, read_line};
 use super::format::escape;
 use super::{Context, Failure, Status};
 use crate::cmdline::{self, Parsed};
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// Default for the maximum length of a command line, in bytes.
 const MAX_LENGTH: usize = 128 * 1024;

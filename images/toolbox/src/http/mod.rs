@@ -17,7 +17,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use guest_support::net;
 
-use crate::watch::{Stop, Watch};
+use crate::shell::watch::{Stop, Watch};
 pub(crate) use url::Url;
 
 /// Maximum number of body bytes that are read or written at once.

@@ -8,7 +8,7 @@ use guest_support::net::{self, Interest};
 
 use super::{CHUNK_BYTES, Error, Headers, Request, Response, ResponseBody, read_upload, resolve_error};
 use crate::shell::strerror;
-use crate::watch::{Stop, Watch};
+use crate::shell::watch::{Stop, Watch};
 
 /// Maximum size of a response head or of a chunk header, in bytes.
 const MAX_HEAD_BYTES: usize = 64 * 1024;

@@ -15,7 +15,7 @@ use wasip2::io::poll::{Pollable, poll};
 use wasip2::io::streams::{InputStream, OutputStream, StreamError};
 
 use super::{CHUNK_BYTES, Error, Headers, Request, Response, ResponseBody, read_upload, resolve_error};
-use crate::watch::{Stop, Watch};
+use crate::shell::watch::{Stop, Watch};
 
 /// A request body that is being sent. A stream precedes its body, because it must be dropped first.
 struct Upload {

@@ -8,16 +8,14 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::Write;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::pipe::{CAPACITY, Pipe, Reader};
 use super::process::{self, PIPE, RunningApplet};
-use super::scheduler::boxed;
+use super::scheduler::{Boxed, boxed};
 use super::{Flow, Outcome, Shell, bytes, filter, program_name, scheduler};
-use crate::applets;
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// The applets that never read their standard input.
 #[rustfmt::skip]
@@ -38,11 +36,32 @@ thread_local! {
     static IS_READING_PIPE: Cell<bool> = const { Cell::new(false) };
 }
 
+/// Exit status of a process that `SIGPIPE` killed for writing to a pipe without a reader.
+pub(crate) const CLOSED: i32 = 141;
+
+/// The applets that a shell can run. They are passed in, because they use the shell themselves.
+#[derive(Clone, Copy)]
+pub(crate) struct Applets {
+    /// Returns whether an applet has this name.
+    pub(crate) contains: fn(&str) -> bool,
+    /// Runs an applet to its end, and returns its exit status.
+    pub(crate) run: fn(&mut Shell, &[String]) -> i32,
+    /// Starts an applet that can be suspended.
+    pub(crate) start: for<'a> fn(&'a mut Shell, &'a [String]) -> Boxed<'a, i32>,
+}
+
+impl Default for Applets {
+    /// Returns the empty set.
+    fn default() -> Self {
+        Self { contains: |_| false, run: |_, _| 127, start: |_, _| Box::pin(std::future::ready(127)) }
+    }
+}
+
 impl Shell {
     pub(super) async fn run_applet(&mut self, args: &[String]) -> Outcome {
         let name = program_name(&args[0]);
-        if applets::waiting::can_wait(self, name, args) {
-            return Ok(boxed(|| applets::waiting::run(self, args)).await);
+        if can_wait(self, name, args) {
+            return Ok((self.applets.start)(self, args).await);
         }
         if let Stream::PipeWriter(output) = self.fds.stream(1) {
             output.0.is_endless.set(self.has_endless_output(name, args));
@@ -54,7 +73,7 @@ impl Shell {
             if filter::is_filter(name, args) {
                 return Ok(boxed(|| self.run_filter(args, &input.0)).await);
             }
-            if applets::waiting::can_wait_for_records(name, args) {
+            if can_wait_for_records(name, args) {
                 return Ok(boxed(|| self.run_suspendable(args)).await);
             }
             if let Err(status) = boxed(|| self.wait_for_turn(name, args, &input.0)).await {
@@ -74,9 +93,8 @@ impl Shell {
 
     /// Runs an applet to its end and returns its status.
     pub(super) fn call_applet(&mut self, args: &[String]) -> i32 {
-        let Some(applet) = applets::find(program_name(&args[0])) else { return 127 };
         let outer = process::replace_applet(Some(RunningApplet::new(&self.process)));
-        let status = applets::run(applet, self, args);
+        let status = (self.applets.run)(self, args);
         process::replace_applet(outer);
         self.process.fatal_signal().map_or(status, |signal| 128 + signal)
     }
@@ -85,7 +103,7 @@ impl Shell {
     async fn run_suspendable(&mut self, args: &[String]) -> i32 {
         let process = Rc::clone(&self.process);
         let mut applet = Some(RunningApplet::new(&process));
-        let mut run = pin!(applets::waiting::run(self, args));
+        let mut run = (self.applets.start)(self, args);
         let status = poll_fn(|context| {
             let outer = process::replace_applet(applet.take());
             let poll = run.as_mut().poll(context);
@@ -110,7 +128,7 @@ impl Shell {
             return Ok(status.max(self.write_output(&output)?));
         }
         match self.call_applet(args) {
-            applets::CLOSED => self.broken_pipe(),
+            CLOSED => self.broken_pipe(),
             status => Ok(status),
         }
     }
@@ -195,6 +213,26 @@ impl Shell {
         input.reader.set(Reader::Running);
         waited
     }
+}
+
+/// Returns whether a command should be started with [`Applets::start`].
+fn can_wait(shell: &Shell, name: &str, args: &[String]) -> bool {
+    match name {
+        "env" | "nc" | "nmeter" | "nohup" | "sleep" | "timeout" | "usleep" => true,
+        "tail" => args.iter().any(|arg| arg.starts_with('-') && arg.contains(['f', 'F'])),
+        "cat" => {
+            let is_file = |arg: &String| !arg.starts_with('-') && shell.path(arg).is_file();
+            matches!(shell.fds.stream(1), Stream::PipeWriter(_)) && args.len() > 1 && args[1..].iter().all(is_file)
+        }
+        _ => false,
+    }
+}
+
+/// Returns whether an applet can be started with [`Applets::start`] to read a pipe.
+///
+/// awk can be suspended between records, but not in `getline`, which a program file may also contain.
+fn can_wait_for_records(name: &str, args: &[String]) -> bool {
+    name == "awk" && !args.iter().any(|arg| arg.contains("getline") || arg.starts_with("-f"))
 }
 
 pub(super) fn is_endless_file(path: &str) -> bool {

@@ -93,7 +93,7 @@ impl Shell {
                 return builtin.run(self, words).await;
             }
             // An applet cannot change the shell's state, so it needs no subshell.
-            if is_last || super::program::is_applet(name) {
+            if is_last || self.is_applet(name) {
                 return self.exec_program(words).await;
             }
             let mut child = Box::new(self.subshell());

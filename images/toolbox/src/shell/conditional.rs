@@ -4,7 +4,7 @@ use super::options::Options;
 use super::scheduler::Boxed;
 use super::syntax::Condition;
 use super::{Flow, Outcome, Shell, bytes, pattern};
-use crate::applets::regex;
+use crate::regex;
 
 impl Shell {
     /// Returns 0 if the condition holds, 1 if it does not, and 2 after an error.

@@ -7,7 +7,7 @@ use super::options::Options;
 use super::scheduler::{self, Boxed, boxed};
 use super::syntax::{List, Part};
 use super::{Flow, Shell, bytes, pattern};
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// The place of a word's parts, which determines how their text is treated.
 #[derive(Clone, Copy, PartialEq, Eq)]

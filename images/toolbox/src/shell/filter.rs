@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use super::pipe::{Pipe, Reader};
 use super::{Shell, program_name};
 use crate::cmdline::{self, Parsed};
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// The amount of input that `head` needs.
 #[derive(Clone, Copy)]

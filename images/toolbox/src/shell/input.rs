@@ -7,7 +7,7 @@ use super::process::INT;
 use super::scheduler::Boxed;
 use super::syntax::{List, Parser, SyntaxError};
 use super::{Flow, Outcome, Shell, bytes, strerror};
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 impl Shell {
     /// Parses and runs a script text.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::process::{self, CHLD, INT, KILL, Process, QUIT};
 use super::syntax::Chain;
 use super::{Shell, scheduler};
-use crate::stream::{Descriptors, Stream};
+use crate::shell::stream::{Descriptors, Stream};
 
 /// Maximum number of jobs whose status is kept after they have ended.
 const MAX_ENDED_JOBS: usize = 256;

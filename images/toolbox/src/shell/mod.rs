@@ -24,9 +24,11 @@ mod redirect;
 pub(crate) mod scheduler;
 mod sh;
 mod special;
+pub(crate) mod stream;
 mod syntax;
 mod trap;
 mod variables;
+pub(crate) mod watch;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -34,10 +36,11 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use crate::permissions;
-use crate::stream::{Descriptors, Stream};
+use crate::shell::stream::{Descriptors, Stream};
+pub(crate) use applet::{Applets, CLOSED};
 use options::Options;
 use process::Process;
-pub(crate) use program::{is_built_in, program_name};
+pub(crate) use program::program_name;
 pub(crate) use redirect::strerror;
 use scheduler::boxed;
 pub(crate) use variables::Variables;
@@ -81,6 +84,7 @@ pub(crate) struct Shell {
     /// The working directory. The shell tracks it because a WASI process has none to change.
     pub(crate) cwd: PathBuf,
     pub(crate) fds: Descriptors,
+    applets: Applets,
     functions: BTreeMap<String, Function>,
     aliases: syntax::Aliases,
     options: Options,
@@ -120,13 +124,13 @@ pub(crate) struct Shell {
 
 impl Shell {
     /// Creates process 1, with the environment of the instance.
-    pub(crate) fn from_environment() -> Shell {
+    pub(crate) fn from_environment(applets: Applets) -> Shell {
         let mut vars = Variables::from_environment();
         // The node passes the container's working directory in PWD, because WASI has no such concept.
         let cwd = vars.value("PWD").filter(|dir| dir.starts_with('/')).map_or_else(current_dir, PathBuf::from);
         vars.initialize("PWD", &bytes::from_path(&cwd));
         let (name, fds, process) = ("sh".to_owned(), Descriptors::standard(), Process::new(None, 0));
-        Shell { name, vars, cwd, fds, process, umask: permissions::DEFAULT_UMASK, ..Shell::default() }
+        Shell { name, vars, cwd, fds, applets, process, umask: permissions::DEFAULT_UMASK, ..Shell::default() }
     }
 
     /// Runs an applet, a script or `sh` with its arguments, and exits the instance.

@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::rc::Rc;
 
 use super::{process, scheduler};
-use crate::stream::{Stream, block_until};
+use crate::shell::stream::{Stream, block_until};
 
 /// Number of bytes at which a pipe is full, as on Linux.
 pub(super) const CAPACITY: usize = 64 * 1024;

@@ -6,7 +6,7 @@ use super::options::Options;
 use super::pipe::{CAPACITY, MAX_ENDLESS_BYTES, Pipe, Reader};
 use super::syntax::{Command, List};
 use super::{Outcome, Shell, scheduler};
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// The lowest descriptor number of a process substitution.
 const FIRST_SUBSTITUTION_FD: i32 = 63;

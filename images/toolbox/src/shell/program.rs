@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use super::scheduler::{Boxed, block_on, boxed};
 use super::{Outcome, Shell, builtins, bytes, process, sh, strerror};
-use crate::applets;
 
 /// Maximum number of interpreters that `#!` lines may chain, as on Linux.
 const MAX_INTERPRETERS: usize = 4;
@@ -19,7 +18,7 @@ impl Shell {
                 args = match program_name(path) {
                     "sh" => return boxed(|| sh::run(self, &args)).await,
                     "busybox" if args.len() > 1 => args[1..].to_vec(),
-                    _ if is_applet(path) => return self.run_applet(&args).await,
+                    _ if self.is_applet(path) => return self.run_applet(&args).await,
                     _ => match self.interpreter(path) {
                         Ok(words) => [&words, &args[1..]].concat(),
                         Err((status, cause)) => {
@@ -96,20 +95,20 @@ impl Shell {
 
     /// Returns the path of a program. That of an applet is in `/bin`, although no such file exists.
     pub(crate) fn locate(&self, name: &str) -> Option<String> {
-        if is_built_in(name) {
+        if self.is_built_in(name) {
             return Some(if name.contains('/') { name.to_owned() } else { format!("/bin/{name}") });
         }
         self.search(name)
     }
-}
 
-/// Returns whether a name or a path stands for an applet, the shell or the toolbox itself.
-pub(crate) fn is_built_in(path: &str) -> bool {
-    is_applet(path) || matches!(program_name(path), "sh" | "busybox")
-}
+    /// Returns whether a name or a path stands for an applet, the shell or the toolbox itself.
+    pub(crate) fn is_built_in(&self, path: &str) -> bool {
+        self.is_applet(path) || matches!(program_name(path), "sh" | "busybox")
+    }
 
-pub(super) fn is_applet(path: &str) -> bool {
-    applets::find(program_name(path)).is_some()
+    pub(super) fn is_applet(&self, path: &str) -> bool {
+        (self.applets.contains)(program_name(path))
+    }
 }
 
 /// Returns the program name for a path: `/bin/sleep` is `sleep`, and other shells' names map to `sh`.

@@ -10,7 +10,7 @@ use guest_support::net;
 use super::options::Options;
 use super::syntax::Redirect;
 use super::{Flow, Shell, bytes};
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// The previous streams of redirected descriptors.
 pub(super) type Saved = Vec<(i32, Option<Stream>)>;

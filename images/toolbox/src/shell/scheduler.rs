@@ -179,7 +179,7 @@ fn sleep() {
         }
     } else if timeout.is_none() && descriptors.iter().all(|(number, _)| *number == 0) {
         // Without a poll file for signals, an idle shell would need a timer to wait for them too.
-        crate::stream::fill_stdin();
+        crate::shell::stream::fill_stdin();
     } else {
         // An error makes `is_any_ready` return true, and the operation on the descriptor then reports it.
         let _ = net::wait_or_signal(&descriptors, timeout.unwrap_or(Duration::MAX));

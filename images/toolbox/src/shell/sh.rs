@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::options::Options;
 use super::{Flow, Outcome, Shell, input};
-use crate::stream::Stream;
+use crate::shell::stream::Stream;
 
 /// The value of `PATH` if the environment has none.
 pub(super) const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
@@ -68,6 +68,7 @@ impl Shell {
             vars: old.vars.environment(),
             cwd: old.cwd,
             fds: old.fds,
+            applets: old.applets,
             functions: old.functions,
             is_bash,
             process: old.process,

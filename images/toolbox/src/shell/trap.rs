@@ -146,8 +146,8 @@ mod tests {
     fn after_signal(setup: &'static str, signal: Signal, script: &'static str) -> String {
         // Each thread has its own process table.
         let thread = std::thread::spawn(move || {
-            let (mut shell, sink) = (Shell::from_environment(), std::rc::Rc::default());
-            shell.fds.open(1, crate::stream::Stream::Sink(std::rc::Rc::clone(&sink)));
+            let (mut shell, sink) = (Shell::from_environment(crate::applets::ALL), std::rc::Rc::default());
+            shell.fds.open(1, crate::shell::stream::Stream::Sink(std::rc::Rc::clone(&sink)));
             scheduler::block_on(shell.evaluate(setup, 1)).expect("the setup succeeds");
             native::raise(signal, Duration::ZERO);
             let outcome = scheduler::block_on(shell.evaluate(script, 1));

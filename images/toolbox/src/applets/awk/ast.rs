@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::value::Value;
-use crate::applets::regex::Regex;
+use crate::regex::Regex;
 
 /// The built-in variables. They are the first globals, and the constants below are their indices.
 pub(super) const SPECIAL: &str =

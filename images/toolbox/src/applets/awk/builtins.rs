@@ -7,7 +7,7 @@ use super::record::split_at_matches;
 use super::value::{Array, Value};
 use super::{Awk, Run};
 use crate::applets::date::{Time, Zone};
-use crate::applets::regex::Regex;
+use crate::regex::Regex;
 
 /// The name of a function, and its minimum and maximum number of arguments.
 type Builtin = (&'static str, u8, u8);

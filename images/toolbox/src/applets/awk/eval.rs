@@ -7,7 +7,7 @@ use super::ast::{CONVFMT, Expr, IGNORECASE, NF, Operator, SUBSEP, Variable};
 use super::value::{Array, Text, Value};
 use super::{Awk, Run, Slot};
 use crate::applets::format::Directive;
-use crate::applets::regex::{Regex, Syntax};
+use crate::regex::{Regex, Syntax};
 
 /// Maximum number of strings whose compiled regexes are kept.
 const MAX_CACHED_REGEXES: usize = 16;

@@ -7,7 +7,7 @@ use super::builtins;
 use super::lexer::Token;
 use super::parser::{Parsed, Parser};
 use super::value::Value;
-use crate::applets::regex::{Regex, Syntax};
+use crate::regex::{Regex, Syntax};
 
 /// The precedences of the operators, from the lowest to the highest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,8 +13,8 @@ use super::value::{Text, Value};
 use super::{Awk, Run};
 use crate::applets::Failure;
 use crate::applets::context::{CHUNK, about, read_line};
-use crate::applets::regex::Regex;
-use crate::stream::Stream;
+use crate::regex::Regex;
+use crate::shell::stream::Stream;
 
 /// The open files and pipes.
 #[derive(Default)]

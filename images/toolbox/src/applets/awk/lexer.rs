@@ -98,9 +98,7 @@ fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
             b'\n' => return None,
             b'\\' => at += 1,
             b'[' if delimiter == b'/' && bracket.is_none() => bracket = Some(at),
-            b']' if bracket.is_some_and(|start| crate::applets::regex::closes_bracket(&rest[start + 1..at])) => {
-                bracket = None
-            }
+            b']' if bracket.is_some_and(|start| crate::regex::closes_bracket(&rest[start + 1..at])) => bracket = None,
             byte if byte == delimiter && bracket.is_none() => return rest.split_off(..=at).map(|text| &text[..at]),
             _ => {}
         }

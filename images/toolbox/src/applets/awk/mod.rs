@@ -17,9 +17,9 @@ use std::rc::Rc;
 use ast::{ARGC, ARGV, CONVFMT, ENVIRON, FNR, FS, NR, OFMT, OFS, ORS, Program, RS, SUBSEP, Variable};
 use value::{Array, Text, Value};
 
-use super::regex::Regex;
 use super::{Context, Failure, Status};
 use crate::cmdline;
+use crate::regex::Regex;
 use crate::shell::scheduler::block_on;
 
 /// A variable. Its uses decide whether it is a scalar or an array.

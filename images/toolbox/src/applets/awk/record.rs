@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::ast::{FS, OFS, RS};
 use super::value::{Text, Value};
 use super::{Awk, Run};
-use crate::applets::regex::Regex;
+use crate::regex::Regex;
 
 /// Maximum number of fields that an assignment can create.
 const MAX_FIELDS: usize = 1 << 20;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::{Context, Failure, Status, strerror};
 use crate::http::{Body, Error, Request, Response, TRUST_REMEDY, Url};
-use crate::stream::Stream;
-use crate::watch::{Stop, Watch};
+use crate::shell::stream::Stream;
+use crate::shell::watch::{Stop, Watch};
 use options::Options;
 
 const EXIT_PROTOCOL: i32 = 1;

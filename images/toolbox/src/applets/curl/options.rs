@@ -8,7 +8,7 @@ use guest_support::net;
 use super::{CurlError, EXIT_INTERFACE, EXIT_READ, EXIT_USAGE};
 use crate::applets::{Context, strerror};
 use crate::http::{Headers, TRUST_REMEDY, basic_authorization};
-use crate::watch::seconds;
+use crate::shell::watch::seconds;
 
 /// The long name of each option that has a letter.
 const LETTERS: &[(char, &str)] = &[

@@ -5,10 +5,10 @@ mod parse;
 use super::context::write_line;
 use super::date::Time;
 use super::fs::{self, Kind};
-use super::regex::Regex;
 use super::walk::{Entry, Follow, Walk};
 use super::{Context, Failure, Status};
 use crate::permissions;
+use crate::regex::Regex;
 use crate::shell::bytes;
 
 /// Maximum number of bytes of file names for one run of `-exec … +`.

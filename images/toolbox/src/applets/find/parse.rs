@@ -8,10 +8,10 @@ use crate::applets::context::about;
 use crate::applets::date::Time;
 use crate::applets::fs::{self, Info, Kind};
 use crate::applets::mode::{self, Change};
-use crate::applets::regex::{Options, Regex};
 use crate::applets::walk::Follow;
 use crate::applets::{Context, Failure};
 use crate::cmdline;
+use crate::regex::{Options, Regex};
 
 /// Maximum depth of parentheses and negations.
 const MAX_DEPTH: usize = 100;

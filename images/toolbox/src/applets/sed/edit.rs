@@ -7,9 +7,9 @@ use super::Input;
 use super::parse::{Address, Command, Pattern, Substitution};
 use crate::applets::context::{about, write_line};
 use crate::applets::format::escape_letter;
-use crate::applets::regex::Regex;
 use crate::applets::{Context, Failure};
-use crate::stream::Stream;
+use crate::regex::Regex;
+use crate::shell::stream::Stream;
 
 /// The state of a running script.
 pub(super) struct Editor<'a> {

@@ -10,10 +10,10 @@ use std::path::Path;
 use edit::Editor;
 
 use super::context::{about, read_line};
-use super::regex::Syntax;
 use super::{Context, Status};
 use crate::cmdline;
-use crate::stream::Stream;
+use crate::regex::Syntax;
+use crate::shell::stream::Stream;
 
 /// `sed [-nrEszu] [-i[SUFFIX]] {SCRIPT | -e SCRIPT… | -f FILE…} [FILE…]`. Output is never buffered, as with `-u`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {

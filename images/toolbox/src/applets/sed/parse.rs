@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::applets::format::escape;
-use crate::applets::regex::{Options, Regex, Syntax, closes_bracket};
+use crate::regex::{Options, Regex, Syntax, closes_bracket};
 
 /// A regular expression. `None` stands for the one that was last used.
 pub(super) type Pattern = Option<Rc<Regex>>;

@@ -64,7 +64,7 @@ fn functions(shell: &mut Shell, builtin: &str, options: &Parsed<'_>) -> Status {
         return Err("needs the name of a function".into());
     }
     // `declare -f NAME > /dev/null` is a common test for a function.
-    let is_discarded = matches!(shell.fds.stream(1), crate::stream::Stream::Null);
+    let is_discarded = matches!(shell.fds.stream(1), crate::shell::stream::Stream::Null);
     for name in &options.operands {
         let Some(function) = shell.functions.get_mut(*name) else { return Ok(1) };
         if exports {

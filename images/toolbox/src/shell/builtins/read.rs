@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use super::{Status, number, parse};
 use crate::cmdline::Parsed;
+use crate::shell::stream::Stream;
 use crate::shell::{Shell, bytes, scheduler, strerror};
-use crate::stream::Stream;
 
 /// Precedes a byte that a backslash has escaped. Input never contains it, because null bytes are dropped.
 const ESCAPE: u8 = 0;
@@ -74,7 +74,7 @@ pub(super) async fn read(shell: &mut Shell, args: &[String]) -> Status {
     reader.delimiter = reader.delimiter.filter(|_| !options.has("N"));
     reader.max_bytes = options.value("N").or(options.value("n")).map_or(Ok(usize::MAX), number)?;
     if let Some(text) = options.value("t") {
-        let timeout = crate::watch::seconds(text).ok_or_else(|| format!("invalid timeout: {text}"))?;
+        let timeout = crate::shell::watch::seconds(text).ok_or_else(|| format!("invalid timeout: {text}"))?;
         if timeout.is_zero() {
             scheduler::yield_now().await;
             return Ok((!reader.input.is_readable()).into());

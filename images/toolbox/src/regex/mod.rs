@@ -147,7 +147,7 @@ fn decode(text: &[u8]) -> Option<(u32, usize)> {
 }
 
 /// Returns the test for a class such as `alpha`.
-pub(super) fn class(name: &[u8]) -> Option<fn(&u8) -> bool> {
+pub(crate) fn class(name: &[u8]) -> Option<fn(&u8) -> bool> {
     Some(match name {
         b"alnum" => u8::is_ascii_alphanumeric,
         b"alpha" => u8::is_ascii_alphabetic,
@@ -170,7 +170,7 @@ fn is_word(byte: &u8) -> bool {
 }
 
 /// Returns whether a `]` after these members ends a bracket expression.
-pub(super) fn closes_bracket(members: &[u8]) -> bool {
+pub(crate) fn closes_bracket(members: &[u8]) -> bool {
     let last_part = members.rsplit(|byte| *byte == b']').next().unwrap_or_default();
     let ends_class = members.ends_with(b":") && last_part.windows(2).any(|pair| pair == b"[:");
     !matches!(members, b"" | b"^") && !ends_class

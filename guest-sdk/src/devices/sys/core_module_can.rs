@@ -8,7 +8,7 @@ use embedded_can::Frame as _;
 use super::{Handle, answer, failure};
 use crate::devices::can_frame::{MAX_FD, id_from_raw};
 use crate::devices::{CanError, CanFilter, CanFrame, CanFrameKind, OpenErrorKind};
-use crate::time::milliseconds;
+use crate::sys::milliseconds;
 
 #[link(wasm_import_module = "husk:devices")]
 unsafe extern "C" {

@@ -13,7 +13,7 @@ use embedded_hal::i2c::{ErrorKind as I2cKind, NoAcknowledgeSource, Operation as 
 use embedded_hal::spi::{ErrorKind as SpiKind, Operation as SpiOperation};
 
 use crate::devices::{AdcError, Edge, I2cError, OpenErrorKind, PinError, PwmError, Sample, SerialError, SpiError};
-use crate::time::milliseconds;
+use crate::sys::milliseconds;
 
 /// Host functions.
 mod node {

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use crate::shell::Shell;
+use super::Shell;
 
 /// The reason that a wait ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
