@@ -1,5 +1,7 @@
 //! Synchronises pods between the API and the node: desired state goes to the node, and statuses come back.
 
+#[cfg(test)]
+mod cost;
 mod listing;
 mod mirrors;
 mod placement;

@@ -215,6 +215,7 @@ impl ApiError {
 /// value may be a secret.
 fn rejected_value<'a>(object: &'a Value, error: &FieldError) -> Option<&'a Value> {
     let has_value = [ErrorKind::Invalid, ErrorKind::NotSupported, ErrorKind::Duplicate, ErrorKind::NotFound];
+    // Some details already quote the value. `FieldError` is a released struct, and cannot gain a field for that.
     if !has_value.contains(&error.kind) || error.detail.starts_with('"') {
         return None;
     }

@@ -11,7 +11,6 @@ use husk_core::Input;
 use husk_core::disruption::BudgetAllowance;
 use husk_core::group::{Group, GroupName};
 use husk_util::internal::{RestartableLoop, idle};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::RETRY_DELAY;
 use crate::node::LocalNode;
@@ -108,11 +107,10 @@ impl SchedulingSync {
 
 /// Returns `None` for a budget that selects no pods.
 fn allowance(budget: &Object) -> Option<BudgetAllowance> {
-    let selector: LabelSelector =
-        husk_api::from_json(&budget.spec().view::<view::PodDisruptionBudgetSpec>().selector().to_value()).ok()?;
+    let selector = Some(budget.spec().view::<view::PodDisruptionBudgetSpec>().selector()).filter(|it| it.is_set())?;
     Some(BudgetAllowance {
         namespace: budget.namespace().to_owned(),
-        selector: husk_api::label_selector(Some(&selector)).ok()?,
+        selector: husk_api::internal::selector(selector).ok()?,
         disruptions_allowed: budget
             .status()
             .view::<view::PodDisruptionBudgetStatus>()

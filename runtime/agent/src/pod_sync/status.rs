@@ -5,11 +5,11 @@ use husk_api::Gate;
 use husk_api::internal::view;
 use husk_api::static_pod::FILE_ANNOTATION;
 use husk_apiserver::internal::Object;
-use husk_apiserver::{EventTimes, Key, StorageError};
+use husk_apiserver::{EventTimes, StorageError};
 use husk_core::event::Event;
 use husk_core::io::PodUid;
 use husk_node::internal::{PodStopSignals, stop_signals};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::mirrors::Attempt;
 use super::placement::{may_change_binding, update_binding};
@@ -236,11 +236,9 @@ impl PodSync {
 
     async fn write_event(&self, event: &Event) -> Result<(), StorageError> {
         let Some(known) = self.known.get(&event.pod) else { return Ok(()) };
-        let Key { namespace, name, .. } = &known.key;
-        let pod = json!({"metadata": {"namespace": namespace, "name": name, "uid": *event.pod.0}});
         let wall = self.wall.now();
         let times = EventTimes { first: wall.timestamp(event.first_seen), last: wall.timestamp(event.last_seen) };
-        self.objects.record_event(&pod, event, times, self.node.node_name()).await
+        self.objects.record_pod_event(&known.key, event, times, self.node.node_name()).await
     }
 
     /// Removes the object of a pod that the node has terminated.

@@ -1,5 +1,7 @@
 //! Handlers that write objects. They decode the request, call the [`Registry`](crate::Registry) and encode its result.
 
+use husk_api::internal::view;
+use husk_api::replica::is_replica;
 use serde_json::{Value, json};
 
 use crate::http::api::Api;
@@ -12,7 +14,7 @@ use crate::http::write_options::{patch_options, write_options};
 use crate::registry::{DeleteOptions, ObjectRef, Patch, Stored};
 use crate::resource::Removal;
 use crate::status::{ApiError, api_error};
-use crate::storage::{Shared, revision_of, set_revision};
+use crate::storage::{Object, Shared, revision_of, set_revision};
 
 /// The kinds for which upstream responds with the deleted object instead of a `Status`. Typed clients expect it.
 const RETURNED_WHEN_DELETED: [&str; 7] = [
@@ -82,26 +84,31 @@ pub(crate) async fn delete_collection(api: &Api, req: &ObjectRequest, body: Body
     let resource = req.location.resource;
     let selection = Selection::from_query(resource, &req.query)?;
     let scope = resource.scope(req.location.namespace.as_deref());
-    let page = api.objects().list(&scope).await.map_err(|error| api_error(error, resource, ""))?;
+    let failed = |error| api_error(error, resource, "");
+    let snapshot = api.objects().snapshot(&scope).await.map_err(failed)?;
+    let revision = snapshot.revision;
+
     let mut deleted = Vec::new();
-    for object in
-        page.items.into_iter().filter(|object| selection.matches(object) && !husk_api::replica::is_replica(object))
-    {
-        let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
-        match api.registry().delete(ObjectRef::new(resource, text("namespace"), text("name")), &options).await {
-            Ok(outcome) => deleted.push(outcome.object),
+    for object in snapshot.summaries() {
+        let object = object.map_err(failed)?;
+        if !selection.matches(&object) || is_replica(&object.metadata_only().without_managed_fields()) {
+            continue;
+        }
+
+        match api.registry().delete(ObjectRef::new(resource, object.namespace(), object.name()), &options).await {
+            Ok(outcome) => deleted.push(Object::from_value(&outcome.object)),
             // The object was deleted concurrently.
             Err(error) if error.code == 404 => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(list_response(&list_head(req, &json!({"resourceVersion": page.revision.to_string()})), &deleted))
+    Ok(list_response(&list_head(req, &json!({"resourceVersion": revision.to_string()})), &deleted))
 }
 
 /// Evicts a pod if its disruption budget allows it.
 pub(crate) async fn evict(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
     let eviction = body.object()?.value;
-    let named = eviction["metadata"]["name"].as_str().unwrap_or_default();
+    let named = view::meta(&eviction).name();
     if !named.is_empty() && named != req.name() {
         let message = format!("name in URL does not match name in Eviction object: {} != {named}", req.name());
         return Err(ApiError::bad_request(message));

@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 
 use husk_api::internal::view;
-use husk_api::label_selector;
 use husk_core::pdb::{Budget, BudgetError, BudgetStatus, BudgetedPod, Share, budget_status, condition_reason};
 use husk_core::selector::Selector;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::{Map, Value, json};
 
 use crate::metadata::{instant, now, object_labels, timestamp};
@@ -28,8 +26,8 @@ type Workloads = BTreeMap<String, Object>;
 /// Returns a budget's pod selector. An empty selector matches all pods of the namespace, and an invalid one matches
 /// none.
 pub(crate) fn selector(budget: &Value) -> Selector {
-    let written = husk_api::from_json::<Option<LabelSelector>>(&budget["spec"]["selector"]).ok();
-    written.and_then(|written| label_selector(written.as_ref()).ok()).unwrap_or_else(Selector::nothing)
+    let written = view::PodDisruptionBudget::new(budget).spec().selector();
+    husk_api::internal::selector(written).unwrap_or_else(|_| Selector::nothing())
 }
 
 /// Returns whether the pod's `Ready` condition is true.

@@ -109,14 +109,22 @@ pub(super) async fn remove(
         return Err(ApiError::forbidden(resource, &key.name, "this namespace may not be deleted"));
     }
     for _ in 0..ATTEMPTS {
-        let current = storage.get(key).await.map_err(failed)?;
-        let current = current.ok_or_else(|| ApiError::not_found(resource, &key.name))?;
+        // An object whose body cannot be read can still be removed, because that needs only its metadata.
+        let (current, read_error) = match storage.read(key).await {
+            Ok(current) => (current, None),
+            Err(error) => (storage.read_summary(key).await.map_err(failed)?, Some(error)),
+        };
+        let current = current.ok_or_else(|| ApiError::not_found(resource, &key.name))?.to_value();
         replicas::check_writable(resource, &current)?;
         preconditions(resource, &key.name, &current, options)?;
-        let Some(object) = marked(registry, resource, &current, options) else {
-            return Ok(Deleted { object: current, is_gone: false });
-        };
-        let is_gone = is_removable(&object);
+
+        let object = marked(registry, resource, &current, options);
+        let is_gone = object.as_ref().is_some_and(is_removable);
+        if let Some(error) = read_error.filter(|_| !is_gone) {
+            return Err(failed(error));
+        }
+        let Some(object) = object else { return Ok(Deleted { object: Shared::new(current), is_gone }) };
+
         let written = if options.is_dry() {
             Ok(Shared::new(object))
         } else if is_gone {

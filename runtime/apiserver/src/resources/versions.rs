@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::{ALPHA_POD_GROUPS, EVENTS_AS_V1, POD_GROUPS};
 use super::autoscalers::v1::{AUTOSCALERS_AS_V1, AUTOSCALERS_V1, to_v2};
+use super::{ALPHA_POD_GROUPS, EVENTS_AS_V1, POD_GROUPS};
 use crate::resource::Resource;
 use crate::storage::Shared;
 

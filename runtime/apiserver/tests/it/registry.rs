@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use husk_api::RawObject;
-use husk_apiserver::{DeleteOptions, Memory, NodeInfo, ObjectRef, Objects, PODS, Registry, SECRETS, WriteOptions};
+use husk_apiserver::{
+    DeleteOptions, Memory, NodeInfo, ObjectRef, Objects, PODS, Registry, Resource, SECRETS, Strategy, WriteOptions,
+};
 use serde_json::{Value, json};
 
 async fn registry() -> Registry {
@@ -102,4 +104,33 @@ async fn apply_sets_its_time_only_if_it_changes_the_object() {
 
     assert_eq!(apply("1").await, LONG_AGO);
     assert!(apply("2").await.as_str() > Some(LONG_AGO));
+}
+
+/// The registry takes a shorter path for `PODS`. A copy of that resource gets the separate steps of the strategy.
+#[tokio::test]
+async fn new_pod_matches_its_strategy() {
+    static STEPWISE: Resource = Resource { strategy: Strategy { ..PODS.strategy }, ..PODS };
+
+    let registry = registry().await;
+    let limits = json!({"limits": {"cpu": 0.5, "memory": "1024Ki"}});
+    for container in [
+        json!({"name": "app", "image": "app"}),
+        json!({"name": "app", "image": "app", "resources": limits, "args": [], "workingDir": "", "bogus": 1}),
+        json!({"name": "app", "image": "app", "resources": {"requests": {"cpu": "1n"}}, "ports": [{"containerPort": 1}]}),
+        json!({"name": "app", "image": "app", "readinessProbe": {"httpGet": {"port": 1, "protocol": "HTTP2"}}}),
+        json!({"name": "", "env": [{"name": ""}]}),
+    ] {
+        for field_manager in [None, Some("kubectl".to_owned())] {
+            let options = WriteOptions { field_manager, dry_run: true, ..WriteOptions::default() };
+            let create = async |resource: &'static Resource| {
+                let written =
+                    registry.create(ObjectRef::new(resource, "default", ""), pod(json!([container])), &options).await;
+                written.map(|written| {
+                    let parts = ["/spec", "/status", "/metadata/generation", "/metadata/managedFields/0/fieldsV1"];
+                    (parts.map(|part| written.object.pointer(part).cloned()), written.warnings)
+                })
+            };
+            assert_eq!(create(&PODS).await, create(&STEPWISE).await, "{container}");
+        }
+    }
 }

@@ -20,7 +20,7 @@ pub(super) async fn prune(
     for resource in stored_resources().filter(|resource| resource.kind != "Pod") {
         let failed = |error: StorageError| format!("cannot list the {} to prune them: {error}", resource.plural);
         let stored = match registry.objects().snapshot(&resource.scope(None)).await {
-            Ok(stored) => stored,
+            Ok(stored) => stored.summaries(),
             Err(error) => {
                 errors.push(failed(error));
                 continue;

@@ -25,7 +25,7 @@ pub(super) fn check(value_type: Type, value: &Value) -> Result<(), String> {
         },
         (_, Item::String | Item::Bytes, _) if !value.is_string() => "string",
         (_, Item::Bool, _) if !value.is_boolean() => "boolean",
-        (_, Item::Number, _) if !value.is_number() => "numeric (int or float)",
+        (_, Item::Int32 | Item::Int64, _) if !value.is_number() => "numeric (int or float)",
         (.., Value::Array(_) | Value::Object(_)) => "any scalar",
         _ => return Ok(()),
     };

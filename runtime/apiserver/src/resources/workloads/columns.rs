@@ -1,9 +1,7 @@
 //! The table columns and cells that the workload kinds share.
 
 use husk_api::internal::view;
-use husk_api::{from_json, label_selector};
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
 use super::template;
@@ -63,10 +61,10 @@ pub(super) fn ready(object: &Value) -> Value {
 
 /// Formats a workload's selector in the syntax of the `labelSelector` query parameter.
 pub(super) fn selector(object: &Value) -> String {
-    let written = &object["spec"]["selector"];
+    let written = view::ReplicaSet::new(object).spec().selector();
     if object["kind"] == "ReplicationController" {
         return label_pairs(view::ReplicationController::new(object).spec().selector()).join(",");
     }
-    let selector = from_json::<LabelSelector>(written).ok().and_then(|written| label_selector(Some(&written)).ok());
+    let selector = written.is_set().then(|| husk_api::internal::selector(written).ok()).flatten();
     selector.map(|selector| selector.to_string()).unwrap_or_default()
 }
