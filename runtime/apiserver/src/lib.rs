@@ -84,11 +84,11 @@ pub mod internal {
     pub use crate::http::kubelet::device::{Restart, Restarter, set_restarter};
     pub use crate::http::proxy::scrape::scrape_pods;
     pub use crate::http::uploads::{Upload, UploadKind, Uploads, set_uploads};
-    pub use crate::quota::extended_resources::extended_resources;
+    pub use crate::objects::extended_resources::extended_resources;
     pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
     pub use crate::registry::Stored;
     pub use crate::resources::pods::mirrors::static_pod_uid;
     pub use crate::resources::versions::{is_alias, to_stored_version};
     pub use crate::storage::packed::evicting_memory;
-    pub use crate::storage::{Snapshot, Update, not_readable, parsed, parsed_with_status};
+    pub use crate::storage::{Snapshot, Update, load, not_readable, parsed, parsed_with_status};
 }

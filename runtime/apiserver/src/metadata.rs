@@ -1,5 +1,7 @@
 //! Helpers for the `metadata` of objects: timestamps, labels and deletion state.
 
+use husk_api::internal::object::Object;
+use husk_api::internal::view::{self, Json, ObjectMeta};
 use husk_core::selector::Labels;
 use husk_core::time::Instant;
 use jiff::Timestamp;
@@ -43,13 +45,20 @@ pub(crate) fn remove_duplicate_owners(object: &mut Value) {
 /// Returns whether an object can be removed from storage: it is marked for deletion, with a zero grace period and no
 /// finalizers.
 pub(crate) fn is_removable(object: &Value) -> bool {
-    let metadata = &object["metadata"];
-    let is_kept = metadata["finalizers"].as_array().is_some_and(|finalizers| !finalizers.is_empty())
-        || object["kind"] == "Namespace"
-            && object["spec"]["finalizers"].as_array().is_some_and(|finalizers| !finalizers.is_empty());
-    !metadata["deletionTimestamp"].is_null()
-        && metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0) == 0
-        && !is_kept
+    let object = view::Object::new(object);
+    is_finalized(object.kind(), object.meta(), object.spec())
+}
+
+/// Like [`is_removable`], for a stored object.
+pub(crate) fn can_remove(object: &Object) -> bool {
+    is_finalized(object.kind(), object.meta(), object.spec())
+}
+
+fn is_finalized(kind: &str, metadata: ObjectMeta<'_>, spec: Json<'_>) -> bool {
+    metadata.is_terminating()
+        && metadata.deletion_grace_period_seconds().unwrap_or(0) == 0
+        && metadata.finalizers().is_empty()
+        && (kind != "Namespace" || spec.get("finalizers").items().is_empty())
 }
 
 /// Converts a timestamp to the time type of `husk_core`, whose epoch is up to the caller. This crate uses the Unix
@@ -68,4 +77,9 @@ pub(crate) fn timestamp(instant: Instant) -> Timestamp {
 pub(crate) fn labels(object: &Value) -> Labels {
     let labels = object["metadata"]["labels"].as_object();
     labels.into_iter().flatten().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+}
+
+/// Returns the labels of a stored object.
+pub(crate) fn object_labels(object: &Object) -> Labels {
+    object.labels().iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }

@@ -1,5 +1,6 @@
 //! The object store shared by the request handlers and the agent.
 
+mod converting;
 mod event_correlator;
 mod event_expiry;
 pub(crate) mod event_record;
@@ -10,28 +11,35 @@ pub(crate) mod node_object;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
+use husk_api::internal::object::canonical_status;
 use serde_json::Value;
 
-use crate::metadata::{is_removable, now};
+use crate::metadata::{can_remove, now};
+use crate::objects::converting::View;
 use crate::objects::event_correlator::Correlator;
+use crate::resources::versions::{CONVERSIONS, Conversion};
 use crate::resources::{EVENTS, EVENTS_AS_V1};
 use crate::storage::changes::Watch;
-use crate::storage::view::{CONVERSIONS, Conversion, View};
-use crate::storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of};
+use crate::storage::{
+    Expected, Key, Object, Page, Scope, Shared, Snapshot, Storage, StorageError, not_readable, parsed,
+};
 
 /// Maximum number of attempts for a write that conflicts with concurrent writes.
 const ATTEMPTS: usize = 16;
+
+/// A resource name and its storage.
+type NamedStorage = (Arc<str>, Arc<dyn Storage>);
 
 /// The store of all API objects. Clones share the same state.
 #[derive(Clone)]
 pub struct Objects {
     storage: Arc<dyn Storage>,
     /// Resources that have their own storage.
-    others: Vec<(Arc<str>, Arc<dyn Storage>)>,
+    others: Arc<Vec<NamedStorage>>,
     /// Number of events created.
     pub(crate) events: Arc<AtomicUsize>,
-    /// The events that are deleted next, the oldest last.
-    old_events: Arc<tokio::sync::Mutex<Vec<event_expiry::Candidate>>>,
+    /// The result of the last search for old events.
+    old_events: Arc<tokio::sync::Mutex<event_expiry::OldEvents>>,
     /// Aggregation and rate-limiting state for events.
     pub(crate) correlator: Arc<Mutex<Correlator>>,
     /// Lock that serializes the allocation of cluster IPs and node ports.
@@ -40,15 +48,15 @@ pub struct Objects {
     pub(crate) quota_accounting: Arc<tokio::sync::Mutex<()>>,
 }
 
-fn view(conversion: &'static Conversion, storage: &Arc<dyn Storage>) -> (Arc<str>, Arc<dyn Storage>) {
-    (conversion.name.into(), Arc::new(View { conversion, inner: storage.clone() }))
+fn view(conversion: &'static Conversion, storage: &Arc<dyn Storage>) -> NamedStorage {
+    (conversion.served.storage_name(), Arc::new(View { conversion, inner: storage.clone() }))
 }
 
 impl Objects {
     /// Creates an object store on top of a storage.
     pub fn new(storage: Arc<dyn Storage>) -> Self {
         Self {
-            others: CONVERSIONS.iter().map(|conversion| view(conversion, &storage)).collect(),
+            others: Arc::new(CONVERSIONS.iter().map(|conversion| view(conversion, &storage)).collect()),
             storage,
             events: Arc::default(),
             old_events: Arc::default(),
@@ -62,11 +70,12 @@ impl Objects {
     /// out the flash.
     #[must_use]
     pub fn with(mut self, resource: &str, storage: Arc<dyn Storage>) -> Self {
+        let others = Arc::make_mut(&mut self.others);
         if resource == EVENTS.plural {
-            self.others.retain(|(name, _)| **name != *EVENTS_AS_V1.name);
-            self.others.push(view(&EVENTS_AS_V1, &storage));
+            others.retain(|(name, _)| *name != EVENTS_AS_V1.served.storage_name());
+            others.push(view(&EVENTS_AS_V1, &storage));
         }
-        self.others.push((resource.into(), storage));
+        others.push((resource.into(), storage));
         self
     }
 
@@ -86,6 +95,24 @@ impl Objects {
         self.storage(&scope.resource).list(scope, None).await
     }
 
+    /// Like [`get`](Self::get), without parsing the object.
+    #[doc(hidden)]
+    pub async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        self.storage(&key.resource).read(key).await
+    }
+
+    /// Lists a scope. Each object is loaded when it is reached.
+    #[doc(hidden)]
+    pub async fn snapshot(&self, scope: &Scope) -> Result<Snapshot, StorageError> {
+        self.storage(&scope.resource).snapshot(scope, None).await
+    }
+
+    /// Loads all objects in a scope, without parsing them.
+    #[doc(hidden)]
+    pub async fn read_all(&self, scope: &Scope) -> Result<Vec<Object>, StorageError> {
+        self.snapshot(scope).await?.into_vec()
+    }
+
     /// Watches a scope for changes after the revision `since`.
     pub fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
         self.storage(&scope.resource).watch(scope, since)
@@ -100,10 +127,16 @@ impl Objects {
 
     /// Creates an object. Fails with a conflict if it already exists.
     pub async fn create(&self, key: &Key, object: Value) -> Result<Shared, StorageError> {
-        if [EVENTS.plural, EVENTS_AS_V1.name].contains(&&*key.resource) {
+        self.insert(key, object).await.map(parsed)
+    }
+
+    /// Like [`create`](Self::create), without parsing the result.
+    #[doc(hidden)]
+    pub async fn insert(&self, key: &Key, object: Value) -> Result<Object, StorageError> {
+        if matches!(&*key.resource, "events" | "events.events.k8s.io") {
             self.collect_old_events().await?;
         }
-        self.storage(&key.resource).put(key, Expected::Absent, object).await
+        self.storage(&key.resource).write(key, Expected::Absent, object).await
     }
 
     /// Modifies an object, retrying on conflicts. Returns the resulting object, or `None` if it does not exist.
@@ -112,44 +145,85 @@ impl Objects {
     pub async fn update(
         &self,
         key: &Key,
-        mut change: impl FnMut(&mut Value) -> bool,
+        change: impl FnMut(&mut Value) -> bool,
     ) -> Result<Option<Shared>, StorageError> {
+        Ok(self.modify_with(key, change).await?.map(parsed))
+    }
+
+    /// Like [`update`](Self::update), without parsing the result. All callers share its code.
+    #[doc(hidden)]
+    pub async fn modify(
+        &self,
+        key: &Key,
+        change: &mut (dyn FnMut(&mut Value) -> bool + Send),
+    ) -> Result<Option<Object>, StorageError> {
+        self.modify_with(key, change).await
+    }
+
+    async fn modify_with<F>(&self, key: &Key, mut change: F) -> Result<Option<Object>, StorageError>
+    where
+        F: FnMut(&mut Value) -> bool,
+    {
         let storage = self.storage(&key.resource);
         for _ in 0..ATTEMPTS {
-            let Some(current) = storage.get(key).await? else { return Ok(None) };
-            let mut object = (*current).clone();
+            let Some(current) = storage.read(key).await? else { return Ok(None) };
+            let mut object = current.to_value();
             if !change(&mut object) {
                 return Ok(Some(current));
             }
-            match storage.put(key, Expected::Revision(revision_of(&current)), object).await {
+
+            match storage.write(key, Expected::Revision(current.revision()), object).await {
                 Err(StorageError::Conflict) => tokio::task::yield_now().await,
                 other => return other.map(Some),
             }
         }
-        Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))
+        Err(too_many_conflicts(key))
+    }
+
+    /// Replaces an object's status, retrying on conflicts. Returns the resulting object, or `None` if it does not exist.
+    ///
+    /// `change` returns the JSON of the new status, or `None` to keep it. It may be called again with a newer version.
+    #[doc(hidden)]
+    pub async fn update_status(
+        &self,
+        key: &Key,
+        change: &mut (dyn FnMut(&Object) -> Option<Vec<u8>> + Send),
+    ) -> Result<Option<Object>, StorageError> {
+        let storage = self.storage(&key.resource);
+        for _ in 0..ATTEMPTS {
+            let Some(current) = storage.read(key).await? else { return Ok(None) };
+            let status = change(&current).map(canonical_status).transpose().map_err(not_readable)?;
+            let Some(status) = status.filter(|status| status != current.status_bytes()) else {
+                return Ok(Some(current));
+            };
+
+            match storage.write_status(key, &current, status).await {
+                Err(StorageError::Conflict) => tokio::task::yield_now().await,
+                other => return other.map(Some),
+            }
+        }
+        Err(too_many_conflicts(key))
     }
 
     /// Removes an object if it still has the given UID.
     pub async fn remove(&self, key: &Key, uid: &str) -> Result<(), StorageError> {
         let storage = self.storage(&key.resource);
         for _ in 0..ATTEMPTS {
-            let Some(current) = storage.get(key).await?.filter(|object| object["metadata"]["uid"] == uid) else {
+            let Some(current) = storage.read_summary(key).await?.filter(|object| object.uid() == uid) else {
                 return Ok(());
             };
-            match storage.delete(key, revision_of(&current)).await {
+            match storage.erase(key, current.revision()).await {
                 Err(StorageError::Conflict) => tokio::task::yield_now().await,
                 other => return other.map(|_| ()),
             }
         }
-        Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))
+        Err(too_many_conflicts(key))
     }
-}
 
-impl Objects {
     /// Completes the deletion of a pod that the node has terminated. The object is removed immediately or, if it has
     /// finalizers, with the last of them.
     pub async fn end(&self, key: &Key, uid: &str) -> Result<(), StorageError> {
-        let ended = self.update(key, |object| {
+        let mut mark_ended = |object: &mut Value| {
             let metadata = &mut object["metadata"];
             if metadata["uid"] != uid || metadata["deletionGracePeriodSeconds"] == 0 {
                 return false;
@@ -159,12 +233,17 @@ impl Objects {
             }
             metadata["deletionGracePeriodSeconds"] = 0.into();
             true
-        });
-        match ended.await? {
-            Some(object) if is_removable(&object) => self.remove(key, uid).await,
+        };
+
+        match self.modify(key, &mut mark_ended).await? {
+            Some(object) if can_remove(&object) => self.remove(key, uid).await,
             _ => Ok(()),
         }
     }
+}
+
+fn too_many_conflicts(key: &Key) -> StorageError {
+    StorageError::Failed(format!("too many conflicting updates of {}", key.name))
 }
 
 impl std::fmt::Debug for Objects {

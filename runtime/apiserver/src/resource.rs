@@ -4,7 +4,6 @@ use husk_api::{FieldError, Gates};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::storage::view::storage_name;
 use crate::storage::{Key, Scope};
 
 /// Properties of the node that affect responses.
@@ -216,15 +215,27 @@ impl Resource {
         if self.group.is_empty() { self.version.into() } else { format!("{}/{}", self.group, self.version) }
     }
 
+    /// Returns the resource name in keys and scopes.
+    pub(crate) fn storage_name(&self) -> std::sync::Arc<str> {
+        match (self.group, self.version, self.plural) {
+            // Nothing is stored under these names. They show the objects of another version.
+            ("autoscaling", "v1", "horizontalpodautoscalers") | ("scheduling.k8s.io", "v1alpha3", "podgroups") => {
+                format!("{}.{}.{}", self.plural, self.version, self.group).into()
+            }
+            ("", _, plural) => plural.into(),
+            _ => self.qualified().into(),
+        }
+    }
+
     /// Returns the storage key of an object.
     pub fn key(&self, namespace: &str, name: &str) -> Key {
-        Key::new(storage_name(self), if self.namespaced { namespace } else { "" }, name)
+        Key::new(self.storage_name(), if self.namespaced { namespace } else { "" }, name)
     }
 
     /// Returns the scope of the objects in one namespace, or in all namespaces.
     pub fn scope(&self, namespace: Option<&str>) -> Scope {
         let namespace = namespace.filter(|_| self.namespaced).map(str::to_owned);
-        Scope { resource: storage_name(self), namespace }
+        Scope { resource: self.storage_name(), namespace }
     }
 
     /// Returns the subresource with the given name.

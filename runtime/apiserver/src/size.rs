@@ -13,6 +13,10 @@ const MAX_OBJECT_BYTES: usize = husk_api::MAX_BYTES - 1024;
 const MAX_OBJECT_VALUES: usize = 3 * husk_api::MAX_VALUES;
 /// Maximum number of conditions of a pod. The node publishes the whole status for each one that changes.
 const MAX_POD_CONDITIONS: usize = 256;
+/// Maximum length of the JSON for one byte of a string.
+const MAX_ESCAPE_BYTES: usize = 6;
+/// Maximum length of the JSON for one value besides its key and its text: a number, and punctuation.
+const MAX_VALUE_BYTES: usize = 32;
 
 /// The number of values in a JSON value, and their nesting.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +24,8 @@ pub(crate) struct Extent {
     pub(crate) values: usize,
     /// Number of nested maps and lists.
     pub(crate) depth: usize,
+    /// Total length of the keys and strings, in bytes.
+    text_bytes: usize,
 }
 
 impl Extent {
@@ -27,12 +33,17 @@ impl Extent {
     pub(crate) fn measure(value: &Value) -> Self {
         let add = |outer: Self, child| {
             let inner = Self::measure(child);
-            Self { values: outer.values + inner.values, depth: outer.depth.max(inner.depth + 1) }
+            Self {
+                values: outer.values + inner.values,
+                depth: outer.depth.max(inner.depth + 1),
+                text_bytes: outer.text_bytes + inner.text_bytes,
+            }
         };
+        let single = |depth, text_bytes| Self { values: 1, depth, text_bytes };
         match value {
-            Value::Object(fields) => fields.values().fold(Self { values: 1, depth: 1 }, add),
-            Value::Array(items) => items.iter().fold(Self { values: 1, depth: 1 }, add),
-            _ => Self { values: 1, depth: 0 },
+            Value::Object(fields) => fields.values().fold(single(1, fields.keys().map(String::len).sum()), add),
+            Value::Array(items) => items.iter().fold(single(1, 0), add),
+            _ => single(0, value.as_str().map_or(0, str::len)),
         }
     }
 }
@@ -49,8 +60,11 @@ pub(crate) fn check(resource: &Resource, name: &str, object: &Value, old: Option
         return Err(exceeded(format!("Pod {name:?} would have more than {MAX_POD_CONDITIONS} conditions; set fewer")));
     }
 
-    let Extent { values, depth } = Extent::measure(object);
-    let bytes = json_bytes(object);
+    let Extent { values, depth, text_bytes } = Extent::measure(object);
+    // Only an object that might be too large is encoded.
+    let at_most = text_bytes.saturating_mul(MAX_ESCAPE_BYTES).saturating_add(values.saturating_mul(MAX_VALUE_BYTES));
+    let bytes = if at_most > MAX_OBJECT_BYTES { json_bytes(object) } else { at_most };
+
     let (found, limit, unit) = if depth > MAX_READABLE_DEPTH {
         (depth, MAX_READABLE_DEPTH, "levels")
     } else if values > MAX_OBJECT_VALUES && old.is_none_or(|old| values > Extent::measure(old).values) {

@@ -1,15 +1,23 @@
 //! The storage interface: compare-and-swap on `metadata.resourceVersion`, lists and watches.
+//!
+//! Husk passes objects as [`Object`], which holds bytes. The methods with JSON trees are for other programs: a storage
+//! that implements only those gets the others as adapters.
 
 pub(crate) mod changes;
 pub(crate) mod memory;
 pub(crate) mod packed;
-pub(crate) mod view;
+mod snapshot;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use husk_api::internal::object::LoadError;
+pub(crate) use husk_api::internal::object::Object;
+use husk_util::internal::run_blocking;
 use serde_json::Value;
 
+pub use self::changes::Update;
+pub use self::snapshot::Snapshot;
 use crate::storage::changes::Watch;
 
 /// An immutable, shared object.
@@ -160,6 +168,90 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Watches a scope for changes after the revision `since`.
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError>;
+
+    /// Like [`get`](Self::get), without parsing the object.
+    #[doc(hidden)]
+    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        Ok(self.get(key).await?.as_deref().map(Object::from_value))
+    }
+
+    /// Like [`read`](Self::read), but may return a [summary](Object::is_summary), and so never needs the disk.
+    #[doc(hidden)]
+    async fn read_summary(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        self.read(key).await
+    }
+
+    /// Like [`scan`](Self::scan), without parsing the objects.
+    #[doc(hidden)]
+    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
+        self.list(scope, after).await.map(snapshot_of_page)
+    }
+
+    /// Like [`put`](Self::put), without parsing the result.
+    #[doc(hidden)]
+    async fn write(&self, key: &Key, expected: Expected, object: Value) -> Result<Object, StorageError> {
+        Ok(Object::from_value(&*self.put(key, expected, object).await?))
+    }
+
+    /// Creates an object from its canonical JSON.
+    #[doc(hidden)]
+    async fn create_encoded(&self, key: &Key, json: &[u8]) -> Result<(), StorageError> {
+        self.write(key, Expected::Absent, parse(json)?).await.map(drop)
+    }
+
+    /// Replaces the status of an object with this JSON, if the object still has the revision of `current`.
+    #[doc(hidden)]
+    async fn write_status(&self, key: &Key, current: &Object, status: Vec<u8>) -> Result<Object, StorageError> {
+        self.write(key, Expected::Revision(current.revision()), parsed_with_status(current, &status)?).await
+    }
+
+    /// Like [`delete`](Self::delete), without parsing the last state, which is a summary if it cannot be read.
+    #[doc(hidden)]
+    async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError> {
+        Ok(Object::from_value(&*self.delete(key, revision).await?))
+    }
+}
+
+/// Returns the whole object. A [summary](Object::is_summary) is completed from the disk, on a thread that may block.
+pub async fn load(object: Object) -> Result<Object, StorageError> {
+    if !object.is_summary() {
+        return Ok(object);
+    }
+
+    let loaded = Box::pin(run_blocking(move || load_blocking(object))).await;
+    loaded.map_err(|error| StorageError::Failed(error.to_string()))?
+}
+
+fn load_blocking(object: Object) -> Result<Object, StorageError> {
+    object.load_blocking().map_err(|error| match error {
+        LoadError::Replaced { revision, current } => StorageError::Expired { asked: revision, oldest: current },
+        LoadError::Failed(message) => StorageError::Failed(message),
+    })
+}
+
+/// Returns the tree of an object, for the methods that return one.
+pub fn parsed(object: Object) -> Shared {
+    Arc::new(object.to_value())
+}
+
+/// Returns the tree of an object with another status.
+pub fn parsed_with_status(object: &Object, status: &[u8]) -> Result<Value, StorageError> {
+    let mut tree = object.with_status(None).to_value();
+    tree["status"] = parse(status)?;
+    Ok(tree)
+}
+
+/// Returns the error for an object whose JSON cannot be parsed. Storing it would fail every list.
+pub fn not_readable(error: serde_json::Error) -> StorageError {
+    StorageError::Failed(format!("the object was not stored, because it could not be read back: {error}; simplify it"))
+}
+
+fn parse(json: &[u8]) -> Result<Value, StorageError> {
+    serde_json::from_slice(json).map_err(not_readable)
+}
+
+fn snapshot_of_page(Page { revision, items }: Page) -> Snapshot {
+    Snapshot::new(revision, items.len(), Arc::new(move |index: usize| Ok(Object::from_value(&items[index]))))
 }
 
 /// Returns `metadata.resourceVersion` as a number, or 0 if it is absent.

@@ -27,6 +27,13 @@ pub trait References: Send + Sync + 'static {
     /// running pods and retries the pods that are waiting for an object.
     fn changes(&self) -> watch::Receiver<u64>;
 
+    /// Returns a message if an object of `configmaps` or `secrets` that was not returned exists, but could not be read.
+    /// Even an optional reference must then wait.
+    #[doc(hidden)]
+    fn read_error(&self, _resource: &str, _namespace: &str, _name: &str) -> Option<String> {
+        None
+    }
+
     /// Returns the Services and NetworkPolicies, and the endpoints that users have listed.
     fn network_objects(&self) -> NetworkObjects {
         let mut objects = NetworkObjects::default();

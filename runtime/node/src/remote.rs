@@ -128,6 +128,10 @@ impl EnvSources for Referenced {
         references_for(&self.pod, &*self.references).secret(self.namespace(), name)
     }
 
+    fn read_error(&self, resource: &str, name: &str) -> Option<String> {
+        references_for(&self.pod, &*self.references).read_error(resource, self.namespace(), name)
+    }
+
     fn file(&self, _: &str, _: &str) -> Option<String> {
         None
     }

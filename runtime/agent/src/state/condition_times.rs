@@ -4,25 +4,32 @@
 //! still works after a rollback.
 
 use husk_api::internal::json::ZERO_TIME;
+use husk_api::internal::object::{self, Object};
 use husk_apiserver::SERVICES;
 use serde_json::Value;
 
 /// Converts an object to its stored form.
 pub(super) fn encode(resource: &str, object: &mut Value) {
-    replace(resource, object, None, Some(ZERO_TIME));
+    if resource == SERVICES.plural
+        && let Some(status) = object.get_mut("status")
+    {
+        replace(status, None, Some(ZERO_TIME));
+    }
 }
 
 /// Reverses [`encode`].
-pub(super) fn decode(resource: &str, object: &mut Value) {
-    replace(resource, object, Some(ZERO_TIME), None);
-}
-
-fn replace(resource: &str, object: &mut Value, from: Option<&str>, to: Option<&str>) {
-    if resource != SERVICES.plural {
-        return;
+pub(super) fn decode(resource: &str, stored: Object) -> Object {
+    if resource != SERVICES.plural || !stored.status().get("conditions").is_set() {
+        return stored;
     }
 
-    let Some(Value::Array(conditions)) = object.pointer_mut("/status/conditions") else { return };
+    let mut status = stored.status().to_value();
+    replace(&mut status, Some(ZERO_TIME), None);
+    stored.with_status(Some(object::encode(&status).into()))
+}
+
+fn replace(status: &mut Value, from: Option<&str>, to: Option<&str>) {
+    let Some(Value::Array(conditions)) = status.get_mut("conditions") else { return };
     for condition in conditions {
         if let Some(time) = condition.get_mut("lastTransitionTime").filter(|time| time.as_str() == from) {
             *time = to.into();
@@ -39,12 +46,12 @@ mod tests {
     #[test]
     fn stored_condition_always_has_a_time() {
         let conditions = json!([{"lastTransitionTime": null}, {"lastTransitionTime": "2026-01-01T00:00:00Z"}]);
-        let mut service = json!({"status": {"conditions": conditions}});
+        let mut service = json!({"metadata": {}, "status": {"conditions": conditions}});
 
         encode("services", &mut service);
         assert_eq!(service["status"]["conditions"], json!([{"lastTransitionTime": ZERO_TIME}, conditions[1]]));
 
-        decode("services", &mut service);
+        let service = decode("services", Object::from_value(&service)).to_value();
         assert_eq!(service["status"]["conditions"], conditions);
     }
 }

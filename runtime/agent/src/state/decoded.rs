@@ -1,110 +1,132 @@
-//! Parses stored objects, and keeps the latest results for a moment.
+//! Presents stored objects as clients see them, and keeps the latest headers for a moment.
 //!
-//! Every watch receives both versions of each change. Sharing them saves most of the parsing, but a parsed object
-//! takes several times the memory of its text, so the cache is small and is emptied when it is no longer used.
+//! Every watch receives both versions of each change. Sharing them saves checking and indexing the same bytes again.
+//! The cache is emptied soon after its first entry, so that it keeps no replaced object alive on an idle node.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_apiserver::{Shared, set_revision};
-use husk_store::Object;
-use serde_json::Value;
+use husk_api::internal::object::{LoadError, Object};
+use husk_apiserver::Shared;
+use husk_apiserver::internal::parsed;
+use husk_store::internal::ReadFailure;
+use husk_store::{Object as Stored, Store};
 
-use super::unreadable::{self, ReadBack};
-use super::{condition_times, volatile};
+use super::{condition_times, unreadable, volatile};
 
-/// Maximum total size of the cached objects' JSON, in bytes.
-const MAX_BYTES: usize = 384 << 10;
+/// Maximum total size of the cached objects' JSON, in bytes. The store holds most of it anyway.
+const MAX_BYTES: usize = 1 << 20;
+/// Maximum size of a cached object's JSON, in bytes.
+const MAX_OBJECT_BYTES: usize = 64 << 10;
 /// Time after which the cache is emptied.
 const LIFETIME: Duration = Duration::from_secs(1);
 
-/// Recently parsed objects. Clones share them.
-#[derive(Clone, Default)]
-pub(super) struct Decoded(Arc<Mutex<Cache>>);
+/// The objects of a store. Clones share the cache.
+#[derive(Clone)]
+pub(super) struct Decoded {
+    store: Arc<Store>,
+    cache: Arc<Mutex<Cache>>,
+}
 
 #[derive(Default)]
 struct Cache {
-    /// The objects and the sizes of their JSON by version, which identifies one state of one object.
-    objects: BTreeMap<u64, (Shared, usize)>,
+    /// The objects by version, which identifies one state of one object.
+    objects: HashMap<u64, Object>,
     bytes: usize,
 }
 
-/// The parts of an object that is being written.
-pub(super) struct Parsed {
-    pub(super) body: ReadBack,
-    pub(super) status: Option<ReadBack>,
-}
-
-impl Parsed {
-    /// Returns whether these parts are what parsing the stored object would give.
-    fn matches(&self, object: &Object) -> bool {
-        let status = self.status.as_ref().map(|status| &status.text[..]);
-        *object.body == *self.body.text
-            && object.status.as_deref() == status
-            && unreadable::is_well_formed(&self.body.value)
-    }
-}
-
 impl Decoded {
-    /// Returns an object as clients see it, and keeps it for other callers.
-    pub(super) fn get(&self, object: &Object) -> Shared {
-        self.get_written(object, None)
+    pub(super) fn new(store: Arc<Store>) -> Self {
+        Self { store, cache: Arc::default() }
     }
 
-    /// Like [`get`](Self::get), for an object that the caller may have parsed while it wrote it.
-    pub(super) fn get_written(&self, object: &Object, parsed: Option<Parsed>) -> Shared {
-        if let Some((value, _)) = self.cache().objects.get(&object.version) {
-            return value.clone();
+    /// Returns an object, or its summary if its body is only on disk.
+    pub(super) fn get(&self, stored: &Arc<Stored>) -> Object {
+        self.cached(stored).unwrap_or_else(|| self.build(stored, None))
+    }
+
+    /// Like [`get`](Self::get), but keeps the object for other callers. It reuses the header of `known`, if that
+    /// object has the same body.
+    pub(super) fn share(&self, stored: &Arc<Stored>, known: Option<&Object>) -> Object {
+        if let Some(object) = self.cached(stored) {
+            return object;
         }
 
-        let value = match parsed.filter(|parsed| parsed.matches(object)) {
-            Some(Parsed { body, status }) => assemble(object, body.value, status.map(|status| status.value)),
-            None => decode(object),
-        };
-        let size = object.body.len() + object.status.as_ref().map_or(0, |part| part.len());
-        if size > MAX_BYTES / 4 {
-            return value;
+        let object = self.build(stored, known);
+        let size = object.body_bytes().len() + object.status_bytes().len();
+        // A writer that finds its own version here must get the whole object.
+        if size > MAX_OBJECT_BYTES || object.is_summary() {
+            return object;
         }
-        // Declared before the guard, so that these objects are freed after the lock is released.
-        let mut evicted = Vec::new();
-        let mut cache = self.cache();
+
+        let mut cache = lock(&self.cache);
         if cache.objects.is_empty() {
-            let this = self.clone();
+            let cache = self.cache.clone();
             husk_engine::task::spawn(async move {
                 tokio::time::sleep(LIFETIME).await;
-                let _expired = std::mem::take(&mut *this.cache());
+                let _expired = std::mem::take(&mut *lock(&cache));
             });
         }
-        while cache.bytes + size > MAX_BYTES
-            && let Some((_, (oldest, size))) = cache.objects.pop_first()
-        {
-            cache.bytes -= size;
-            evicted.push(oldest);
+        if cache.bytes + size > MAX_BYTES {
+            cache.objects.clear();
+            cache.bytes = 0;
         }
-        if cache.objects.insert(object.version, (value.clone(), size)).is_none() {
-            cache.bytes += size;
-        }
-        value
+
+        cache.bytes += size;
+        cache.objects.insert(stored.version, object.clone());
+        object
     }
 
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cached(&self, stored: &Stored) -> Option<Object> {
+        lock(&self.cache).objects.get(&stored.version).cloned()
+    }
+
+    fn build(&self, stored: &Arc<Stored>, known: Option<&Object>) -> Object {
+        if stored.summary().is_some() {
+            let store = Arc::downgrade(&self.store);
+            let stub = stored.clone();
+            return view(stored).into_summary(Box::new(move || load(store.upgrade().as_deref(), &stub)));
+        }
+
+        match known.filter(|known| std::ptr::eq(known.body_bytes(), &*stored.body)) {
+            Some(known) => assemble(stored, known.with_status(None).with_revision(stored.version)),
+            None => view(stored),
+        }
     }
 }
 
-/// Returns an object as clients see it, with its resource version and status. A damaged one becomes a placeholder.
-pub(crate) fn decode(object: &Object) -> Shared {
-    // This process has written the status, and has checked that it can be parsed.
-    let status = object.status.as_ref().and_then(|part| serde_json::from_slice(part).ok());
-    assemble(object, unreadable::body_or_placeholder(object), status)
+fn lock(cache: &Mutex<Cache>) -> MutexGuard<'_, Cache> {
+    cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn assemble(object: &Object, mut value: Value, status: Option<Value>) -> Shared {
-    if let Some(part) = status {
-        volatile::merge(object.key.resource(), &mut value, part);
+fn load(store: Option<&Store>, stub: &Arc<Stored>) -> Result<Object, LoadError> {
+    let store = store.ok_or_else(|| LoadError::Failed("the store is closed".into()))?;
+    match store.load(stub) {
+        Ok(whole) => Ok(view(&whole)),
+        Err(error) if matches!(error.cause, ReadFailure::Expired) => {
+            Err(LoadError::Replaced { revision: stub.version, current: store.version() })
+        }
+        Err(error) => Err(LoadError::Failed(error.to_string())),
     }
-    condition_times::decode(object.key.resource(), &mut value);
-    set_revision(&mut value, object.version);
-    Arc::new(value)
+}
+
+/// Returns an object as clients see it, with its resource version and status, but without data that is only on disk.
+/// A damaged object becomes a placeholder.
+pub(crate) fn view(stored: &Stored) -> Object {
+    let repaired = || Object::from_value(&unreadable::body_or_placeholder(stored)).with_revision(stored.version);
+    assemble(stored, unreadable::intact_body(stored).unwrap_or_else(repaired))
+}
+
+/// Returns the tree of [`view`].
+pub(crate) fn decode(stored: &Stored) -> Shared {
+    parsed(view(stored))
+}
+
+fn assemble(stored: &Stored, body: Object) -> Object {
+    let resource = stored.key.resource();
+    match &stored.status {
+        Some(part) => volatile::merge(resource, body, part),
+        None => condition_times::decode(resource, body),
+    }
 }

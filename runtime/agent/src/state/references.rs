@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use husk_api::internal::view;
 use husk_api::replica::is_replica;
 use husk_api::{NetworkObjects, from_json};
 use husk_apiserver::{
-    Authority, CONFIG_MAPS, Change, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects, Resource,
-    SECRETS, SERVICES,
+    Authority, CONFIG_MAPS, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects, Resource, SECRETS,
+    SERVICES,
 };
 use husk_apiserver::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use husk_core::selector::Labels;
@@ -20,7 +21,7 @@ use husk_util::internal::{idle, inherit, supervise};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use super::accounts::StoredAccounts;
@@ -30,6 +31,8 @@ use crate::cluster::references::{ClusterReferences, FILE_KINDS, NETWORK_KINDS};
 
 /// Delay before a failed watch is started again, so that a lasting failure does not occupy a CPU.
 pub(super) const REWATCH_DELAY: Duration = Duration::from_millis(50);
+/// Delay before subscribers are made to repeat a read that has failed.
+const REREAD_DELAY: Duration = Duration::from_secs(5);
 
 /// Resolves references from the store.
 pub(crate) struct StoredReferences {
@@ -37,6 +40,8 @@ pub(crate) struct StoredReferences {
     data_dir: PathBuf,
     changes: watch::Sender<u64>,
     network_changes: watch::Sender<u64>,
+    /// Notified when a body could not be read from the disk.
+    read_failed: Notify,
     /// The decoded Services, and the versions of the objects that they were decoded from. Each container start needs
     /// them.
     services: Mutex<(Vec<u64>, Arc<[Service]>)>,
@@ -55,6 +60,7 @@ impl StoredReferences {
             data_dir: data_dir.to_owned(),
             changes,
             network_changes,
+            read_failed: Notify::new(),
             services: Mutex::default(),
             accounts: OnceLock::new(),
         }
@@ -88,11 +94,29 @@ impl StoredReferences {
         if let Some(accounts) = self.accounts.get() {
             watches.spawn(inherit(accounts.clone().follow(objects)));
         }
-        watches.join_next().await;
+
+        loop {
+            tokio::select! {
+                _ = watches.join_next() => return,
+                () = self.read_failed.notified() => {}
+            }
+            tokio::time::sleep(REREAD_DELAY).await;
+            self.changes.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Returns a whole object. A large one is read from the disk.
+    fn load(&self, key: &ObjectKey) -> Option<Arc<Object>> {
+        let loaded = self.store.load(&self.store.object(key)?);
+        if let Err(error) = &loaded {
+            tracing::warn!(%error, "failed to read an object that a pod refers to");
+            self.read_failed.notify_one();
+        }
+        loaded.ok()
     }
 
     fn object<T: DeserializeOwned>(&self, resource: &str, namespace: &str, name: &str) -> Option<Arc<T>> {
-        let object = self.store.object(&ObjectKey::new(resource, namespace, name))?;
+        let object = self.load(&ObjectKey::new(resource, namespace, name))?;
         decode(&object, &parse(&object).filter(|json| !is_replica(json))?).map(Arc::new)
     }
 
@@ -103,7 +127,8 @@ impl StoredReferences {
     /// Returns the objects of a resource, except for replicas and those that a controller has derived.
     fn list<T: DeserializeOwned>(&self, resource: &Resource) -> Vec<T> {
         let decode = |object: &Arc<Object>| {
-            decode(object, &parse(object).filter(|json| !is_derived(object.key.resource(), json) && !is_replica(json))?)
+            let json = parse(object).filter(|json| !is_derived(object.key.resource(), view::meta(json).labels()));
+            decode(object, &json.filter(|json| !is_replica(json))?)
         };
         self.stored(resource).iter().filter_map(decode).collect()
     }
@@ -125,10 +150,10 @@ async fn forward_changes(objects: Objects, scope: husk_apiserver::Scope, subscri
         let watch = objects.watch_from_now(scope.clone());
         notify();
         if let Ok(mut watch) = watch {
-            while let Ok(change) = idle(watch.next()).await {
-                let Change { before, after, .. } = &*change;
+            while let Ok(update) = idle(watch.next_update()).await {
                 // The kubelet knows its pods' readiness before the endpoints that are derived from it.
-                if !before.iter().chain(after).all(|object| is_derived(&scope.resource, object)) {
+                if !update.before.iter().chain(&update.after).all(|object| is_derived(&scope.resource, object.labels()))
+                {
                     notify();
                 }
             }
@@ -156,6 +181,13 @@ impl References for StoredReferences {
 
     fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>> {
         self.object("secrets", namespace, name)
+    }
+
+    fn read_error(&self, resource: &str, namespace: &str, name: &str) -> Option<String> {
+        let object = self.store.object(&ObjectKey::new(resource, namespace, name))?;
+        let summary: Value = serde_json::from_slice(object.summary()?).ok()?;
+        let message = format!("{} could not be read from the disk; the read is retried", object.key);
+        (!is_replica(&summary)).then_some(message)
     }
 
     fn services(&self) -> Arc<[Service]> {

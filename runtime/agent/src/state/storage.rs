@@ -4,6 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use husk_api::internal::object::{canonical_status, encode_readable};
+use husk_api::internal::view;
+use husk_apiserver::internal::{Object, Snapshot, Update, load, not_readable, parsed, parsed_with_status};
 use husk_apiserver::{Change, Expected, Feed, Key, Page, Scan, Scope, Shared, Storage, StorageError, Watch};
 use husk_node::host::clock::Clock;
 use husk_store::internal::apply_unwritten;
@@ -13,8 +16,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::commit_queue::CommitQueue;
-use super::decoded::{Decoded, Parsed, decode};
-use super::unreadable::read_back;
+use super::decoded::Decoded;
 use super::wear::{Wear, is_deferrable};
 use super::{condition_times, volatile};
 use crate::health::Health;
@@ -44,15 +46,15 @@ impl StoreStorage {
     ) -> Self {
         Self {
             commits: CommitQueue::new(store.clone(), clock, wear),
-            decoded: Decoded::default(),
+            decoded: Decoded::new(store.clone()),
             store,
             version,
             health,
         }
     }
 
-    /// Commits a batch, and returns the object that its last write produced.
-    async fn commit(&self, batch: Batch, parsed: Option<Parsed>) -> Result<Shared, StorageError> {
+    /// Commits a batch, and returns the object that its last write produced. `known` may have the same body.
+    async fn commit(&self, batch: Batch, known: Option<&Object>) -> Result<Object, StorageError> {
         let written =
             self.commits.commit(batch).await.ok_or_else(|| StorageError::Failed("the store is closed".into()));
         // A loop that writes many objects to a slow disk has not stalled.
@@ -65,15 +67,52 @@ impl StoreStorage {
             }
             CommitError::Invalid(_) => StorageError::Failed(error.to_string()),
         })?;
-        Ok(self.decoded.get_written(committed.objects.last().ok_or(StorageError::Conflict)?, parsed))
+        Ok(self.decoded.share(committed.objects.last().ok_or(StorageError::Conflict)?, known))
+    }
+
+    /// Returns the batch that stores an object.
+    fn batch(&self, key: &Key, expected: Expected, mut object: Value) -> Result<Batch, StorageError> {
+        condition_times::encode(&key.resource, &mut object);
+        let status = volatile::split_off(&key.resource, &mut object);
+        if let Some(metadata) = object["metadata"].as_object_mut() {
+            metadata.remove("resourceVersion");
+        }
+        let body = encode_readable(&object).map_err(not_readable)?;
+        let status = status.as_ref().map(encode_readable).transpose().map_err(not_readable)?;
+
+        let metadata = view::meta(&object);
+        let uid = metadata.uid();
+        let stored_key = key_of(key);
+        let (expect, before) = match expected {
+            Expected::Absent => (Expect::Absent, None),
+            Expected::Revision(revision) => (Expect::Version(revision), self.store.object(&stored_key)),
+        };
+        let batch = match status {
+            // A change of only the status needs no disk write.
+            Some(status) if before.as_ref().is_some_and(|before| *before.uid == *uid && before.has_body(&body)) => {
+                Batch::new().status(stored_key, status, expect)
+            }
+            Some(status) => Batch::new().put_with_status(stored_key, uid, body, status, expect),
+            None => Batch::new().put(stored_key, uid, body, expect),
+        };
+
+        let batch = if is_deferrable(&key.resource, Some(&object)) { batch.deferred() } else { batch };
+        // Marking an object for deletion and removing its finalizers have to work on a full disk.
+        let is_deletion = metadata.is_terminating() || husk_api::storage::is_claim_deleted(&object);
+        Ok(if is_deletion { batch.essential() } else { batch })
+    }
+
+    /// Returns an object or its summary.
+    fn find(&self, key: &Key) -> Option<Object> {
+        self.store.object(&key_of(key)).map(|object| self.decoded.get(&object))
     }
 
     /// Creates an object that every start creates again. If the disk refuses it, it stays in memory, so that a failing
     /// node and its static pods remain visible.
-    async fn create_derived(&self, batch: Batch, key: &ObjectKey) -> Result<Shared, StorageError> {
+    async fn create_derived(&self, batch: Batch, key: &Key) -> Result<Object, StorageError> {
         let error = match self.commit(batch.clone(), None).await {
             // On a full disk, further mirror pods would use up the space that is reserved for deletions.
-            Err(error @ StorageError::Failed(_)) if key.resource() == "nodes" || !self.health.store.is_full() => error,
+            Err(error @ StorageError::Failed(_)) if &*key.resource == "nodes" || !self.health.store.is_full() => error,
             result => return result,
         };
 
@@ -92,7 +131,7 @@ impl Storage for StoreStorage {
     }
 
     async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        Ok(self.store.object(&key_of(key)).map(|object| self.decoded.get(&object)))
+        Ok(self.read(key).await?.map(parsed))
     }
 
     async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
@@ -100,55 +139,69 @@ impl Storage for StoreStorage {
     }
 
     async fn scan(&self, scope: &Scope, after: Option<&Key>) -> Result<Scan, StorageError> {
+        self.snapshot(scope, after).await.map(Snapshot::into_scan)
+    }
+
+    async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
+        self.write(key, expected, object).await.map(parsed)
+    }
+
+    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
+        self.erase(key, revision).await.map(parsed)
+    }
+
+    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        while let Some(object) = self.find(key) {
+            let revision = object.revision();
+            let loaded = load(object).await;
+            // The read is repeated only if the object has changed meanwhile.
+            if loaded.is_ok() || self.find(key).is_some_and(|object| object.revision() == revision) {
+                return loaded.map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_summary(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        Ok(self.find(key))
+    }
+
+    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
         let mut list =
             self.store.list(husk_store::Scope { resource: &scope.resource, namespace: scope.namespace.as_deref() });
         if let Some(after) = after.map(key_of) {
             list.objects.drain(..list.objects.partition_point(|object| object.key <= after));
         }
-        Ok(Scan::new(list.version, list.objects.into_iter().map(|object| Ok(decode(&object)))))
+
+        let decoded = self.decoded.clone();
+        let objects = list.objects;
+        Ok(Snapshot::new(list.version, objects.len(), Arc::new(move |index: usize| Ok(decoded.get(&objects[index])))))
     }
 
-    async fn put(&self, key: &Key, expected: Expected, mut object: Value) -> Result<Shared, StorageError> {
-        let expect = match expected {
-            Expected::Absent => Expect::Absent,
-            Expected::Revision(revision) => Expect::Version(revision),
-        };
-        condition_times::encode(&key.resource, &mut object);
-        let status = volatile::split_off(&key.resource, &mut object);
-        if let Some(metadata) = object["metadata"].as_object_mut() {
-            metadata.remove("resourceVersion");
-        }
-        let uid = object["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
-        // Marking an object for deletion and removing its finalizers have to work on a full disk.
-        let is_deletion =
-            !object["metadata"]["deletionTimestamp"].is_null() || husk_api::storage::is_claim_deleted(&object);
-        let may_wait = is_deferrable(&key.resource, Some(&object));
+    async fn write(&self, key: &Key, expected: Expected, object: Value) -> Result<Object, StorageError> {
         let is_derived = &*key.resource == "nodes" || (&*key.resource == "pods" && is_mirror_pod(&object));
-        let derived = (is_derived && expected == Expected::Absent).then(|| key_of(key));
-
-        let parsed = Parsed { body: read_back(&object)?, status: status.map(|part| read_back(&part)).transpose()? };
-        drop(object);
-
-        let key = key_of(key);
-        let body = parsed.body.text.clone();
-        let before = self.store.object(&key);
-        let same_body = before.is_some_and(|before| *before.uid == *uid && *before.body == *body);
-        let batch = match parsed.status.as_ref().map(|status| status.text.clone()) {
-            // A change of only the status needs no disk write.
-            Some(status) if same_body && expected != Expected::Absent => Batch::new().status(key, status, expect),
-            Some(status) => Batch::new().put_with_status(key, &uid, body, status, expect),
-            None => Batch::new().put(key, &uid, body, expect),
-        };
-        let batch = if may_wait { batch.deferred() } else { batch };
-        if let Some(key) = derived {
-            return self.create_derived(batch, &key).await;
+        let batch = self.batch(key, expected, object)?;
+        if is_derived && expected == Expected::Absent {
+            return self.create_derived(batch, key).await;
         }
-        self.commit(if is_deletion { batch.essential() } else { batch }, Some(parsed)).await
+        self.commit(batch, None).await
     }
 
-    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
+    async fn write_status(&self, key: &Key, current: &Object, status: Vec<u8>) -> Result<Object, StorageError> {
+        let revision = current.revision();
+        // An earlier release may have stored a status in the body.
+        if !volatile::has_separate_status(&key.resource) || current.with_status(None).status().is_set() {
+            return self.write(key, Expected::Revision(revision), parsed_with_status(current, &status)?).await;
+        }
+
+        let status = canonical_status(status).map_err(not_readable)?;
+        self.commit(Batch::new().status(key_of(key), status, Expect::Version(revision)), Some(current)).await
+    }
+
+    async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError> {
         let batch = Batch::new().delete(key_of(key), Expect::Version(revision)).essential();
-        self.commit(if is_deferrable(&key.resource, None) { batch.deferred() } else { batch }, None).await
+        let last = self.commit(if is_deferrable(&key.resource, None) { batch.deferred() } else { batch }, None).await?;
+        Ok(load(last.clone()).await.unwrap_or(last))
     }
 
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
@@ -193,15 +246,15 @@ impl Reader {
         self.waiting.extend(found.changes);
         Ok(advanced)
     }
-}
 
-#[async_trait]
-impl Feed for Reader {
-    async fn next(&mut self) -> Result<Arc<Change>, StorageError> {
+    /// Waits for the next change. This method is cancel-safe.
+    async fn next_stored(&mut self) -> Result<(Key, Arc<husk_store::Change>), StorageError> {
         loop {
             if let Some(change) = self.waiting.pop_front() {
                 self.delivered = change.version();
-                return Ok(Arc::new(change_of(&self.scope, &change, &self.decoded)));
+                let key = &change.object.key;
+                let key = Key::new(self.scope.resource.clone(), key.namespace(), key.name());
+                return Ok((key, change));
             }
             self.delivered = self.fetched;
             self.version.mark_unchanged();
@@ -210,24 +263,33 @@ impl Feed for Reader {
             }
         }
     }
+}
+
+#[async_trait]
+impl Feed for Reader {
+    async fn next(&mut self) -> Result<Arc<Change>, StorageError> {
+        self.next_update().await?.into_change()
+    }
+
+    async fn next_update(&mut self) -> Result<Update, StorageError> {
+        let (key, change) = self.next_stored().await?;
+        let before = change.previous.as_ref().map(|previous| self.decoded.share(previous, None));
+        let after = (change.kind != ChangeKind::Deleted).then(|| self.decoded.share(&change.object, before.as_ref()));
+        Ok(Update { revision: change.version(), key, before, after })
+    }
+
+    async fn next_key(&mut self) -> Result<Key, StorageError> {
+        Ok(self.next_stored().await?.0)
+    }
 
     fn revision(&self) -> u64 {
         self.delivered
     }
 }
 
-fn change_of(scope: &Scope, change: &husk_store::Change, decoded: &Decoded) -> Change {
-    let object = decoded.get(&change.object);
-    let before = change.previous.as_deref().map(|previous| decoded.get(previous));
-    let key = &change.object.key;
-    let key = Key::new(scope.resource.clone(), key.namespace(), key.name());
-    let (after, removed) = match change.kind {
-        ChangeKind::Added | ChangeKind::Modified => (Some(object), None),
-        ChangeKind::Deleted => (None, Some(object)),
-    };
-    Change { revision: change.version(), key, before, after, removed }
-}
-
 fn key_of(key: &Key) -> ObjectKey {
     ObjectKey::new(&key.resource, &key.namespace, &key.name)
 }
+
+#[cfg(test)]
+mod tests;

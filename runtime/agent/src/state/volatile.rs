@@ -1,6 +1,10 @@
 //! The parts of API objects that are kept only in memory and recomputed after each start, so that their frequent
 //! changes do not wear the flash. The store holds them in place of a status.
 
+use std::sync::Arc;
+
+use husk_api::internal::object::{Object, encode};
+use husk_api::internal::view;
 use serde_json::{Map, Value};
 
 /// Resources whose status is volatile.
@@ -47,10 +51,17 @@ impl Durable {
     }
 }
 
-/// Returns whether an object is an Endpoints or EndpointSlice that a controller has derived.
-pub(super) fn is_derived(resource: &str, object: &Value) -> bool {
-    ENDPOINT_RESOURCES.contains(&resource)
-        && DERIVED.iter().any(|(label, value)| object["metadata"]["labels"][label] == *value)
+/// Returns whether an object with these labels is an Endpoints or EndpointSlice that a controller has derived.
+pub(super) fn is_derived(resource: &str, labels: view::Map<'_, &str>) -> bool {
+    ENDPOINT_RESOURCES.contains(&resource) && DERIVED.iter().any(|(label, value)| labels.get(label) == Some(*value))
+}
+
+/// Returns whether no part of a resource's status is ever in the body.
+pub(super) fn has_separate_status(resource: &str) -> bool {
+    match Durable::for_resource(resource) {
+        Some(durable) => matches!(durable, Durable::Only([])),
+        None => resource != "nodes" && WITH_VOLATILE_STATUS.contains(&resource),
+    }
 }
 
 /// Removes the volatile part from an object and returns it.
@@ -77,7 +88,7 @@ pub(super) fn split_off(resource: &str, object: &mut Value) -> Option<Value> {
         }
         return Some(part.into());
     }
-    if is_derived(resource, object) {
+    if is_derived(resource, view::meta(object).labels()) {
         if let Some(generation) = object["metadata"].get_mut("generation") {
             part.insert("generation".into(), std::mem::replace(generation, 1.into()));
         }
@@ -89,20 +100,27 @@ pub(super) fn split_off(resource: &str, object: &mut Value) -> Option<Value> {
 }
 
 /// Restores the part that [`split_off`] has removed.
-pub(super) fn merge(resource: &str, object: &mut Value, part: Value) {
-    match part {
-        Value::Object(part) if ENDPOINT_RESOURCES.contains(&resource) => {
-            for (name, value) in part {
-                let parent = if name == "generation" { &mut object["metadata"] } else { &mut *object };
-                parent[name] = value;
-            }
+pub(super) fn merge(resource: &str, body: Object, part: &Arc<[u8]>) -> Object {
+    // This process has written the part, and has checked that it can be parsed.
+    let fields = |json: &[u8]| match serde_json::from_slice(json) {
+        Ok(Value::Object(fields)) => fields,
+        _ => Map::new(),
+    };
+
+    if ENDPOINT_RESOURCES.contains(&resource) {
+        let mut object = body.to_value();
+        for (name, value) in fields(part) {
+            let parent = if name == "generation" { &mut object["metadata"] } else { &mut object };
+            parent[name] = value;
         }
-        Value::Object(mut part) if Durable::for_resource(resource).is_some() => {
-            if let Value::Object(durable) = &mut object["status"] {
-                part.append(durable);
-            }
-            object["status"] = part.into();
-        }
-        status => object["status"] = status,
+        return Object::from_value(&object);
     }
+
+    if body.status_bytes().is_empty() || Durable::for_resource(resource).is_none() {
+        return body.with_status(Some(part.clone()));
+    }
+
+    let mut status = fields(part);
+    status.extend(fields(body.status_bytes()));
+    body.with_status(Some(encode(&status.into()).into()))
 }

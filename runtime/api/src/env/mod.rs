@@ -29,6 +29,12 @@ pub trait EnvSources {
     fn services(&self) -> Arc<[k8s::Service]>;
     /// Returns the node's allocatable resources, which substitute for unset limits.
     fn allocatable(&self) -> &ResourceList;
+
+    /// Returns a message if an object that was not returned exists, but could not be read.
+    #[doc(hidden)]
+    fn read_error(&self, _resource: &str, _name: &str) -> Option<String> {
+        None
+    }
 }
 
 /// Provides no external sources.
@@ -156,13 +162,15 @@ fn visible_services(pod: &k8s::Pod, sources: &dyn EnvSources) -> Env {
 fn resolve_env_from(source: &k8s::EnvFromSource, sources: &dyn EnvSources) -> Result<Vec<(String, String)>, EnvError> {
     if let Some(reference) = &source.config_map_ref {
         let Some(map) = sources.config_map(&reference.name) else {
-            return not_found_unless_optional("configmaps", &reference.name, reference.optional).map(|()| Vec::new());
+            return not_found_unless_optional(sources, "configmaps", &reference.name, reference.optional)
+                .map(|()| Vec::new());
         };
         return Ok(map.data.clone().unwrap_or_default().into_iter().collect());
     }
     if let Some(reference) = &source.secret_ref {
         let Some(secret) = sources.secret(&reference.name) else {
-            return not_found_unless_optional("secrets", &reference.name, reference.optional).map(|()| Vec::new());
+            return not_found_unless_optional(sources, "secrets", &reference.name, reference.optional)
+                .map(|()| Vec::new());
         };
         let data = secret.data.iter().flatten();
         return Ok(data.map(|(key, value)| (key.clone(), lossy_string(&value.0))).collect());
@@ -186,14 +194,15 @@ fn resolve_value_from(
     }
     if let Some(reference) = &origin.config_map_key_ref {
         let Some(map) = sources.config_map(&reference.name) else {
-            return not_found_unless_optional("configmaps", &reference.name, reference.optional).map(|()| None);
+            return not_found_unless_optional(sources, "configmaps", &reference.name, reference.optional)
+                .map(|()| None);
         };
         let value = map.data.as_ref().and_then(|data| data.get(&reference.key)).cloned();
         return require_key(value, "ConfigMap", namespace, &reference.name, &reference.key, reference.optional);
     }
     if let Some(reference) = &origin.secret_key_ref {
         let Some(secret) = sources.secret(&reference.name) else {
-            return not_found_unless_optional("secrets", &reference.name, reference.optional).map(|()| None);
+            return not_found_unless_optional(sources, "secrets", &reference.name, reference.optional).map(|()| None);
         };
         let value = secret.data.as_ref().and_then(|data| data.get(&reference.key)).map(|value| lossy_string(&value.0));
         return require_key(value, "Secret", namespace, &reference.name, &reference.key, reference.optional);
@@ -214,7 +223,16 @@ fn resolve_value_from(
     Ok(Some(String::new()))
 }
 
-fn not_found_unless_optional(kind: &str, name: &str, optional: Option<bool>) -> Result<(), EnvError> {
+fn not_found_unless_optional(
+    sources: &dyn EnvSources,
+    kind: &str,
+    name: &str,
+    optional: Option<bool>,
+) -> Result<(), EnvError> {
+    if let Some(message) = sources.read_error(kind, name) {
+        return Err(EnvError(message));
+    }
+
     if optional.unwrap_or_default() { Ok(()) } else { Err(EnvError(format!("{kind} {name:?} not found"))) }
 }
 

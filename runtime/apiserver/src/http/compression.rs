@@ -4,8 +4,9 @@ use std::io::Write as _;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use hyper::HeaderMap;
+use hyper::body::Incoming;
 use hyper::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderValue, VARY};
+use hyper::{HeaderMap, Request};
 
 use crate::http::proxy::FromPod;
 use crate::http::respond::{Payload, Response};
@@ -14,6 +15,10 @@ use crate::http::respond::{Payload, Response};
 const MIN_BYTES: usize = 1 << 10;
 /// Maximum size of such a body, which limits the time for which a thread of the runtime is busy.
 const MAX_BYTES: usize = 4 << 20;
+
+/// An extension of a local request, whose response is never compressed.
+#[derive(Clone, Copy)]
+pub(crate) struct Disabled;
 
 /// Compresses a complete body if the `request` allows it. Streams, and the responses of pods, stay as they are.
 pub(crate) fn compress(request: &HeaderMap, response: &mut Response) {
@@ -28,6 +33,11 @@ pub(crate) fn compress(request: &HeaderMap, response: &mut Response) {
     *response.body_mut() = Payload::Whole(Some(compressed.into()));
     response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     response.headers_mut().append(VARY, HeaderValue::from_static("Accept-Encoding"));
+}
+
+/// Returns the size up to which the response to a request would be compressed, if it is not streamed.
+pub(crate) fn max_bytes(request: &Request<Incoming>) -> usize {
+    if request.extensions().get::<Disabled>().is_none() && accepts_gzip(request.headers()) { MAX_BYTES } else { 0 }
 }
 
 fn accepts_gzip(request: &HeaderMap) -> bool {

@@ -5,6 +5,7 @@ use hyper::header::{ACCEPT, CONTENT_TYPE};
 use hyper::{Method, Request};
 use serde_json::json;
 
+use crate::backend::BoxFuture;
 use crate::http::api::Api;
 use crate::http::auth::reviews;
 use crate::http::body::Body;
@@ -19,7 +20,21 @@ use crate::http::{
 use crate::resource::Endpoint;
 use crate::status::ApiError;
 
+/// Size in bytes above which a list is streamed, unless it can be compressed.
+const LIST_BUFFER_BYTES: usize = 256 << 10;
+
 impl Api {
+    /// Runs the task of a stream or a session, until it returns or the server shuts down.
+    pub(crate) fn spawn(&self, task: BoxFuture<()>) {
+        let api = self.clone();
+        respond::spawn(Box::pin(async move {
+            tokio::select! {
+                () = task => {}
+                () = api.ended() => {}
+            }
+        }));
+    }
+
     /// Handles a request.
     pub(crate) async fn handle(&self, request: &mut Request<Incoming>) -> Response {
         match super::boards::is_target(request.uri().path()) {
@@ -117,23 +132,29 @@ impl Api {
         let form = negotiate(header(request, &ACCEPT))?;
         let default_manager = super::write_options::default_manager(header(request, &hyper::header::USER_AGENT));
         let req = ObjectRequest { location, query, form, default_manager };
-        let content_type = header(request, &CONTENT_TYPE).map(str::to_owned);
-        let body =
-            async |request: &mut Request<Incoming>| Body::read(content_type.as_deref(), request.body_mut()).await;
         match verb {
-            "create" if reviews::is_target(&req.location) => reviews::create(self, &req, body(request).await?).await,
-            "get" if scale::is_target(&req) => scale::get(self, req).await,
-            _ if scale::is_target(&req) => scale::write(self, req, verb, body(request).await?).await,
-            "get" => read::get(self, &req).await,
-            "list" => read::list(self, &req).await,
-            "watch" => stream::watch(self, &req).await,
-            "create" if req.target().is_binding() => write::bind(self, &req, body(request).await?).await,
-            "create" if endpoint == Endpoint::Eviction => write::evict(self, &req, body(request).await?).await,
-            "create" => write::create(self, &req, body(request).await?).await,
-            "update" => write::replace(self, &req, body(request).await?).await,
-            "patch" => write::patch(self, &req, body(request).await?).await,
-            "delete" => write::delete(self, &req, body(request).await?).await,
-            "deletecollection" => write::delete_collection(self, &req, body(request).await?).await,
+            "get" if scale::is_target(&req) => return scale::get(self, req).await,
+            "get" => return read::get(self, &req).await,
+            "list" => {
+                let buffer_bytes = super::compression::max_bytes(request).max(LIST_BUFFER_BYTES);
+                return read::list(self, &req, buffer_bytes).await;
+            }
+            "watch" => return stream::watch(self, &req).await,
+            _ => {}
+        }
+
+        let content_type = header(request, &CONTENT_TYPE).map(str::to_owned);
+        let body = Body::read(content_type.as_deref(), request.body_mut()).await?;
+        match verb {
+            "create" if reviews::is_target(&req.location) => reviews::create(self, &req, body).await,
+            _ if scale::is_target(&req) => scale::write(self, req, verb, body).await,
+            "create" if req.target().is_binding() => write::bind(self, &req, body).await,
+            "create" if endpoint == Endpoint::Eviction => write::evict(self, &req, body).await,
+            "create" => write::create(self, &req, body).await,
+            "update" => write::replace(self, &req, body).await,
+            "patch" => write::patch(self, &req, body).await,
+            "delete" => write::delete(self, &req, body).await,
+            "deletecollection" => write::delete_collection(self, &req, body).await,
             _ => Err(ApiError::method_not_allowed()),
         }
     }

@@ -100,14 +100,10 @@ pub(crate) async fn start(
     let handshake = handshake.transpose()?;
     let source = api.backend().logs(target, previous, query.flag("follow")).await?;
     let (chunks, receiver) = mpsc::channel(QUEUE_LENGTH);
-    let server = api.clone();
-    tokio::spawn(async move {
-        tokio::select! {
-            // An error means only that the client disconnected or the byte limit was reached.
-            _ = send(source, &options, Sink { chunks, remaining_bytes: options.limit }) => {}
-            () = server.ended() => {}
-        }
-    });
+    api.spawn(Box::pin(async move {
+        // An error means only that the client disconnected or the byte limit was reached.
+        let _ = send(source, &options, Sink { chunks, remaining_bytes: options.limit }).await;
+    }));
     let Some(handshake) = handshake else { return Ok(respond::stream("text/plain", receiver)) };
     let protocol = handshake.protocol;
     upgrade::spawn(api, request, move |connection| websocket::serve(connection, protocol, receiver));

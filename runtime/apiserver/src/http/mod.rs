@@ -16,6 +16,7 @@ pub(crate) mod exposition;
 mod health;
 pub(crate) mod kubelet;
 mod logs;
+mod listing;
 mod metrics;
 mod negotiate;
 mod openapi;

@@ -2,27 +2,35 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use husk_api::internal::placeholder;
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::http::api::Api;
+use crate::http::listing::{Items, Listing, problem};
 use crate::http::negotiate::Form;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
-use crate::http::table::{Include, metadata_only, row, table};
+use crate::http::table::{Include, metadata_only, table};
 use crate::resources::put;
 use crate::status::{ApiError, api_error};
-use crate::storage::{Shared, StorageError};
+use crate::storage::{Object, StorageError};
 
 /// Handles `get`.
 pub(crate) async fn get(api: &Api, req: &ObjectRequest) -> Result<Response, ApiError> {
     let resource = req.location.resource;
-    let found = api.objects().get(&req.key()).await.map_err(|error| api_error(error, resource, req.name()))?;
+    let found = api.objects().read(&req.key()).await.map_err(|error| api_error(error, resource, req.name()))?;
     let object = found.ok_or_else(|| ApiError::not_found(resource, req.name()))?;
-    Ok(respond::with_warnings(object_response(req, 200, &object)?, placeholder::problem(&object).as_slice()))
+    Ok(respond::with_warnings(stored_response(req, 200, &object)?, problem(&object).as_slice()))
+}
+
+/// Builds a response with one stored object. Only a table needs the whole object parsed.
+pub(crate) fn stored_response(req: &ObjectRequest, code: u16, object: &Object) -> Result<Response, ApiError> {
+    match req.form {
+        Form::Table => object_response(req, code, &object.to_value()),
+        Form::Metadata => object_response(req, code, &object.metadata_only().to_value()),
+        form => Ok(respond::labelled_as(respond::bytes(code, "application/json", object.to_json().into()), form)),
+    }
 }
 
 /// Builds a response with one object in the negotiated format.
@@ -30,16 +38,16 @@ pub(crate) fn object_response(req: &ObjectRequest, code: u16, object: &Value) ->
     Ok(match req.form {
         Form::Table => {
             let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
-            let rows = std::iter::once(object);
-            respond::json(code, &table(req.location.resource, metadata, rows, Include::from_query(&req.query)?, true))
+            let include = Include::from_query(&req.query)?;
+            respond::json(code, &table(req.location.resource, metadata, Some(object), include, true))
         }
         Form::Metadata => respond::json(code, &metadata_only(object)),
         form => respond::in_form(code, object, form),
     })
 }
 
-/// Handles `list`.
-pub(crate) async fn list(api: &Api, req: &ObjectRequest) -> Result<Response, ApiError> {
+/// Handles `list`. A response that is larger than `buffer_bytes` is streamed.
+pub(crate) async fn list(api: &Api, req: &ObjectRequest, buffer_bytes: usize) -> Result<Response, ApiError> {
     let resource = req.location.resource;
     let selection = Selection::from_query(resource, &req.query)?;
     let limit = req.query.count("limit")?.unwrap_or(0);
@@ -48,55 +56,42 @@ pub(crate) async fn list(api: &Api, req: &ObjectRequest) -> Result<Response, Api
     let storage = api.objects().storage(&scope.resource);
     check_requested_revision(req, start.is_some(), storage.revision())?;
     let after = start.as_ref().map(|start| resource.key(&start.namespace, &start.name));
-    let mut scan = storage.scan(&scope, after.as_ref()).await.map_err(|error| api_error(error, resource, ""))?;
+    let objects = storage.snapshot(&scope, after.as_ref()).await.map_err(|error| api_error(error, resource, ""))?;
+
     // Later pages show the current state but report the first page's revision, so that a watch from it replays all
     // changes since then.
-    let revision = start.map_or(scan.revision, |start| start.revision);
-    let mut metadata = json!({"resourceVersion": revision.to_string()});
+    let revision = start.map_or(objects.revision, |start| start.revision);
     let include = if req.form == Form::Table { Include::from_query(&req.query)? } else { Include::None };
-    let now = Timestamp::now();
+    let is_everything = selection.is_everything();
+    let items = Items { resource, selection, form: req.form, include, now: jiff::Timestamp::now() };
+    let listing = Listing::measure(items, objects.summaries(), limit, buffer_bytes).await;
+    let listing = listing.map_err(|error| api_error(error, resource, ""))?;
 
-    // Items are collected as text, so that only one parsed object is in memory at a time.
-    let mut items = Vec::new();
-    let mut warnings = Vec::new();
-    let mut count = 0;
-    let mut last: Option<Shared> = None;
-    while let Some(object) = scan.next() {
-        let object = object.map_err(|error| api_error(error, resource, ""))?;
-        if !selection.matches(&object) {
-            continue;
+    let mut metadata = json!({"resourceVersion": revision.to_string()});
+    if let Some((last, remaining)) = &listing.next_page {
+        let next = Continue { revision, namespace: last.namespace().into(), name: last.name().into() };
+        metadata["continue"] = next.encode().into();
+        if is_everything {
+            metadata["remainingItemCount"] = (*remaining).into();
         }
-        if let Some(last) = last.filter(|_| count == limit) {
-            let text = |field: &str| last["metadata"][field].as_str().unwrap_or_default().to_owned();
-            let next = Continue { revision, namespace: text("namespace"), name: text("name") };
-            metadata["continue"] = next.encode().into();
-            if selection.is_everything() {
-                metadata["remainingItemCount"] = (scan.len() + 1).into();
-            }
-            break;
-        }
-        match req.form {
-            Form::Table => push_item(&mut items, &row(resource, &object, include, now)),
-            Form::Metadata => push_item(&mut items, &metadata_only(&object)),
-            _ => push_item(&mut items, &object),
-        }
-        warnings.extend(placeholder::problem(&object));
-        (last, count) = (Some(object), count + 1);
     }
+    Ok(respond::labelled_as(listing.into_response(list_start(req, metadata, include)), req.form))
+}
 
-    let response = match req.form {
+/// Returns the JSON of a list in the negotiated format, up to its first item.
+fn list_start(req: &ObjectRequest, metadata: Value, include: Include) -> Vec<u8> {
+    match req.form {
         Form::Table => {
-            let mut head = table(resource, metadata, std::iter::empty(), include, true);
+            let mut head = table(req.location.resource, metadata, None, include, true);
             put(&mut head, "rows", Value::Null);
-            enclose_items(&head, "rows", items)
+            open_items(&head, "rows")
         }
         Form::Metadata => {
             let kind = "PartialObjectMetadataList";
-            enclose_items(&json!({"kind": kind, "apiVersion": "meta.k8s.io/v1", "metadata": metadata}), "items", items)
+            open_items(&json!({"kind": kind, "apiVersion": "meta.k8s.io/v1", "metadata": metadata}), "items")
         }
-        form => respond::labelled_as(enclose_items(&list_head(req, &metadata), "items", items), form),
-    };
-    Ok(respond::with_warnings(response, &warnings))
+        Form::Json | Form::Yaml => open_items(&list_head(req, &metadata), "items"),
+    }
 }
 
 /// Returns a list object without `items`.
@@ -105,31 +100,24 @@ pub(crate) fn list_head(req: &ObjectRequest, metadata: &Value) -> Value {
     json!({"kind": format!("{}List", resource.kind), "apiVersion": resource.api_version(), "metadata": metadata})
 }
 
-/// Builds a list response by serializing the shared objects without cloning them.
-pub(crate) fn list_response(head: &Value, items: &[Shared]) -> Response {
-    let mut bytes = Vec::new();
-    items.iter().for_each(|item| push_item(&mut bytes, item));
-    enclose_items(head, "items", bytes)
-}
-
-/// Appends an object to comma-separated JSON values.
-fn push_item(items: &mut Vec<u8>, item: &Value) {
-    if !items.is_empty() {
-        items.push(b',');
+/// Builds a list response from objects that are already loaded.
+pub(crate) fn list_response(head: &Value, items: &[Object]) -> Response {
+    let mut json = open_items(head, "items");
+    for (index, item) in items.iter().enumerate() {
+        json.extend((index > 0).then_some(b','));
+        item.write_json(&mut json);
     }
-    // Writing to a vector can't fail.
-    let _ = serde_json::to_writer(items, item);
+
+    json.extend_from_slice(b"]}");
+    respond::bytes(200, "application/json", json.into())
 }
 
-/// Builds a list response from its head and the comma-separated items of `field`.
-fn enclose_items(head: &Value, field: &str, mut items: Vec<u8>) -> Response {
+/// Returns the JSON of a list's head, with the start of the list `field` in place of the closing brace.
+fn open_items(head: &Value, field: &str) -> Vec<u8> {
     let mut start = serde_json::to_vec(head).unwrap_or_default();
-    // Replace the closing brace with the items.
     start.pop();
     start.extend_from_slice(format!(",\"{field}\":[").as_bytes());
-    items.splice(..0, start);
-    items.extend_from_slice(b"]}");
-    respond::bytes(200, "application/json", items.into())
+    start
 }
 
 /// Checks the requested `resourceVersion`. An `Exact` match can be served only for the current revision.

@@ -10,6 +10,7 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_
 use serde_json::Value;
 use tokio::sync::mpsc;
 
+use crate::backend::BoxFuture;
 use crate::http::negotiate::Form;
 use crate::status::ApiError;
 
@@ -84,6 +85,17 @@ pub(crate) fn bytes(code: u16, content_type: &'static str, bytes: Bytes) -> Resp
 /// Builds a streaming response.
 pub(crate) fn stream(content_type: &'static str, receiver: mpsc::Receiver<Bytes>) -> Response {
     typed(200, content_type, Payload::Stream(receiver))
+}
+
+/// Runs the task of a streamed response or a session. It is boxed, so that all such tasks share the runtime's code.
+pub(crate) fn spawn(task: BoxFuture<()>) {
+    tokio::spawn(task);
+}
+
+/// Appends the JSON of a tree.
+pub(crate) fn push_json(json: &mut Vec<u8>, value: &Value) {
+    // Writing to a vector cannot fail.
+    let _ = serde_json::to_writer(json, value);
 }
 
 /// Builds a `Status` response from an error.

@@ -4,13 +4,13 @@ mod fields;
 
 use husk_core::field_selector::FieldSelector;
 use husk_core::selector::Selector;
-use serde_json::Value;
 
 use self::fields::FieldLabel;
 use crate::http::query::Query;
-use crate::metadata::labels;
+use crate::metadata::object_labels;
 use crate::resource::Resource;
 use crate::status::ApiError;
+use crate::storage::Object;
 
 /// The selectors that an object must match.
 pub(crate) struct Selection {
@@ -42,10 +42,10 @@ impl Selection {
     }
 
     /// Returns whether an object matches the selectors.
-    pub(crate) fn matches(&self, object: &Value) -> bool {
+    pub(crate) fn matches(&self, object: &Object) -> bool {
         let values: Vec<_> = self.field_labels.iter().map(|label| (&label.name, label.value(object))).collect();
         let by_field = |name: &str| values.iter().find(|(label, _)| *label == name).map_or("", |(_, value)| &**value);
         self.fields.as_ref().is_none_or(|selector| selector.matches(by_field))
-            && self.labels.as_ref().is_none_or(|selector| selector.matches(&labels(object)))
+            && self.labels.as_ref().is_none_or(|selector| selector.matches(&object_labels(object)))
     }
 }

@@ -33,6 +33,7 @@ pub(super) use self::local_access::LocalAccess;
 pub(super) use self::outgoing::Completion;
 use self::outgoing::Outgoing;
 use crate::access::authority::Authority;
+use crate::backend::BoxFuture;
 use crate::http::api::Api;
 use crate::http::auth::session::Session;
 use crate::http::bind::bind;
@@ -248,7 +249,13 @@ async fn accept_one(listener: &Listener) -> io::Result<(Box<dyn Stream>, Option<
     Ok((Box::new(stream), Some(from.ip())))
 }
 
-async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
+/// Serves a connection. The future's type is erased, so that the crates that await it do not compile the server again.
+#[inline(never)]
+fn connection(api: Api, stream: Box<dyn Stream>, peer: Peer) -> BoxFuture<()> {
+    Box::pin(serve_stream(api, stream, peer))
+}
+
+async fn serve_stream(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
     let session = Session::default();
     if let Peer::Remote(client, credentials) = &peer {
         let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.tls.accept(stream)).await else {
@@ -263,12 +270,16 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
     let service = service_fn(|mut request: Request<Incoming>| {
         let (api, peer, session) = (api.clone(), peer.clone(), session.clone());
         async move {
+            if matches!(peer, Peer::ThisUser | Peer::ThisMachine) {
+                request.extensions_mut().insert(super::compression::Disabled);
+            }
+
             let mut response: Response<Payload> = match &peer {
                 Peer::ThisMachine if let Some(refusal) = reject_foreign_origin(&request) => respond::error(&refusal),
                 Peer::ThisUser if let Some(response) = local_access::handle(&api, &request) => response,
                 Peer::ThisUser | Peer::ThisMachine => api.handle_guarded(None, &mut request).await,
                 Peer::Remote(_, credentials) => api.handle_guarded(Some(credentials), &mut request).await,
-                Peer::Cluster(access) => kubelet::handle(&api, &**access, &mut request).await,
+                Peer::Cluster(access) => Box::pin(kubelet::handle(&api, &**access, &mut request)).await,
             };
             if matches!(peer, Peer::Remote(..) | Peer::Cluster(_)) {
                 super::compression::compress(request.headers(), &mut response);

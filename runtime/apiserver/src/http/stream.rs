@@ -8,14 +8,15 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use crate::http::api::Api;
+use crate::http::listing::load_for;
 use crate::http::negotiate::Form;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
 use crate::http::table::{Include, metadata_only, table};
 use crate::status::{ApiError, api_error};
-use crate::storage::changes::{Change, Watch};
-use crate::storage::{Scan, Shared, StorageError, set_revision};
+use crate::storage::changes::Watch;
+use crate::storage::{Object, Snapshot, StorageError, Update};
 
 /// Number of frames buffered for a client, each as large as an object. A slower client falls behind and gets an
 /// `Expired` error once its changes are no longer retained.
@@ -51,9 +52,9 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
     }
     // Without a starting revision, the client first receives the existing objects.
     let (initial_objects, since) = if initial == Some(true) || (since == 0 && initial != Some(false)) {
-        let scan = storage.scan(&scope, None).await.map_err(|error| api_error(error, resource, ""))?;
-        let revision = scan.revision;
-        (Some(scan), revision)
+        let objects = storage.snapshot(&scope, None).await.map_err(|error| api_error(error, resource, ""))?;
+        let revision = objects.revision;
+        (Some(objects.summaries()), revision)
     } else if since == 0 {
         (None, storage.revision())
     } else {
@@ -61,79 +62,90 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
     };
     let watch = storage.watch(scope, since);
     let (frames, receiver) = mpsc::channel(QUEUE_LENGTH);
-    let writer = Writer { frames, form: req.form, include, resource, selection, columns_sent: false };
+    let writer = Writer { form: req.form, include, resource, selection, columns_sent: false };
     let timeout = req.query.count("timeoutSeconds")?.filter(|seconds| *seconds > 0).map(Duration::from_secs);
     let deadline = Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT).min(MAX_TIMEOUT);
-    let feed =
-        Feed { writer, initial_objects, since, deadline, bookmarks, marks_initial: initial == Some(true) && bookmarks };
-    let api = api.clone();
-    tokio::spawn(async move {
+    let feed = Feed {
+        writer,
+        initial_objects,
+        initial_end: (initial == Some(true) && bookmarks).then_some(since),
+        watch: Some(watch),
+        deadline,
+        next_bookmark: Instant::now() + BOOKMARK_PERIOD,
+        bookmarks,
+    };
+
+    api.spawn(Box::pin(async move {
         tokio::select! {
-            // The feed ends on disconnect or timeout, and neither needs to be reported.
-            _ = feed.run(watch) => {}
-            () = api.ended() => {}
+            () = feed.run(&frames) => {}
+            () = frames.closed() => {}
         }
-    });
+    }));
     Ok(respond::stream("application/json", receiver))
 }
-
-/// Signals that the client disconnected.
-struct Disconnected;
 
 /// State of one watch request.
 struct Feed {
     writer: Writer,
-    initial_objects: Option<Scan>,
-    since: u64,
+    initial_objects: Option<Snapshot>,
+    /// The revision of the bookmark that is due after the initial objects.
+    initial_end: Option<u64>,
+    /// The changes, or `None` after the last frame.
+    watch: Option<Result<Watch, StorageError>>,
     deadline: Instant,
+    next_bookmark: Instant,
     /// Whether the client accepts bookmarks.
     bookmarks: bool,
-    /// Whether to send a bookmark after the initial objects.
-    marks_initial: bool,
 }
 
 impl Feed {
-    async fn run(mut self, watch: Result<Watch, StorageError>) -> Result<(), Disconnected> {
-        for object in self.initial_objects.take().into_iter().flatten() {
-            match object {
-                Ok(object) if self.writer.selection.matches(&object) => self.writer.object("ADDED", &object).await?,
-                Ok(_) => {}
-                Err(error) => return self.writer.error(error).await,
-            }
-        }
-        if self.marks_initial {
-            self.writer.bookmark(self.since, true).await?;
-        }
-        let mut watch = match watch {
-            Ok(watch) => watch,
-            Err(error) => return self.writer.error(error).await,
-        };
-        let mut next_bookmark = Instant::now() + BOOKMARK_PERIOD;
-        loop {
-            let wake = next_bookmark.min(self.deadline);
-            let frames = self.writer.frames.clone();
-            tokio::select! {
-                change = watch.next() => match change {
-                    Ok(change) => self.writer.change(&change).await?,
-                    Err(error) => return self.writer.error(error).await,
-                },
-                () = sleep_until(wake) => {
-                    if self.bookmarks {
-                        self.writer.bookmark(watch.revision(), false).await?;
-                    }
-                    if Instant::now() >= self.deadline {
-                        return Ok(());
-                    }
-                    next_bookmark = Instant::now() + BOOKMARK_PERIOD;
-                }
-                () = frames.closed() => return Err(Disconnected),
+    async fn run(mut self, frames: &mpsc::Sender<Bytes>) {
+        while self.watch.is_some() {
+            let frame = self.step().await.unwrap_or_else(|error| {
+                self.watch = None;
+                Some(tree_frame("ERROR", &api_error(error, self.writer.resource, "").status()))
+            });
+            if let Some(frame) = frame
+                && frames.send(frame).await.is_err()
+            {
+                return;
             }
         }
     }
+
+    /// Handles the next initial object, change or timer, and returns its frame if the client receives one.
+    async fn step(&mut self) -> Result<Option<Bytes>, StorageError> {
+        if let Some(object) = self.initial_objects.as_mut().and_then(Iterator::next).transpose()? {
+            return self.writer.change(None, Some(object)).await;
+        }
+
+        self.initial_objects = None;
+        if let Some(revision) = self.initial_end.take() {
+            return Ok(Some(self.writer.bookmark(revision, true)));
+        }
+
+        let Some(watch) = &mut self.watch else { return Ok(None) };
+        let watch = watch.as_mut().map_err(|error| error.clone())?;
+        let update = tokio::select! {
+            update = watch.next_update() => Some(update?),
+            () = sleep_until(self.next_bookmark.min(self.deadline)) => None,
+        };
+        if let Some(Update { revision, before, after, .. }) = update {
+            // The last state of an object that was deleted, or no longer matches, is sent with the current revision.
+            return self.writer.change(before.map(|before| before.with_revision(revision)), after).await;
+        }
+
+        let revision = watch.revision();
+        self.next_bookmark = Instant::now() + BOOKMARK_PERIOD;
+        if Instant::now() >= self.deadline {
+            self.watch = None;
+        }
+        Ok(self.bookmarks.then(|| self.writer.bookmark(revision, false)))
+    }
 }
 
+/// Builds the frames of one watch.
 struct Writer {
-    frames: mpsc::Sender<Bytes>,
     form: Form,
     include: Include,
     resource: &'static crate::resource::Resource,
@@ -142,45 +154,36 @@ struct Writer {
 }
 
 impl Writer {
-    async fn change(&mut self, change: &Change) -> Result<(), Disconnected> {
-        let fits = |object: Option<&Shared>| object.is_some_and(|object| self.selection.matches(object));
-        match (fits(change.before.as_ref()), &change.after, fits(change.after.as_ref())) {
-            (false, Some(after), true) => self.object("ADDED", &after.clone()).await,
-            (true, Some(after), true) => self.object("MODIFIED", &after.clone()).await,
-            (true, after, false) => {
-                // The object was deleted or no longer matches the selectors. Send its last matching state with the
-                // current revision.
-                let removed = change.removed.as_ref().filter(|_| after.is_none());
-                let last_state = match (removed, &change.before) {
-                    (Some(removed), _) => (**removed).clone(),
-                    (None, Some(before)) => {
-                        let mut last_state = (**before).clone();
-                        set_revision(&mut last_state, change.revision);
-                        last_state
-                    }
-                    (None, None) => return Ok(()),
-                };
-                self.object("DELETED", &last_state).await
-            }
-            _ => Ok(()),
-        }
+    async fn change(&mut self, before: Option<Object>, after: Option<Object>) -> Result<Option<Bytes>, StorageError> {
+        let [before, after] = [before, after].map(|object| object.filter(|object| self.selection.matches(object)));
+        let (kind, object) = match (before, after) {
+            (None, Some(after)) => ("ADDED", after),
+            (Some(_), Some(after)) => ("MODIFIED", after),
+            (Some(before), None) => ("DELETED", before),
+            (None, None) => return Ok(None),
+        };
+
+        let loaded = load_for(self.form, &object).await;
+        // A deletion is reported even if the deleted data can no longer be read.
+        let object = if kind == "DELETED" { loaded.unwrap_or(object) } else { loaded? };
+        Ok(Some(self.object(kind, &object)))
     }
 
-    async fn object(&mut self, kind: &str, object: &Value) -> Result<(), Disconnected> {
+    fn object(&mut self, kind: &str, object: &Object) -> Bytes {
         match self.form {
             Form::Table => {
+                let object = object.to_value();
                 let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
-                let rows = std::iter::once(object);
-                let table = table(self.resource, metadata, rows, self.include, !self.columns_sent);
+                let table = table(self.resource, metadata, Some(&object), self.include, !self.columns_sent);
                 self.columns_sent = true;
-                self.frame(kind, &table).await
+                tree_frame(kind, &table)
             }
-            Form::Metadata => self.frame(kind, &metadata_only(object)).await,
-            Form::Json | Form::Yaml => self.frame(kind, object).await,
+            Form::Metadata => tree_frame(kind, &metadata_only(&object.metadata_only().to_value())),
+            Form::Json | Form::Yaml => frame(kind, &|json| object.write_json(json)),
         }
     }
 
-    async fn bookmark(&mut self, revision: u64, ends_initial: bool) -> Result<(), Disconnected> {
+    fn bookmark(&self, revision: u64, ends_initial: bool) -> Bytes {
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if ends_initial {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
@@ -190,28 +193,26 @@ impl Writer {
         match self.form {
             Form::Table => {
                 let metadata = object["metadata"].clone();
-                let mut table = table(self.resource, metadata, std::iter::empty(), self.include, !self.columns_sent);
+                let mut table = table(self.resource, metadata, None, self.include, !self.columns_sent);
                 if ends_initial {
                     // Only an object can carry the annotation.
                     table["rows"] = json!([{"cells": [], "object": metadata_only(&object)}]);
                 }
-                self.frame("BOOKMARK", &table).await
+                tree_frame("BOOKMARK", &table)
             }
-            Form::Metadata => self.frame("BOOKMARK", &metadata_only(&object)).await,
-            Form::Json | Form::Yaml => self.frame("BOOKMARK", &object).await,
+            Form::Metadata => tree_frame("BOOKMARK", &metadata_only(&object)),
+            Form::Json | Form::Yaml => tree_frame("BOOKMARK", &object),
         }
     }
+}
 
-    async fn error(&mut self, error: StorageError) -> Result<(), Disconnected> {
-        let status = api_error(error, self.resource, "").status();
-        self.frame("ERROR", &status).await
-    }
+fn tree_frame(kind: &str, object: &Value) -> Bytes {
+    frame(kind, &|json| respond::push_json(json, object))
+}
 
-    async fn frame(&mut self, kind: &str, object: &Value) -> Result<(), Disconnected> {
-        let mut bytes = format!("{{\"type\":\"{kind}\",\"object\":").into_bytes();
-        // Writing to a vector can't fail.
-        let _ = serde_json::to_writer(&mut bytes, object);
-        bytes.extend_from_slice(b"}\n");
-        self.frames.send(bytes.into()).await.map_err(|_| Disconnected)
-    }
+fn frame(kind: &str, write_object: &dyn Fn(&mut Vec<u8>)) -> Bytes {
+    let mut json = format!("{{\"type\":\"{kind}\",\"object\":").into_bytes();
+    write_object(&mut json);
+    json.extend_from_slice(b"}\n");
+    json.into()
 }

@@ -30,11 +30,11 @@ impl Include {
     }
 }
 
-/// Builds a `Table` of objects. `metadata` is the list metadata.
-pub(crate) fn table<'a>(
+/// Builds a `Table` with at most one row. `metadata` is the list metadata.
+pub(crate) fn table(
     resource: &Resource,
     metadata: Value,
-    objects: impl Iterator<Item = &'a Value>,
+    object: Option<&Value>,
     include: Include,
     with_columns: bool,
 ) -> Value {
@@ -42,7 +42,7 @@ pub(crate) fn table<'a>(
     let columns: Value = if with_columns { resource.columns.iter().map(column).collect() } else { Value::Null };
     let mut table =
         json!({"kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "columnDefinitions": columns});
-    table["rows"] = objects.map(|object| row(resource, object, include, now)).collect();
+    table["rows"] = object.into_iter().map(|object| row(resource, object, include, now)).collect();
     table
 }
 

@@ -103,19 +103,13 @@ pub(crate) fn spawn<F: Future<Output = ()> + Send>(
     request: &mut Request<Incoming>,
     session: impl FnOnce(Connection) -> F + Send + 'static,
 ) {
-    let (api, upgraded) = (api.clone(), hyper::upgrade::on(request));
-    tokio::spawn(async move {
-        let session = async {
-            match upgraded.await {
-                Ok(connection) => session(TokioIo::new(connection)).await,
-                Err(error) => tracing::debug!(%error, "the client disconnected before the upgrade"),
-            }
-        };
-        tokio::select! {
-            () = session => {}
-            () = api.ended() => {}
+    let upgraded = hyper::upgrade::on(request);
+    api.spawn(Box::pin(async move {
+        match upgraded.await {
+            Ok(connection) => session(TokioIo::new(connection)).await,
+            Err(error) => tracing::debug!(%error, "the client disconnected before the upgrade"),
         }
-    });
+    }));
 }
 
 fn check_upgrade(request: &Request<Incoming>, protocol: &str) -> Result<(), ApiError> {

@@ -7,7 +7,8 @@ use std::time;
 use husk_core::Instant;
 use husk_core::event::{Event, EventKind};
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use crate::metadata::now;
 use crate::objects::Objects;
@@ -33,13 +34,41 @@ pub enum Involved<'a> {
     Node,
 }
 
-impl Involved<'_> {
-    /// Returns the kind and an object with the identifying metadata.
-    fn reference(self, node: &str) -> (&'static str, Value) {
+impl<'a> Involved<'a> {
+    fn reference(self, node: &'a str) -> Reference<'a> {
         match self {
-            Self::Pod(pod) => ("Pod", pod.clone()),
-            Self::Node => ("Node", json!({"metadata": {"name": node, "uid": node}})),
+            Self::Pod(pod) => Reference::from_object("Pod", pod),
+            Self::Node => Reference::new("Node", None, node, node),
         }
+    }
+}
+
+/// An event's `involvedObject`. The fields are in the order of their keys, as canonical JSON requires.
+#[derive(Clone, Copy, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Reference<'a> {
+    api_version: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    field_path: &'a str,
+    kind: &'a str,
+    name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resource_version: Option<&'a str>,
+    uid: Option<&'a str>,
+}
+
+impl<'a> Reference<'a> {
+    fn new(kind: &'a str, namespace: Option<&'a str>, name: &'a str, uid: &'a str) -> Self {
+        Self { api_version: "v1", kind, name: Some(name), namespace, uid: Some(uid), ..Self::default() }
+    }
+
+    fn from_object(kind: &'a str, object: &'a Value) -> Self {
+        let [name, namespace, resource_version, uid] =
+            ["name", "namespace", "resourceVersion", "uid"].map(|field| object["metadata"][field].as_str());
+        let api_version = object["apiVersion"].as_str().unwrap_or("v1");
+        Self { api_version, field_path: "", kind, name, namespace, resource_version, uid }
     }
 }
 
@@ -53,6 +82,19 @@ impl Objects {
         node: &str,
     ) -> Result<(), StorageError> {
         self.record(Involved::Pod(pod).reference(node), event, times, node, Some(event.count)).await
+    }
+
+    /// Like [`record_event`](Self::record_event), for the pod with this key and the UID in the event.
+    #[doc(hidden)]
+    pub async fn record_pod_event(
+        &self,
+        key: &Key,
+        event: &Event,
+        times: EventTimes,
+        node: &str,
+    ) -> Result<(), StorageError> {
+        let about = Reference::new("Pod", Some(&key.namespace), &key.name, &event.pod.0);
+        self.record(about, event, times, node, Some(event.count)).await
     }
 
     /// Records one occurrence of an event. Creates its series or increments the count.
@@ -75,7 +117,7 @@ impl Objects {
         reason: &'static str,
         message: &str,
     ) -> Result<(), StorageError> {
-        self.record_now(("Service", service.clone()), node, EventKind::Warning, reason, message).await
+        self.record_now(Reference::from_object("Service", service), node, EventKind::Warning, reason, message).await
     }
 
     /// Records one occurrence of an event about an object of any kind, given as at least its `apiVersion` and its
@@ -89,12 +131,12 @@ impl Objects {
         reason: &'static str,
         message: &str,
     ) -> Result<(), StorageError> {
-        self.record_now((object_kind, object.clone()), node, kind, reason, message).await
+        self.record_now(Reference::from_object(object_kind, object), node, kind, reason, message).await
     }
 
     async fn record_now(
         &self,
-        about: (&'static str, Value),
+        about: Reference<'_>,
         node: &str,
         kind: EventKind,
         reason: &'static str,
@@ -118,34 +160,34 @@ impl Objects {
     /// namespace.
     async fn record(
         &self,
-        (kind, involved): (&'static str, Value),
+        about: Reference<'_>,
         event: &Event,
         times: EventTimes,
         node: &str,
         count: Option<u32>,
     ) -> Result<(), StorageError> {
-        let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
-        let (uid, type_and_reason) = (text("uid"), [event.kind.as_str(), &*event.reason]);
+        let kind = about.kind;
+        let uid = about.uid.unwrap_or_default();
+        let type_and_reason = [event.kind.as_str(), &*event.reason];
         let compared =
             EventFields { object: &[component(kind, event), kind, uid], type_and_reason, message: &event.message };
         let verdict =
             self.correlator.lock().unwrap_or_else(PoisonError::into_inner).correlate(time::Instant::now(), compared);
+
+        let combined;
         let (series, event, count) = match verdict {
             Verdict::Dropped => return Ok(()),
             Verdict::Own => {
                 let series = hash([uid, &event.field_path, type_and_reason[0], type_and_reason[1], &event.message]);
-                (series, event.clone(), count)
+                (series, event, count)
             }
             Verdict::Combined => {
                 let message = format!("(combined from similar events): {}", event.message);
-                (
-                    hash([uid, type_and_reason[0], type_and_reason[1]]),
-                    Event { message, count: 1, ..event.clone() },
-                    None,
-                )
+                combined = Event { message, count: 1, ..event.clone() };
+                (hash([uid, type_and_reason[0], type_and_reason[1]]), &combined, None)
             }
         };
-        self.write_event((kind, &involved, node), series, &event, times, count).await
+        self.write_event(about, node, series, event, times, count).await
     }
 
     /// Mirrors an event series from another node. This operation is idempotent.
@@ -157,88 +199,86 @@ impl Objects {
         node: &str,
     ) -> Result<(), StorageError> {
         let series = hash([&*event.pod.0, &event.field_path, &event.reason, &event.message]);
-        let (kind, involved) = about.reference(node);
-        self.write_event((kind, &involved, node), series, event, times, Some(event.count)).await
+        self.write_event(about.reference(node), node, series, event, times, Some(event.count)).await
     }
 
     /// Creates or updates the object of a series. `count` is the total number of occurrences, or `None` to add one.
     async fn write_event(
         &self,
-        (kind, involved, node): (&'static str, &Value, &str),
+        about: Reference<'_>,
+        node: &str,
         series: u64,
         event: &Event,
         times: EventTimes,
         count: Option<u32>,
     ) -> Result<(), StorageError> {
-        let name = format!("{}.{series:016x}", involved["metadata"]["name"].as_str().unwrap_or_default());
-        let namespace = involved["metadata"]["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
-        let key = EVENTS.key(namespace, &name);
-        let counted = self.update(&key, |object| {
-            let (known, before) = (object.clone(), object["count"].as_i64().unwrap_or(0));
-            object["count"] = count.map_or(before + 1, i64::from).into();
-            object["message"] = event.message.as_str().into();
-            object["lastTimestamp"] = times.last.to_string().into();
-            *object != known
-        });
-        if counted.await?.is_some() {
+        let name = format!("{}.{series:016x}", about.name.unwrap_or_default());
+        let key = EVENTS.key(about.namespace.unwrap_or(husk_api::DEFAULT_NAMESPACE), &name);
+        let mut repeat = |series: &mut Value| repeat_series(series, event, times.last, count);
+        if self.modify(&key, &mut repeat).await?.is_some() {
             return Ok(());
         }
-        if kind != "Node" {
-            let namespace = self.get(&NAMESPACES.key("", namespace)).await?;
-            if namespace.is_none_or(|namespace| !namespace["metadata"]["deletionTimestamp"].is_null()) {
+
+        if about.kind != "Node" {
+            let namespace = self.read(&NAMESPACES.key("", &key.namespace)).await?;
+            if namespace.is_none_or(|namespace| namespace.is_terminating()) {
                 return Ok(());
             }
         }
-        self.create_series(&key, object(kind, involved, event, times, node, &name)).await
-    }
 
-    async fn create_series(&self, key: &Key, event: Value) -> Result<(), StorageError> {
-        match self.create(key, event).await {
-            // A conflict means that the same series was created concurrently.
-            Ok(_) | Err(StorageError::Conflict) => Ok(()),
-            Err(error) => Err(error),
+        self.collect_old_events().await?;
+        let json = new_series(&key, about, event, times, node);
+        match self.storage(&key.resource).create_encoded(&key, json.as_bytes()).await {
+            // The same series was created concurrently.
+            Err(StorageError::Conflict) => Ok(()),
+            result => result,
         }
     }
 }
 
-fn object(kind: &str, about: &Value, event: &Event, times: EventTimes, node: &str, name: &str) -> Value {
-    let (component, api_version) = (component(kind, event), about["apiVersion"].as_str().unwrap_or("v1"));
-    let about = &about["metadata"];
-    let namespace = about["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
-    let mut object = json!({
-        "apiVersion": "v1",
-        "kind": "Event",
-        "metadata": {
-            "name": name,
-            "namespace": namespace,
-            "uid": uuid::Uuid::new_v4().to_string(),
-            "creationTimestamp": times.first.to_string(),
-        },
-        "involvedObject": {
-            "kind": kind,
-            "name": about["name"],
-            "uid": about["uid"],
-            "apiVersion": api_version,
-        },
-        "reason": event.reason,
-        "message": event.message,
-        "source": {"component": component, "host": node},
-        "reportingComponent": component,
-        "reportingInstance": node,
-        "firstTimestamp": times.first.to_string(),
-        "lastTimestamp": times.last.to_string(),
-        "count": event.count,
-        "type": event.kind.as_str(),
-    });
-    for field in ["namespace", "resourceVersion"] {
-        if about[field].is_string() {
-            object["involvedObject"][field] = about[field].clone();
-        }
+/// Updates the object of a series, and returns whether it has changed.
+fn repeat_series(series: &mut Value, event: &Event, time: Timestamp, count: Option<u32>) -> bool {
+    let count = count.map_or(series["count"].as_i64().unwrap_or(0) + 1, i64::from);
+    let fields: [(&str, Value); 3] = [
+        ("count", count.into()),
+        ("message", event.message.as_str().into()),
+        ("lastTimestamp", time.to_string().into()),
+    ];
+
+    let mut has_changed = false;
+    for (field, value) in fields {
+        has_changed |= series[field] != value;
+        series[field] = value;
     }
-    if !event.field_path.is_empty() {
-        object["involvedObject"]["fieldPath"] = event.field_path.as_str().into();
-    }
-    object
+    has_changed
+}
+
+/// Returns the canonical JSON of a new series. Each pod start has several, so no tree is built.
+fn new_series(key: &Key, about: Reference<'_>, event: &Event, times: EventTimes, node: &str) -> String {
+    // Serializing strings cannot fail.
+    let quoted = |text: &str| serde_json::to_string(text).unwrap_or_default();
+    let involved = serde_json::to_string(&Reference { field_path: &event.field_path, ..about }).unwrap_or_default();
+    format!(
+        concat!(
+            r#"{{"apiVersion":"v1","count":{count},"firstTimestamp":"{first}","involvedObject":{involved},"#,
+            r#""kind":"Event","lastTimestamp":"{last}","message":{message},"#,
+            r#""metadata":{{"creationTimestamp":"{first}","name":{name},"namespace":{namespace},"uid":"{uid}"}},"#,
+            r#""reason":{reason},"reportingComponent":"{component}","reportingInstance":{node},"#,
+            r#""source":{{"component":"{component}","host":{node}}},"type":"{kind}"}}"#,
+        ),
+        count = event.count,
+        first = times.first,
+        involved = involved,
+        last = times.last,
+        message = quoted(&event.message),
+        name = quoted(&key.name),
+        namespace = quoted(&key.namespace),
+        uid = uuid::Uuid::new_v4(),
+        reason = quoted(&event.reason),
+        component = component(about.kind, event),
+        node = quoted(node),
+        kind = event.kind.as_str(),
+    )
 }
 
 /// Returns the component that the event is attributed to.

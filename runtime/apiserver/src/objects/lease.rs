@@ -1,7 +1,7 @@
 //! The node's heartbeat lease (NODE-01).
 
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::metadata::now;
 use crate::objects::Objects;
@@ -16,15 +16,15 @@ impl Objects {
     pub async fn renew_lease(&self, node: &str) -> Result<(), StorageError> {
         let key = LEASES.key("kube-node-lease", node);
         let time = format!("{:.6}", Timestamp::now());
-        let renewed = self.update(&key, |lease| {
+        let mut renew = |lease: &mut Value| {
             lease["spec"]["renewTime"] = time.as_str().into();
             true
-        });
-        if renewed.await?.is_some() {
+        };
+        if self.modify(&key, &mut renew).await?.is_some() {
             return Ok(());
         }
-        let object = self.get(&NODES.key("", node)).await?;
-        let uid = object.map(|object| object["metadata"]["uid"].clone()).unwrap_or_default();
+        let object = self.read(&NODES.key("", node)).await?;
+        let uid = object.map(|object| object.uid().to_owned());
         let lease = json!({
             "apiVersion": "coordination.k8s.io/v1",
             "kind": "Lease",
@@ -37,7 +37,7 @@ impl Objects {
             },
             "spec": {"holderIdentity": node, "leaseDurationSeconds": LEASE_DURATION_SECONDS, "renewTime": time},
         });
-        match self.create(&key, lease).await {
+        match self.insert(&key, lease).await {
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
             Err(error) => Err(error),
         }

@@ -77,7 +77,7 @@ impl Objects {
         let internal_ips = if addresses.is_empty() { report.address.as_slice() } else { &addresses };
         let key = NODES.key("", &report.name);
         let labels = labels(report);
-        let updated = self.update(&key, |node| {
+        let mut update = |node: &mut Value| {
             let before = node.clone();
             for (label, value) in &labels {
                 node["metadata"]["labels"][label] = value.as_str().into();
@@ -91,8 +91,8 @@ impl Objects {
             }
             // Skip the write if only the heartbeat changed. The lease serves as the heartbeat.
             !equal_ignoring_heartbeat(&before, node)
-        });
-        if updated.await?.is_some() {
+        };
+        if self.modify(&key, &mut update).await?.is_some() {
             return Ok(());
         }
         let node = json!({
@@ -107,7 +107,7 @@ impl Objects {
             "spec": {},
             "status": status(report, internal_ips, options.conditions, &Value::Null),
         });
-        match self.create(&key, node).await {
+        match self.insert(&key, node).await {
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
             Err(error) => Err(error),
         }

@@ -7,6 +7,7 @@ use husk_core::spec::{PodSpec, ResourceList};
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::objects::extended_resources::is_extended;
 use crate::resource::Resource;
 use crate::resources::quantities::resource_list;
 use crate::resources::versions::is_alias;
@@ -47,11 +48,6 @@ pub(super) fn resource_of(name: &str) -> Option<&'static Resource> {
 
 fn is_huge_page(name: &str) -> bool {
     name.starts_with("hugepages-")
-}
-
-/// Returns whether a resource of a node or a container is an extended resource, such as `example.com/dongle`.
-pub(crate) fn is_extended(name: &str) -> bool {
-    name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.")
 }
 
 fn number(count: usize) -> Quantity {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use tokio::sync::watch;
 
-use crate::storage::{Key, Scope, Shared, StorageError};
+use crate::storage::{Key, Object, Scope, Shared, StorageError, load_blocking, parsed};
 
 /// One write.
 #[derive(Clone, Debug)]
@@ -23,6 +23,45 @@ pub struct Change {
     pub removed: Option<Shared>,
 }
 
+/// One write, with objects that are not parsed. They may be [summaries](Object::is_summary).
+#[derive(Clone, Debug)]
+pub struct Update {
+    /// Revision of the write.
+    pub revision: u64,
+    /// The object's key.
+    pub key: Key,
+    /// The object before the write, or `None` if it was created.
+    pub before: Option<Object>,
+    /// The object after the write, or `None` if it was deleted.
+    pub after: Option<Object>,
+}
+
+impl Update {
+    /// Returns whether the write changed at most the status of an existing object.
+    pub fn is_status_only(&self) -> bool {
+        matches!((&self.before, &self.after), (Some(before), Some(after)) if before.same_body(after))
+    }
+
+    /// Loads and parses the objects. The earlier one lacks its data if that can no longer be read.
+    pub fn into_change(self) -> Result<Arc<Change>, StorageError> {
+        let Self { revision, key, before, after } = self;
+        let before = before.map(|before| load_blocking(before.clone()).unwrap_or(before));
+        let after = after.map(load_blocking).transpose()?;
+
+        let removed = before.as_ref().filter(|_| after.is_none()).map(|last| parsed(last.with_revision(revision)));
+        Ok(Arc::new(Change { revision, key, before: before.map(parsed), after: after.map(parsed), removed }))
+    }
+
+    fn from_change(change: &Change) -> Self {
+        Self {
+            revision: change.revision,
+            key: change.key.clone(),
+            before: change.before.as_deref().map(Object::from_value),
+            after: change.after.as_deref().map(Object::from_value),
+        }
+    }
+}
+
 /// An ordered stream of the changes in a scope.
 #[async_trait]
 pub trait Feed: Send {
@@ -31,6 +70,18 @@ pub trait Feed: Send {
 
     /// Returns the revision up to which all changes have been delivered.
     fn revision(&self) -> u64;
+
+    /// Like [`next`](Self::next), without parsing the objects.
+    #[doc(hidden)]
+    async fn next_update(&mut self) -> Result<Update, StorageError> {
+        Ok(Update::from_change(&*self.next().await?))
+    }
+
+    /// Like [`next`](Self::next), without loading the objects.
+    #[doc(hidden)]
+    async fn next_key(&mut self) -> Result<Key, StorageError> {
+        Ok(self.next().await?.key.clone())
+    }
 }
 
 /// A watch on a storage.

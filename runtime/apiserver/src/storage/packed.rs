@@ -3,16 +3,23 @@
 //! Texts and keys are appended to shared chunks. As single allocations they would be scattered among those of the pods
 //! that they outlive, and keep many pages of the heap from being returned to the system.
 
-use std::collections::{BTreeMap, VecDeque};
+mod record;
+
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
+use husk_api::internal::object::encode_readable;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::storage::changes::{Change, Feed, Watch};
-use crate::storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageError, set_revision};
+use self::record::Record;
+use crate::storage::changes::{Change, Feed, Update, Watch};
+use crate::storage::{
+    Expected, Key, Object, Page, Scan, Scope, Shared, Snapshot, Storage, StorageError, not_readable, parsed,
+    set_revision,
+};
 
 /// Number of changes that are kept for watches.
 const HISTORY: usize = 1024;
@@ -20,8 +27,6 @@ const HISTORY: usize = 1024;
 const HISTORY_BYTES: usize = 4 << 20;
 /// Size in bytes above which an object is evicted before all smaller ones.
 const LARGE: usize = 16 << 10;
-/// Size of a chunk in bytes. It is freed with the last object in it.
-const CHUNK: usize = 8 << 10;
 
 /// Like [`Memory`](crate::Memory), for many objects that are rarely read, such as events.
 #[derive(Debug)]
@@ -35,8 +40,8 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The objects by [packed key](pack_key).
-    objects: BTreeMap<Bytes, Packed>,
+    /// The objects, sorted by [packed key](pack_key).
+    objects: Vec<Record>,
     /// The unused end of the latest chunk.
     chunk: BytesMut,
     /// The latest changes. Their revisions are consecutive.
@@ -49,44 +54,41 @@ struct State {
 }
 
 #[derive(Clone, Debug)]
-struct Packed {
-    revision: u64,
-    json: Bytes,
-}
-
-#[derive(Clone, Debug)]
 struct PackedChange {
-    revision: u64,
-    key: Bytes,
-    before: Option<Packed>,
-    after: Option<Packed>,
-}
-
-impl Packed {
-    fn unpack(&self) -> Result<Shared, StorageError> {
-        let mut object = serde_json::from_slice(&self.json).map_err(|error| StorageError::Failed(error.to_string()))?;
-        set_revision(&mut object, self.revision);
-        Ok(Arc::new(object))
-    }
+    before: Option<Record>,
+    after: Option<Record>,
 }
 
 impl PackedChange {
     fn bytes(&self) -> usize {
-        self.before.iter().chain(&self.after).map(|object| object.json.len()).sum()
+        self.before.iter().chain(&self.after).map(Record::json_bytes).sum()
     }
 }
 
 impl State {
+    /// Returns the index of an object, or that at which it would be inserted.
+    fn position(&self, key: &[u8]) -> Result<usize, usize> {
+        self.objects.binary_search_by(|record| record.key().cmp(key))
+    }
+
+    fn get(&self, key: &[u8]) -> Option<Record> {
+        self.position(key).ok().map(|index| self.objects[index].clone())
+    }
+
     /// Replaces or removes an object, and adds the change to the history.
     fn apply(&mut self, revision: u64, key: &[u8], json: Option<&[u8]>) {
-        let before = self.objects.remove(key);
-        let key = self.append(key);
-        let after = json.map(|json| Packed { revision, json: self.append(json) });
-        self.objects.extend(after.clone().map(|after| (key.clone(), after)));
+        let after = json.map(|json| Record::new(&mut self.chunk, revision, key, json));
+        let (index, before) = match self.position(key) {
+            Ok(index) => (index, Some(self.objects.remove(index))),
+            Err(index) => (index, None),
+        };
+        if let Some(after) = &after {
+            self.objects.insert(index, after.clone());
+        }
         self.bytes += json.map_or(0, <[u8]>::len);
-        self.bytes -= before.as_ref().map_or(0, |before| before.json.len());
+        self.bytes -= before.as_ref().map_or(0, Record::json_bytes);
 
-        let change = PackedChange { revision, key, before, after };
+        let change = PackedChange { before, after };
         self.history_bytes += change.bytes();
         while (self.history.len() == HISTORY || self.history_bytes > HISTORY_BYTES)
             && let Some(oldest) = self.history.pop_front()
@@ -96,19 +98,11 @@ impl State {
         self.history.push_back(change);
     }
 
-    /// Returns the key of the next object to evict, if the limit is exceeded. The object of revision `kept` stays.
-    fn victim(&self, kept: u64) -> Option<Bytes> {
+    /// Returns the next object to evict, if the limit is exceeded. The object of revision `kept` stays.
+    fn victim(&self, kept: u64) -> Option<Record> {
         self.max_bytes.filter(|max| self.bytes > *max)?;
-        let others = self.objects.iter().filter(|(_, object)| object.revision != kept);
-        others.min_by_key(|(_, object)| (object.json.len() <= LARGE, object.revision)).map(|(key, _)| key.clone())
-    }
-
-    fn append(&mut self, bytes: &[u8]) -> Bytes {
-        if self.chunk.capacity() < bytes.len() {
-            self.chunk = BytesMut::with_capacity(bytes.len().max(CHUNK));
-        }
-        self.chunk.extend_from_slice(bytes);
-        self.chunk.split().freeze()
+        let others = self.objects.iter().filter(|record| record.revision() != kept);
+        others.min_by_key(|record| (record.json_bytes() <= LARGE, record.revision())).cloned()
     }
 }
 
@@ -145,10 +139,11 @@ impl Inner {
     }
 
     /// Replaces or removes an object that meets the precondition. Returns the new revision and the previous object.
-    fn write(&self, key: &Key, expected: Expected, json: Option<&[u8]>) -> Result<(u64, Option<Packed>), StorageError> {
-        let (key, mut state) = (pack_key(key), self.state());
-        let before = state.objects.get(&*key).cloned();
-        if expected != before.as_ref().map_or(Expected::Absent, |before| Expected::Revision(before.revision)) {
+    fn write(&self, key: &Key, expected: Expected, json: Option<&[u8]>) -> Result<(u64, Option<Record>), StorageError> {
+        let key = pack_key(key);
+        let mut state = self.state();
+        let before = state.get(&key);
+        if expected != before.as_ref().map_or(Expected::Absent, |before| Expected::Revision(before.revision())) {
             return Err(StorageError::Conflict);
         }
 
@@ -158,7 +153,7 @@ impl Inner {
         let mut latest = revision;
         while let Some(victim) = state.victim(revision) {
             latest += 1;
-            state.apply(latest, &victim, None);
+            state.apply(latest, victim.key(), None);
         }
         self.revision.send_replace(latest);
         Ok((revision, before))
@@ -184,8 +179,7 @@ impl Storage for PackedMemory {
     }
 
     async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        let found = self.0.state().objects.get(&*pack_key(key)).cloned();
-        found.as_ref().map(Packed::unpack).transpose()
+        Ok(self.read(key).await?.map(parsed))
     }
 
     async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
@@ -193,29 +187,47 @@ impl Storage for PackedMemory {
     }
 
     async fn scan(&self, scope: &Scope, after: Option<&Key>) -> Result<Scan, StorageError> {
-        let prefix = match &scope.namespace {
-            Some(namespace) => format!("{}\0{namespace}\0", scope.resource),
-            None => format!("{}\0", scope.resource),
-        };
-        let (after, state) = (after.map(pack_key).unwrap_or_default(), self.0.state());
-        let selected =
-            state.objects.iter().filter(|(key, _)| key.starts_with(prefix.as_bytes()) && key[..] > after[..]);
-        let objects: Vec<Packed> = selected.map(|(_, object)| object.clone()).collect();
-        Ok(Scan::new(self.revision(), objects.into_iter().map(|object| object.unpack())))
+        self.snapshot(scope, after).await.map(Snapshot::into_scan)
     }
 
     async fn put(&self, key: &Key, expected: Expected, mut object: Value) -> Result<Shared, StorageError> {
-        let json = serde_json::to_vec(&object).map_err(|error| StorageError::Failed(error.to_string()))?;
-        // One object that cannot be parsed would fail every list.
-        serde_json::from_slice::<Value>(&json).map_err(|error| StorageError::Failed(error.to_string()))?;
+        // This creates the metadata, into which the revision is spliced.
+        set_revision(&mut object, 0);
+        let json = encode_readable(&object).map_err(not_readable)?;
         let (revision, _) = self.0.write(key, expected, Some(&json))?;
         set_revision(&mut object, revision);
         Ok(Arc::new(object))
     }
 
     async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
+        self.erase(key, revision).await.map(parsed)
+    }
+
+    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        let found = self.0.state().get(&pack_key(key));
+        Ok(found.as_ref().map(Record::object))
+    }
+
+    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
+        let prefix = match &scope.namespace {
+            Some(namespace) => format!("{}\0{namespace}\0", scope.resource),
+            None => format!("{}\0", scope.resource),
+        };
+        let after = after.map(pack_key).unwrap_or_default();
+
+        let state = self.0.state();
+        let is_selected = |key: &[u8]| key.starts_with(prefix.as_bytes()) && key > after.as_slice();
+        let records: Vec<Record> = state.objects.iter().filter(|record| is_selected(record.key())).cloned().collect();
+        Ok(Snapshot::new(self.revision(), records.len(), Arc::new(move |index: usize| Ok(records[index].object()))))
+    }
+
+    async fn create_encoded(&self, key: &Key, json: &[u8]) -> Result<(), StorageError> {
+        self.0.write(key, Expected::Absent, Some(json)).map(drop)
+    }
+
+    async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError> {
         let (revision, before) = self.0.write(key, Expected::Revision(revision), None)?;
-        Packed { revision, ..before.ok_or(StorageError::Conflict)? }.unpack()
+        Ok(before.ok_or(StorageError::Conflict)?.object().with_revision(revision))
     }
 
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
@@ -233,20 +245,27 @@ struct Reader {
 #[async_trait]
 impl Feed for Reader {
     async fn next(&mut self) -> Result<Arc<Change>, StorageError> {
+        self.next_update().await?.into_change()
+    }
+
+    async fn next_key(&mut self) -> Result<Key, StorageError> {
+        Ok(self.next_update().await?.key)
+    }
+
+    async fn next_update(&mut self) -> Result<Update, StorageError> {
         let mut newest = self.storage.revision.subscribe();
         loop {
-            let Some(PackedChange { revision, key, before, after }) = self.storage.change_after(self.seen)? else {
+            let Some(PackedChange { before, after }) = self.storage.change_after(self.seen)? else {
                 // This cannot fail, because `self.storage` owns the sender.
                 let _ = newest.changed().await;
                 continue;
             };
-            self.seen = revision;
-            let key = unpack_key(&key);
+            self.seen += 1;
+
+            let key = unpack_key(after.as_ref().or(before.as_ref()).map(Record::key).unwrap_or_default());
             if self.scope.has(&key) {
-                let removed = before.clone().filter(|_| after.is_none()).map(|last| Packed { revision, ..last });
-                let [before, after, removed] = [before, after, removed].map(|it| it.map(|it| it.unpack()).transpose());
-                let (before, after, removed) = (before?, after?, removed?);
-                return Ok(Arc::new(Change { revision, key, before, after, removed }));
+                let [before, after] = [before, after].map(|record| record.as_ref().map(Record::object));
+                return Ok(Update { revision: self.seen, key, before, after });
             }
         }
     }

@@ -162,3 +162,31 @@ async fn mirroring_of_many_addresses_and_ports() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn reading_and_serving_an_object_builds_no_tree() {
+    let objects = husk_apiserver::Objects::new(std::sync::Arc::new(husk_apiserver::PackedMemory::default()));
+    let key = husk_apiserver::POD_TEMPLATES.key("default", "t");
+    objects.insert(&key, template(1000, "1")).await.expect("stored");
+
+    let before = total_bytes();
+    let json = objects.read(&key).await.expect("readable").expect("an object").to_json();
+    let copies = (total_bytes() - before) as f64 / json.len() as f64;
+    assert!(copies < 4.0, "{copies}");
+}
+
+#[tokio::test]
+async fn streamed_list_is_complete_and_can_be_continued() {
+    let server = Server::start().await;
+    let client = server.client();
+    let mut created = Vec::new();
+    for name in ["a", "b", "c", "d"] {
+        let map = json!({"metadata": {"name": name, "labels": {"large": ""}}, "data": {"a": name.repeat(150_000)}});
+        created.push(client.post(MAPS, &map).await.ok());
+    }
+
+    let first = client.get(&format!("{MAPS}?labelSelector=large&limit=3")).await.ok();
+    let token = first["metadata"]["continue"].as_str().expect("a token");
+    let second = client.get(&format!("{MAPS}?labelSelector=large&continue={token}")).await.ok();
+    assert!(first["items"] == json!(created[..3]) && second["items"] == json!(created[3..]));
+}

@@ -38,6 +38,10 @@ impl EnvSources for Sources<'_> {
         self.deps.references_for(self.pod).secret(self.namespace(), name)
     }
 
+    fn read_error(&self, resource: &str, name: &str) -> Option<String> {
+        self.deps.references_for(self.pod).read_error(resource, self.namespace(), name)
+    }
+
     fn file(&self, volume: &str, path: &str) -> Option<String> {
         self.volumes?.text(volume, path)
     }

@@ -94,7 +94,8 @@ impl Files {
     ) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
         let Some(object) = context.references.config_map(namespace(context), &source.name) else {
-            return absent("configmap", &source.name, optional);
+            let error = context.references.read_error("configmaps", namespace(context), &source.name);
+            return error.map_or_else(|| absent("configmap", &source.name, optional), Err);
         };
         let text = object.data.iter().flatten().map(|(key, value)| (key.as_str(), value.as_bytes()));
         let binary = object.binary_data.iter().flatten().map(|(key, value)| (key.as_str(), value.0.as_slice()));
@@ -109,7 +110,8 @@ impl Files {
     ) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
         let Some(object) = context.references.secret(namespace(context), &source.name) else {
-            return absent("secret", &source.name, optional);
+            let error = context.references.read_error("secrets", namespace(context), &source.name);
+            return error.map_or_else(|| absent("secret", &source.name, optional), Err);
         };
         let data = object.data.iter().flatten().map(|(key, value)| (key.as_str(), value.0.as_slice()));
         self.add("secret", &data.collect(), source.items.as_deref(), optional, files)

@@ -7,6 +7,7 @@ pub(super) mod reviews;
 pub(super) mod session;
 mod token_request;
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use hyper::body::Incoming;
@@ -30,11 +31,18 @@ const UNAUTHORIZED: &str = "Unauthorized";
 impl Api {
     /// Handles a request if its user may make it. `credentials` are those of a TLS listener, or `None` for a local
     /// listener, whose clients are administrators.
-    pub(super) async fn handle_guarded(
-        &self,
-        credentials: Option<&Credentials>,
-        request: &mut Request<Incoming>,
-    ) -> Response {
+    ///
+    /// The future contains those of all handlers. It is boxed, so that it is not copied into each enclosing future,
+    /// and an idle connection does not reserve its memory.
+    pub(super) fn handle_guarded<'a>(
+        &'a self,
+        credentials: Option<&'a Credentials>,
+        request: &'a mut Request<Incoming>,
+    ) -> Pin<Box<dyn Future<Output = Response> + Send + 'a>> {
+        Box::pin(self.handle_audited(credentials, request))
+    }
+
+    async fn handle_audited(&self, credentials: Option<&Credentials>, request: &mut Request<Incoming>) -> Response {
         let user = match self.authenticate(credentials, request).await {
             Ok(user) => user,
             Err(message) => return status_page::sign_in(request).unwrap_or_else(|| unauthorized(message)),

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::resource::Resource;
 use crate::status::ApiError;
+use crate::storage::Object;
 
 /// A label that is not simply the path of a string.
 struct Special {
@@ -62,16 +63,22 @@ impl FieldLabel {
     }
 
     /// Returns the label's value in an object.
-    pub(super) fn value<'a>(&self, object: &'a Value) -> Cow<'a, str> {
+    pub(super) fn value<'a>(&self, object: &'a Object) -> Cow<'a, str> {
         let Some(special) = self.special else { return text_at(object, &self.name).unwrap_or_default() };
         special.paths.iter().find_map(|path| text_at(object, path)).unwrap_or(Cow::Borrowed(special.unset))
     }
 }
 
 /// Returns the value at a dotted path as text, or `None` if it is absent or empty.
-fn text_at<'a>(object: &'a Value, path: &str) -> Option<Cow<'a, str>> {
-    match path.split('.').try_fold(object, |value, part| value.get(part))? {
-        Value::String(text) if !text.is_empty() => Some(Cow::Borrowed(text)),
+fn text_at<'a>(object: &'a Object, path: &str) -> Option<Cow<'a, str>> {
+    let mut parts = path.split('.');
+    let top = object.field(parts.next()?);
+    let found = parts.fold(top, |json, part| json.get(part));
+    if let Some(text) = found.as_str() {
+        return (!text.is_empty()).then_some(Cow::Borrowed(text));
+    }
+
+    match found.to_value() {
         value @ (Value::Bool(_) | Value::Number(_)) => Some(Cow::Owned(value.to_string())),
         _ => None,
     }

@@ -5,45 +5,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::changes::{Change, Feed, Watch};
-use super::{Expected, Key, Page, Scope, Shared, Storage, StorageError};
-use crate::resource::Resource;
-use crate::resources::autoscalers::v1::AUTOSCALERS_AS_V1;
-use crate::resources::{ALPHA_POD_GROUPS, EVENTS_AS_V1, POD_GROUPS};
-
-/// All resources that have no objects of their own.
-pub(crate) static CONVERSIONS: [&Conversion; 3] = [&AUTOSCALERS_AS_V1, &EVENTS_AS_V1, &GROUPS_AS_ALPHA];
-
-/// The alpha version of PodGroups differs only in `apiVersion`.
-static GROUPS_AS_ALPHA: Conversion = Conversion {
-    name: "podgroups.v1alpha3.scheduling.k8s.io",
-    served: &ALPHA_POD_GROUPS,
-    stored: &POD_GROUPS,
-    to_served: |group| Arc::new(with_version(Arc::unwrap_or_clone(group), &ALPHA_POD_GROUPS)),
-    to_stored: |group, _| with_version(group, &POD_GROUPS),
-};
-
-fn with_version(mut object: Value, resource: &Resource) -> Value {
-    object["apiVersion"] = resource.api_version().into();
-    object
-}
-
-/// The relation between a resource that is served and the one whose objects it shows.
-pub(crate) struct Conversion {
-    /// The name of `served` in keys and scopes. Nothing is stored under it.
-    pub(crate) name: &'static str,
-    pub(crate) served: &'static Resource,
-    pub(crate) stored: &'static Resource,
-    pub(crate) to_served: fn(Shared) -> Shared,
-    /// Converts an object, given the stored one that it replaces, or null.
-    pub(crate) to_stored: fn(Value, &Value) -> Value,
-}
-
-/// Returns the resource name in the keys and scopes of a resource.
-pub(crate) fn storage_name(resource: &Resource) -> Arc<str> {
-    let conversion = CONVERSIONS.iter().find(|conversion| std::ptr::eq(conversion.served, resource));
-    conversion.map_or_else(|| resource.qualified().into(), |conversion| conversion.name.into())
-}
+use crate::resources::versions::Conversion;
+use crate::storage::changes::{Change, Feed, Watch};
+use crate::storage::{Expected, Key, Page, Scope, Shared, Snapshot, Storage, StorageError};
 
 /// A converting view of a storage, or of a watch on it.
 pub(crate) struct View<T> {
@@ -68,9 +32,13 @@ impl Storage for View<Arc<dyn Storage>> {
     }
 
     async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
+        self.snapshot(scope, after).await?.into_scan().into_page()
+    }
+
+    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
         let scope = self.conversion.stored.scope(scope.namespace.as_deref());
-        let page = self.inner.list(&scope, after.map(|key| self.stored_key(key)).as_ref()).await?;
-        Ok(Page { revision: page.revision, items: page.items.into_iter().map(self.conversion.to_served).collect() })
+        let stored = self.inner.snapshot(&scope, after.map(|key| self.stored_key(key)).as_ref()).await?;
+        Ok(stored.converted(self.conversion.to_served))
     }
 
     async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
