@@ -11,7 +11,8 @@ use crate::sets::amount;
 use crate::sets::revisions::{History, REVISION_LABEL};
 use crate::status_draft::StatusDraft;
 use crate::timing::{created_at, is_available};
-use crate::{Context, Kind, Plan, PodInfo, Target};
+use crate::unscheduled::Contention;
+use crate::{Context, Kind, Plan, PodInfo, Target, order};
 
 /// Type of the condition that reports a blocked rollout.
 const PROGRESSING: &str = "Progressing";
@@ -97,7 +98,7 @@ impl Input<'_> {
     fn manage(&self, status: &mut StatusDraft, plan: &mut Plan) {
         let update = self.update();
         let mut active: Vec<&PodInfo> = self.pods.iter().copied().filter(|pod| pod.is_active()).collect();
-        active.sort_by_key(|pod| (!pod.is_ready(), created_at(pod), pod.name()));
+        order::sort_by_key(&mut active, |pod| (!pod.is_ready(), created_at(pod), pod.name()));
         let best = |updated| active.iter().copied().find(|pod| self.is_updated(pod) == updated);
         let (old, new) = match update {
             _ if self.fit == Fit::Remove => (None, None),
@@ -181,9 +182,8 @@ impl Input<'_> {
 /// Reports a surge pod that waits for something that the outdated pod can be holding.
 fn report_blocked_surge(surge_pod: Option<&PodInfo>, status: &mut StatusDraft, plan: &mut Plan) {
     let scheduling = surge_pod.and_then(|pod| pod.condition("PodScheduled")).filter(|it| it.status == "False");
-    let causes = [husk_core::host_ports::CONFLICT, "Insufficient ", "Too many pods", "anti-affinity"];
     let Some((pod, scheduling)) =
-        surge_pod.zip(scheduling.filter(|it| causes.iter().any(|cause| it.message.contains(cause))))
+        surge_pod.zip(scheduling.filter(|it| Contention::from_condition(&it.message).is_some()))
     else {
         return status.remove_condition(PROGRESSING, SURGE_BLOCKED);
     };

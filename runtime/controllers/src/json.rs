@@ -1,6 +1,7 @@
 //! Access to objects in JSON form. Unlike typed objects, they add no serialization code to the binary.
 
 pub(crate) use husk_api::internal::json::{is_terminating as is_deleted, items, name, text, uid};
+use husk_api::internal::view;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
@@ -31,21 +32,12 @@ pub(crate) fn is_equivalent(a: &Value, b: &Value) -> bool {
     }
 }
 
-pub(crate) fn number(value: &Value) -> i64 {
-    value.as_i64().unwrap_or_default()
-}
-
-pub(crate) fn time(value: &Value) -> Option<Timestamp> {
-    value.as_str()?.parse().ok()
-}
-
-/// Returns the entries of a map of strings, such as labels.
-pub(crate) fn pairs(map: &Value) -> impl Iterator<Item = (&str, &str)> {
-    map.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), text(value)))
+pub(crate) fn time(text: Option<&str>) -> Option<Timestamp> {
+    text?.parse().ok()
 }
 
 pub(crate) fn has_finalizer(object: &Value, finalizer: &str) -> bool {
-    items(&object["metadata"]["finalizers"]).iter().any(|item| item == finalizer)
+    view::meta(object).finalizers().contains(finalizer)
 }
 
 /// Returns a time in the API's format, which has whole seconds.

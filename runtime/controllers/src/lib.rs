@@ -13,6 +13,7 @@ pub mod job;
 mod json;
 mod kinds;
 mod manager;
+mod order;
 mod plan;
 mod pod_info;
 mod replica_set;

@@ -1,5 +1,6 @@
 //! The input and the output of one reconciliation.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
@@ -142,7 +143,7 @@ impl Plan {
 impl Target {
     /// Returns the target for an object in JSON form.
     pub fn from_json(kind: Kind, object: &Value) -> Self {
-        let text = |field: &str| crate::json::text(&object["metadata"][field]).to_owned();
-        Self { kind, namespace: text("namespace"), name: text("name"), uid: text("uid") }
+        let meta = view::meta(object);
+        Self { kind, namespace: meta.namespace().into(), name: meta.name().into(), uid: meta.uid().into() }
     }
 }

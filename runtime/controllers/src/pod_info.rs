@@ -1,11 +1,12 @@
 //! The summary of a pod on which the controllers base their decisions. It is a fraction of the size of a `Pod`.
 
+use husk_api::internal::view;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
-use crate::json::{items, time};
+use crate::json::time;
 use crate::plan::{Kind, Propagation, Target, Write};
 
 /// Prefixes of the annotations that controllers read.
@@ -59,38 +60,56 @@ pub struct ContainerExit {
 impl PodInfo {
     /// Summarises a Pod object.
     pub fn from_json(pod: &Value) -> Self {
-        let mut metadata: ObjectMeta = husk_api::from_json(&pod["metadata"]).unwrap_or_default();
-        metadata.managed_fields = None;
+        let pod = view::Pod::new(pod);
+        Self::new(pod.meta(), pod.status())
+    }
+
+    pub(crate) fn new(meta: view::ObjectMeta<'_>, status: view::PodStatus<'_>) -> Self {
+        let mut fields = Value::Null;
+        for (name, value) in meta.json().entries().iter().filter(|(name, _)| *name != "managedFields") {
+            fields[name] = value.to_value();
+        }
+        let mut metadata: ObjectMeta = husk_api::from_json(&fields).unwrap_or_default();
         if let Some(annotations) = &mut metadata.annotations {
             annotations.retain(|key, _| KEPT_ANNOTATIONS.iter().any(|prefix| key.starts_with(prefix)));
         }
         metadata.annotations.take_if(|annotations| annotations.is_empty());
-        let status = &pod["status"];
-        let containers = || items(&status["initContainerStatuses"]).iter().chain(items(&status["containerStatuses"]));
-        let condition = |condition: &Value| PodCondition {
-            kind: text(&condition["type"]),
-            status: text(&condition["status"]),
-            reason: text(&condition["reason"]),
-            message: text(&condition["message"]),
-            since: time(&condition["lastTransitionTime"]),
+
+        let condition = |condition: view::PodCondition<'_>| PodCondition {
+            kind: condition.type_().into(),
+            status: condition.status().into(),
+            reason: condition.reason().into(),
+            message: condition.message().into(),
+            since: time(condition.last_transition_time()),
         };
-        let exit = |container: &Value| {
-            let terminated = container["state"].get("terminated")?;
-            let (code, finished_at) = (number(&terminated["exitCode"]), time(&terminated["finishedAt"]));
-            Some(ContainerExit { container: text(&container["name"]), code, finished_at })
-        };
-        let waiting = containers()
-            .filter_map(|container| container["state"].get("waiting"))
-            .map(|waiting| (text(&waiting["reason"]), text(&waiting["message"])))
-            .find(|(reason, _)| !matches!(reason.as_str(), "" | "ContainerCreating" | "PodInitializing"));
-        Self {
+        let mut pod = Self {
             metadata,
-            phase: text(&status["phase"]),
-            reason: text(&status["reason"]),
-            conditions: items(&status["conditions"]).iter().map(condition).collect(),
-            restarts: containers().map(|container| number(&container["restartCount"])).fold(0, i32::saturating_add),
-            exits: containers().filter_map(exit).collect(),
-            waiting,
+            phase: status.phase().into(),
+            reason: status.reason().into(),
+            conditions: status.conditions().map(condition).collect(),
+            ..Self::default()
+        };
+        pod.conditions.shrink_to_fit();
+
+        for container in status.init_container_statuses().chain(status.container_statuses()) {
+            pod.add_container(container);
+        }
+        pod
+    }
+
+    fn add_container(&mut self, container: view::ContainerStatus<'_>) {
+        self.restarts = self.restarts.saturating_add(number(container.restart_count()));
+
+        let terminated = container.state().terminated();
+        self.exits.extend(terminated.is_set().then(|| ContainerExit {
+            container: container.name().into(),
+            code: number(terminated.exit_code()),
+            finished_at: time(terminated.finished_at()),
+        }));
+
+        let waiting = container.state().waiting();
+        if self.waiting.is_none() && !matches!(waiting.reason(), "" | "ContainerCreating" | "PodInitializing") {
+            self.waiting = Some((waiting.reason().into(), waiting.message().into()));
         }
     }
 
@@ -154,10 +173,6 @@ impl PodInfo {
     }
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
-fn number(value: &Value) -> i32 {
-    value.as_i64().and_then(|number| i32::try_from(number).ok()).unwrap_or_default()
+fn number(value: Option<i64>) -> i32 {
+    value.and_then(|number| i32::try_from(number).ok()).unwrap_or_default()
 }

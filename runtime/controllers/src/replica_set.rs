@@ -2,14 +2,15 @@
 
 use std::cmp::Reverse;
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::json::{self, items, number, pairs};
+use crate::json::{self, items};
 use crate::kinds::{POD, REPLICA_SET};
 use crate::template::json_reference;
 use crate::unscheduled::{self, is_scheduled};
-use crate::{Context, Kind, Plan, PodInfo, Target, Write};
+use crate::{Context, Kind, Plan, PodInfo, Target, Write, order};
 
 /// Maximum number of pods that one plan creates or deletes, so that a large set does not delay other objects.
 const MAX_BURST: usize = 32;
@@ -52,11 +53,11 @@ pub(crate) fn reconcile(context: Context<'_>, kind: Kind, set: &Value, pods: &[&
     }
     let mut failure = None;
     if !json::is_deleted(set) {
-        let desired = usize::try_from(set["spec"]["replicas"].as_i64().unwrap_or(1)).unwrap_or(0);
+        let desired = usize::try_from(spec(set).replicas().unwrap_or(1)).unwrap_or(0);
         if active.len() < desired {
             failure = create_pods(context, kind, set, &active, desired, &mut plan).err();
         } else if active.len() > desired {
-            active.sort_by_cached_key(|pod| deletion_rank(pod, min_ready, context.now));
+            order::sort_by_key(&mut active, |pod| deletion_rank(pod, min_ready, context.now));
             plan.writes.extend(active.iter().take((active.len() - desired).min(MAX_BURST)).map(|pod| pod.delete()));
         }
         delete_finished_pods(pods, &mut plan);
@@ -68,8 +69,12 @@ pub(crate) fn reconcile(context: Context<'_>, kind: Kind, set: &Value, pods: &[&
     plan
 }
 
+pub(crate) fn spec(set: &Value) -> view::ReplicaSetSpec<'_> {
+    view::ReplicaSet::new(set).spec()
+}
+
 fn min_ready_seconds(set: &Value) -> i32 {
-    i32::try_from(number(&set["spec"]["minReadySeconds"])).unwrap_or(i32::MAX)
+    i32::try_from(spec(set).min_ready_seconds().unwrap_or(0)).unwrap_or(i32::MAX)
 }
 
 /// Plans the creation of missing pods, or returns the reason why none can be created now.
@@ -134,20 +139,20 @@ fn created(pod: &PodInfo) -> Option<Timestamp> {
 /// Deletes all but the newest finished pods, which evictions and node shutdowns leave behind.
 fn delete_finished_pods(pods: &[&PodInfo], plan: &mut Plan) {
     let mut finished: Vec<_> = pods.iter().filter(|pod| pod.is_finished() && !pod.is_deleted()).collect();
-    finished.sort_unstable_by_key(|pod| Reverse(created(pod)));
+    order::sort_by_key(&mut finished, |pod| Reverse(created(pod)));
     plan.writes.extend(finished.iter().skip(MAX_FINISHED_PODS).take(MAX_BURST).map(|pod| pod.delete()));
 }
 
 fn status(kind: Kind, set: &Value, pods: &[&PodInfo], failure: Option<String>, now: Timestamp) -> Value {
     let counts = PodCounts::new(set, pods, now);
-    let labels = &set["spec"]["template"]["metadata"]["labels"];
-    let is_fully_labeled = |pod: &PodInfo| pairs(labels).all(|(key, value)| pod.label(key) == Some(value));
+    let labels = spec(set).template().meta().labels();
+    let is_fully_labeled = |pod: &PodInfo| labels.iter().all(|(key, value)| pod.label(key) == Some(value));
     let mut status = json!({"replicas": counts.active});
     let counters = [
         ("fullyLabeledReplicas", pods.iter().map(|pod| i64::from(pod.is_active() && is_fully_labeled(pod))).sum()),
         ("readyReplicas", counts.ready),
         ("availableReplicas", counts.available),
-        ("observedGeneration", number(&set["metadata"]["generation"])),
+        ("observedGeneration", view::meta(set).generation().unwrap_or(0)),
     ];
     json::set_counters(&mut status, &counters);
     if kind == REPLICA_SET {

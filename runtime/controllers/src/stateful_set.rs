@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::sets::revisions::{History, REVISION_LABEL};
 use crate::status_draft::StatusDraft;
 use crate::timing::is_available;
-use crate::{Context, Kind, Plan, PodInfo, Target, unscheduled};
+use crate::{Context, Kind, Plan, PodInfo, Target, order, unscheduled};
 
 /// The input of one reconciliation.
 struct Input<'a> {
@@ -51,7 +51,7 @@ pub fn reconcile(
 
     let name = set.metadata.name.as_deref().unwrap_or_default();
     let pods: BTreeMap<usize, &PodInfo> =
-        pods.iter().filter_map(|pod| Some((identity::ordinal(name, pod.name())?, *pod))).collect();
+        order::tree(pods.iter().filter_map(|pod| Some((identity::ordinal(name, pod.name())?, *pod))));
     // If the status was lost, the lowest ordinal has the current revision, because it is updated last.
     let recorded = stored.and_then(|stored| stored.current_revision.as_deref());
     let mut candidates = recorded.into_iter().chain(pods.values().map(|pod| revision(pod)));
@@ -62,7 +62,7 @@ pub fn reconcile(
         set,
         history: &history,
         pods,
-        claims: claims.iter().map(|claim| (claim.name.as_deref().unwrap_or_default(), *claim)).collect(),
+        claims: order::tree(claims.iter().map(|claim| (claim.name.as_deref().unwrap_or_default(), *claim))),
         ordinals: start..start + count(set.spec.replicas.unwrap_or(1)),
         current,
         update: &latest.name,

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::io::Urgency;
+use husk_util::internal::Backoff;
 
 use crate::key::ObjectKey;
 
@@ -75,6 +76,8 @@ pub(crate) struct Pending {
     written: HashMap<Arc<str>, Instant>,
     /// End of the [`EXPEDITE_PERIOD`] of each pod that is in one.
     expedited: HashMap<Arc<str>, Instant>,
+    /// End of the period in which an expedited pod has the [`EXPEDITED_WINDOW`] whatever the budget.
+    batched: HashMap<Arc<str>, Instant>,
     /// The objects that have changed in memory only, and the deadline of their write.
     objects: Option<(BTreeSet<ObjectKey>, Instant)>,
     pruned_at: Instant,
@@ -101,6 +104,7 @@ impl Pending {
             due: BTreeMap::new(),
             written,
             expedited,
+            batched: HashMap::new(),
             objects: None,
             pruned_at: now,
             budget,
@@ -114,13 +118,20 @@ impl Pending {
         self.expedited.insert(uid, now + EXPEDITE_PERIOD);
     }
 
+    /// Gives the urgent changes of a pod the [`EXPEDITED_WINDOW`] for the [`EXPEDITE_PERIOD`].
+    pub(crate) fn expedite_batched(&mut self, now: Instant, uid: Arc<str>) {
+        self.batched.insert(uid.clone(), now + EXPEDITE_PERIOD);
+        self.expedite(now, uid);
+    }
+
     /// Schedules a write of a pod's record after a change.
     pub(crate) fn mark(&mut self, now: Instant, uid: Arc<str>, urgency: Urgency) {
         let soon = now + self.window(now);
         let at = match urgency {
             Urgency::Soon if self.expedited.get(&uid).is_some_and(|until| *until > now) => {
+                let is_alone = self.batched.get(&uid).is_none_or(|until| *until <= now);
                 // The other half is kept for batched writes, so that a burst of requests does not slow down all pods.
-                if self.budget.has_half(now) { now } else { soon.min(now + EXPEDITED_WINDOW) }
+                if is_alone && self.budget.has_half(now) { now } else { soon.min(now + EXPEDITED_WINDOW) }
             }
             Urgency::Soon => soon,
             Urgency::Calm => self.written.get(&uid).map_or(soon, |written| soon.max(*written + self.limits.calm)),
@@ -188,7 +199,9 @@ impl Pending {
         if now >= self.pruned_at + PRUNE_INTERVAL {
             self.pruned_at = now;
             self.written.retain(|_, written| *written + self.limits.calm > now);
-            self.expedited.retain(|_, until| *until > now);
+            for periods in [&mut self.expedited, &mut self.batched] {
+                periods.retain(|_, until| *until > now);
+            }
         }
         for (uid, exists) in uids {
             match exists {
@@ -201,7 +214,7 @@ impl Pending {
     /// Records that a transaction with these records failed. They keep their deadlines, but are retried only after a
     /// back-off.
     pub(crate) fn failed(&mut self, now: Instant, taken: Vec<(Arc<str>, Due)>) {
-        let pause = INITIAL_RETRY_DELAY.saturating_mul(1 << self.failures.min(16)).min(MAX_RETRY_DELAY);
+        let pause = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY).after(self.failures);
         self.failures += 1;
         self.retry_at = Some(now + pause);
         for (uid, due) in taken {

@@ -3,74 +3,66 @@
 //! Those releases stored `ownerReferences` without acting on them, so an object that was saved from a cluster may name
 //! an owner that never existed here.
 
-use std::time::Duration;
-
+use husk_api::internal::view;
+use husk_apiserver::internal::Object;
 use husk_apiserver::{Key, Objects, StorageError};
 use husk_controllers::ServedKind;
-use husk_store::Store;
-use husk_util::internal::idle;
 use serde_json::{Value, json};
 
-use super::watches::resource;
+use super::kinds::resource;
 
 /// The annotation that holds the removed references as a JSON list.
 const ANNOTATION: &str = "husk.dev/unresolved-owner-references";
 /// The resource of the object that records the completed migration. The API does not serve it.
 const MARKER_RESOURCE: &str = "migrations.husk.dev";
 const MARKER_NAME: &str = "owner-references";
-/// Delay before a migration that failed is repeated.
-const RETRY_DELAY: Duration = Duration::from_secs(10);
-
-/// Returns once the migration is recorded as complete on disk.
-pub(super) async fn complete(objects: &Objects, store: &Store, served: &[ServedKind]) {
-    let mut is_logged = false;
-    while let Err(error) = migrate(objects, store, served).await {
-        if !std::mem::replace(&mut is_logged, true) {
-            tracing::error!(%error, "cannot migrate owner references; the workload controllers wait until it succeeds");
-        }
-        idle(tokio::time::sleep(RETRY_DELAY)).await;
-    }
-}
 
 /// Migrates each object in one write and stores the marker last, so that an interrupted migration can be repeated.
-async fn migrate(objects: &Objects, store: &Store, served: &[ServedKind]) -> Result<(), StorageError> {
+pub(super) async fn complete(objects: &Objects, served: &[ServedKind]) -> Result<(), StorageError> {
     let marker = Key::new(MARKER_RESOURCE, "", MARKER_NAME);
-    if objects.get(&marker).await?.is_some() {
+    if objects.read(&marker).await?.is_some() {
         return Ok(());
     }
     for dependent in served {
-        let Some(resource) = resource(dependent.kind) else { continue };
-        let qualified = resource.qualified();
-        let listed = store.list(husk_store::Scope { resource: &qualified, namespace: None }).objects;
-        for stored in listed {
-            migrate_object(objects, served, &resource.key(stored.key.namespace(), stored.key.name())).await?;
+        let Some(resource) = resource(dependent.kind).filter(|_| dependent.is_durable) else { continue };
+        for object in objects.snapshot(&resource.scope(None)).await?.summaries() {
+            let object = object?;
+            migrate_object(objects, served, &resource.key(object.namespace(), object.name()), &object).await?;
             tokio::task::yield_now().await;
         }
     }
-    objects.create(&marker, json!({"metadata": {"name": MARKER_NAME, "uid": MARKER_NAME}})).await.map(drop)
+    objects.insert(&marker, json!({"metadata": {"name": MARKER_NAME, "uid": MARKER_NAME}})).await.map(drop)
 }
 
 /// Moves an object's references to missing owners into the annotation.
-async fn migrate_object(objects: &Objects, served: &[ServedKind], key: &Key) -> Result<(), StorageError> {
-    let Some(object) = objects.get(key).await? else { return Ok(()) };
+async fn migrate_object(
+    objects: &Objects,
+    served: &[ServedKind],
+    key: &Key,
+    object: &Object,
+) -> Result<(), StorageError> {
     // The garbage collector ignores the owners of mirror pods and of replicas.
-    let is_mirror =
-        object["kind"] == "Pod" && !object["metadata"]["annotations"]["kubernetes.io/config.mirror"].is_null();
-    if is_mirror || husk_api::replica::is_replica(&object) {
+    let is_mirror = object.kind() == "Pod" && object.meta().annotations().contains_key("kubernetes.io/config.mirror");
+    if is_mirror || object.is_replica() {
         return Ok(());
     }
+
     let mut unresolved = Vec::new();
-    for reference in references(&object) {
+    for reference in object.owners() {
         if let Some(owner) = owner_key(served, reference, &key.namespace)
-            && objects.get(&owner).await?.is_none_or(|owner| owner["metadata"]["uid"] != reference["uid"])
+            && objects
+                .storage(&owner.resource)
+                .read_summary(&owner)
+                .await?
+                .is_none_or(|owner| owner.uid() != reference.uid())
         {
-            unresolved.push(reference.clone());
+            unresolved.push(reference.to_value());
         }
     }
     if unresolved.is_empty() {
         return Ok(());
     }
-    objects.update(key, |object| move_to_annotation(object, &unresolved)).await?;
+    objects.modify(key, &mut |object| move_to_annotation(object, &unresolved)).await?;
     tracing::warn!(
         resource = %key.resource,
         namespace = %key.namespace,
@@ -80,23 +72,21 @@ async fn migrate_object(objects: &Objects, served: &[ServedKind], key: &Key) -> 
     Ok(())
 }
 
-fn references(object: &Value) -> &[Value] {
-    object["metadata"]["ownerReferences"].as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
 /// Returns where an owner would be stored, or `None` if its absence does not cause a deletion.
-fn owner_key(served: &[ServedKind], reference: &Value, namespace: &str) -> Option<Key> {
+fn owner_key(served: &[ServedKind], reference: view::OwnerReference<'_>, namespace: &str) -> Option<Key> {
     let owner = served.iter().find(|served| {
-        served.is_durable && reference["kind"] == served.kind.name && reference["apiVersion"] == served.kind.api_version
+        served.is_durable && reference.kind() == served.kind.name && reference.api_version() == served.kind.api_version
     })?;
-    let key = resource(owner.kind)?.key(namespace, reference["name"].as_str().unwrap_or_default());
+    let key = resource(owner.kind)?.key(namespace, reference.name());
     (!owner.is_namespaced || !namespace.is_empty()).then_some(key)
 }
 
 /// Returns whether the object has changed.
 fn move_to_annotation(object: &mut Value, unresolved: &[Value]) -> bool {
-    let (moved, kept): (Vec<Value>, Vec<Value>) =
-        references(object).iter().cloned().partition(|reference| unresolved.contains(reference));
+    let (moved, kept): (Vec<Value>, Vec<Value>) = view::meta(object)
+        .owner_references()
+        .map(|reference| reference.to_value())
+        .partition(|reference| unresolved.contains(reference));
     if moved.is_empty() {
         return false;
     }

@@ -1,5 +1,6 @@
 //! Delays the work that a wrong clock would spoil while a board waits for its time.
 
+use husk_api::internal::view;
 use husk_controllers::{Plan, Target};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -11,12 +12,15 @@ const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 ///
 /// A CronJob would run at the wrong time, and a Job would exceed its deadline as soon as the clock is corrected.
 pub(super) fn needs_time(target: &Target, loaded: &[&Value]) -> bool {
-    let find = || loaded.iter().find(|object| object["metadata"]["uid"] == target.uid.as_str());
-    let live = || find().filter(|it| it["metadata"]["deletionTimestamp"].is_null() && it["spec"]["suspend"] != true);
+    let is_live_target = |meta: view::ObjectMeta<'_>| meta.uid() == target.uid && !meta.is_terminating();
+    let live = || loaded.iter().copied().find(|object| is_live_target(view::meta(object)));
     match target.kind.name {
-        "CronJob" => live().is_some(),
-        "Job" => live()
-            .is_some_and(|job| !job["spec"]["activeDeadlineSeconds"].is_null() && job["status"]["startTime"].is_null()),
+        "CronJob" => live().map(view::CronJob::new).is_some_and(|cron_job| cron_job.spec().suspend() != Some(true)),
+        "Job" => live().map(view::Job::new).is_some_and(|job| {
+            job.spec().suspend() != Some(true)
+                && job.spec().active_deadline_seconds().is_some()
+                && job.status().start_time().is_none()
+        }),
         _ => false,
     }
 }

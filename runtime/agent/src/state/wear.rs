@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use husk_api::internal::view;
 use husk_node::host::clock::Clock;
 use husk_node::internal::{JOB_NAME_LABEL, WriteBudget, WriteClass, WriteSource};
 use husk_store::Store;
@@ -12,16 +13,16 @@ use serde_json::Value;
 const DEFAULT_WITHOUT_LOGS: u64 = 384 << 20;
 
 tokio::task_local! {
-/// The source of the current task's writes, if they are not those of a client. The registry lies between the
-/// controllers and the storage, and has no parameter for it.
-pub(crate) static SOURCE: WriteSource;
+    /// Set during a write of a controller, to whether the commit of its pass covers the write. The registry lies between
+    /// the controllers and the storage, and has no parameter for it.
+    pub(crate) static JOINS_PASS: bool;
 }
 
 /// The write budget, and the part of the store's writes that has been charged to it. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Wear {
     pub(super) budget: WriteBudget,
-    clock: Clock,
+    pub(crate) clock: Clock,
     charged: Arc<AtomicU64>,
 }
 
@@ -36,7 +37,7 @@ impl Wear {
     }
 
     /// Charges everything that the store has written since the last call.
-    pub(super) fn charge(&self, store: &Store, source: WriteSource) {
+    pub(crate) fn charge(&self, store: &Store, source: WriteSource) {
         let written = store.written().flash_bytes;
         let before = self.charged.fetch_max(written, Ordering::Relaxed);
         self.budget.charge(self.clock.now(), source, written.saturating_sub(before));
@@ -50,21 +51,33 @@ impl Wear {
 
 /// Returns the source of the current task's writes.
 pub(super) fn source() -> WriteSource {
-    SOURCE.try_with(|source| *source).unwrap_or(WriteSource::Api)
+    JOINS_PASS.try_with(|_| WriteSource::Store).unwrap_or(WriteSource::Api)
 }
 
 /// Returns whether a write may join a later transaction. `object` is `None` for a deletion.
-///
-/// That holds for the controllers' bookkeeping of Jobs, which they derive again from the pod records after a crash.
 pub(super) fn is_deferrable(resource: &str, object: Option<&Value>) -> bool {
-    source() != WriteSource::Api
-        && match (resource, object) {
-            ("cronjobs.batch", _) | ("jobs.batch" | "pods", None) => true,
-            // A client may be waiting for the outcome of a Job that it has created.
-            ("jobs.batch", Some(job)) => {
-                job["metadata"]["ownerReferences"][0]["kind"] == "CronJob" || job["status"]["conditions"][0].is_null()
-            }
-            ("pods", Some(pod)) => pod["metadata"]["labels"][JOB_NAME_LABEL].is_string(),
-            _ => false,
+    match JOINS_PASS.try_with(|joins_pass| *joins_pass) {
+        Ok(joins_pass) => joins_pass || is_job_bookkeeping(resource, object),
+        Err(_) => resource == "pods" && object.is_some_and(|pod| precedes_removal(view::meta(pod))),
+    }
+}
+
+/// Returns whether the controllers derive a write again from the pod records after a crash.
+fn is_job_bookkeeping(resource: &str, object: Option<&Value>) -> bool {
+    match (resource, object) {
+        ("cronjobs.batch", _) | ("jobs.batch" | "pods", None) => true,
+        // A client may be waiting for the outcome of a Job that it has created.
+        ("jobs.batch", Some(job)) => {
+            let job = view::Job::new(job);
+            job.meta().owner_references().first().kind() == "CronJob" || job.status().conditions().is_empty()
         }
+        ("pods", Some(pod)) => view::meta(pod).labels().contains_key(JOB_NAME_LABEL),
+        _ => false,
+    }
+}
+
+/// Returns whether nothing delays the removal of a pod. Only the node writes such a pod, just before it removes it; a
+/// client's request removes it directly.
+fn precedes_removal(pod: view::ObjectMeta<'_>) -> bool {
+    pod.is_terminating() && pod.deletion_grace_period_seconds() == Some(0) && pod.finalizers().is_empty()
 }

@@ -2,38 +2,37 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::placeholder::is_placeholder;
-use husk_apiserver::{Resource, Shared};
+use husk_apiserver::{Objects, Resource, Shared, StorageError};
 use husk_controllers::volumes::Action;
-use husk_store::{Scope, Store};
-
-use crate::state::decoded::decode;
+use husk_util::internal::SmallMap;
 
 /// Parsed objects and the state of the disk. Without them, each new claim would cost a reading of all others.
 #[derive(Default)]
 pub(super) struct Cache {
     /// The objects of the latest listing of each resource, by version.
-    objects: BTreeMap<&'static str, BTreeMap<u64, Shared>>,
+    objects: SmallMap<&'static str, SmallMap<u64, Shared>>,
     /// The provisioned directories with their owners, or `None` if the disk must be scanned.
     pub(super) directories: Option<BTreeMap<String, Option<String>>>,
 }
 
 impl Cache {
-    /// Lists the readable objects of a resource, and parses only those that have changed. The controller treats an
-    /// unreadable claim or volume as lost, and therefore keeps its data.
-    pub(super) fn list(&mut self, store: &Store, resource: &Resource) -> Vec<Shared> {
-        let current = self.objects.entry(resource.plural).or_default();
+    /// Lists the intact objects of a resource, and parses only those that have changed. The controller treats a
+    /// damaged claim or volume as lost, and therefore keeps its data.
+    pub(super) async fn list(&mut self, objects: &Objects, resource: &Resource) -> Result<Vec<Shared>, StorageError> {
+        let snapshot = objects.snapshot(&resource.scope(None)).await?;
+        let current = self.objects.get_or_insert_with(resource.plural, SmallMap::default);
         let previous = std::mem::take(current);
 
         let mut listed = Vec::new();
-        for stored in store.list(Scope { resource: &resource.qualified(), namespace: None }).objects {
-            let object = previous.get(&stored.version).cloned().unwrap_or_else(|| decode(&stored));
-            if !is_placeholder(&object) {
-                current.insert(stored.version, object.clone());
+        for stored in snapshot {
+            let stored = stored?;
+            if !stored.is_placeholder() {
+                let object = previous.get(&stored.revision()).cloned().unwrap_or_else(|| stored.to_value().into());
+                current.insert(stored.revision(), object.clone());
                 listed.push(object);
             }
         }
-        listed
+        Ok(listed)
     }
 
     /// Records the effect of a successful action on the disk.
@@ -50,24 +49,29 @@ impl Cache {
 
 #[cfg(test)]
 mod tests {
-    use husk_apiserver::PERSISTENT_VOLUMES;
-    use husk_core::Instant;
-    use husk_store::{Batch, Expect, ObjectKey, Options};
+    use std::sync::Arc;
+
+    use husk_apiserver::{Memory, PERSISTENT_VOLUMES};
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::state::boot::boot;
 
-    #[test]
-    fn only_changed_objects_are_parsed_again() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let store = Store::open(&dir.path().join("state.redb"), Options::new(boot())).expect("opened").store;
+    #[tokio::test]
+    async fn only_changed_objects_are_parsed_again() {
+        let objects = Objects::new(Arc::new(Memory::default()));
+        for name in ["a", "b"] {
+            let volume = json!({"metadata": {"name": name, "generation": 1}});
+            objects.insert(&PERSISTENT_VOLUMES.key("", name), volume).await.expect("stored");
+        }
         let mut cache = Cache::default();
-        let [_, before, after] = [("a", 1), ("b", 1), ("b", 2)].map(|(name, generation)| {
-            let body = serde_json::json!({"metadata": {"generation": generation}}).to_string();
-            let key = ObjectKey::new(PERSISTENT_VOLUMES.plural, "", name);
-            store.commit(Instant::ZERO, Batch::new().put(key, name, body.into(), Expect::Any)).expect("stored");
-            cache.list(&store, &PERSISTENT_VOLUMES)
-        });
+        let before = cache.list(&objects, &PERSISTENT_VOLUMES).await.expect("listed");
+
+        let mut change = |volume: &mut Value| {
+            volume["metadata"]["generation"] = 2.into();
+            true
+        };
+        objects.modify(&PERSISTENT_VOLUMES.key("", "b"), &mut change).await.expect("stored");
+        let after = cache.list(&objects, &PERSISTENT_VOLUMES).await.expect("listed");
 
         assert!(Shared::ptr_eq(&before[0], &after[0]));
         assert_eq!(after[1]["metadata"]["generation"], 2);

@@ -3,7 +3,6 @@
 
 mod cache;
 pub(crate) mod directories;
-mod watches;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,26 +10,25 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use husk_api::RawObject;
+use husk_api::internal::view;
 use husk_api::storage::VOLUMES_DIR;
+use husk_apiserver::internal::{Controller, Next, Object, Update, Watches, run_controller};
 use husk_apiserver::{
-    Expected, Key, NODES, ObjectRef, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, Registry, Resource, STORAGE_CLASSES,
-    Shared, StorageError, WriteOptions, revision_of,
+    Expected, Key, NODES, ObjectRef, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Registry, Resource,
+    STORAGE_CLASSES, Shared, StorageError, WriteOptions, revision_of,
 };
 use husk_controllers::Event;
 use husk_controllers::volumes::{Action, Consumer, Snapshot, Step, default_class, reconcile};
-use husk_core::event::EventKind;
 use husk_node::volumes::is_claim_mounted;
-use husk_store::Store;
-use husk_util::internal::{RestartableLoop, idle, run_blocking};
+use husk_util::internal::{Backoff, SmallMap, idle, run_blocking};
 use serde_json::Value;
 
 use self::cache::Cache;
-use self::watches::Watches;
+use crate::controllers::writes;
 
-/// Delay before the first retry after a failure. It doubles with each further failure.
-const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// Interval between checks while a deletion waits for the kubelet to unmount a claim.
 const UNMOUNT_PERIOD: Duration = Duration::from_secs(1);
 /// Time without changes after which the cache is dropped.
@@ -42,108 +40,127 @@ const PAUSE_PER_OBJECT: Duration = Duration::from_micros(50);
 /// The driver of the volume controller.
 pub(crate) struct VolumeController {
     registry: Registry,
-    store: Arc<Store>,
     data_dir: PathBuf,
     node_name: String,
     /// Whether a StorageClass has existed since the agent started.
     has_had_class: bool,
     /// The conditions of the last plan as uid and message. They are not recorded again.
-    reported: BTreeSet<(String, String)>,
-    retry_delay: Duration,
+    reported: BTreeSet<String>,
+    /// The pods that refer to claims. Other pods cause no reconciliation.
+    consumers: SmallMap<Key, Arc<Consumer>>,
+    cache: Cache,
+    /// Whether the last plan was empty and nothing has changed since.
+    is_settled: bool,
+    backoff: Backoff,
+}
+
+#[async_trait]
+impl Controller for VolumeController {
+    async fn start(&mut self, watches: &mut Watches) -> Result<(), StorageError> {
+        self.consumers = SmallMap::default();
+        self.cache = Cache::default();
+        self.is_settled = false;
+
+        for pod in watches.list(&PODS).await? {
+            let pod = pod?;
+            self.set_pod(&PODS.key(pod.namespace(), pod.name()), Some(&pod));
+        }
+        for resource in [&PERSISTENT_VOLUME_CLAIMS, &PERSISTENT_VOLUMES, &STORAGE_CLASSES, &NODES] {
+            watches.add(resource)?;
+        }
+        // A pod that was created during the listing protects its claim too.
+        watches.drain(self).await.map(drop)
+    }
+
+    fn observe(&mut self, resource: &'static Resource, update: &Update) -> bool {
+        let is_relevant = match resource.kind {
+            "Pod" if update.is_status_only() && !self.consumers.contains_key(&update.key) => false,
+            "Pod" => self.set_pod(&update.key, update.after.as_ref()),
+            // The labels decide whether a volume's node affinity matches.
+            "Node" => update.before.as_ref().map(Object::labels) != update.after.as_ref().map(Object::labels),
+            _ => true,
+        };
+        self.is_settled &= !is_relevant;
+        is_relevant
+    }
+
+    async fn reconcile(&mut self, _: &mut Watches) -> Result<Next, StorageError> {
+        if self.is_settled {
+            self.cache = Cache::default();
+            return Ok(Next::Wait(None));
+        }
+
+        self.ensure_class().await;
+        let snapshot = self.snapshot().await?;
+        let plan = reconcile(&snapshot, jiff::Timestamp::now());
+        let count = u32::try_from(snapshot.claims.len() + snapshot.volumes.len()).unwrap_or(u32::MAX);
+        self.cache.directories = (count > 0).then_some(snapshot.directories);
+
+        let mut has_progressed = false;
+        for step in &plan.steps {
+            if self.perform(step).await {
+                has_progressed = true;
+                self.cache.record(&step.action);
+            } else {
+                self.cache.directories = None;
+            }
+        }
+        self.report(&plan.conditions).await;
+        idle(tokio::time::sleep(PAUSE_PER_OBJECT * count)).await;
+        if has_progressed {
+            return Ok(Next::Continue);
+        }
+
+        let timeout = if plan.steps.is_empty() && self.has_had_class {
+            self.backoff.reset();
+            self.is_settled = !plan.waits_for_unmount;
+            if self.is_settled { CACHE_LIFETIME } else { UNMOUNT_PERIOD }
+        } else {
+            self.backoff.next_delay()
+        };
+        if !self.is_settled {
+            self.cache = Cache::default();
+        }
+        Ok(Next::Wait(Some(timeout)))
+    }
 }
 
 impl VolumeController {
     /// Creates the driver, and the default StorageClass if there is no class.
-    pub(crate) async fn new(registry: Registry, store: Arc<Store>, data_dir: &Path, node_name: &str) -> Self {
+    pub(crate) async fn new(registry: Registry, data_dir: &Path, node_name: &str) -> Self {
         let mut controller = Self {
             registry,
-            store,
             data_dir: data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned()),
             node_name: node_name.to_owned(),
             has_had_class: false,
             reported: BTreeSet::new(),
-            retry_delay: MIN_RETRY_DELAY,
+            consumers: SmallMap::default(),
+            cache: Cache::default(),
+            is_settled: false,
+            backoff: RETRY_DELAYS,
         };
         controller.ensure_class().await;
         controller
     }
 
     /// Reconciles claims and volumes for the lifetime of the agent.
-    pub(crate) async fn run(mut self) {
-        let mut supervised = RestartableLoop::new("volumes");
-        while supervised.run(self.follow_with_retries()).await.is_none() {}
+    pub(crate) fn run(self) -> impl Future<Output = ()> {
+        run_controller("volumes", self.registry.objects().clone(), Box::new(self))
     }
 
-    async fn follow_with_retries(&mut self) {
-        loop {
-            let Err(error) = self.follow().await;
-            if matches!(error, StorageError::Expired { .. }) {
-                tokio::task::yield_now().await;
-            } else {
-                tracing::warn!(%error, "restarting the volume controller");
-                idle(tokio::time::sleep(self.next_retry_delay())).await;
-            }
+    /// Updates the summary of a pod, and returns whether it has changed.
+    fn set_pod(&mut self, key: &Key, pod: Option<&Object>) -> bool {
+        match pod.filter(|pod| !pod.is_replica()).and_then(Consumer::from_stored).map(Arc::new) {
+            Some(consumer) => self.consumers.insert(key.clone(), consumer.clone()) != Some(consumer),
+            None => self.consumers.remove(key).is_some(),
         }
-    }
-
-    async fn follow(&mut self) -> Result<std::convert::Infallible, StorageError> {
-        let mut watches = Watches::start(self.registry.objects()).await?;
-        let mut cache = Cache::default();
-        loop {
-            watches.drain().await?;
-            self.ensure_class().await;
-            let consumers = watches.consumers();
-            let snapshot = self.snapshot(consumers, &mut cache).await?;
-            let plan = reconcile(&snapshot, jiff::Timestamp::now());
-            let count = u32::try_from(snapshot.claims.len() + snapshot.volumes.len()).unwrap_or(u32::MAX);
-            cache.directories = (count > 0).then(|| snapshot.directories.clone());
-            drop(snapshot);
-
-            let mut completed = 0;
-            for step in &plan.steps {
-                if self.perform(step).await {
-                    completed += 1;
-                    cache.record(&step.action);
-                } else {
-                    cache.directories = None;
-                }
-            }
-            self.report(&plan.conditions).await;
-            idle(tokio::time::sleep(PAUSE_PER_OBJECT * count)).await;
-            if completed > 0 {
-                continue;
-            }
-            let timeout = if plan.steps.is_empty() && self.has_had_class {
-                self.retry_delay = MIN_RETRY_DELAY;
-                plan.waits_for_unmount.then_some(UNMOUNT_PERIOD)
-            } else {
-                Some(self.next_retry_delay())
-            };
-            if timeout.is_none()
-                && let Ok(changed) = tokio::time::timeout(CACHE_LIFETIME, idle(watches.changed())).await
-            {
-                changed?;
-                continue;
-            }
-
-            cache = Cache::default();
-            match timeout {
-                Some(timeout) => tokio::time::timeout(timeout, idle(watches.changed())).await.unwrap_or(Ok(()))?,
-                None => idle(watches.changed()).await?,
-            }
-        }
-    }
-
-    fn next_retry_delay(&mut self) -> Duration {
-        let doubled = (self.retry_delay * 2).min(MAX_RETRY_DELAY);
-        std::mem::replace(&mut self.retry_delay, doubled)
     }
 
     async fn ensure_class(&mut self) {
         if self.has_had_class {
             return;
         }
-        let created = match self.list(&STORAGE_CLASSES).await {
+        let created = match self.registry.objects().read_all(&STORAGE_CLASSES.scope(None)).await {
             Ok(classes) if classes.is_empty() => self.create(&STORAGE_CLASSES, &default_class()).await,
             listed => listed.map(drop),
         };
@@ -153,33 +170,37 @@ impl VolumeController {
         }
     }
 
-    async fn list(&self, resource: &Resource) -> Result<Vec<Shared>, StorageError> {
-        Ok(self.registry.objects().list(&resource.scope(None)).await?.items)
-    }
-
-    async fn snapshot(&self, consumers: Vec<Arc<Consumer>>, cache: &mut Cache) -> Result<Snapshot, StorageError> {
+    async fn snapshot(&mut self) -> Result<Snapshot, StorageError> {
+        let objects = self.registry.objects();
+        let node = objects.read(&NODES.key("", &self.node_name)).await?;
         let mut snapshot = Snapshot {
-            claims: cache.list(&self.store, &PERSISTENT_VOLUME_CLAIMS),
-            volumes: cache.list(&self.store, &PERSISTENT_VOLUMES),
-            classes: cache.list(&self.store, &STORAGE_CLASSES),
-            consumers,
-            node: self.registry.objects().get(&NODES.key("", &self.node_name)).await?.unwrap_or_default(),
+            consumers: self.consumers.values().cloned().collect(),
+            node: node.map(|node| Shared::new(node.without_managed_fields())).unwrap_or_default(),
             ..Snapshot::default()
         };
+        for (resource, listed) in [
+            (&PERSISTENT_VOLUME_CLAIMS, &mut snapshot.claims),
+            (&PERSISTENT_VOLUMES, &mut snapshot.volumes),
+            (&STORAGE_CLASSES, &mut snapshot.classes),
+        ] {
+            *listed = self.cache.list(objects, resource).await?;
+        }
         if snapshot.claims.is_empty() && snapshot.volumes.is_empty() {
             return Ok(snapshot);
         }
         let data_dir = self.data_dir.clone();
-        let known = cache.directories.take();
+        let known = self.cache.directories.take();
         self.on_disk(move |root| {
-            let is_deleted = |object: &Value| !object["metadata"]["deletionTimestamp"].is_null();
-            let claims = snapshot.claims.iter().filter(|claim| is_deleted(claim)).map(|claim| &claim["metadata"]);
+            let is_deleted = |object: &Value| view::meta(object).is_terminating();
+            let claims = snapshot.claims.iter().filter(|claim| is_deleted(claim)).map(|claim| view::meta(claim).uid());
             let volumes = snapshot.volumes.iter();
             let released = volumes.filter(|volume| is_deleted(volume) || husk_api::storage::is_claim_deleted(volume));
-            let deleted = claims.chain(released.map(|volume| &volume["spec"]["claimRef"]));
-            let uids = deleted.filter_map(|claim| claim["uid"].as_str());
-            snapshot.mounted = uids.filter(|uid| is_claim_mounted(&data_dir, uid)).map(str::to_owned).collect();
-            let has_volume = |name: &str| snapshot.volumes.iter().any(|volume| volume["metadata"]["name"] == name);
+            let uids =
+                claims.chain(released.map(|volume| view::PersistentVolume::new(volume).spec().claim_ref().uid()));
+            let mounted = uids.filter(|uid| !uid.is_empty() && is_claim_mounted(&data_dir, uid));
+            snapshot.mounted.extend(mounted.map(str::to_owned));
+
+            let has_volume = |name: &str| snapshot.volumes.iter().any(|volume| view::meta(volume).name() == name);
             snapshot.directories = known.map_or_else(|| directories::scan(root, &has_volume), Ok)?;
             snapshot.disk_bytes = directories::disk_bytes(root)?;
             snapshot.root = root.display().to_string();
@@ -204,17 +225,18 @@ impl VolumeController {
         let storage = |key: &Key| self.registry.objects().storage(&key.resource);
         let (result, reason) = match step.action.clone() {
             Action::Create(object) => {
-                let reason = if step.about["kind"] == "Pod" { "FailedBinding" } else { "ProvisioningFailed" };
+                let reason =
+                    if resource_of(&step.about).kind == PODS.kind { "FailedBinding" } else { "ProvisioningFailed" };
                 (self.create(resource_of(&object), &object).await, reason)
             }
             Action::Update(object) => {
-                let key = key_of(resource_of(&object), &object);
-                let written = storage(&key).put(&key, Expected::Revision(revision_of(&object)), object).await;
+                let key = key_of(&object);
+                let written = storage(&key).write(&key, Expected::Revision(revision_of(&object)), object).await;
                 (written.map(drop), "FailedBinding")
             }
             Action::Remove(object) => {
-                let key = key_of(resource_of(&object), &object);
-                (storage(&key).delete(&key, revision_of(&object)).await.map(drop), "VolumeFailedDelete")
+                let key = key_of(&object);
+                (storage(&key).erase(&key, revision_of(&object)).await.map(drop), "VolumeFailedDelete")
             }
             Action::OwnDirectory { name, owner } => {
                 (self.on_disk(move |root| directories::own(root, &name, &owner)).await, "ProvisioningFailed")
@@ -239,10 +261,10 @@ impl VolumeController {
     }
 
     async fn create(&self, resource: &'static Resource, object: &Value) -> Result<(), StorageError> {
-        let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
+        let namespace = view::meta(object).namespace();
         let (target, object) =
             (ObjectRef::new(resource, namespace, ""), RawObject { value: object.clone(), repeated: Vec::new() });
-        let created = self.registry.create(target, object, &WriteOptions::default()).await;
+        let created = self.registry.create_object(target, object, &WriteOptions::default()).await;
         created.map(drop).map_err(|error| StorageError::Failed(error.to_string()))
     }
 
@@ -250,7 +272,7 @@ impl VolumeController {
     async fn report(&mut self, conditions: &[(Shared, Event)]) {
         let previous = std::mem::take(&mut self.reported);
         for (object, event) in conditions {
-            let key = (object["metadata"]["uid"].to_string(), event.message.clone());
+            let key = format!("{} {}", view::meta(object).uid(), event.message);
             if !previous.contains(&key) {
                 self.record(object, event).await;
             }
@@ -258,24 +280,24 @@ impl VolumeController {
         }
     }
 
-    async fn record(&self, about: &Value, Event { is_warning, reason, message }: &Event) {
-        let kind = if about["kind"] == "Pod" { "Pod" } else { resource_of(about).kind };
-        if *is_warning {
-            tracing::warn!(kind, name = about["metadata"]["name"].as_str(), "{message}");
+    async fn record(&self, about: &Value, event: &Event) {
+        let kind = resource_of(about).kind;
+        if event.is_warning {
+            tracing::warn!(kind, name = view::meta(about).name(), "{}", event.message);
         }
-        let level = if *is_warning { EventKind::Warning } else { EventKind::Normal };
-        let recorded = self.registry.objects().record_about(kind, about, &self.node_name, level, reason, message);
-        if let Err(error) = recorded.await {
-            tracing::warn!(%error, reason, "cannot record an event of a volume");
-        }
+        writes::record_about(&self.registry, &self.node_name, kind, about, event).await;
     }
 }
 
 fn resource_of(object: &Value) -> &'static Resource {
-    if object["kind"] == PERSISTENT_VOLUMES.kind { &PERSISTENT_VOLUMES } else { &PERSISTENT_VOLUME_CLAIMS }
+    match view::Object::new(object).kind() {
+        "Pod" => &PODS,
+        "PersistentVolume" => &PERSISTENT_VOLUMES,
+        _ => &PERSISTENT_VOLUME_CLAIMS,
+    }
 }
 
-fn key_of(resource: &Resource, object: &Value) -> Key {
-    let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
-    resource.key(text("namespace"), text("name"))
+fn key_of(object: &Value) -> Key {
+    let meta = view::meta(object);
+    resource_of(object).key(meta.namespace(), meta.name())
 }

@@ -1,88 +1,106 @@
 //! The disruption controller: keeps the status of every PodDisruptionBudget up to date (DISR-02).
 
+use async_trait::async_trait;
 use husk_core::event::EventKind;
-use husk_core::selector::Labels;
-use husk_util::internal::idle;
-use serde_json::Value;
+use husk_core::selector::Selector;
 
-use crate::metadata::labels;
-use crate::objects::Objects;
-use crate::registry::budgets::{SCALABLE, controller, has_ended, is_ready, key_of, refresh, selector};
+use super::pod_state::PodState;
+use super::runner::{Controller, Next, Watches};
+use crate::metadata::object_labels;
+use crate::registry::Registry;
+use crate::registry::budgets::{SCALABLE, refresh, selector};
+use crate::resource::Resource;
 use crate::resources::{BUDGETS, PODS};
-use crate::storage::changes::Watch;
-use crate::storage::{Key, Shared, StorageError};
+use crate::storage::{Key, Object, StorageError, Update};
 
-/// Keeps the statuses of all budgets up to date until the future is dropped.
-pub(crate) async fn run_controller(objects: &Objects, node: &str) -> Result<(), StorageError> {
-    let budgets = BUDGETS.scope(None);
-    let mut pods = objects.watch_from_now(PODS.scope(None))?;
-    let mut changes = objects.watch_from_now(budgets.clone())?;
-    let [deployments, replica_sets, stateful_sets, replication_controllers] =
-        SCALABLE.map(|resource| objects.watch_from_now(resource.scope(None)));
-    let mut workloads = [deployments?, replica_sets?, stateful_sets?, replication_controllers?];
-    for budget in objects.list(&budgets).await?.items {
-        update(objects, node, &key_of(&budget)).await?;
+/// The disruption controller.
+pub(super) struct Budgets {
+    registry: Registry,
+    budgets: Vec<Budget>,
+    /// Whether pods and workloads are watched, which is necessary only while a budget exists.
+    watches_pods: bool,
+}
+
+struct Budget {
+    key: Key,
+    selector: Selector,
+    is_outdated: bool,
+}
+
+impl Budget {
+    fn new(budget: &Object) -> Self {
+        let key = BUDGETS.key(budget.namespace(), budget.name());
+        Self { key, selector: selector(&budget.without_managed_fields()), is_outdated: true }
     }
-    loop {
-        tokio::select! {
-            change = idle(changes.next()) => {
-                let change = change?;
-                if change.after.is_some() {
-                    update(objects, node, &change.key).await?;
-                }
-            }
-            namespace = next_scale_change(&mut workloads) => {
-                for budget in objects.list(&BUDGETS.scope(Some(&namespace?))).await?.items {
-                    update(objects, node, &key_of(&budget)).await?;
-                }
-            }
-            change = pods.next() => {
-                let change = change?;
-                let touched: Vec<&Shared> = change.before.iter().chain(&change.after).collect();
-                if let [before, after] = touched.as_slice()
-                    && relevant_state(before) == relevant_state(after)
-                {
-                    continue;
-                }
-                let scope = BUDGETS.scope(Some(&change.key.namespace));
-                let touched: Vec<Labels> = touched.into_iter().map(|pod| labels(pod)).collect();
-                for budget in objects.list(&scope).await?.items {
-                    let selector = selector(&budget);
-                    if touched.iter().any(|labels| selector.matches(labels)) {
-                        update(objects, node, &key_of(&budget)).await?;
-                    }
-                }
+}
+
+impl Budgets {
+    pub(super) fn new(registry: Registry) -> Self {
+        Self { registry, budgets: Vec::new(), watches_pods: false }
+    }
+}
+
+#[async_trait]
+impl Controller for Budgets {
+    async fn start(&mut self, watches: &mut Watches) -> Result<(), StorageError> {
+        self.budgets.clear();
+        for budget in watches.list(&BUDGETS).await? {
+            self.budgets.push(Budget::new(&budget?));
+        }
+
+        self.watches_pods = !self.budgets.is_empty();
+        if self.watches_pods {
+            watches.add(&PODS)?;
+            SCALABLE.iter().try_for_each(|workload| watches.add(workload))?;
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, resource: &'static Resource, update: &Update) -> bool {
+        if resource.kind == BUDGETS.kind {
+            self.budgets.retain(|budget| budget.key != update.key);
+            self.budgets.extend(update.after.as_ref().map(Budget::new));
+            return true;
+        }
+
+        let mut budgets = self.budgets.iter_mut().filter(|it| it.key.namespace == update.key.namespace).peekable();
+        if budgets.peek().is_none() || !is_relevant(resource, update) {
+            return false;
+        }
+
+        let labels: Vec<_> = update.before.iter().chain(&update.after).map(object_labels).collect();
+        for budget in budgets {
+            budget.is_outdated |= resource.kind != PODS.kind || labels.iter().any(|it| budget.selector.matches(it));
+        }
+        true
+    }
+
+    async fn reconcile(&mut self, _: &mut Watches) -> Result<Next, StorageError> {
+        if self.watches_pods == self.budgets.is_empty() {
+            return Ok(Next::Restart);
+        }
+
+        let objects = self.registry.objects();
+        let node = &self.registry.node_info().node_name;
+        for budget in &mut self.budgets {
+            if std::mem::take(&mut budget.is_outdated)
+                && let Some(empty) = refresh(objects, &budget.key).await?
+            {
+                let message = "No matching pods found";
+                objects.record_about(BUDGETS.kind, &empty, node, EventKind::Normal, "NoPods", message).await?;
             }
         }
+        Ok(Next::Wait(None))
     }
 }
 
-/// Updates the status of a budget, and records upstream's event if the new status is that of a budget without pods.
-async fn update(objects: &Objects, node: &str, key: &Key) -> Result<(), StorageError> {
-    let Some(budget) = refresh(objects, key).await? else { return Ok(()) };
-    objects.record_about(BUDGETS.kind, &budget, node, EventKind::Normal, "NoPods", "No matching pods found").await
-}
-
-/// Waits until a workload is created, deleted, scaled or given another controller, and returns its namespace.
-async fn next_scale_change([a, b, c, d]: &mut [Watch; 4]) -> Result<String, StorageError> {
-    fn scale(workload: &Shared) -> (&Value, Option<&Value>) {
-        (&workload["spec"]["replicas"], controller(workload))
-    }
-    loop {
-        let change = tokio::select! {
-            change = a.next() => change?,
-            change = b.next() => change?,
-            change = c.next() => change?,
-            change = d.next() => change?,
-        };
-        if change.before.as_ref().map(scale) != change.after.as_ref().map(scale) {
-            return Ok(change.key.namespace.clone());
-        }
-    }
-}
-
-/// Returns the properties of a pod that affect a budget.
-fn relevant_state(pod: &Value) -> (bool, bool, bool, &Value, Option<&Value>) {
-    let metadata = &pod["metadata"];
-    (has_ended(pod), is_ready(pod), metadata["deletionTimestamp"].is_null(), &metadata["labels"], controller(pod))
+/// Returns whether a change of a pod or a workload can affect a budget.
+fn is_relevant(resource: &Resource, update: &Update) -> bool {
+    let (Some(before), Some(after)) = (&update.before, &update.after) else { return true };
+    let has_changed = if resource.kind == PODS.kind {
+        PodState::new(before) != PodState::new(after) || before.labels() != after.labels()
+    } else {
+        before.spec().get("replicas") != after.spec().get("replicas")
+    };
+    has_changed || before.owners().json() != after.owners().json()
 }

@@ -3,54 +3,22 @@
 
 mod budgets;
 mod namespaces;
+mod pod_state;
 mod quotas;
+pub(crate) mod runner;
 mod services;
 
-use std::time::Duration;
-
-use husk_util::internal::{idle, supervise};
-
+use self::runner::{Controller, run_controller};
 use crate::registry::Registry;
-use crate::storage::StorageError;
-
-/// Delay before the controllers restart after a storage error.
-const RESTART_DELAY: Duration = Duration::from_millis(500);
-/// Maximum delay before the Service controllers restart after repeated errors.
-const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 
 /// Runs all controllers until the future is dropped.
 pub async fn run(registry: Registry) {
-    let node = registry.node_info().node_name.clone();
+    // They restart separately, so that a full disk, for example, does not delay the deletion of a namespace.
+    let run = |name, controller: Box<dyn Controller>| run_controller(name, registry.objects().clone(), controller);
     tokio::join!(
-        run_with_retries("namespaces", || namespaces::run_controller(&registry)),
-        run_with_retries("disruption-budgets", || budgets::run_controller(registry.objects(), &node)),
-        run_with_retries("resource-quotas", || quotas::run_controller(registry.objects())),
-        supervise("services", || run_services(&registry))
+        run("namespaces", Box::new(namespaces::Namespaces::new(registry.clone()))),
+        run("disruption-budgets", Box::new(budgets::Budgets::new(registry.clone()))),
+        run("resource-quotas", Box::new(quotas::Quotas::new(registry.objects().clone()))),
+        run("services", Box::new(services::Services::new(registry.clone()))),
     );
-}
-
-/// Runs the Service controllers. They restart separately, so that a full disk does not delay namespace deletion.
-async fn run_services(registry: &Registry) {
-    let mut delay = RESTART_DELAY;
-    loop {
-        let started = tokio::time::Instant::now();
-        if let Err(error) = services::run_controller(registry).await {
-            tracing::warn!(%error, "restarting the Service controllers");
-        }
-        if started.elapsed() > MAX_RESTART_DELAY {
-            delay = RESTART_DELAY;
-        }
-        idle(tokio::time::sleep(delay)).await;
-        delay = (delay * 2).min(MAX_RESTART_DELAY);
-    }
-}
-
-/// Runs a controller again after each error. It lists its objects when it starts, so a restart misses no change.
-async fn run_with_retries<F: Future<Output = Result<(), StorageError>>>(name: &'static str, start: impl Fn() -> F) {
-    loop {
-        if let Err(error) = supervise(name, &start).await {
-            tracing::warn!(%error, controller = name, "restarting a controller");
-        }
-        tokio::time::sleep(RESTART_DELAY).await;
-    }
 }

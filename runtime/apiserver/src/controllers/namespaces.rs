@@ -2,74 +2,87 @@
 
 mod conditions;
 
-use std::collections::HashMap;
 use std::time::Duration;
 
+use async_trait::async_trait;
+use husk_api::internal::view;
 use husk_api::manifest::template_path;
-use husk_api::replica::is_replica;
-use husk_util::internal::{idle, inherit, supervise};
+use husk_util::internal::{SmallMap, idle, inherit, supervise};
 use serde_json::Value;
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::conditions::Remaining;
-use crate::metadata::is_removable;
+use super::runner::{Controller, Next, Watches};
+use crate::metadata::can_remove;
 use crate::registry::{DeleteOptions, ObjectRef, Registry};
 use crate::resource::Resource;
 use crate::resources::versions::is_alias;
 use crate::resources::{CONTENT_FINALIZER, NAMESPACES, PODS, RESOURCES, items, put};
 use crate::status::{ApiError, api_error};
-use crate::storage::{Shared, StorageError};
+use crate::storage::{Object, StorageError, Update};
 
 /// Delay before retrying after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Time without progress after which the conditions are written. Most deletions need none, which saves writes to flash.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
-/// Empties and removes terminating namespaces until the future is dropped.
-pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageError> {
-    let scope = NAMESPACES.scope(None);
-    let mut changes = registry.objects().watch_from_now(scope.clone())?;
-    let mut tasks = JoinSet::new();
-    let mut running = HashMap::new();
-    let spawn = |tasks: &mut JoinSet<()>, namespace: &Shared| {
-        let name = namespace["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        let registry = registry.clone();
-        let namespace = namespace.clone();
-        let task = supervise("namespace-deletion", move || terminate(registry.clone(), namespace.clone()));
-        (name, tasks.spawn(inherit(task)))
-    };
-    let listed = registry.objects().list(&scope).await?.items;
-    running.extend(listed.into_iter().filter(is_terminating).map(|namespace| spawn(&mut tasks, &namespace)));
-    loop {
-        tokio::select! {
-            change = idle(changes.next()) => {
-                let change = change?;
-                match &change.after {
-                    Some(namespace) if is_terminating(namespace) && !running.contains_key(&change.key.name) => {
-                        running.extend([spawn(&mut tasks, namespace)]);
-                    }
-                    Some(_) => {}
-                    // A client may have removed it through `finalize`, and may create another of the same name.
-                    None => running.remove(&change.key.name).iter().for_each(AbortHandle::abort),
-                }
-            }
-            Some(_) = tasks.join_next() => {}
+/// The namespace controller. Each terminating namespace has a task, because its deletion can wait for any time.
+pub(super) struct Namespaces {
+    registry: Registry,
+    tasks: JoinSet<()>,
+    /// The tasks, by the names of their namespaces.
+    running: SmallMap<String, AbortHandle>,
+}
+
+impl Namespaces {
+    pub(super) fn new(registry: Registry) -> Self {
+        Self { registry, tasks: JoinSet::new(), running: SmallMap::default() }
+    }
+
+    fn spawn_if_terminating(&mut self, namespace: &Object) {
+        if namespace.is_terminating() {
+            self.running.get_or_insert_with(namespace.name().to_owned(), || {
+                let registry = self.registry.clone();
+                let namespace = namespace.clone();
+                let task = supervise("namespace-deletion", move || terminate(registry.clone(), namespace.clone()));
+                self.tasks.spawn(inherit(task))
+            });
         }
     }
 }
 
-fn is_terminating(namespace: &Shared) -> bool {
-    !namespace["metadata"]["deletionTimestamp"].is_null()
+#[async_trait]
+impl Controller for Namespaces {
+    async fn start(&mut self, watches: &mut Watches) -> Result<(), StorageError> {
+        *self = Self::new(self.registry.clone());
+        for namespace in watches.list(&NAMESPACES).await? {
+            self.spawn_if_terminating(&namespace?);
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, _: &'static Resource, update: &Update) -> bool {
+        match &update.after {
+            Some(namespace) => self.spawn_if_terminating(namespace),
+            // A client may have removed it through `finalize`, and may create another of the same name.
+            None => self.running.remove(&update.key.name).iter().for_each(AbortHandle::abort),
+        }
+        update.after.is_none()
+    }
+
+    async fn reconcile(&mut self, _: &mut Watches) -> Result<Next, StorageError> {
+        while self.tasks.try_join_next().is_some() {}
+        Ok(Next::Wait(None))
+    }
 }
 
 /// Deletes the contents of a namespace until none remain, then finalizes it. Failures are retried.
-async fn terminate(registry: Registry, namespace: Shared) {
-    let text = |field: &str| namespace["metadata"][field].as_str().unwrap_or_default();
-    let (name, uid) = (text("name"), text("uid"));
+async fn terminate(registry: Registry, namespace: Object) {
+    let name = namespace.name();
     loop {
         let result = match delete_contents(&registry, name).await {
             Ok(false) => continue,
-            Ok(true) => finalize(&registry, name, uid).await,
+            Ok(true) => finalize(&registry, name, namespace.uid()).await,
             Err(error) => Err(error),
         };
         let Err(error) = result else { return };
@@ -113,11 +126,11 @@ async fn clear(registry: &Registry, resource: &'static Resource, namespace: &str
     while let Some(revision) = delete_all(registry, resource, namespace).await? {
         was_empty = false;
         let mut changes = registry.objects().watch(scope.clone(), revision).map_err(failed)?;
-        let change = match idle(tokio::time::timeout(REPORT_DELAY, changes.next())).await {
+        let change = match idle(tokio::time::timeout(REPORT_DELAY, changes.next_key())).await {
             Ok(change) => change,
             Err(_) => {
                 report(registry, namespace, None).await;
-                idle(changes.next()).await
+                idle(changes.next_key()).await
             }
         };
         match change {
@@ -133,10 +146,14 @@ async fn report(registry: &Registry, namespace: &str, failure: Option<String>) {
     let write = async {
         let mut remaining = Remaining::new(failure);
         for resource in contents().filter(|resource| resource.kind != "Event") {
-            let objects = registry.objects().list(&resource.scope(Some(namespace))).await?.items;
-            objects.iter().filter(|object| !is_replica(object)).for_each(|object| remaining.add(resource, object));
+            for object in registry.objects().snapshot(&resource.scope(Some(namespace))).await?.summaries() {
+                let object = object?;
+                if !object.is_replica() {
+                    remaining.add(resource, object.meta());
+                }
+            }
         }
-        registry.objects().update(&NAMESPACES.key("", namespace), |namespace| remaining.apply(namespace)).await
+        registry.objects().modify(&NAMESPACES.key("", namespace), &mut |namespace| remaining.apply(namespace)).await
     };
     if let Err(error) = write.await {
         tracing::debug!(namespace, %error, "cannot write the conditions of a namespace");
@@ -150,21 +167,29 @@ async fn delete_all(
     resource: &'static Resource,
     namespace: &str,
 ) -> Result<Option<u64>, ApiError> {
-    let page = registry.objects().list(&resource.scope(Some(namespace))).await;
-    let mut page = page.map_err(|error| api_error(error, resource, ""))?;
-    // The objects of a joined cluster do not depend on the node's namespace of the same name.
-    page.items.retain(|object| !is_replica(object));
+    let failed = |error| api_error(error, resource, "");
+    let snapshot = registry.objects().snapshot(&resource.scope(Some(namespace))).await.map_err(failed)?;
+    let revision = snapshot.revision;
+
+    let mut names = Vec::new();
+    for object in snapshot.summaries() {
+        let object = object.map_err(failed)?;
+        // The objects of a joined cluster do not depend on the node's namespace of the same name.
+        if !object.is_replica() {
+            names.push(object.name().to_owned());
+        }
+    }
+
     // This policy removes the garbage collector's finalizers. The dependents are deleted with the namespace anyway.
     let options = DeleteOptions { propagation_policy: Some("Background".into()), ..DeleteOptions::default() };
-    for object in &page.items {
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    for name in &names {
         match registry.delete(ObjectRef::new(resource, namespace, name), &options).await {
             Ok(_) => {}
             Err(error) if error.code == 404 => {}
             Err(error) => return Err(error),
         }
     }
-    Ok((!page.items.is_empty()).then_some(page.revision))
+    Ok((!names.is_empty()).then_some(revision))
 }
 
 /// Removes the finalizer `kubernetes` from an empty namespace, and then the namespace. If it has other finalizers, it is removed with the
@@ -172,16 +197,16 @@ async fn delete_all(
 async fn finalize(registry: &Registry, name: &str, uid: &str) -> Result<(), ApiError> {
     let key = NAMESPACES.key("", name);
     let failed = |error| api_error(error, &NAMESPACES, name);
-    let clear_finalizers = |namespace: &mut Value| {
+    let mut clear_finalizers = |namespace: &mut Value| {
         let mut finalizers = items(&namespace["spec"]["finalizers"]).to_vec();
-        let needs_update = namespace["metadata"]["uid"] == uid && finalizers.iter().any(|it| it == CONTENT_FINALIZER);
+        let needs_update = view::meta(namespace).uid() == uid && finalizers.iter().any(|it| it == CONTENT_FINALIZER);
         finalizers.retain(|finalizer| finalizer != CONTENT_FINALIZER);
         put(&mut namespace["spec"], "finalizers", if finalizers.is_empty() { Value::Null } else { finalizers.into() });
         Remaining::default().apply(namespace);
         needs_update
     };
-    match registry.objects().update(&key, clear_finalizers).await.map_err(failed)? {
-        Some(namespace) if is_removable(&namespace) => registry.objects().remove(&key, uid).await.map_err(failed),
+    match registry.objects().modify(&key, &mut clear_finalizers).await.map_err(failed)? {
+        Some(namespace) if can_remove(&namespace) => registry.objects().remove(&key, uid).await.map_err(failed),
         _ => Ok(()),
     }
 }

@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 
 use super::clock::is_far_ahead;
 use super::{active, delete, is_deleted, scheduled_time};
-use crate::Plan;
 use crate::job::terminal_condition;
 use crate::status_draft::StatusDraft;
 use crate::timing::stamp;
+use crate::{Plan, order};
 
 /// Sets `status.active` and `status.lastSuccessfulTime`, and reports the Jobs that are no longer active.
 pub(super) fn report(cron_job: &CronJob, jobs: &[Job], now: Timestamp, status: &mut StatusDraft, plan: &mut Plan) {
     let stored = cron_job.status.as_ref();
-    let by_uid: BTreeMap<_, _> = jobs.iter().map(|job| (&job.metadata.uid, job)).collect();
+    let by_uid: BTreeMap<_, _> = order::tree(jobs.iter().map(|job| (&job.metadata.uid, job)));
     for reference in stored.and_then(|stored| stored.active.as_ref()).into_iter().flatten() {
         let name = reference.name.as_deref().unwrap_or_default();
         match by_uid.get(&reference.uid).copied().map(terminal_condition) {
@@ -30,7 +30,7 @@ pub(super) fn report(cron_job: &CronJob, jobs: &[Job], now: Timestamp, status: &
         }
     }
     let mut running: Vec<_> = active(jobs).map(|job| &job.metadata).collect();
-    running.sort_by_key(|job| &job.name);
+    order::sort_by_key(&mut running, |job| &job.name);
     let references = running.iter().map(|job| {
         json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": job.namespace, "name": job.name, "uid": job.uid})
     });
@@ -64,7 +64,7 @@ pub(super) fn prune(cron_job: &CronJob, jobs: &[Job], now: Timestamp, plan: &mut
         let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else { continue };
         let has_ended = |job: &&Job| terminal_condition(job).is_some_and(|condition| condition.type_ == kind);
         let mut finished: Vec<&Job> = jobs.iter().filter(has_ended).filter(|job| !is_deleted(job)).collect();
-        finished.sort_by_key(|job| {
+        order::sort_by_key(&mut finished, |job| {
             let started = job.status.as_ref().and_then(|status| status.start_time.as_ref());
             (started.map(|time| recency(time.0, now)), &job.metadata.name)
         });

@@ -3,11 +3,10 @@
 //! In a cluster, the new pod would run on another node. On a single node it waits for the host port, peripheral or
 //! resource of an old pod, which in turn is kept until the new pod is available.
 
-use husk_core::host_ports;
-use serde_json::Value;
+use husk_api::internal::view::PodSpec;
 
 use super::Rollout;
-use crate::json::{items, text};
+use crate::unscheduled::Contention;
 
 /// Type of the condition, and reason of the event.
 pub(super) const CONDITION: &str = "RolloutBlocked";
@@ -36,9 +35,9 @@ impl Rollout<'_> {
             return None;
         }
         let cause = &unschedulable.first()?.message;
+        let contention = Contention::from_condition(cause)?;
         let (holder, held) = self.old_sets().filter(|set| set.counts.active > 0).find_map(|set| {
-            let held =
-                held_by(&set.object["spec"]["template"]["spec"], &new.object["spec"]["template"]["spec"], cause)?;
+            let held = held_by(set.spec().template().spec(), new.spec().template().spec(), &contention)?;
             Some((set.name(), held))
         })?;
         Some(format!(
@@ -51,37 +50,32 @@ impl Rollout<'_> {
     }
 }
 
-/// Returns the things that the scheduler's message names and that a pod with the spec `old` holds.
-fn held_by(old: &Value, new: &Value, message: &str) -> Option<String> {
-    if message.contains(host_ports::CONFLICT) {
-        let port = node_ports(new).find(|port| node_ports(old).any(|held| held == *port))?;
-        return Some(format!("hostPort {port}"));
+/// Describes the contended thing, if a pod with the spec `old` holds it.
+fn held_by(old: PodSpec<'_>, new: PodSpec<'_>, contention: &Contention<'_>) -> Option<String> {
+    match contention {
+        Contention::HostPort => {
+            let port = node_ports(new).find(|port| node_ports(old).any(|held| held == *port))?;
+            Some(format!("hostPort {port}"))
+        }
+        Contention::AntiAffinity => {
+            let has_rule = [old, new].iter().any(|spec| spec.affinity().pod_anti_affinity().is_set());
+            has_rule.then(|| "the only place that their anti-affinity allows".into())
+        }
+        Contention::Resources(lacking) => {
+            let uses = |name: &str| {
+                let mut all = old.all_containers().map(|container| container.resources()).chain([old.resources()]);
+                name == "pods" || all.any(|it| it.requests().contains_key(name) || it.limits().contains_key(name))
+            };
+            lacking.iter().copied().all(uses).then(|| format!("the resource {}", lacking.join(" and ")))
+        }
     }
-    if message.contains("anti-affinity") {
-        let has_rule = [old, new].iter().any(|spec| !spec["affinity"]["podAntiAffinity"].is_null());
-        return has_rule.then(|| "the only place that their anti-affinity allows".into());
-    }
-    let uses = |resource: &str| {
-        let mut all = containers(old).chain([old]).map(|holder| &holder["resources"]);
-        resource == "pods"
-            || all.any(|amounts| ["requests", "limits"].iter().any(|list| amounts[list].get(resource).is_some()))
-    };
-    let lacking = message.split("Insufficient ").skip(1).filter_map(|rest| rest.split([',', ' ']).next());
-    let lacking = lacking.map(|resource| resource.trim_end_matches('.'));
-    let lacking: Vec<&str> = lacking.chain(message.contains("Too many pods").then_some("pods")).collect();
-    let is_held = !lacking.is_empty() && lacking.iter().all(|resource| uses(resource));
-    is_held.then(|| format!("the resource {}", lacking.join(" and ")))
-}
-
-fn containers(spec: &Value) -> impl Iterator<Item = &Value> {
-    items(&spec["containers"]).iter().chain(items(&spec["initContainers"]))
 }
 
 /// Returns the ports of the node that a pod needs, such as `8080/TCP`.
-fn node_ports(spec: &Value) -> impl Iterator<Item = String> {
-    let field = if spec["hostNetwork"] == true { "containerPort" } else { "hostPort" };
-    let ports = containers(spec).flat_map(|container| items(&container["ports"]));
+fn node_ports(spec: PodSpec<'_>) -> impl Iterator<Item = String> {
+    let ports = spec.containers().chain(spec.init_containers()).flat_map(|container| container.ports());
     ports.filter_map(move |port| {
-        Some(format!("{}/{}", port[field].as_u64().filter(|n| *n > 0)?, text(&port["protocol"])))
+        let number = if spec.host_network() == Some(true) { port.container_port() } else { port.host_port() };
+        Some(format!("{}/{}", number.filter(|number| *number > 0)?, port.protocol()))
     })
 }

@@ -1,5 +1,6 @@
 //! The conditions in the status of a Deployment.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -16,17 +17,17 @@ impl Conditions {
         Self { list: items(&status["conditions"]).to_vec(), now: timestamp(now) }
     }
 
-    /// Returns the condition of a type, or null.
-    pub(super) fn get(&self, kind: &str) -> &Value {
-        self.list.iter().find(|condition| condition["type"] == kind).unwrap_or(&Value::Null)
+    /// Returns the condition of a type, which may be unset.
+    pub(super) fn get(&self, kind: &str) -> view::DeploymentCondition<'_> {
+        self.list.iter().map(view::DeploymentCondition::new).find(|it| it.type_() == kind).unwrap_or_default()
     }
 
     /// Sets a condition. Returns whether it has changed.
     pub(super) fn set(&mut self, kind: &str, status: &str, reason: &str, message: &str) -> bool {
         let before = self.get(kind);
-        let is_changed = before["status"] != status || before["reason"] != reason || before["message"] != message;
+        let is_changed = before.status() != status || before.reason() != reason || before.message() != message;
         if is_changed {
-            let since = if before["status"] == status { &before["lastTransitionTime"] } else { &self.now };
+            let since = if before.status() == status { before.last_transition_time() } else { self.now.as_str() };
             let condition = json!({
                 "type": kind, "status": status, "reason": reason, "message": message,
                 "lastUpdateTime": self.now, "lastTransitionTime": since,

@@ -9,12 +9,12 @@ mod revisions;
 mod scaling;
 mod status;
 
+use husk_api::internal::view;
 use serde_json::Value;
 
 use self::conditions::Conditions;
-use crate::json::{self, number, text};
-use crate::replica_set::PodCounts;
-use crate::{Context, Plan, PodInfo};
+use crate::replica_set::{self, PodCounts};
+use crate::{Context, Plan, PodInfo, json, order};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
@@ -32,7 +32,11 @@ pub(crate) struct Set<'a> {
 impl<'a> Set<'a> {
     pub(crate) fn new(context: Context<'_>, object: &'a Value, pods: Vec<&'a PodInfo>) -> Self {
         let counts = PodCounts::new(object, &pods, context.now);
-        Self { object, pods, counts, replicas: number(&object["spec"]["replicas"]) }
+        Self { object, pods, counts, replicas: replica_set::spec(object).replicas().unwrap_or(0) }
+    }
+
+    fn spec(&self) -> view::ReplicaSetSpec<'a> {
+        replica_set::spec(self.object)
     }
 
     fn name(&self) -> &'a str {
@@ -41,7 +45,7 @@ impl<'a> Set<'a> {
 
     /// Returns the value of a numeric annotation.
     fn annotation(&self, key: &str) -> Option<i64> {
-        self.object["metadata"]["annotations"][key].as_str()?.parse().ok()
+        view::meta(self.object).annotations().get(key)?.parse().ok()
     }
 
     fn revision(&self) -> i64 {
@@ -62,6 +66,9 @@ impl<'a> Set<'a> {
 struct Rollout<'a> {
     context: Context<'a>,
     deployment: &'a Value,
+    spec: view::DeploymentSpec<'a>,
+    /// The name of the ReplicaSet that could not be created because another object has it.
+    taken_name: Option<&'a str>,
     /// The ReplicaSets, oldest first.
     sets: Vec<Set<'a>>,
     /// Index of the ReplicaSet that has the Deployment's template.
@@ -76,9 +83,15 @@ struct Rollout<'a> {
 }
 
 /// Reconciles a Deployment. `is_clock_set` restarts the progress deadline after a jump of the wall clock.
-pub(crate) fn reconcile(context: Context<'_>, deployment: &Value, sets: Vec<Set<'_>>, is_clock_set: bool) -> Plan {
-    let mut rollout = Rollout::new(context, deployment, sets);
-    let is_paused = deployment["spec"]["paused"] == true;
+pub(crate) fn reconcile(
+    context: Context<'_>,
+    deployment: &Value,
+    sets: Vec<Set<'_>>,
+    is_clock_set: bool,
+    taken_name: Option<&str>,
+) -> Plan {
+    let mut rollout = Rollout::new(context, deployment, sets, taken_name);
+    let is_paused = rollout.spec.paused() == Some(true);
     if json::is_deleted(deployment) {
         return rollout.finish();
     }
@@ -104,31 +117,33 @@ pub(crate) fn reconcile(context: Context<'_>, deployment: &Value, sets: Vec<Set<
 }
 
 impl<'a> Rollout<'a> {
-    fn new(context: Context<'a>, deployment: &'a Value, mut sets: Vec<Set<'a>>) -> Self {
+    fn new(context: Context<'a>, deployment: &'a Value, mut sets: Vec<Set<'a>>, taken_name: Option<&'a str>) -> Self {
         // Revisions order the sets even if the clock was wrong when they were created.
-        sets.sort_unstable_by_key(|set| {
-            (set.revision(), text(&set.object["metadata"]["creationTimestamp"]), set.name())
-        });
-        let (replicas, strategy) =
-            (deployment["spec"]["replicas"].as_i64().unwrap_or(1), &deployment["spec"]["strategy"]);
-        let is_rolling = strategy["type"] != "Recreate";
+        order::sort_by_key(&mut sets, |set| (set.revision(), view::meta(set.object).creation_timestamp(), set.name()));
+
+        let spec = view::Deployment::new(deployment).spec();
+        let replicas = spec.replicas().unwrap_or(1);
+        let strategy = spec.strategy();
+        let is_rolling = strategy.type_() != "Recreate";
         let (mut max_surge, mut max_unavailable) = (0, 0);
         if is_rolling {
-            max_surge = resolve(&strategy["rollingUpdate"]["maxSurge"], replicas, 99);
-            max_unavailable = resolve(&strategy["rollingUpdate"]["maxUnavailable"], replicas, 0);
+            max_surge = resolve(strategy.rolling_update().max_surge(), replicas, 99);
+            max_unavailable = resolve(strategy.rolling_update().max_unavailable(), replicas, 0);
             // A percentage can round down to zero, and without any surge the rollout could then never start.
             max_unavailable = max_unavailable.max((max_surge == 0).into()).min(replicas);
         }
         let mut rollout = Self {
             context,
             deployment,
+            spec,
+            taken_name,
             sets,
             new: None,
             replicas,
             is_rolling,
             max_surge,
             max_unavailable,
-            collision_count: deployment["status"]["collisionCount"].as_i64(),
+            collision_count: view::Deployment::new(deployment).status().collision_count(),
             conditions: Conditions::new(&deployment["status"], context.now),
             plan: Plan::default(),
         };
@@ -161,9 +176,9 @@ impl<'a> Rollout<'a> {
 }
 
 /// Returns a count, or a percentage of `total`. `rounding` is 99 to round up and 0 to round down.
-fn resolve(value: &Value, total: i64, rounding: i64) -> i64 {
-    match text(value).strip_suffix('%').and_then(|percent| percent.parse::<i64>().ok()) {
+fn resolve(value: view::Json<'_>, total: i64, rounding: i64) -> i64 {
+    match value.as_str().and_then(|text| text.strip_suffix('%')?.parse::<i64>().ok()) {
         Some(percent) => percent.saturating_mul(total).saturating_add(rounding) / 100,
-        None => number(value),
+        None => value.as_i64().unwrap_or(0),
     }
 }

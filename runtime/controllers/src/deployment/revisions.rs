@@ -1,9 +1,10 @@
 //! The revisions of a Deployment: creation of ReplicaSets, their annotations, and the history limit.
 
+use husk_api::internal::view;
 use serde_json::{Map, Value, json};
 
 use super::{DESIRED_REPLICAS, MAX_REPLICAS, REVISION, Rollout, Set};
-use crate::json::{self, number, pairs, text};
+use crate::json::{self, text};
 use crate::kinds::{DEPLOYMENT, REPLICA_SET};
 use crate::template::{json_hash, json_reference};
 use crate::{Propagation, Target, Write};
@@ -51,7 +52,7 @@ impl Rollout<'_> {
 
     /// Returns the Deployment's annotations that are missing in `existing`. They include the change cause.
     fn copied_annotations(&self, existing: &Value) -> Map<String, Value> {
-        let all = pairs(&self.deployment["metadata"]["annotations"]);
+        let all = view::meta(self.deployment).annotations().iter();
         let missing = all.filter(|(key, value)| !NOT_COPIED.contains(key) && existing[*key] != *value);
         missing.map(|(key, value)| (key.into(), value.into())).collect()
     }
@@ -59,20 +60,20 @@ impl Rollout<'_> {
     /// Plans the creation of the ReplicaSet for the current template.
     pub(super) fn create_set(&mut self, replicas: i64) {
         let (name, hash) = self.new_name_and_hash();
-        let is_taken = |error: &str| error.ends_with(&format!("\"{name}\" already exists"));
-        if self.sets.iter().any(|set| set.name() == name) || self.context.create_error.is_some_and(is_taken) {
+        if self.sets.iter().any(|set| set.name() == name) || self.taken_name == Some(name.as_str()) {
             self.collision_count = Some(self.collision_count.unwrap_or(0) + 1);
             return;
         }
         if let Some(error) = self.context.create_error {
-            if !error.ends_with("already exists") {
+            if self.taken_name.is_none() {
                 let message = format!("Failed to create new replica set {name:?}: {error}");
                 self.set_progress("False", "ReplicaSetCreateError", &message);
             }
             return;
         }
-        let (spec, revision) = (&self.deployment["spec"], self.next_revision());
-        let (mut template, mut selector) = (spec["template"].clone(), spec["selector"].clone());
+        let revision = self.next_revision();
+        let mut template = self.spec.template().to_value();
+        let mut selector = self.spec.selector().to_value();
         template["metadata"]["labels"][HASH_LABEL] = hash.as_str().into();
         selector["matchLabels"][HASH_LABEL] = hash.into();
         let mut annotations = self.size_annotations();
@@ -87,7 +88,7 @@ impl Rollout<'_> {
             },
             "spec": {"replicas": replicas, "selector": selector, "template": template},
         });
-        json::set_counters(&mut object["spec"], &[("minReadySeconds", number(&spec["minReadySeconds"]))]);
+        json::set_counters(&mut object["spec"], &[("minReadySeconds", self.spec.min_ready_seconds().unwrap_or(0))]);
         self.plan.writes.push(Write::Create { kind: REPLICA_SET, object });
         if replicas > 0 {
             self.plan.normal("ScalingReplicaSet", format!("Scaled up replica set {name} from 0 to {replicas}"));
@@ -110,8 +111,8 @@ impl Rollout<'_> {
                     .insert(REVISION_HISTORY.into(), history(text(&existing[REVISION_HISTORY]), previous).into());
             }
         }
-        let min_ready = &self.deployment["spec"]["minReadySeconds"];
-        if !annotations.is_empty() || number(min_ready) != number(&object["spec"]["minReadySeconds"]) {
+        let min_ready = self.spec.min_ready_seconds();
+        if !annotations.is_empty() || min_ready.unwrap_or(0) != set.spec().min_ready_seconds().unwrap_or(0) {
             let patch = json!({"metadata": {"annotations": annotations}, "spec": {"minReadySeconds": min_ready}});
             self.plan.writes.push(Write::Patch { target: Target::from_json(REPLICA_SET, object), patch });
         }
@@ -124,7 +125,7 @@ impl Rollout<'_> {
     /// Records the current revision in the Deployment. Returns whether it has changed.
     fn set_revision(&mut self, revision: i64) -> bool {
         let revision = revision.to_string();
-        let is_changed = self.deployment["metadata"]["annotations"][REVISION] != revision;
+        let is_changed = view::meta(self.deployment).annotations().get(REVISION) != Some(revision.as_str());
         if is_changed {
             let patch = json!({"metadata": {"annotations": {REVISION: revision}}});
             self.plan.writes.push(Write::Patch { target: Target::from_json(DEPLOYMENT, self.deployment), patch });
@@ -134,7 +135,7 @@ impl Rollout<'_> {
 
     /// Deletes the oldest empty ReplicaSets beyond `revisionHistoryLimit`.
     pub(super) fn trim_history(&mut self) {
-        let Some(limit) = self.deployment["spec"]["revisionHistoryLimit"].as_u64() else { return };
+        let Some(limit) = self.spec.revision_history_limit() else { return };
         let old: Vec<_> = self.old_sets().filter(|set| !json::is_deleted(set.object)).collect();
         let surplus = old.iter().take(old.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX)));
         let empty = surplus.filter(|set| set.replicas == 0 && !set.has_running_pods());

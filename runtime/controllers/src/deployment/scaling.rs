@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{DESIRED_REPLICAS, MAX_REPLICAS, Rollout, Set};
 use crate::kinds::REPLICA_SET;
-use crate::{Target, Write};
+use crate::{Target, Write, order};
 
 impl Rollout<'_> {
     fn max_replicas(&self) -> i64 {
@@ -121,7 +121,7 @@ impl Rollout<'_> {
         let mut sizes: Vec<(usize, i64)> = active.iter().map(|index| (*index, self.sets[*index].replicas)).collect();
         // The largest set comes first. Among equal ones, the newest grows first and the oldest shrinks first.
         let is_growing = remaining > 0;
-        sizes.sort_unstable_by_key(|(index, size)| (-size, if is_growing { usize::MAX - index } else { *index }));
+        order::sort_by_key(&mut sizes, |(index, size)| (-size, if is_growing { usize::MAX - index } else { *index }));
         for (index, size) in &mut sizes {
             let previous_max = self.sets[*index].annotation(MAX_REPLICAS).filter(|max| *max > 0).unwrap_or(total);
             let share = size.saturating_mul(allowed).saturating_add(previous_max / 2) / previous_max - *size;

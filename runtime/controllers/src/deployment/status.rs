@@ -1,12 +1,12 @@
 //! The status of a Deployment, and its progress deadline.
 
+use husk_api::internal::view;
 use jiff::SignedDuration;
 use serde_json::json;
 
 use super::Rollout;
-use crate::json::{self, items, number, text};
 use crate::kinds::DEPLOYMENT;
-use crate::{Plan, Target, Write};
+use crate::{Plan, Target, Write, json};
 
 const PROGRESSING: &str = "Progressing";
 const REPLICA_FAILURE: &str = "ReplicaFailure";
@@ -17,12 +17,12 @@ const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 impl Rollout<'_> {
     /// Returns `progressDeadlineSeconds`. The largest value means that there is no deadline.
     fn deadline(&self) -> Option<SignedDuration> {
-        let seconds = self.deployment["spec"]["progressDeadlineSeconds"].as_i64();
+        let seconds = self.spec.progress_deadline_seconds();
         seconds.filter(|seconds| *seconds < i32::MAX.into()).map(SignedDuration::from_secs)
     }
 
     pub(super) fn progress_reason(&self) -> &str {
-        text(&self.conditions.get(PROGRESSING)["reason"])
+        self.conditions.get(PROGRESSING).reason()
     }
 
     pub(super) fn set_progress(&mut self, status: &str, reason: &str, message: &str) {
@@ -68,12 +68,12 @@ impl Rollout<'_> {
         if self.new.is_none() && self.context.create_error.is_some() {
             return;
         }
-        let before = |field: &str| number(&self.deployment["status"][field]);
+        let before = view::Deployment::new(self.deployment).status();
         let has_progressed = is_scaling_down
-            || updated > before("updatedReplicas")
-            || active - updated < before("replicas") - before("updatedReplicas")
-            || self.total(|set| set.counts.ready) > before("readyReplicas")
-            || self.total(|set| set.counts.available) > before("availableReplicas");
+            || updated > before.updated_replicas().unwrap_or(0)
+            || active - updated < before.replicas().unwrap_or(0) - before.updated_replicas().unwrap_or(0)
+            || self.total(|set| set.counts.ready) > before.ready_replicas().unwrap_or(0)
+            || self.total(|set| set.counts.available) > before.available_replicas().unwrap_or(0);
         if has_progressed || matches!(self.progress_reason(), "" | COMPLETE) {
             self.set_progress("True", "ReplicaSetUpdated", &format!("{subject} is progressing."));
             self.conditions.touch(PROGRESSING);
@@ -82,7 +82,7 @@ impl Rollout<'_> {
             return;
         }
         let now = self.context.now;
-        let last_progress = json::time(&self.conditions.get(PROGRESSING)["lastUpdateTime"]);
+        let last_progress = json::time(self.conditions.get(PROGRESSING).last_update_time());
         let last_progress = last_progress.filter(|time| !is_clock_set && *time <= now).unwrap_or_else(|| {
             self.conditions.touch(PROGRESSING);
             now
@@ -98,11 +98,10 @@ impl Rollout<'_> {
 
     /// Copies the condition `ReplicaFailure` from the newest ReplicaSet that has it.
     fn report_replica_failure(&mut self) {
-        let conditions = self.sets.iter().rev().flat_map(|set| items(&set.object["status"]["conditions"]));
-        match conditions.into_iter().find(|condition| condition["type"] == REPLICA_FAILURE) {
+        let conditions = self.sets.iter().rev().flat_map(|set| view::ReplicaSet::new(set.object).status().conditions());
+        match conditions.into_iter().find(|condition| condition.type_() == REPLICA_FAILURE) {
             Some(failure) => {
-                let field = |name: &str| text(&failure[name]);
-                self.conditions.set(REPLICA_FAILURE, field("status"), field("reason"), field("message"));
+                self.conditions.set(REPLICA_FAILURE, failure.status(), failure.reason(), failure.message());
             }
             None => self.conditions.remove(REPLICA_FAILURE),
         }
@@ -119,7 +118,7 @@ impl Rollout<'_> {
         self.conditions.set("Available", status, reason, message);
         self.report_replica_failure();
         let counters = [
-            ("observedGeneration", number(&self.deployment["metadata"]["generation"])),
+            ("observedGeneration", view::meta(self.deployment).generation().unwrap_or(0)),
             ("replicas", self.total(|set| set.counts.active)),
             ("updatedReplicas", self.updated()),
             ("readyReplicas", self.total(|set| set.counts.ready)),

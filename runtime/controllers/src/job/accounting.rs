@@ -14,7 +14,7 @@ use super::policies::{Action, failure_action};
 use super::verdict::Verdict;
 use super::{Input, TRACKING_FINALIZER, annotated_number, count};
 use crate::status_draft::StatusDraft;
-use crate::{PodInfo, Write};
+use crate::{PodInfo, Write, order};
 
 /// Maximum number of uids in `status.uncountedTerminatedPods`, as upstream.
 const MAX_UNCOUNTED: usize = 500;
@@ -48,7 +48,7 @@ struct Counter<'a> {
 
 impl<'a> Counter<'a> {
     fn new(counted: Option<i32>, uncounted: Option<&'a Vec<String>>) -> Self {
-        let uncounted = uncounted.into_iter().flatten().map(String::as_str).collect();
+        let uncounted = order::tree(uncounted.into_iter().flatten().map(String::as_str));
         Self { counted: count(counted.unwrap_or(0)), uncounted }
     }
 
@@ -150,7 +150,7 @@ impl<'a> Tally<'a> {
             }
             releases.extend(release(pod));
         }
-        let pending: BTreeSet<&str> = tracked().filter(|_| !is_final).map(uid).collect();
+        let pending: BTreeSet<&str> = order::tree(tracked().filter(|_| !is_final).map(uid));
         let mut uncounted = json!({});
         for (field, mut counter) in ["succeeded", "failed"].into_iter().zip(counters) {
             let total = counter.total();

@@ -6,7 +6,7 @@ use super::accounting::{Tally, is_tracked, release};
 use super::indexes::Indexes;
 use super::{Input, count, new_pod};
 use crate::timing::{created_at, finished_at, has_elapsed, is_future};
-use crate::{Plan, PodInfo, unscheduled};
+use crate::{Plan, PodInfo, order, unscheduled};
 
 /// Maximum number of pods that one plan creates. It limits the plan's memory and the delay of other objects.
 const MAX_CREATIONS: usize = 32;
@@ -36,7 +36,7 @@ pub(super) fn scale<'a>(input: Input<'a>, tally: &Tally<'a>, plan: &mut Plan) ->
     taken.extend(&tally.succeeded_indexes);
     taken.extend(&tally.failed_indexes);
     let mut active: Vec<&PodInfo> = input.active().collect();
-    active.sort_by_key(|pod| (Reverse((pod.phase == "Running", pod.is_ready())), created_at(pod)));
+    order::sort_by_key(&mut active, |pod| (Reverse((pod.phase == "Running", pod.is_ready())), created_at(pod)));
     let (mut kept, mut deleted) = (0, Vec::new());
     for pod in active {
         let index = input.index_of(pod).filter(|index| !taken.contains(*index));

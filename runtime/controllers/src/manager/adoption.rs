@@ -1,5 +1,6 @@
 //! Adoption of orphans that match a controller's selector, and release of children that no longer match it.
 
+use husk_api::internal::view;
 use husk_core::selector::{Labels, Selector};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use serde_json::{Value, json};
@@ -7,10 +8,9 @@ use serde_json::{Value, json};
 use super::find;
 use super::garbage::list;
 use super::index::{Entry, Index, JOB_TRACKING};
-use crate::json::{self, pairs};
 use crate::kinds::{self, CRON_JOB, JOB, POD, REPLICATION_CONTROLLER, STATEFUL_SET};
 use crate::template::json_reference;
-use crate::{Kind, Write, job};
+use crate::{Kind, Write, job, json};
 
 /// Maximum number of objects that one plan adopts or releases.
 const MAX_BURST: usize = 32;
@@ -20,7 +20,7 @@ pub(super) fn claim(index: &Index, entry: &Entry, owner: &Value, loaded: &[&Valu
     if entry.kind == CRON_JOB || entry.is_finished_job || json::is_deleted(owner) {
         return Vec::new();
     }
-    if entry.kind == JOB && !job::is_managed(owner["spec"]["managedBy"].as_str()) {
+    if entry.kind == JOB && !job::is_managed(view::Job::new(owner).spec().managed_by_opt()) {
         return Vec::new();
     }
     let Some(selector) = selector(entry.kind, owner) else { return Vec::new() };
@@ -32,7 +32,8 @@ pub(super) fn claim(index: &Index, entry: &Entry, owner: &Value, loaded: &[&Valu
             let metadata = match &child.pod {
                 Some(pod) => &pod.metadata,
                 None => {
-                    decoded = husk_api::from_json(&find(loaded, uid)?["metadata"]).ok()?;
+                    decoded =
+                        child.bare_metadata().or_else(|| husk_api::from_json(&find(loaded, uid)?["metadata"]).ok())?;
                     &decoded
                 }
             };
@@ -62,11 +63,12 @@ pub(super) fn claim(index: &Index, entry: &Entry, owner: &Value, loaded: &[&Valu
 /// Returns the selector of a controller, or `None` if it is missing, empty or invalid. Such a selector neither adopts
 /// nor releases anything.
 fn selector(kind: Kind, owner: &Value) -> Option<Selector> {
-    let written = &owner["spec"]["selector"];
     let selector = if kind == REPLICATION_CONTROLLER {
-        Selector::of_labels(&pairs(written).map(|(key, value)| (key.into(), value.into())).collect())
+        let labels = view::ReplicationController::new(owner).spec().selector();
+        Selector::of_labels(&labels.iter().map(|(key, value)| (key.into(), value.into())).collect())
     } else {
-        husk_api::label_selector(Some(&husk_api::from_json::<LabelSelector>(written).ok()?)).ok()?
+        let written = view::ReplicaSet::new(owner).spec().selector().json().tree();
+        husk_api::label_selector(Some(&husk_api::from_json::<LabelSelector>(&written).ok()?)).ok()?
     };
     (selector != Selector::default()).then_some(selector)
 }

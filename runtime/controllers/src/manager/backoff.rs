@@ -23,6 +23,8 @@ pub(super) struct Backoff {
     failed_creations: u32,
     /// The time until which nothing may be created, and the reason.
     blocked: Option<(Duration, String)>,
+    /// The name of the object whose creation caused `blocked`, if that name was in use.
+    pub(super) taken_name: Option<String>,
     /// Number of consecutive generations of pods that have failed.
     failed_generations: u32,
     last_pod_failure: Duration,
@@ -45,10 +47,11 @@ impl Backoff {
         }
     }
 
-    pub(super) fn creation_failed(&mut self, now: Duration, message: &str) {
+    pub(super) fn creation_failed(&mut self, now: Duration, message: &str, taken_name: Option<&str>) {
         self.failed_creations = self.failed_creations.saturating_add(1);
         let until = now + delay(Duration::from_secs(1), self.failed_creations, MAX_WRITE_DELAY);
         self.blocked = Some((until, message.into()));
+        self.taken_name = taken_name.map(str::to_owned);
     }
 
     /// Records a successful plan. Returns whether no failure needs to be remembered any longer.
@@ -75,6 +78,7 @@ impl Backoff {
             let seconds = delay.as_secs();
             let message = format!("back-off {seconds}s replacing pods that keep failing; see the status of {cause}");
             self.blocked = Some((now + delay, message));
+            self.taken_name = None;
         }
     }
 }

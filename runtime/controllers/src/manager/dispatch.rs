@@ -1,5 +1,6 @@
 //! Collects the inputs of a controller and calls it.
 
+use husk_api::internal::view;
 use husk_api::{DecodeError, from_json};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
@@ -8,11 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
 use super::index::{Entry, Index};
-use crate::json::{self, items};
 use crate::kinds::{
     self, CLAIM, CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, NODE, POD, REPLICA_SET, REVISION, STATEFUL_SET,
 };
-use crate::{Context, Kind, Plan, Target, cron_job, daemon_set, deployment, job, replica_set, stateful_set};
+use crate::{Context, Kind, Plan, Target, cron_job, daemon_set, deployment, job, json, replica_set, stateful_set};
 
 /// Returns the objects that the controller of an object reads. Pods are read from the index instead.
 pub(super) fn reads(index: &Index, uid: &str, entry: &Entry) -> Vec<Target> {
@@ -25,25 +25,34 @@ pub(super) fn reads(index: &Index, uid: &str, entry: &Entry) -> Vec<Target> {
     others.map(|(uid, other)| other.target(uid)).chain([entry.target(uid)]).collect()
 }
 
-/// Calls the controller of an object. `backoff_end` is the time until which a Job must not replace failed pods.
+/// The events before a reconciliation that no object records.
+#[derive(Clone, Copy)]
+pub(super) struct Past<'a> {
+    /// Whether the wall clock has jumped.
+    pub(super) is_clock_set: bool,
+    /// The time until which a Job must not replace failed pods.
+    pub(super) backoff_end: Option<Timestamp>,
+    /// The name that was in use, if that is the cause of [`Context::create_error`].
+    pub(super) taken_name: Option<&'a str>,
+}
+
+/// Calls the controller of an object.
 pub(super) fn reconcile(
     index: &Index,
     context: Context<'_>,
     (kind, object): (Kind, &Value),
     loaded: &[&Value],
-    is_clock_set: bool,
-    backoff_end: Option<Timestamp>,
+    Past { is_clock_set, backoff_end, taken_name }: Past<'_>,
 ) -> Result<Plan, DecodeError> {
     let uid = json::uid(object);
     let pods = index.pods(uid);
-    let all = |kind: Kind| loaded.iter().copied().filter(move |found| found["kind"] == kind.name);
-    let is_controller = |owner: &Value| owner["controller"] == true && owner["uid"] == uid;
-    let owned = |kind| all(kind).filter(|child| items(&child["metadata"]["ownerReferences"]).iter().any(is_controller));
+    let all = |kind: Kind| loaded.iter().copied().filter(move |found| view::Object::new(found).kind() == kind.name);
+    let owned = |kind| all(kind).filter(|child| view::meta(child).controller().is_some_and(|it| it.uid() == uid));
     let revisions = || owned(REVISION).map(from_json).collect::<Result<Vec<_>, _>>();
     Ok(match kind {
         DEPLOYMENT => {
             let sets = owned(REPLICA_SET).map(|set| deployment::Set::new(context, set, index.pods(json::uid(set))));
-            deployment::reconcile(context, object, sets.collect(), is_clock_set)
+            deployment::reconcile(context, object, sets.collect(), is_clock_set, taken_name)
         }
         JOB => {
             let job = from_json(object)?;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde_json::Value;
+use husk_api::internal::view;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::tags::{self, Tag};
-use crate::json::{self, items, number, text};
 use crate::kinds::{JOB, POD};
-use crate::{Kind, PodInfo, Target};
+use crate::{Kind, PodInfo, Target, order};
 
 pub(super) const ORPHAN: &str = "orphan";
 pub(super) const FOREGROUND: &str = "foregroundDeletion";
@@ -40,6 +40,15 @@ pub(super) struct Owner {
     pub(super) is_blocked: bool,
 }
 
+/// The parts of an observed object, which is either a tree or stored bytes.
+pub(super) struct Parts<'a> {
+    pub(super) uid: &'a str,
+    pub(super) version: &'a str,
+    pub(super) meta: view::ObjectMeta<'a>,
+    pub(super) spec: view::Json<'a>,
+    pub(super) status: view::Json<'a>,
+}
+
 /// The summary of an object.
 #[derive(Debug)]
 pub(super) struct Entry {
@@ -62,49 +71,73 @@ pub(super) struct Entry {
     pub(super) is_finished_job: bool,
     /// Whether the object is a finished Job with `ttlSecondsAfterFinished`.
     pub(super) is_expiring_job: bool,
-    /// The summary of a pod, unless it is a mirror pod or its Job no longer needs it.
+    /// The summary of a pod, unless it is a mirror pod, a bare pod, or its Job no longer needs it.
     pub(super) pod: Option<Box<PodInfo>>,
+    /// The labels of a *bare* pod: an active one without owners and finalizers. They suffice to adopt it.
+    pub(super) bare_labels: Option<Box<[(String, String)]>>,
 }
 
 impl Entry {
     /// Summarises an object. `owner_kind` resolves the `apiVersion` and `kind` of an owner.
-    pub(super) fn new(kind: Kind, object: &Value, owner_kind: &dyn Fn(&str, &str) -> Option<Kind>) -> Self {
-        let metadata = &object["metadata"];
+    pub(super) fn new(kind: Kind, parts: &Parts<'_>, owner_kind: &dyn Fn(&str, &str) -> Option<Kind>) -> Self {
+        let Parts { version, meta, spec, status, .. } = *parts;
         // A mirror pod belongs to a manifest file, whatever its labels and owners are.
-        let is_mirror = kind == POD && metadata["annotations"].get("kubernetes.io/config.mirror").is_some();
-        let owner = |reference: &Value| Owner {
-            uid: text(&reference["uid"]).into(),
-            kind: owner_kind(text(&reference["apiVersion"]), text(&reference["kind"])),
-            name: text(&reference["name"]).into(),
-            is_controller: reference["controller"] == true,
-            is_blocked: reference["blockOwnerDeletion"] == true,
+        let is_mirror = kind == POD && meta.annotations().contains_key("kubernetes.io/config.mirror");
+        let owner = |reference: view::OwnerReference<'_>| Owner {
+            uid: reference.uid().into(),
+            kind: owner_kind(reference.api_version(), reference.kind()),
+            name: reference.name().into(),
+            is_controller: reference.controller() == Some(true),
+            is_blocked: reference.block_owner_deletion() == Some(true),
         };
-        let deletion = match json::is_deleted(object) {
+
+        let finalizers = meta.finalizers();
+        let deletion = match meta.is_terminating() {
             false => Deletion::NotRequested,
-            true if json::has_finalizer(object, ORPHAN) => Deletion::Orphaning,
-            true if json::has_finalizer(object, FOREGROUND) => Deletion::Foreground,
+            true if finalizers.contains(ORPHAN) => Deletion::Orphaning,
+            true if finalizers.contains(FOREGROUND) => Deletion::Foreground,
             true => Deletion::Requested,
         };
-        let is_terminal = |condition: &Value| {
-            condition["status"] == "True" && (condition["type"] == "Complete" || condition["type"] == "Failed")
-        };
-        let is_finished_job = kind == JOB && items(&object["status"]["conditions"]).iter().any(is_terminal);
-        Self {
+
+        let is_terminal =
+            |it: view::JobCondition<'_>| it.status() == "True" && matches!(it.type_(), "Complete" | "Failed");
+        let is_finished_job = kind == JOB && status.view::<view::JobStatus>().conditions().any(is_terminal);
+        let mut entry = Self {
             kind,
             is_finished_job,
-            is_expiring_job: is_finished_job && !object["spec"]["ttlSecondsAfterFinished"].is_null(),
-            namespace: text(&metadata["namespace"]).into(),
-            name: json::name(object).into(),
-            version: text(&metadata["resourceVersion"]).into(),
-            generation: number(&metadata["generation"]),
+            is_expiring_job: is_finished_job && spec.view::<view::JobSpec>().ttl_seconds_after_finished().is_some(),
+            namespace: meta.namespace().into(),
+            name: meta.name().into(),
+            version: version.into(),
+            generation: meta.generation().unwrap_or(0),
             sequence: 0,
             deletion,
-            owners: items(&metadata["ownerReferences"]).iter().filter(|_| !is_mirror).map(owner).collect(),
-            is_tracked: kind == POD && json::has_finalizer(object, JOB_TRACKING),
-            offers: if is_mirror { Box::default() } else { tags::offers(kind, object).into() },
-            wants: if is_finished_job { Box::default() } else { tags::wants(kind, object).into() },
-            pod: (kind == POD && !is_mirror).then(|| Box::new(PodInfo::from_json(object))),
+            owners: meta.owner_references().filter(|_| !is_mirror).map(owner).collect(),
+            is_tracked: kind == POD && finalizers.contains(JOB_TRACKING),
+            offers: if is_mirror { Box::default() } else { tags::offers(kind, meta, spec).into() },
+            wants: if is_finished_job { Box::default() } else { tags::wants(kind, meta, spec).into() },
+            pod: None,
+            bare_labels: None,
+        };
+        if kind != POD || is_mirror {
+            return entry;
         }
+
+        let status: view::PodStatus = status.view();
+        let is_active = deletion == Deletion::NotRequested && !matches!(status.phase(), "Succeeded" | "Failed");
+        if is_active && entry.owners.is_empty() && finalizers.is_empty() {
+            entry.bare_labels = Some(meta.labels().iter().map(|(key, value)| (key.into(), value.into())).collect());
+        } else {
+            let pod = entry.pod.insert(Box::new(PodInfo::new(meta, status)));
+            pod.metadata.resource_version = Some(version.into());
+        }
+        entry
+    }
+
+    /// Returns the labels and the version of a bare pod.
+    pub(super) fn bare_metadata(&self) -> Option<ObjectMeta> {
+        let labels = Some(order::tree(self.bare_labels.as_ref()?.iter().cloned()));
+        Some(ObjectMeta { labels, resource_version: Some(self.version.to_string()), ..ObjectMeta::default() })
     }
 
     pub(super) fn controller(&self) -> Option<&Owner> {
@@ -140,6 +173,13 @@ pub(super) struct Index {
 impl Index {
     pub(super) fn get(&self, uid: &str) -> Option<&Entry> {
         self.entries.get(uid).map(Box::as_ref)
+    }
+
+    /// Sets the version of a bare pod. Returns `false` for any other object.
+    pub(super) fn set_bare_version(&mut self, uid: &str, version: u64) -> bool {
+        let Some(entry) = self.entries.get_mut(uid).filter(|entry| entry.bare_labels.is_some()) else { return false };
+        entry.version = version.to_string().into();
+        true
     }
 
     pub(super) fn pod_mut(&mut self, uid: &str) -> Option<&mut PodInfo> {

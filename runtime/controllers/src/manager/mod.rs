@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use husk_api::internal::placeholder::{self, is_placeholder};
+use husk_api::internal::view;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
@@ -25,7 +26,7 @@ use self::job_failures::JobFailures;
 use self::queue::{Item, Queue, Role, Timers};
 pub use self::task::{Failure, Task};
 use crate::kinds;
-use crate::{Context, Kind, Plan, Write, json};
+use crate::{Context, Kind, Plan, Write, json, order};
 
 /// Change of the offset between the two clocks beyond which the wall clock is considered to have been set.
 const STEP_THRESHOLD: SignedDuration = SignedDuration::from_secs(2);
@@ -81,7 +82,7 @@ pub struct Manager {
     /// Owner, sequence number and description of the failed pods that `backoffs` does not include yet.
     failed_pods: Vec<(Uid, u64, String)>,
     /// StatefulSets that have just lost a pod, each with the end of its [`REPLACEMENT_DELAY`] once that has started.
-    delayed_sets: BTreeMap<Uid, Option<Duration>>,
+    delayed_sets: Vec<(Uid, Option<Duration>)>,
     job_failures: JobFailures,
     /// Wall-clock time at which the monotonic clock was zero.
     epoch: Option<Timestamp>,
@@ -103,7 +104,7 @@ impl Manager {
         while let Some(item) = self.queue.pop() {
             let (role, uid) = &item;
             let Some(entry) = self.index.get(uid) else { continue };
-            if let (Role::Reconcile, Some(end)) = (role, self.delayed_sets.get(uid)) {
+            if let (Role::Reconcile, Some((_, end))) = (role, self.delayed_sets.iter().find(|(set, _)| set == uid)) {
                 self.retries.set(&item, *end);
                 continue;
             }
@@ -137,10 +138,10 @@ impl Manager {
             self.clamp_ready_times(uid, now.wall);
         }
         let mut loaded = loaded.to_vec();
-        loaded.sort_unstable_by_key(|object| json::uid(object));
+        order::sort_by_key(&mut loaded, |object| json::uid(object));
         let (Some(entry), Some(object)) = (self.index.get(uid), find(&loaded, uid)) else { return Plan::default() };
         // The object has changed since it was observed. That change queues it again.
-        if object["metadata"]["resourceVersion"] != *entry.version {
+        if *view::meta(object).resource_version() != *entry.version {
             self.clock_set.extend(is_clock_set.then(|| uid.clone()));
             return Plan::default();
         }
@@ -159,17 +160,21 @@ impl Manager {
             return plan;
         }
         // The agent reports the Node's labels again, and a DaemonSet cannot do without them.
-        loaded.retain(|other| !is_placeholder(other) || other["kind"] == kinds::NODE.name);
+        loaded.retain(|other| !is_placeholder(other) || view::Object::new(other).kind() == kinds::NODE.name);
 
         let writes = adoption::claim(&self.index, entry, object, &loaded);
         if !writes.is_empty() {
             return Plan { writes, ..Plan::default() };
         }
-        let blocked = self.backoffs.get(&task.item).and_then(|backoff| backoff.blocked(now.uptime));
+        let backoff = self.backoffs.get(&task.item);
+        let blocked = backoff.and_then(|backoff| backoff.blocked(now.uptime));
         let context = Context { now: now.wall, create_error: blocked.map(|(_, reason)| reason) };
-        let backoff_end = self.job_failures.backoff_end(uid, now);
-        let result =
-            dispatch::reconcile(&self.index, context, (entry.kind, object), &loaded, is_clock_set, backoff_end);
+        let past = dispatch::Past {
+            is_clock_set,
+            backoff_end: self.job_failures.backoff_end(uid, now),
+            taken_name: blocked.and(backoff).and_then(|backoff| backoff.taken_name.as_deref()),
+        };
+        let result = dispatch::reconcile(&self.index, context, (entry.kind, object), &loaded, past);
         let mut plan = result.unwrap_or_else(|error| {
             let mut plan = Plan::default();
             plan.warning("FailedSync", format!("a stored object cannot be read: {error}; correct or delete it"));
@@ -197,8 +202,8 @@ impl Manager {
         let mut is_clear = false;
         match failed {
             // The next reconciliation reports the message in the status.
-            Some((Some(Write::Create { .. }), failure)) => {
-                backoff.creation_failed(now.uptime, &failure.message);
+            Some((Some(Write::Create { object, .. }), failure)) => {
+                backoff.creation_failed(now.uptime, &failure.message, failure.is_conflict.then(|| json::name(object)));
                 self.queue.push(*role, uid);
             }
             Some((_, failure)) => retry = Some(now.uptime + backoff.write_failed(failure.is_conflict)),
@@ -229,7 +234,7 @@ impl Manager {
         while let Some((role, uid)) = self.retries.pop_due(now.uptime) {
             self.queue.push(role, &uid);
         }
-        self.delayed_sets.retain(|_, end| *end.get_or_insert(now.uptime + REPLACEMENT_DELAY) > now.uptime);
+        self.delayed_sets.retain_mut(|(_, end)| *end.get_or_insert(now.uptime + REPLACEMENT_DELAY) > now.uptime);
         for (owner, sequence, cause) in std::mem::take(&mut self.failed_pods) {
             if self.index.get(&owner).is_some() {
                 let backoff = self.backoffs.entry((Role::Reconcile, owner)).or_default();

@@ -2,23 +2,54 @@
 
 use std::collections::BTreeSet;
 
+use husk_api::internal::object::Object;
+use husk_api::internal::view;
 use serde_json::Value;
 
 use super::Manager;
-use super::index::{Deletion, Entry, Link, Uid};
+use super::index::{Deletion, Entry, Link, Parts, Uid};
 use super::queue::Role;
 use crate::kinds::{self, CLAIM, CRON_JOB, DEPLOYMENT, JOB, POD, STATEFUL_SET};
-use crate::{Kind, PodInfo, json};
+use crate::{Kind, PodInfo};
 
 impl Manager {
     /// Records that an object was created or changed.
     pub fn observe(&mut self, kind: Kind, object: &Value) {
-        let uid = Uid::from(json::uid(object));
+        let object = view::Object::new(object);
+        let meta = object.meta();
+        let version = meta.resource_version();
+        self.observe_parts(
+            kind,
+            &Parts { uid: meta.uid(), version, meta, spec: object.spec(), status: object.status() },
+        );
+    }
+
+    /// Like [`observe`](Self::observe), without decoding the object.
+    #[doc(hidden)]
+    pub fn observe_stored(&mut self, kind: Kind, object: &Object) {
+        let meta = object.meta();
+        let version = &object.revision().to_string();
+        self.observe_parts(
+            kind,
+            &Parts { uid: object.uid(), version, meta, spec: object.spec(), status: object.status() },
+        );
+    }
+
+    /// Records a change of only the status from the object's header, if no controller depends on that status. Otherwise
+    /// returns `false`, and the object must be observed.
+    #[doc(hidden)]
+    pub fn skip_status(&mut self, object: &Object) -> bool {
+        !matches!(object.phase(), "Succeeded" | "Failed")
+            && self.index.set_bare_version(object.uid(), object.revision())
+    }
+
+    fn observe_parts(&mut self, kind: Kind, parts: &Parts<'_>) {
+        let uid = Uid::from(parts.uid);
         let owner_kind = |api_version: &str, name: &str| {
             let mut durable = self.served.iter().filter(|served| served.is_durable).map(|served| served.kind);
             durable.find(|kind| kind.name == name && kind.api_version == api_version)
         };
-        let mut entry = Entry::new(kind, object, &owner_kind);
+        let mut entry = Entry::new(kind, parts, &owner_kind);
         let mut before = self.index.remove(&uid);
         entry.sequence = before.as_ref().map_or(self.next_sequence, |before| before.sequence);
         self.next_sequence += 1;
@@ -63,7 +94,8 @@ impl Manager {
             && before.deletion != Deletion::NotRequested
             && let Some(set) = before.controller().filter(|owner| owner.kind == Some(STATEFUL_SET))
         {
-            self.delayed_sets.insert(set.uid.clone(), None);
+            self.delayed_sets.retain(|(uid, _)| *uid != set.uid);
+            self.delayed_sets.push((set.uid.clone(), None));
         }
         self.changed(&uid, Some(&before), None);
     }
@@ -173,4 +205,28 @@ fn failure(pod: &PodInfo) -> Option<&str> {
     let reason = if pod.reason.is_empty() { &pod.phase } else { &pod.reason };
     let finished = (pod.is_finished() && !pod.is_deleted()).then_some(reason);
     tainted.map(|condition| &condition.reason).or(finished).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_status_of_active_bare_pod_is_skipped() {
+        let owner = json!([{"uid": "set", "controller": true}]);
+        for (owners, phase, is_skipped) in
+            [(None, "Running", true), (None, "Failed", false), (Some(owner), "Running", false)]
+        {
+            let mut pod = json!({"metadata": {"uid": "a", "ownerReferences": owners}, "status": {"phase": "Pending"}});
+            let mut manager = Manager::default();
+            manager.observe_stored(POD, &Object::from_value(&pod));
+            assert_eq!(manager.index.get("a").unwrap().pod.is_some(), owners.is_some());
+
+            pod["status"]["phase"] = phase.into();
+            assert_eq!(manager.skip_status(&Object::from_value(&pod).with_revision(7)), is_skipped);
+            assert_eq!(&*manager.index.get("a").unwrap().version == "7", is_skipped);
+        }
+    }
 }

@@ -5,10 +5,9 @@
 
 use std::hash::Hasher as _;
 
-use serde_json::Value;
+use husk_api::internal::view;
 
 use crate::Kind;
-use crate::json::{self, items, pairs, text};
 use crate::kinds::{
     self, CLAIM, CRON_JOB, DAEMON_SET, NODE, POD, REPLICA_SET, REPLICATION_CONTROLLER, REVISION, STATEFUL_SET,
 };
@@ -27,21 +26,21 @@ pub(super) fn hash(parts: &[&str]) -> Tag {
 
 /// Returns the tags under which controllers find an object. They change whenever those controllers must be notified,
 /// except for claims, of which every change matters.
-pub(super) fn offers(kind: Kind, object: &Value) -> Vec<Tag> {
-    let (metadata, spec) = (&object["metadata"], &object["spec"]);
-    let namespace = text(&metadata["namespace"]);
-    let has_controller = items(&metadata["ownerReferences"]).iter().any(|owner| owner["controller"] == true);
+pub(super) fn offers(kind: Kind, meta: view::ObjectMeta<'_>, spec: view::Json<'_>) -> Vec<Tag> {
+    let namespace = meta.namespace();
     match kind {
-        POD | REPLICA_SET | REVISION if !has_controller && !json::is_deleted(object) => {
-            let labels = pairs(&metadata["labels"]).chain([("", "")]);
+        POD | REPLICA_SET | REVISION if meta.controller().is_none() && !meta.is_terminating() => {
+            let labels = meta.labels().iter().chain([("", "")]);
             labels.map(|(key, value)| hash(&[kind.name, namespace, key, value])).collect()
         }
         CLAIM => {
-            let prefix = json::name(object).rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok());
+            let prefix = meta.name().rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok());
             prefix.map(|(prefix, _)| hash(&[kind.name, namespace, prefix])).into_iter().collect()
         }
         NODE => {
-            let scheduling = format!("{}{}{}", metadata["labels"], spec["taints"], spec["unschedulable"]);
+            let spec: view::NodeSpec = spec.view();
+            let [labels, taints] = [meta.labels().json(), spec.taints().json()].map(view::Json::tree);
+            let scheduling = format!("{labels}{taints}{}", spec.unschedulable() == Some(true));
             vec![hash(&[NODE.name]), hash(&[&scheduling])]
         }
         _ => Vec::new(),
@@ -49,23 +48,28 @@ pub(super) fn offers(kind: Kind, object: &Value) -> Vec<Tag> {
 }
 
 /// Returns the tags of the objects that the controller of an object needs in addition to its own.
-pub(super) fn wants(kind: Kind, object: &Value) -> Vec<Tag> {
+pub(super) fn wants(kind: Kind, meta: view::ObjectMeta<'_>, spec: view::Json<'_>) -> Vec<Tag> {
     // A CronJob has no selector.
     if kind == CRON_JOB || kinds::children(kind).is_empty() {
         return Vec::new();
     }
-    let (namespace, spec) = (text(&object["metadata"]["namespace"]), &object["spec"]);
-    let required = if kind == REPLICATION_CONTROLLER { &spec["selector"] } else { &spec["selector"]["matchLabels"] };
+    let namespace = meta.namespace();
+    let required = match kind {
+        REPLICATION_CONTROLLER => spec.view::<view::ReplicationControllerSpec>().selector(),
+        _ => spec.view::<view::ReplicaSetSpec>().selector().match_labels(),
+    };
     // Hashes and uids select the fewest objects, and other labels tend to be the more specific the longer they are.
     let specificity = |(key, value): &(&str, &str)| (key.ends_with("-hash") || key.ends_with("-uid"), value.len());
-    let (key, value) = pairs(required).max_by_key(specificity).unwrap_or_default();
+    let (key, value) = required.iter().max_by_key(specificity).unwrap_or_default();
     let mut tags: Vec<Tag> =
         kinds::children(kind).iter().map(|child| hash(&[child.name, namespace, key, value])).collect();
     match kind {
         DAEMON_SET => tags.push(hash(&[NODE.name])),
-        STATEFUL_SET => tags.extend(items(&spec["volumeClaimTemplates"]).iter().map(|template| {
-            hash(&[CLAIM.name, namespace, &format!("{}-{}", json::name(template), json::name(object))])
-        })),
+        STATEFUL_SET => tags.extend(
+            spec.view::<view::StatefulSetSpec>()
+                .volume_claim_templates()
+                .map(|template| hash(&[CLAIM.name, namespace, &format!("{}-{}", template.meta().name(), meta.name())])),
+        ),
         _ => {}
     }
     tags

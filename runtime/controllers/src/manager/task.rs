@@ -20,7 +20,7 @@ pub struct Task {
 /// The API server's rejection of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Whether the object was changed, replaced or removed since it was read.
+    /// Whether the object was changed, replaced or removed since it was read. For a creation, whether the name is in use.
     pub is_conflict: bool,
     /// The API server's message.
     pub message: String,
@@ -29,18 +29,24 @@ pub struct Failure {
 impl Task {
     /// Returns the event that reports a write, given the written object or the failure.
     pub fn event(&self, write: &Write, result: Result<&Value, &Failure>) -> Option<Event> {
+        self.event_for_name(write, result.map(json::name))
+    }
+
+    /// Like [`event`](Self::event), given only the name of the written object.
+    #[doc(hidden)]
+    pub fn event_for_name(&self, write: &Write, result: Result<&str, &Failure>) -> Option<Event> {
         let event = |reason, message| Some(Event { is_warning: result.is_err(), reason, message });
         match (write, result) {
             _ if self.item.0 == Role::Collect => None,
             (Write::Create { kind, .. }, Ok(created)) => {
-                event("SuccessfulCreate", self.success("Create", *kind, json::name(created))?)
+                event("SuccessfulCreate", self.success("Create", *kind, created)?)
             }
             (Write::Delete { target, .. }, Ok(_)) => {
                 event("SuccessfulDelete", self.success("Delete", target.kind, &target.name)?)
             }
-            (Write::Create { object, .. }, Err(Failure { message, .. })) if self.target.kind == DEPLOYMENT => {
+            (Write::Create { object, .. }, Err(Failure { message, is_conflict })) if self.target.kind == DEPLOYMENT => {
                 let text = format!("Failed to create new replica set {:?}: {message}", json::name(object));
-                event("ReplicaSetCreateError", text).filter(|_| !message.ends_with("already exists"))
+                event("ReplicaSetCreateError", text).filter(|_| !is_conflict)
             }
             (Write::Create { kind: JOB, .. }, Err(failure)) => {
                 event("FailedCreate", format!("Error creating job: {}", failure.message))

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use crate::template::{controller_reference, template_hash};
-use crate::{Context, Kind, Plan, Propagation, Target, Write};
+use crate::{Context, Kind, Plan, Propagation, Target, Write, order};
 
 /// Label of a pod that identifies its revision.
 pub(crate) const REVISION_LABEL: &str = "controller-revision-hash";
@@ -85,7 +85,7 @@ impl History<'_> {
         let is_used = |it: &ControllerRevision| in_use.contains(&name(it)) || in_use.contains(&self.hash(it));
         let mut unused: Vec<_> =
             self.revisions.iter().filter(|it| !is_used(it) && it.metadata.deletion_timestamp.is_none()).collect();
-        unused.sort_by_key(|revision| number(revision));
+        order::sort_by_key(&mut unused, |revision| number(revision));
         let limit = usize::try_from(limit.unwrap_or(DEFAULT_LIMIT)).unwrap_or(usize::MAX);
         for revision in &unused[..unused.len().saturating_sub(limit)] {
             plan.writes.push(Write::Delete { target: target(revision), propagation: Propagation::Background });

@@ -1,11 +1,12 @@
 //! The binding of a claim: first the volume refers to the claim, and then the claim to the volume.
 
+use husk_api::internal::view;
 use husk_api::storage::{self, CLAIM_DELETED, CLAIM_PROTECTION};
 use serde_json::Value;
 
 use super::object::{
-    BOUND_BY_CONTROLLER, claim_uid, name, namespace, owner, phase, reference_to, remove_annotation, set_phase, uid,
-    volume_name, with_finalizer,
+    BOUND_BY_CONTROLLER, claim_ref, claim_uid, name, namespace, owner, phase, reference_to, remove_annotation,
+    set_phase, uid, volume_name, with_finalizer,
 };
 use super::{Action, Object, Planner};
 use crate::json::has_finalizer;
@@ -83,10 +84,11 @@ impl<'a> Planner<'a> {
 
     fn bind_any(&mut self, claim: &'a Object) {
         let class = self.class_of(claim);
-        let waits = class.is_some_and(|class| class["volumeBindingMode"] == "WaitForFirstConsumer")
+        let waits = class
+            .is_some_and(|class| view::StorageClass::new(class).volume_binding_mode() == "WaitForFirstConsumer")
             && !self.snapshot.consumers.iter().any(|pod| pod.refers_to(claim));
         match self.best_match(claim) {
-            Some(volume) if !waits || !volume["spec"]["claimRef"].is_null() => self.reserve(volume, claim),
+            Some(volume) if !waits || claim_ref(volume).is_set() => self.reserve(volume, claim),
             _ if waits => {
                 let message = "waiting for first consumer to be created before binding";
                 self.normal(claim, "WaitForFirstConsumer", message.into());
@@ -101,14 +103,14 @@ impl<'a> Planner<'a> {
             is_free_for(volume, claim)
                 && !self.planned_volumes.contains(name(volume))
                 && storage::mismatch(claim, volume).is_none()
-                && (!volume["spec"]["claimRef"].is_null() || storage::admits_node(volume, &self.snapshot.node))
+                && (claim_ref(volume).is_set() || storage::admits_node(volume, &self.snapshot.node))
         });
-        candidates.min_by_key(|volume| (volume["spec"]["claimRef"].is_null(), storage::capacity_bytes(volume)))
+        candidates.min_by_key(|volume| (!claim_ref(volume).is_set(), storage::capacity_bytes(volume)))
     }
 
     fn reserve(&mut self, volume: &'a Object, claim: &Value) {
         let mut reserved = (**volume).clone();
-        if volume["spec"]["claimRef"].is_null() {
+        if !claim_ref(volume).is_set() {
             reserved["metadata"]["annotations"][BOUND_BY_CONTROLLER] = "yes".into();
         }
         remove_annotation(&mut reserved, CLAIM_DELETED);
@@ -175,10 +177,10 @@ impl<'a> Planner<'a> {
 ///
 /// A provisioned volume whose claim disappeared without a deletion stays reserved for a claim of the same name.
 fn is_free_for(volume: &Value, claim: &Value) -> bool {
-    let reference = &volume["spec"]["claimRef"];
+    let reference = claim_ref(volume);
     let has_lost_claim = || storage::provisioned_directory(volume).is_some() && !storage::is_claim_deleted(volume);
-    reference.is_null()
-        || reference["namespace"] == namespace(claim)
-            && reference["name"] == name(claim)
+    !reference.is_set()
+        || reference.namespace() == namespace(claim)
+            && reference.name() == name(claim)
             && (claim_uid(volume).is_empty() || has_lost_claim())
 }

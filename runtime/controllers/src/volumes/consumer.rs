@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use husk_api::internal::{object, view};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::object::{is_terminating, items, name, namespace, phase, text, uid};
+use super::object::{name, namespace, uid};
 use super::{Action, Object, Planner};
+use crate::json::time;
+use crate::order;
 
 /// The properties of a pod that affect its claims.
 #[derive(Debug, PartialEq)]
@@ -24,23 +27,35 @@ pub struct Consumer {
 impl Consumer {
     /// Returns `None` for a pod that has no claims, and for a deleted pod that the node has terminated.
     pub fn from_pod(pod: &Value) -> Option<Self> {
-        let claim = |volume: &Value| match volume["persistentVolumeClaim"]["claimName"].as_str() {
-            Some(claim) => Some((claim.to_owned(), None)),
-            None => {
-                let template = volume["ephemeral"].get("volumeClaimTemplate")?;
-                Some((format!("{}-{}", name(pod), text(&volume["name"])), Some(template.clone())))
+        let pod = view::Pod::new(pod);
+        Self::new(pod.meta(), pod.spec(), pod.status().phase())
+    }
+
+    /// Like [`from_pod`](Self::from_pod), without decoding the pod.
+    #[doc(hidden)]
+    pub fn from_stored(pod: &object::Object) -> Option<Self> {
+        Self::new(pod.meta(), pod.pod_spec(), pod.phase())
+    }
+
+    fn new(meta: view::ObjectMeta<'_>, spec: view::PodSpec<'_>, phase: &str) -> Option<Self> {
+        let claim = |volume: view::Volume<'_>| match volume.persistent_volume_claim().claim_name() {
+            "" => {
+                let template = volume.ephemeral().volume_claim_template();
+                template.is_set().then(|| (format!("{}-{}", meta.name(), volume.name()), Some(template.to_value())))
             }
+            claim => Some((claim.to_owned(), None)),
         };
-        let claims: Vec<_> = items(&pod["spec"]["volumes"]).iter().filter_map(claim).collect();
-        if claims.is_empty() || is_terminating(pod) && pod["metadata"]["deletionGracePeriodSeconds"] == 0 {
+        let claims: Vec<_> = spec.volumes().filter_map(claim).collect();
+        if claims.is_empty() || meta.is_terminating() && meta.deletion_grace_period_seconds() == Some(0) {
             return None;
         }
-        let metadata = json!({"namespace": namespace(pod), "name": name(pod), "uid": uid(pod)});
+
+        let metadata = json!({"namespace": meta.namespace(), "name": meta.name(), "uid": meta.uid()});
         Some(Self {
             pod: Arc::new(json!({"kind": "Pod", "metadata": metadata})),
-            created: text(&pod["metadata"]["creationTimestamp"]).parse().ok(),
-            is_pending: matches!(phase(pod), "" | "Pending"),
-            is_terminating: is_terminating(pod),
+            created: time(meta.creation_timestamp()),
+            is_pending: matches!(phase, "" | "Pending"),
+            is_terminating: meta.is_terminating(),
             claims,
         })
     }
@@ -52,9 +67,8 @@ impl Consumer {
     /// Returns whether the pod delays the removal of a deleted claim. A pod that was created after the deletion does
     /// not, because the kubelet does not start it.
     pub(super) fn protects(&self, claim: &Value) -> bool {
-        let deleted = text(&claim["metadata"]["deletionTimestamp"]).parse::<Timestamp>().ok();
-        let is_controller = |owner: &Value| owner["controller"] == true && owner["uid"] == uid(&self.pod);
-        let is_owned = items(&claim["metadata"]["ownerReferences"]).iter().any(is_controller);
+        let deleted = time(view::meta(claim).deletion_timestamp());
+        let is_owned = view::meta(claim).controller().is_some_and(|owner| owner.uid() == uid(&self.pod));
         // As in upstream's `VolumeIsForPod`, an `ephemeral` volume uses only a claim that its pod controls.
         let is_used =
             self.claims.iter().any(|(known, template)| known == name(claim) && (template.is_none() || is_owned));
@@ -66,7 +80,8 @@ impl Planner<'_> {
     /// Creates the missing claims of `ephemeral` volumes. The garbage collector deletes them with their pods.
     pub(super) fn create_ephemeral_claims(&mut self) {
         let snapshot = self.snapshot;
-        let mut existing: BTreeSet<_> = snapshot.claims.iter().map(|claim| (namespace(claim), name(claim))).collect();
+        let mut existing: BTreeSet<_> =
+            order::tree(snapshot.claims.iter().map(|claim| (namespace(claim), name(claim))));
         for consumer in snapshot.consumers.iter().filter(|consumer| !consumer.is_terminating) {
             let pod = &consumer.pod;
             for (claim_name, template) in &consumer.claims {

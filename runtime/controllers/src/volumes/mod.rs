@@ -27,7 +27,7 @@ use serde_json::Value;
 pub use self::consumer::Consumer;
 use self::object::{claim_uid, is_terminating, name, uid};
 pub use self::provisioning::default_class;
-use crate::Event;
+use crate::{Event, order};
 
 /// An object as JSON.
 pub type Object = Arc<Value>;
@@ -104,8 +104,8 @@ pub fn reconcile(snapshot: &Snapshot, now: Timestamp) -> Plan {
     let mut planner = Planner {
         snapshot,
         now,
-        claims_by_uid: snapshot.claims.iter().map(|claim| (uid(claim), claim)).collect(),
-        volumes_by_name: snapshot.volumes.iter().map(|volume| (name(volume), volume)).collect(),
+        claims_by_uid: order::tree(snapshot.claims.iter().map(|claim| (uid(claim), claim))),
+        volumes_by_name: order::tree(snapshot.volumes.iter().map(|volume| (name(volume), volume))),
         volumes_by_claim: BTreeMap::new(),
         planned_volumes: BTreeSet::new(),
         plan: Plan::default(),

@@ -1,5 +1,6 @@
 //! Accessors for claims and volumes as JSON.
 
+use husk_api::internal::view;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -9,7 +10,7 @@ pub(super) use crate::json::{is_deleted as is_terminating, items, name, text, ti
 pub(super) const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
 pub(super) fn namespace(object: &Value) -> &str {
-    text(&object["metadata"]["namespace"])
+    view::meta(object).namespace()
 }
 
 pub(super) fn phase(object: &Value) -> &str {
@@ -18,12 +19,16 @@ pub(super) fn phase(object: &Value) -> &str {
 
 /// Returns the name of the volume that a claim requests or is bound to.
 pub(super) fn volume_name(claim: &Value) -> Option<&str> {
-    claim["spec"]["volumeName"].as_str().filter(|name| !name.is_empty())
+    Some(view::PersistentVolumeClaim::new(claim).spec().volume_name()).filter(|name| !name.is_empty())
 }
 
 /// Returns the uid in a volume's `claimRef`, or an empty string.
 pub(super) fn claim_uid(volume: &Value) -> &str {
-    text(&volume["spec"]["claimRef"]["uid"])
+    claim_ref(volume).uid()
+}
+
+pub(super) fn claim_ref(volume: &Value) -> view::ObjectReference<'_> {
+    view::PersistentVolume::new(volume).spec().claim_ref()
 }
 
 /// Returns a claim as the owner of a directory.

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use husk_api::internal::view;
 use husk_api::storage::{self, DEFAULT_CLASS, IS_DEFAULT_CLASS, PROVISIONED_BY, PROVISIONER};
 use serde_json::{Value, json};
 
@@ -31,8 +32,8 @@ impl<'a> Planner<'a> {
             let message = "no persistent volumes available for this claim and no storage class is set";
             return self.normal(claim, "FailedBinding", message.into());
         }
-        let provisioner = class.map(|class| text(&class["provisioner"]));
-        let spec = &claim["spec"];
+        let provisioner = class.map(|class| view::StorageClass::new(class).provisioner());
+        let spec = view::PersistentVolumeClaim::new(claim).spec();
         let error = if class.is_none() && !storage::is_implied_class(class_name) {
             Some(format!(
                 "storageclass.storage.k8s.io {class_name:?} not found; create it with provisioner: {PROVISIONER}, or \
@@ -44,11 +45,11 @@ impl<'a> Planner<'a> {
                  {class_name:?} creates none here; create a matching PersistentVolume, or recreate the class with \
                  provisioner: {PROVISIONER}"
             ))
-        } else if spec["volumeMode"] == "Block" {
+        } else if spec.volume_mode() == "Block" {
             Some("volumeMode Block is not supported, because WASI can mount only directories; use Filesystem".into())
-        } else if !spec["selector"].is_null() {
+        } else if spec.selector().is_set() {
             Some("claim.Spec.Selector is not supported; create a matching PersistentVolume, or remove it".into())
-        } else if !spec["dataSource"].is_null() || !spec["dataSourceRef"].is_null() {
+        } else if spec.data_source().is_set() || spec.data_source_ref().is_set() {
             Some("dataSource is not supported; remove it, and copy the data with an init container".into())
         } else {
             self.size_error(claim)
@@ -58,7 +59,8 @@ impl<'a> Planner<'a> {
             (Some(message), _) => self.warning(claim, "ProvisioningFailed", message),
             (None, Some(directory)) => self.recover(claim, directory),
             (None, None) => {
-                let policy = class.and_then(|class| class["reclaimPolicy"].as_str()).unwrap_or("Delete");
+                let policy =
+                    class.and_then(|class| view::StorageClass::new(class).reclaim_policy_opt()).unwrap_or("Delete");
                 self.create_volume(claim, &format!("pvc-{}", uid(claim)), policy);
             }
         }

@@ -1,10 +1,11 @@
 //! The phases of a volume without a claim, its reclaim policy and its deletion.
 
+use husk_api::internal::view;
 use husk_api::storage::{self, VOLUME_PROTECTION};
 
 use super::object::{
-    BOUND_BY_CONTROLLER, claim_uid, is_terminating, name, remove, remove_annotation, set_phase, text, timestamp,
-    volume_name, with_finalizer,
+    BOUND_BY_CONTROLLER, claim_uid, is_terminating, name, remove, remove_annotation, set_phase, timestamp, volume_name,
+    with_finalizer,
 };
 use super::{Action, Object, Planner};
 use crate::json::has_finalizer;
@@ -25,7 +26,7 @@ impl<'a> Planner<'a> {
     /// Undoes the half of a binding whose claim has been bound to another volume.
     fn unbind(&mut self, volume: &'a Object) {
         let mut unbound = (**volume).clone();
-        if volume["metadata"]["annotations"][BOUND_BY_CONTROLLER].is_null() {
+        if !view::meta(volume).annotations().contains_key(BOUND_BY_CONTROLLER) {
             remove(&mut unbound["spec"]["claimRef"], "uid");
         } else {
             remove(&mut unbound["spec"], "claimRef");
@@ -36,7 +37,7 @@ impl<'a> Planner<'a> {
 
     fn reclaim(&mut self, volume: &'a Object) {
         let is_released = !claim_uid(volume).is_empty();
-        let policy = text(&volume["spec"]["persistentVolumeReclaimPolicy"]);
+        let policy = view::PersistentVolume::new(volume).spec().persistent_volume_reclaim_policy();
         let is_deletion_recorded = is_terminating(volume) || storage::is_claim_deleted(volume);
         let directory = storage::provisioned_directory(volume);
         let state = directory.and_then(|directory| self.snapshot.directories.get(directory));

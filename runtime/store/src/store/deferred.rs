@@ -5,7 +5,7 @@ use std::sync::Arc;
 use husk_core::Instant;
 
 use super::Store;
-use crate::disk::Row;
+use crate::contents::Row;
 use crate::error::DiskError;
 use crate::state::{Plan, State};
 
@@ -36,6 +36,26 @@ impl Store {
         drop(state);
 
         self.write_records(now, |pending| pending.unmark(uid).into_iter().chain(pending.take(now)).collect())
+    }
+
+    /// Makes all [deferred](crate::Batch::deferred) batches durable, together with the records that are about to be due.
+    /// Writes nothing if another transaction has already included those batches.
+    ///
+    /// # Errors
+    /// Fails if the disk write fails. The batches then join the next transaction.
+    #[doc(hidden)]
+    pub fn flush_deferred(&self, now: Instant) -> Result<(), DiskError> {
+        self.write_records(now, |pending| {
+            let has_objects = pending.deferred_objects().next().is_some();
+            if has_objects { pending.take(now) } else { Vec::new() }
+        })
+    }
+
+    /// Like [`expedite`](Self::expedite), for one of several pods that start or stop together. Its changes are batched
+    /// for 50 ms, even if `expedite` is called too.
+    #[doc(hidden)]
+    pub fn expedite_batched(&self, now: Instant, uid: &str) {
+        self.write().pending.expedite_batched(now, uid.into());
     }
 }
 

@@ -1,6 +1,9 @@
 //! Deferred writes cause no transaction of their own, and no later write is durable without them.
 
+use std::time::Duration;
+
 use husk_core::Instant;
+use husk_core::io::Urgency;
 use husk_store::{Batch, Expect};
 
 use crate::support::{Fault, Machine, body, open, pod, put, secs};
@@ -62,4 +65,35 @@ fn delayed_record_joins_no_other_transaction() {
 
     store.flush_record(NOW, "delayed").expect("written");
     assert_eq!(store.next_wake(), None);
+}
+
+#[test]
+fn flush_writes_all_deferred_batches_once() {
+    let machine = Machine::default();
+    let store = open(&machine).store;
+    let before = store.ended_transactions();
+    store.commit_all(NOW, ["a", "b"].map(|name| put(name, "1", Expect::Absent).deferred()).into());
+    assert_eq!(store.ended_transactions(), before);
+
+    store.flush_deferred(NOW).expect("written");
+    store.persist(NOW, "uid", vec![1], Urgency::Soon);
+    store.flush_deferred(NOW).expect("nothing to write");
+    assert_eq!(store.ended_transactions(), before + 1);
+
+    machine.cut_after(0);
+    drop(store);
+    machine.boot(0);
+    let store = open(&machine).store;
+    assert_eq!(["a", "b"].map(|name| body(&store, name).unwrap_or_default()), ["1", "1"]);
+}
+
+#[test]
+fn batched_record_stays_pending_for_a_short_window() {
+    let store = open(&Machine::default()).store;
+    store.expedite_batched(NOW, "uid");
+    store.expedite(NOW, "uid");
+    store.persist(NOW, "uid", vec![1], Urgency::Soon);
+
+    assert!(store.is_pending("uid"));
+    assert_eq!(store.next_wake(), Some(NOW + Duration::from_millis(50)));
 }

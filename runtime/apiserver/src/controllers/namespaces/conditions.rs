@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use husk_api::internal::view;
 use serde_json::{Value, json};
 
 use crate::metadata::now;
@@ -24,9 +25,9 @@ impl Remaining {
         Self { failure, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, resource: &Resource, object: &Value) {
+    pub(super) fn add(&mut self, resource: &Resource, meta: view::ObjectMeta<'_>) {
         *self.resources.entry(format!("{}.{}", resource.plural, resource.group)).or_default() += 1;
-        for finalizer in items(&object["metadata"]["finalizers"]).iter().filter_map(Value::as_str) {
+        for finalizer in meta.finalizers() {
             *self.finalizers.entry(finalizer.into()).or_default() += 1;
         }
     }

@@ -1,13 +1,14 @@
 //! The backends of a Service, and their representation in Endpoints and EndpointSlices.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use husk_api::internal::view;
+use husk_util::internal::SmallMap;
 use serde_json::{Value, json};
 
-use crate::registry::budgets::{has_ended, is_ready};
+use crate::controllers::pod_state::PodState;
 use crate::resources::{items, put};
-use crate::storage::Shared;
+use crate::storage::Object;
 
 /// An address that backs a Service.
 pub(super) struct Backend {
@@ -17,12 +18,6 @@ pub(super) struct Backend {
     is_ready: bool,
     /// The `serving` and `terminating` conditions, which only pods have.
     pod_state: Option<PodState>,
-}
-
-#[derive(Clone, Copy)]
-struct PodState {
-    is_serving: bool,
-    is_terminating: bool,
 }
 
 /// Backends with the same ports and the same address type.
@@ -35,15 +30,15 @@ pub(super) struct Group {
 
 /// Groups of backends, in an order that does not depend on the order of insertion.
 #[derive(Default)]
-pub(super) struct Groups(BTreeMap<(&'static str, String), Group>);
+pub(super) struct Groups(SmallMap<(&'static str, String), Group>);
 
 impl Groups {
     /// Returns the backends among `pods` of a Service that has a selector.
-    pub(super) fn from_pods(service: &Value, pods: &[Shared]) -> Self {
+    pub(super) fn from_pods(service: view::Service<'_>, pods: &[Object]) -> Self {
         let mut groups = Self::default();
-        for pod in pods.iter().filter(|pod| is_selected(service, pod) && !has_ended(pod)) {
+        for pod in pods.iter().filter(|pod| is_selected(service.spec(), pod)) {
             if let Some(backend) = pod_backend(service, pod) {
-                let ports = items(&service["spec"]["ports"]).iter().filter_map(|port| target_port(port, pod));
+                let ports = service.spec().ports().filter_map(|port| target_port(port, pod.pod_spec()));
                 groups.insert(&ports.collect::<Vec<_>>(), vec![backend]);
             }
         }
@@ -69,7 +64,7 @@ impl Groups {
             if !backends.is_empty() {
                 let key = (address_type, ports.iter().map(Value::to_string).collect());
                 let new = || Group { address_type, ports: ports.to_vec(), backends: Vec::new() };
-                self.0.entry(key).or_insert_with(new).backends.extend(backends);
+                self.0.get_or_insert_with(key, new).backends.extend(backends);
             }
         }
     }
@@ -123,7 +118,7 @@ impl Backend {
         endpoint["addresses"] = json!([self.address["ip"]]);
         put(&mut endpoint, "ip", Value::Null);
         endpoint["conditions"]["ready"] = self.is_ready.into();
-        if let Some(PodState { is_serving, is_terminating }) = self.pod_state {
+        if let Some(PodState { is_ready: is_serving, is_terminating, .. }) = self.pod_state {
             endpoint["conditions"]["serving"] = is_serving.into();
             endpoint["conditions"]["terminating"] = is_terminating.into();
         }
@@ -131,41 +126,52 @@ impl Backend {
     }
 }
 
-fn is_selected(service: &Value, pod: &Value) -> bool {
-    let labels = &pod["metadata"]["labels"];
-    service["spec"]["selector"].as_object().is_some_and(|all| all.iter().all(|(key, value)| labels[key] == *value))
+/// Returns whether a Service has a selector that matches the labels of a pod.
+pub(super) fn is_selected(service: view::ServiceSpec<'_>, pod: &Object) -> bool {
+    let selector = service.selector();
+    selector.json().is_set() && selector.iter().all(|(key, value)| pod.labels().get(key) == Some(value))
 }
 
-/// Returns the backend for a pod, or `None` if the pod has no IPv4 address.
-fn pod_backend(service: &Value, pod: &Value) -> Option<Backend> {
-    let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
-    let ip = pod["status"]["podIP"].as_str().filter(|ip| ip.parse::<Ipv4Addr>().is_ok())?;
-    let mut address = json!({"ip": ip, "targetRef": {"kind": "Pod"}});
-    for field in ["namespace", "name", "uid"] {
-        put(&mut address["targetRef"], field, metadata[field].clone());
+/// Returns the backend for a pod, or `None` if the pod has finished or has no IPv4 address.
+fn pod_backend(service: view::Service<'_>, pod: &Object) -> Option<Backend> {
+    let state = PodState::new(pod);
+    let ip = pod.pod_status().pod_ip();
+    if state.has_finished || ip.parse::<Ipv4Addr>().is_err() {
+        return None;
     }
-    put(&mut address, "nodeName", spec["nodeName"].clone());
-    if spec["subdomain"] == service["metadata"]["name"] && spec["hostname"] != "" {
-        put(&mut address, "hostname", spec["hostname"].clone());
+
+    let target = json!({"kind": "Pod", "namespace": pod.namespace(), "name": pod.name(), "uid": pod.uid()});
+    let mut address = json!({"ip": ip, "targetRef": target});
+    let spec = pod.pod_spec();
+    if !spec.node_name().is_empty() {
+        address["nodeName"] = spec.node_name().into();
     }
-    let state = PodState { is_serving: is_ready(pod), is_terminating: !metadata["deletionTimestamp"].is_null() };
-    let is_ready = service["spec"]["publishNotReadyAddresses"] == true || state.is_serving && !state.is_terminating;
+    if spec.subdomain() == service.meta().name() && !spec.hostname().is_empty() {
+        address["hostname"] = spec.hostname().into();
+    }
+
+    let is_ready =
+        service.spec().publish_not_ready_addresses() == Some(true) || state.is_ready && !state.is_terminating;
     Some(Backend { address, is_ready, pod_state: Some(state) })
 }
 
 /// Resolves a Service port for a pod. Returns `None` if the target is a name that the pod does not define.
-fn target_port(port: &Value, pod: &Value) -> Option<Value> {
-    let mut number = &port["targetPort"];
-    if number.is_string() {
-        let sidecars = items(&pod["spec"]["initContainers"]).iter().filter(|init| init["restartPolicy"] == "Always");
-        let containers = items(&pod["spec"]["containers"]).iter().chain(sidecars);
-        let mut declared = containers.flat_map(|container| items(&container["ports"]));
-        let protocol = |port: &Value| port["protocol"].as_str().unwrap_or("TCP").to_owned();
-        number = &declared.find(|own| own["name"] == *number && protocol(own) == protocol(port))?["containerPort"];
+fn target_port(port: view::ServicePort<'_>, pod: view::PodSpec<'_>) -> Option<Value> {
+    fn or_tcp(protocol: &str) -> &str {
+        if protocol.is_empty() { "TCP" } else { protocol }
     }
+
+    let mut number = port.target_port().as_i64();
+    if let Some(name) = port.target_port().as_str() {
+        let sidecars = pod.init_containers().filter(|init| init.restart_policy() == "Always");
+        let mut declared = pod.containers().chain(sidecars).flat_map(|container| container.ports());
+        let named = declared.find(|own| own.name() == name && or_tcp(own.protocol()) == or_tcp(port.protocol()))?;
+        number = named.container_port();
+    }
+
     let mut resolved = json!({"port": number});
     for field in ["name", "protocol", "appProtocol"] {
-        put(&mut resolved, field, port[field].clone());
+        put(&mut resolved, field, port.json().get(field).to_value());
     }
     Some(resolved)
 }

@@ -1,16 +1,17 @@
 //! Computes the Endpoints, EndpointSlices and load balancer addresses that a namespace should have. No I/O.
 
-use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 
 pub(super) use husk_api::internal::json::name;
+use husk_api::internal::view;
 use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
+use husk_util::internal::SmallMap;
 use serde_json::{Value, json};
 
 use super::backends::{Backend, Groups};
 use crate::resource::Resource;
-use crate::resources::{ENDPOINT_SLICES, ENDPOINTS, items, put};
-use crate::storage::Shared;
+use crate::resources::{ENDPOINT_SLICES, ENDPOINTS, put};
+use crate::storage::{Object, Shared};
 
 const ENDPOINTS_MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const ENDPOINTS_CONTROLLER: &str = "endpoint-controller";
@@ -27,7 +28,7 @@ const MAX_SLICE_ENDPOINTS: usize = 1000;
 /// The state from which the derived objects of one namespace are computed.
 pub(super) struct Inputs<'a> {
     pub(super) services: &'a [Shared],
-    pub(super) pods: &'a [Shared],
+    pub(super) pods: &'a [Object],
     /// The stored Endpoints objects, of which those that clients wrote are mirrored.
     pub(super) endpoints: &'a [Shared],
     /// The node's internal IP addresses.
@@ -45,9 +46,9 @@ pub(super) struct Plan {
 
 /// Returns the derived objects of a namespace.
 pub(super) fn plan(inputs: &Inputs<'_>) -> Plan {
-    let stored: BTreeMap<&str, &Shared> = inputs.endpoints.iter().map(|object| (name(object), object)).collect();
+    let stored: SmallMap<&str, &Shared> = inputs.endpoints.iter().map(|object| (name(object), object)).collect();
     let mut plan = Plan::default();
-    for service in inputs.services.iter().filter(|service| service["spec"]["type"] != "ExternalName") {
+    for service in inputs.services.iter().filter(|service| spec(service).type_() != "ExternalName") {
         if is_kubernetes_service(service) {
             plan.add_api_server(service, inputs);
         } else if has_selector(service) {
@@ -61,8 +62,8 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Plan {
 }
 
 impl Plan {
-    fn add_selected_pods(&mut self, service: &Value, pods: &[Shared]) {
-        let groups = Groups::from_pods(service, pods);
+    fn add_selected_pods(&mut self, service: &Value, pods: &[Object]) {
+        let groups = Groups::from_pods(view::Service::new(service), pods);
         let mut labels = inherited_labels(service, service);
         self.slices.extend(slices(service, &labels, &groups, SLICE_CONTROLLER));
         labels[ENDPOINTS_MANAGED_BY] = ENDPOINTS_CONTROLLER.into();
@@ -86,7 +87,7 @@ impl Plan {
 
 /// Returns the `status.loadBalancer` that a Service should have, or `None` if Husk is not its load balancer.
 pub(super) fn load_balancer_status(service: &Value, node_ips: &[&str]) -> Option<Value> {
-    if service["spec"]["type"] != "LoadBalancer" || !service["spec"]["loadBalancerClass"].is_null() {
+    if spec(service).type_() != "LoadBalancer" || spec(service).load_balancer_class_opt().is_some() {
         return None;
     }
     let ingress: Vec<Value> = node_ips.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect();
@@ -94,37 +95,41 @@ pub(super) fn load_balancer_status(service: &Value, node_ips: &[&str]) -> Option
 }
 
 /// Returns the `InternalIP` addresses of a Node object.
-pub(super) fn internal_ips(node: &Value) -> Vec<&str> {
-    let internal = items(&node["status"]["addresses"]).iter().filter(|address| address["type"] == "InternalIP");
-    internal.filter_map(|address| address["address"].as_str()).collect()
+pub(super) fn internal_ips(node: &Object) -> Vec<&str> {
+    let addresses = node.status().view::<view::NodeStatus>().addresses();
+    addresses.filter(|address| address.type_() == "InternalIP").map(|address| address.address()).collect()
 }
 
 /// Returns whether the labels of an Endpoints object or an EndpointSlice name one of these controllers as its manager.
-pub(super) fn is_derived(object: &Value) -> bool {
-    let labels = &object["metadata"]["labels"];
-    if object["kind"] == ENDPOINTS.kind {
-        labels[ENDPOINTS_MANAGED_BY] == ENDPOINTS_CONTROLLER
+pub(super) fn is_derived<'a>(resource: &Resource, labels: view::Map<'a, &'a str>) -> bool {
+    if resource.kind == ENDPOINTS.kind {
+        labels.get(ENDPOINTS_MANAGED_BY) == Some(ENDPOINTS_CONTROLLER)
     } else {
-        labels[SLICE_MANAGED_BY] == SLICE_CONTROLLER || labels[SLICE_MANAGED_BY] == MIRRORING_CONTROLLER
+        matches!(labels.get(SLICE_MANAGED_BY), Some(SLICE_CONTROLLER | MIRRORING_CONTROLLER))
     }
 }
 
 pub(super) fn has_selector(service: &Value) -> bool {
-    service["spec"]["selector"].is_object()
+    spec(service).selector().json().is_set()
+}
+
+fn spec(service: &Value) -> view::ServiceSpec<'_> {
+    view::Service::new(service).spec()
 }
 
 fn is_kubernetes_service(service: &Value) -> bool {
-    service["metadata"]["namespace"] == DEFAULT_NAMESPACE && name(service) == KUBERNETES_SERVICE
+    view::meta(service).namespace() == DEFAULT_NAMESPACE && name(service) == KUBERNETES_SERVICE
 }
 
 fn is_mirrored(endpoints: &Value) -> bool {
-    !is_derived(endpoints) && endpoints["metadata"]["labels"][SKIP_MIRROR] != "true"
+    let labels = view::meta(endpoints).labels();
+    !is_derived(&ENDPOINTS, labels) && labels.get(SKIP_MIRROR) != Some("true")
 }
 
 /// Returns the labels of `source`, with the headless label if and only if the Service is headless.
 fn inherited_labels(source: &Value, service: &Value) -> Value {
     let mut labels = Value::Object(source["metadata"]["labels"].as_object().cloned().unwrap_or_default());
-    put(&mut labels, HEADLESS, if service["spec"]["clusterIP"] == "None" { "".into() } else { Value::Null });
+    put(&mut labels, HEADLESS, if spec(service).cluster_ip() == "None" { "".into() } else { Value::Null });
     labels
 }
 
@@ -176,7 +181,7 @@ fn slices(owner: &Value, labels: &Value, groups: &Groups, manager: &str) -> Vec<
     if manager == MIRRORING_CONTROLLER && groups.iter().next().is_none() {
         return Vec::new();
     }
-    let uid = owner["metadata"]["uid"].as_str().unwrap_or_default();
+    let uid = view::meta(owner).uid();
     let slice = |(index, contents): (u32, SliceContents)| {
         // A stable name lets a restarted controller find the slice. The address type is immutable, so it is part of it.
         let mut hasher = fnv::FnvHasher::default();
@@ -218,7 +223,7 @@ pub(super) fn updated(current: &Value, desired: &Value) -> Option<Value> {
     if object == *current {
         return None;
     }
-    if let Some(generation) = current["metadata"]["generation"].as_i64() {
+    if let Some(generation) = view::meta(current).generation() {
         object["metadata"]["generation"] = (generation + 1).into();
     }
     Some(object)

@@ -2,9 +2,11 @@
 //!
 //! The writes bypass admission and validation, so no quota holds them back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use husk_api::DEFAULT_NAMESPACE;
+use husk_api::internal::view;
+use husk_util::internal::SmallMap;
 use serde_json::Value;
 
 use super::plan::{self, Inputs, name};
@@ -13,7 +15,7 @@ use crate::registry::{DeleteOptions, ObjectRef, Preconditions, Registry};
 use crate::resource::Resource;
 use crate::resources::{ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NODES, PODS, SERVICES};
 use crate::status::{ApiError, api_error};
-use crate::storage::{Key, Shared};
+use crate::storage::{Key, Object, Shared};
 
 /// Reconciles one namespace. `deleted` names the Services that were deleted since the last reconciliation.
 pub(super) async fn namespace(
@@ -24,7 +26,7 @@ pub(super) async fn namespace(
     let store = Store { registry, namespace };
     // The namespace controller deletes everything in a terminating namespace, and repairs would work against it.
     let object = store.get(&NAMESPACES, namespace).await?;
-    if object.is_some_and(|namespace| !namespace["metadata"]["deletionTimestamp"].is_null()) {
+    if object.is_some_and(|namespace| namespace.is_terminating()) {
         return Ok(());
     }
     let mut result = Ok(());
@@ -35,9 +37,9 @@ pub(super) async fn namespace(
     services.retain(|service| !husk_api::replica::is_replica(service));
     let (endpoints, slices) = (store.list(&ENDPOINTS).await?, store.list(&ENDPOINT_SLICES).await?);
     let needs_pods = services.iter().any(|service| plan::has_selector(service));
-    let pods = if needs_pods { store.list(&PODS).await? } else { Vec::new() };
+    let pods = if needs_pods { store.read_all(&PODS).await? } else { Vec::new() };
     let node = store.get(&NODES, &registry.node_info().node_name).await?;
-    let node_ips = node.as_deref().map(plan::internal_ips).unwrap_or_default();
+    let node_ips = node.as_ref().map(plan::internal_ips).unwrap_or_default();
     let secure_port = registry.service_config().secure_port;
     let plan = plan::plan(&Inputs {
         services: &services,
@@ -68,13 +70,17 @@ impl Store<'_> {
         resource.key(self.namespace, name)
     }
 
-    async fn get(&self, resource: &Resource, name: &str) -> Result<Option<Shared>, ApiError> {
-        self.registry.objects().get(&self.key(resource, name)).await.map_err(|error| api_error(error, resource, name))
+    async fn get(&self, resource: &Resource, name: &str) -> Result<Option<Object>, ApiError> {
+        self.registry.objects().read(&self.key(resource, name)).await.map_err(|error| api_error(error, resource, name))
+    }
+
+    async fn read_all(&self, resource: &Resource) -> Result<Vec<Object>, ApiError> {
+        let objects = self.registry.objects().read_all(&resource.scope(Some(self.namespace))).await;
+        objects.map_err(|error| api_error(error, resource, ""))
     }
 
     async fn list(&self, resource: &Resource) -> Result<Vec<Shared>, ApiError> {
-        let page = self.registry.objects().list(&resource.scope(Some(self.namespace))).await;
-        Ok(page.map_err(|error| api_error(error, resource, ""))?.items)
+        Ok(self.read_all(resource).await?.iter().map(|object| object.without_managed_fields().into()).collect())
     }
 
     /// Writes the `desired` objects, and deletes the other `stored` objects that are derived or orphaned.
@@ -85,14 +91,14 @@ impl Store<'_> {
         desired: Vec<Value>,
         is_orphan: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<(), ApiError> {
-        let mut stored: BTreeMap<&str, &Shared> = stored.iter().map(|object| (name(object), object)).collect();
+        let mut stored: SmallMap<&str, &Shared> = stored.iter().map(|object| (name(object), object)).collect();
         let mut result = Ok(());
         for object in desired {
             let current = stored.remove(name(&object));
             result = result.and(ignore_race(self.write(resource, current, object).await));
         }
         for (name, object) in stored {
-            if plan::is_derived(object) || is_orphan(name) {
+            if plan::is_derived(resource, view::meta(object).labels()) || is_orphan(name) {
                 result = result.and(ignore_race(self.delete(resource, object).await));
             }
         }
@@ -113,13 +119,14 @@ impl Store<'_> {
                 return Ok(());
             }
             Some(_) => {
-                let update = |object: &mut Value| plan::updated(object, &desired).map(|new| *object = new).is_some();
-                objects.update(&key, update).await.map(drop)
+                let mut update =
+                    |object: &mut Value| plan::updated(object, &desired).map(|new| *object = new).is_some();
+                objects.modify(&key, &mut update).await.map(drop)
             }
             None => {
                 set_identity(&mut desired);
                 (resource.strategy.prepare_create)(&mut desired);
-                objects.create(&key, desired).await.map(drop)
+                objects.insert(&key, desired).await.map(drop)
             }
         };
         written.map_err(|error| api_error(error, resource, &key.name))
@@ -140,9 +147,9 @@ impl Store<'_> {
         if new_status(service).is_none() {
             return Ok(());
         }
-        let update =
+        let mut update =
             |service: &mut Value| new_status(service).map(|new| service["status"]["loadBalancer"] = new).is_some();
-        let written = self.registry.objects().update(&self.key(&SERVICES, name(service)), update).await;
+        let written = self.registry.objects().modify(&self.key(&SERVICES, name(service)), &mut update).await;
         written.map(drop).map_err(|error| api_error(error, &SERVICES, name(service)))
     }
 }

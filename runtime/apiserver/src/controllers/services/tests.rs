@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::plan::{Inputs, Plan, plan, updated};
-use crate::storage::Shared;
+use crate::storage::{Object, Shared};
 
 fn service(spec: Value) -> Value {
     let metadata = json!({"namespace": "default", "name": "web", "uid": "s", "labels": {"tier": "front"}});
@@ -27,8 +27,9 @@ fn with(mut object: Value, parent: &str, field: &str, value: Value) -> Value {
 }
 
 fn plan_for(service: Value, pods: Vec<Value>, endpoints: Vec<Value>) -> Plan {
-    let [services, pods, endpoints] =
-        [vec![service], pods, endpoints].map(|list| list.into_iter().map(Shared::new).collect::<Vec<_>>());
+    let pods: Vec<_> = pods.iter().map(Object::from_value).collect();
+    let [services, endpoints] =
+        [vec![service], endpoints].map(|list| list.into_iter().map(Shared::new).collect::<Vec<_>>());
     plan(&Inputs { services: &services, pods: &pods, endpoints: &endpoints, node_ips: &[], secure_port: None })
 }
 
