@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use husk_api::RawObject;
-use husk_api::internal::placeholder;
-use husk_api::internal::view;
+use husk_api::internal::{placeholder, view};
 use serde_json::Value;
 
 use crate::metadata::{remove_duplicate_owners, remove_metadata, take_managed_fields};

@@ -1,7 +1,6 @@
 //! The `update` and `patch` verbs, for objects and their subresources.
 
-use husk_api::internal::placeholder;
-use husk_api::internal::view;
+use husk_api::internal::{placeholder, view};
 use husk_api::{ErrorKind, FieldError, RawObject};
 use serde_json::Value;
 
@@ -113,7 +112,8 @@ pub(super) async fn patch(
 }
 
 async fn exists(registry: &Registry, target: ObjectRef<'_>) -> Result<bool, ApiError> {
-    let found = registry.objects().read(&target.key()).await;
+    let key = target.key();
+    let found = registry.objects().storage(&key.resource).read_summary(&key).await;
     Ok(found.map_err(|error| api_error(error, target.resource, target.name))?.is_some())
 }
 
