@@ -3,7 +3,7 @@
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Container, ContainerConfig, Log};
 
-use crate::it::support::{guest, next_line, start, text};
+use crate::it::support::{guest, next_line, run_text, start, text};
 
 async fn crasher(kind: &str, args: &[&str]) -> (Container, Log) {
     let mut config = ContainerConfig::new(guest(kind));
@@ -72,4 +72,37 @@ async fn c_guest_runs() {
     container.signal("SIGTERM").expect("a signal");
     assert_eq!(container.wait().await, Outcome::Code(0));
     assert!(text(&log).iter().any(|line| line.starts_with("signal 15: good bye")), "{:?}", text(&log));
+}
+
+#[tokio::test]
+async fn poll_file_of_signals_is_empty() {
+    for kind in ["toolbox", "toolbox.p1"] {
+        let (container, log) = crasher(kind, &["cat", "/proc/self/signals"]).await;
+        assert_eq!(container.wait().await, Outcome::Code(0), "{kind}: {:?}", text(&log));
+        assert!(text(&log).is_empty());
+    }
+}
+
+#[tokio::test]
+async fn rarely_used_functions_of_preview_1_are_linked() {
+    let functions = [
+        ("clock_res_get", "i32 i32"),
+        ("fd_advise", "i32 i64 i64 i32"),
+        ("fd_allocate", "i32 i64 i64"),
+        ("fd_fdstat_set_rights", "i32 i64 i64"),
+        ("fd_pread", "i32 i32 i32 i64 i32"),
+        ("fd_tell", "i32 i32"),
+        ("proc_raise", "i32"),
+        ("sched_yield", ""),
+        ("sock_accept", "i32 i32 i32"),
+        ("sock_recv", "i32 i32 i32 i32 i32 i32"),
+        ("sock_send", "i32 i32 i32 i32 i32"),
+        ("sock_shutdown", "i32 i32"),
+    ];
+    let imports = functions.map(|(name, parameters)| {
+        format!(r#"(import "wasi_snapshot_preview1" "{name}" (func (param {parameters}) (result i32)))"#)
+    });
+
+    let module = format!(r#"(module {} (memory (export "memory") 1) (func (export "_start")))"#, imports.concat());
+    assert_eq!(run_text(&module).await, Outcome::Code(0));
 }
