@@ -167,6 +167,7 @@ impl Engine {
             code,
             cancel_compilation: watch::Sender::new(()),
             failures: Mutex::default(),
+            environments: Default::default(),
             compilers: Arc::new(Semaphore::new(config.compilers.max(1))),
             compiled: AtomicU64::new(0),
             programs: Mutex::default(),
@@ -193,7 +194,9 @@ impl Engine {
         attachment: Attachment,
         log: Log,
     ) -> Result<Container, StartError> {
-        Container::create(self.0.clone(), config, attachment, ContainerOptions::default(), log).await
+        Container::create(self.0.clone(), config, attachment, ContainerOptions::default(), log)
+            .await
+            .map_err(StartError::into_public)
     }
 
     /// Creates and starts a container. Returns when the guest's first instruction is about to run.

@@ -94,7 +94,7 @@ impl Compiler {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| compiler_error(self.start_error(&error)))?;
+            .map_err(|error| compiler_error(self.start_error(error)))?;
         let (stdin, stderr) = (process.stdin.take(), process.stderr.take());
         let write_module = async move {
             // Ignore write errors: a worker that exits early reports the cause itself.
@@ -120,7 +120,7 @@ impl Compiler {
         command.args(&self.arguments).arg(CACHE_KEY_FLAG).arg(self.job(config).to_arg());
         command.env_clear().current_dir("/").stdin(Stdio::null()).kill_on_drop(true);
         let output = tokio::time::timeout(CACHE_KEY_TIMEOUT, command.output()).await?;
-        let output = output.map_err(|error| self.start_error(&error))?;
+        let output = output.map_err(|error| self.start_error(error))?;
 
         // The key becomes part of a file name.
         let key = String::from_utf8_lossy(&output.stdout).trim().to_owned();
@@ -135,8 +135,9 @@ impl Compiler {
         Job { memory: self.memory, seconds: self.time.as_secs().max(1), code }
     }
 
-    fn start_error(&self, error: &io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("cannot start {}: {error}", self.program.display()))
+    fn start_error(&self, error: io::Error) -> io::Error {
+        let message = format!("cannot start {}: {error}", self.program.display());
+        husk_util::internal::with_message(error, message)
     }
 
     fn exit_error(&self, status: ExitStatus, message: String, job: Job, module: &ModuleFile) -> ImageError {

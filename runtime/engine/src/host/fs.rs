@@ -48,6 +48,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::sync::{Arc, Weak};
 
+use husk_util::internal::SmallMap;
 use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemView as _};
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::p2::FsResult;
@@ -60,7 +61,7 @@ pub(crate) use self::agent::AgentThreads;
 pub(crate) use self::components::add_to_components;
 use self::creation::Creation;
 pub(crate) use self::credentials::Credentials;
-pub use self::deferred::DeferredFile;
+pub use self::deferred::{DEFERRED_DIR, DeferredFile, MemoryDir};
 use self::intent::At;
 pub(crate) use self::modules::add_to_modules;
 pub(crate) use self::namespace::{Namespace, NamespaceConfig};
@@ -76,7 +77,7 @@ use self::walk::View;
 pub(crate) struct Files {
     view: Arc<View>,
     /// The routes of the open directories, by address. The weak reference keeps the address from being reused.
-    routes: BTreeMap<usize, (Weak<File>, Route)>,
+    routes: SmallMap<usize, (Weak<File>, Route)>,
     /// The preview 1 descriptors of directories and streams. The complete table is private to wasmtime-wasi.
     descriptors: BTreeMap<u32, Opened>,
     /// The entry that a component has last received from a listing.
@@ -114,18 +115,20 @@ impl Files {
         }
         let descriptors = (FIRST_PREOPEN..).zip(dirs.iter().cloned().map(Opened::Dir)).collect();
 
-        let mut routes = BTreeMap::new();
-        let mut mounted = BTreeMap::new();
+        let mut routes = SmallMap::default();
+        let mut mounted = SmallMap::default();
         for (dir, Preopen { index, route, mount }) in dirs.into_iter().zip(preopens) {
-            namespace.root.track(&dir.dir, &mount.host)?;
+            if namespace.deferred_dir(index).is_none() {
+                namespace.root.track(&dir.dir, &mount.host)?;
+            }
             routes.insert(Arc::as_ptr(&dir.dir).addr(), (Arc::downgrade(&dir.dir), route));
-            mounted.entry(index).or_insert(dir);
+            mounted.get_or_insert_with(index, || dir);
         }
 
         Ok(Self {
             routes,
             descriptors,
-            view: Arc::new(View { namespace, dirs: mounted.into_values().collect() }),
+            view: Arc::new(View::new(namespace, mounted.values().cloned().collect())),
             snapshots: BTreeMap::new(),
             last_listed: None,
             umask: None,

@@ -1,10 +1,11 @@
 //! `husk:mailbox`, through which the containers of a pod exchange short messages, as on a microcontroller.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use husk_util::internal::SmallMap;
+use tokio::sync::Notify;
 use wasmtime::{Caller, Module};
 
 use super::abi::{guest_bytes, memory_of};
@@ -26,12 +27,19 @@ type Queue = VecDeque<Vec<u8>>;
 
 /// The mailboxes of a pod. They outlive its containers, so a message can wait for one that has not started.
 #[derive(Clone, Debug)]
-pub struct Mailboxes(watch::Sender<BTreeMap<String, Queue>>);
+pub struct Mailboxes(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    queues: Mutex<SmallMap<String, Queue>>,
+    arrived: Notify,
+}
 
 impl Mailboxes {
     /// Creates one for each of these containers.
     pub fn new<'a>(containers: impl Iterator<Item = &'a str>) -> Self {
-        Self(watch::Sender::new(containers.map(|name| (name.to_owned(), Queue::new())).collect()))
+        let queues = Mutex::new(containers.map(|name| (name.to_owned(), Queue::new())).collect());
+        Self(Arc::new(Shared { queues, arrived: Notify::new() }))
     }
 
     /// Returns the access of a container.
@@ -50,41 +58,44 @@ pub struct Mailbox {
 impl Mailbox {
     /// Keeps or removes the container's own mailbox, once it is known whether its module reads it.
     pub(crate) fn settle(&self, is_read: bool) {
-        self.all.0.send_modify(|all| match is_read {
-            true => _ = all.entry(self.owner.to_string()).or_default(),
-            false => _ = all.remove(&*self.owner),
-        });
+        match is_read {
+            true => _ = self.queues().get_or_insert_with(self.owner.to_string(), Queue::new),
+            false => _ = self.queues().remove(&*self.owner),
+        }
     }
 
     fn send(&self, to: &[u8], message: &[u8]) -> i32 {
-        let mut result = NOBODY;
-        self.all.0.send_if_modified(|all| {
-            let Some(queue) = str::from_utf8(to).ok().and_then(|name| all.get_mut(name)) else { return false };
-            let used: usize = queue.iter().map(|message| message.len() + 1).sum();
+        let mut queues = self.queues();
+        let Some(queue) = str::from_utf8(to).ok().and_then(|name| queues.get_mut(name)) else { return NOBODY };
+        let used: usize = queue.iter().map(|message| message.len() + 1).sum();
+        if used + message.len() >= CAPACITY {
+            return FULL;
+        }
 
-            result = if used + message.len() < CAPACITY { 0 } else { FULL };
-            queue.extend((result == 0).then(|| message.to_vec()));
-            result == 0
-        });
-        result
+        queue.push_back(message.to_vec());
+        self.all.0.arrived.notify_waiters();
+        0
     }
 
     /// Removes the oldest message, unless it is longer than `room`.
     fn take(&self, room: usize) -> Result<Vec<u8>, i32> {
-        let mut result = Err(EMPTY);
-        self.all.0.send_if_modified(|all| {
-            if let Some(queue) = all.get_mut(&*self.owner).filter(|queue| !queue.is_empty()) {
-                result = queue.pop_front_if(|message| message.len() <= room).ok_or(TOO_LONG);
-            }
-            false
-        });
-        result
+        let mut queues = self.queues();
+        let queue = queues.get_mut(&*self.owner).filter(|queue| !queue.is_empty()).ok_or(EMPTY)?;
+        queue.pop_front_if(|message| message.len() <= room).ok_or(TOO_LONG)
     }
 
     async fn arrival(&self) {
-        let has_message = |all: &BTreeMap<String, Queue>| all.get(&*self.owner).is_some_and(|queue| !queue.is_empty());
-        // `self` keeps the channel open.
-        drop(self.all.0.subscribe().wait_for(has_message).await);
+        loop {
+            let arrived = self.all.0.arrived.notified();
+            if self.queues().get(&*self.owner).is_some_and(|queue| !queue.is_empty()) {
+                return;
+            }
+            arrived.await;
+        }
+    }
+
+    fn queues(&self) -> MutexGuard<'_, SmallMap<String, Queue>> {
+        self.all.0.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,7 +11,8 @@ use crate::host::stdio::{Input, Output, Stdio};
 /// Settings for an instance's WASI context.
 pub(crate) struct WasiConfig<'a> {
     pub(crate) argv: &'a [String],
-    pub(crate) env: &'a [(String, String)],
+    /// The shared variables, and then the container's own.
+    pub(crate) env: [&'a [(String, String)]; 2],
     pub(crate) working_dir: Option<&'a str>,
     pub(crate) preopens: &'a [Preopen],
     pub(crate) stdio: Stdio,
@@ -23,13 +24,13 @@ pub(crate) struct WasiConfig<'a> {
 pub(crate) struct MountError {
     guest: String,
     host: PathBuf,
-    source: wasmtime::Error,
+    pub(crate) source: wasmtime::Error,
 }
 
 /// Builds the WASI context of an instance, for both modules and components.
 pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
     let mut builder = WasiCtxBuilder::new();
-    builder.args(config.argv).envs(config.env).max_random_size(crate::host::random::MAX_REQUEST);
+    builder.args(config.argv).envs(config.env[0]).envs(config.env[1]).max_random_size(crate::host::random::MAX_REQUEST);
     if let Some(directory) = config.working_dir {
         builder.initial_cwd(directory);
     }

@@ -12,18 +12,18 @@ use husk_core::io::Outcome;
 use husk_core::memory::Throttle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use crate::code::image::{DEFAULT_PATH, ImageError};
+use crate::code::image::DEFAULT_PATH;
 use crate::code::working_dir::Support;
-use crate::error::{RootError, StartError};
+use crate::error::StartError;
 use crate::host::fs::{AgentThreads, Credentials, Namespace, NamespaceConfig};
 use crate::host::http::Outbound;
+use crate::host::mailbox;
 use crate::host::net::{Attachment, Interface, Protocol};
-use crate::host::peripherals::{ClaimError, Claims};
+use crate::host::peripherals::Claims;
 use crate::host::signal::{self, Control, Delivery, UnknownSignal};
 use crate::host::stdio::log::{Line, Log, Stream};
 use crate::host::stdio::output::ContainerOutput;
 use crate::host::stdio::{Sink as _, Stdio};
-use crate::host::{mailbox, wasi};
 use crate::instance::attach::Attached;
 use crate::instance::config::ContainerConfig;
 use crate::instance::context::{ExecContext, GuestParts, ServerParts};
@@ -31,7 +31,6 @@ use crate::instance::engine_state::EngineState;
 use crate::instance::exec::{Exec, Process, Streams};
 use crate::instance::options::ContainerOptions;
 use crate::instance::outcome::Ended;
-use crate::instance::owner::OwnerError;
 use crate::instance::scratch::ContainerDirs;
 use crate::instance::toolbox::{Searches, ToolboxSource};
 use crate::instance::{network, server};
@@ -43,36 +42,6 @@ use crate::spec::mount::relative_path;
 
 /// Maximum number of stdin chunks queued for the guest.
 const STDIN_CHUNKS: usize = 4;
-
-impl From<ImageError> for StartError {
-    fn from(error: ImageError) -> Self {
-        Self { reason: "CreateContainerError", message: error.to_string() }
-    }
-}
-
-impl From<RootError> for StartError {
-    fn from(error: RootError) -> Self {
-        Self { reason: "CreateContainerError", message: error.to_string() }
-    }
-}
-
-impl From<wasi::MountError> for StartError {
-    fn from(error: wasi::MountError) -> Self {
-        Self { reason: "CreateContainerError", message: error.to_string() }
-    }
-}
-
-impl From<ClaimError> for StartError {
-    fn from(error: ClaimError) -> Self {
-        Self { reason: "CreateContainerError", message: error.to_string() }
-    }
-}
-
-impl From<OwnerError> for StartError {
-    fn from(error: OwnerError) -> Self {
-        Self { reason: "CreateContainerError", message: error.to_string() }
-    }
-}
 
 /// Handle to a container. Clones refer to the same container, which is killed when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -113,7 +82,15 @@ impl Container {
         options: ContainerOptions,
         log: Log,
     ) -> Result<Self, StartError> {
-        let ContainerOptions { conventions, privileges, command_source, mailbox, deferred_files, memory_dir } = options;
+        let ContainerOptions {
+            conventions,
+            privileges,
+            command_source,
+            mailbox,
+            deferred_files,
+            deferred_dir,
+            memory_dir,
+        } = options;
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
@@ -123,8 +100,6 @@ impl Container {
         let agent = AgentThreads(config.owner.as_ref().map(|_| engine.threads().clone()));
         let (scratch, message_file) =
             ContainerDirs::create(engine.scratch(), &mut config, &agent, memory_dir.as_deref())?;
-        config.env.shrink_to_fit();
-        config.mounts.shrink_to_fit();
         let warnings = Warnings::default();
         let mut credentials = Credentials::from_agent(privileges);
         if let Some(owner) = &config.owner {
@@ -137,10 +112,21 @@ impl Container {
             image_root: config.image.root(),
             working_dir: config.working_dir.as_deref(),
             deferred_files: &deferred_files,
+            deferred_dir: deferred_dir.as_ref(),
             agent,
         };
         let namespace =
             Arc::new(Namespace::new(&paths, scratch.has_private_root, scratch.root.clone(), warnings.clone())?);
+
+        // The namespace has the mounts now, but their descriptors must stay open.
+        config.mounts.retain(|mount| mount.held.is_some());
+        config.mounts.shrink_to_fit();
+
+        // Replicas differ only in the host name, which is among the last variables.
+        let last_shared = config.env.iter().rposition(|(name, _)| name != "HOSTNAME" && name != "PWD");
+        let own_env = config.env.split_off(last_shared.map_or(0, |index| index + 1));
+        let shared_env = engine.environments.share(&std::mem::replace(&mut config.env, own_env));
+
         let quotas = config.pod.as_ref().map(|pod| pod.quotas.clone()).unwrap_or_default();
         let (sched_entity, memory) = match config.pod.take() {
             Some(pod) => pod.container(config.cpu, config.memory_limit),
@@ -165,11 +151,12 @@ impl Container {
                 interface.clone(),
                 memory.clone(),
                 sched_entity.clone(),
-                &config.env,
+                &shared_env,
                 engine.threads().clone(),
             ),
             engine,
             config,
+            shared_env,
             namespace,
             conventions,
             warnings,
@@ -254,7 +241,7 @@ impl Container {
             // The guard notifies waiters however this task ends.
             let end = ExitGuard { context, log, scratch: Some(scratch) };
             let ended = main_process.await;
-            end.context.devices.release().await;
+            Box::pin(end.context.devices.release()).await;
             if let Some(backtrace) = ended.backtrace() {
                 end.log.end_lines();
                 end.context.backtrace_start.get_or_init(|| end.log.written());
@@ -441,13 +428,19 @@ impl Container {
     /// it, the image's entry module runs with the command as its arguments. The instance is killed when the container
     /// exits or the returned handle is dropped.
     pub async fn exec(&self, command: &[String]) -> Result<Exec, StartError> {
+        self.try_exec(command).await.map_err(StartError::into_public)
+    }
+
+    /// Like [`exec`](Self::exec), with an error that can be [transient](StartError::is_transient).
+    #[doc(hidden)]
+    pub async fn try_exec(&self, command: &[String]) -> Result<Exec, StartError> {
         Exec::start(self.0.context.clone(), command).await
     }
 
     /// Like `exec`, but with streams, for users' sessions. The number of concurrent sessions is
     /// [limited](crate::Bounds::execs).
     pub async fn spawn(&self, command: &[String], streams: Streams) -> Result<Process, StartError> {
-        Process::start(self.0.context.clone(), command, streams).await
+        Process::start(self.0.context.clone(), command, streams).await.map_err(StartError::into_public)
     }
 
     /// Attaches streams to the container's subsequent output, and to its stdin if that is open. If `stdin_once` is set,

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 
 use husk_compiler::Preemption;
+use husk_util::internal::Shortage;
 use tokio::sync::{Semaphore, watch};
 
 use crate::code::image::{ModuleFile, Search, literals};
@@ -43,7 +44,10 @@ use crate::spec::conventions::{Conventions, PreopenOrder, Warnings};
 #[derive(Debug)]
 pub(crate) struct ExecContext {
     pub(crate) engine: Arc<EngineState>,
+    /// The configuration, without the parts that the other fields have taken over.
     pub(crate) config: ContainerConfig,
+    /// The environment, except for a final `HOSTNAME` and `PWD`, which stay in `config`.
+    pub(crate) shared_env: Arc<Vec<(String, String)>>,
     pub(crate) namespace: Arc<Namespace>,
     pub(crate) conventions: Conventions,
     pub(crate) warnings: Warnings,
@@ -115,7 +119,7 @@ impl ExecContext {
 
     /// Returns the settings with which commands are looked up.
     pub(crate) fn search(&self) -> Search<'_> {
-        Search::new(&self.config.env, self.config.working_dir.as_deref())
+        Search::new(&self.shared_env, self.config.working_dir.as_deref())
     }
 
     /// Selects the preopened directories for a program.
@@ -166,9 +170,11 @@ impl ExecContext {
             return Ok(());
         }
 
-        self.namespace.root.make_own().map_err(|error| StartError {
-            reason: "CreateContainerError",
-            message: format!("cannot create the container's root directory: {error}"),
+        self.namespace.root.make_own().map_err(|error| {
+            StartError::new(
+                Shortage::from_error(&error),
+                format!("cannot create the container's root directory: {error}"),
+            )
         })
     }
 
@@ -179,7 +185,8 @@ impl ExecContext {
     /// Creates the store data for an instance.
     pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
         let bounds = &self.engine.bounds;
-        let strings = parts.argv.iter().chain(self.config.env.iter().flat_map(|(name, value)| [name, value]));
+        let env = [self.shared_env.as_slice(), self.config.env.as_slice()];
+        let strings = parts.argv.iter().chain(env.into_iter().flatten().flat_map(|(name, value)| [name, value]));
         let bytes: usize = strings.map(|string| string.len() + 1).sum();
         if bytes > bounds.arguments {
             let message = format!(
@@ -194,13 +201,13 @@ impl ExecContext {
         let preopens = self.namespace.preopens(parts.layout);
         let mut wasi = wasi::context(WasiConfig {
             argv: parts.argv,
-            env: &self.config.env,
+            env,
             working_dir: self.config.working_dir.as_deref(),
             preopens: &preopens,
             stdio: parts.stdio,
         })?;
         let files = Files::new(self.namespace.clone(), preopens, &mut wasi, streams)
-            .map_err(|error| StartError { reason: "CreateContainerError", message: format!("{error:#}") })?;
+            .map_err(|error| StartError::new(error.chain().find_map(Shortage::from_cause), format!("{error:#}")))?;
         let host = Box::new(State {
             buffers,
             meter: MemoryLimiter::new(self.memory.clone()),
@@ -241,7 +248,7 @@ impl ExecContext {
             };
             match result {
                 Ok(code) => Ended::code(code),
-                Err(error) => Ended::from_error(error, &self.engine, &program.debug_info).await,
+                Err(error) => Box::pin(Ended::from_error(error, &self.engine, &program.debug_info)).await,
             }
         });
         self.supervise(start, stop, self.with_credentials(running)).await

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use husk_compiler::CodeConfig;
+use husk_util::internal::Interner;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
@@ -42,6 +43,8 @@ pub(crate) struct EngineState {
     pub(crate) cancel_compilation: watch::Sender<()>,
     /// Modules that could not be compiled.
     pub(crate) failures: Mutex<HashMap<[u8; 32], Failure>>,
+    /// The environment variables of recent containers, which replicas share.
+    pub(crate) environments: Interner<Vec<(String, String)>>,
     /// Permits that limit concurrent compilations.
     pub(crate) compilers: Arc<Semaphore>,
     /// Number of compilations started.

@@ -1,11 +1,9 @@
 //! The settings of a container that only the kubelet makes.
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fmt, io};
 
 use super::toolbox::ToolboxSource;
-use crate::host::fs::DeferredFile;
+use crate::host::fs::{DeferredFile, MemoryDir};
 use crate::host::mailbox::Mailbox;
 use crate::spec::conventions::Conventions;
 use crate::spec::privileges::FilePrivileges;
@@ -23,14 +21,10 @@ pub struct ContainerOptions {
     pub mailbox: Option<Mailbox>,
     /// The files that mounts name, and that need not exist.
     pub deferred_files: Vec<Arc<DeferredFile>>,
+    /// The directory behind the mount whose host path is [`DEFERRED_DIR`](crate::host::fs::DEFERRED_DIR).
+    pub deferred_dir: Option<Arc<dyn MemoryDir>>,
     /// The place for the container's initial root while the disk accepts no files. Without it, the container waits.
     pub memory_dir: Option<Arc<dyn MemoryDir>>,
-}
-
-/// A directory on a tmpfs that is created on demand. Guests cannot add data to it.
-pub trait MemoryDir: fmt::Debug + Send + Sync {
-    /// Creates the directory unless it exists, and returns its path.
-    fn create(&self) -> io::Result<PathBuf>;
 }
 
 impl From<Conventions> for ContainerOptions {

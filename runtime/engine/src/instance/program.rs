@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use husk_compiler::preopens::Usage;
+use husk_util::internal::Shortage;
 use wasmtime::Store;
 use wasmtime::component::Component;
 use wasmtime::component::types::ComponentItem;
@@ -127,25 +128,30 @@ impl Program {
     }
 
     /// Instantiates the module in a store and runs it to completion. Returns its exit code.
+    ///
+    /// The future lasts as long as the instance, so its short steps and its rare ones are boxed.
     pub(crate) async fn run(&self, store: &mut Store<Guest>) -> wasmtime::Result<i32> {
         match self.entry.as_ref().ok_or_else(|| wasmtime::Error::msg("the component is not a command"))? {
             Entry::Core(pre) => {
-                let instance = pre.instantiate_async(&mut *store).await?;
+                let instance = Box::pin(pre.instantiate_async(&mut *store)).await?;
                 let start = instance.get_typed_func::<(), ()>(&mut *store, "_start")?;
                 start.call_async(store, ()).await?;
                 Ok(0)
             }
-            Entry::Portable(pre) => portable::run(pre.instantiate_async(&mut *store).await?, store).await,
+            Entry::Portable(pre) => {
+                let instance = Box::pin(pre.instantiate_async(&mut *store)).await?;
+                Box::pin(portable::run(instance, store)).await
+            }
             Entry::Component(pre) => {
-                let command = pre.instantiate_async(&mut *store).await?;
+                let command = Box::pin(pre.instantiate_async(&mut *store)).await?;
                 let result = command.wasi_cli_run().call_run(store).await?;
                 Ok(i32::from(result.is_err()))
             }
             #[cfg(feature = "wasi-p3")]
             Entry::P3(pre) => {
-                let command = pre.instantiate_async(&mut *store).await?;
-                let result =
-                    store.run_concurrent(async |accessor| command.wasi_cli_run().call_run(accessor).await).await??;
+                let command = Box::pin(pre.instantiate_async(&mut *store)).await?;
+                let running = store.run_concurrent(async |accessor| command.wasi_cli_run().call_run(accessor).await);
+                let result = Box::pin(running).await??;
                 Ok(i32::from(result.is_err()))
             }
         }
@@ -218,7 +224,7 @@ fn imports_function(component: &Component, name: &str) -> bool {
 }
 
 fn compiler_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {
-    ImageError::Compiler { path: file.path.clone(), detail: format!("{error:#}") }
+    ImageError::not_compiled(file, error.chain().find_map(Shortage::from_cause), format!("{error:#}"))
 }
 
 fn core_import_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {

@@ -12,7 +12,6 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 use super::engine_state::EngineState;
 use crate::code::image::{Image, ImageError, ModuleFile};
 use crate::instance::program::Program;
-use husk_util::internal::Shortage;
 
 /// Number of compiled modules in memory above which unused ones are evicted.
 const MAX_IDLE_PROGRAMS: usize = 64;
@@ -85,7 +84,7 @@ impl EngineState {
     pub(crate) async fn program(self: &Arc<Self>, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
         // Images with the same module share its program, unless they differ in its translation.
         let slot = self.slot(&module.translation.unwrap_or(module.key));
-        let program = slot.get_or_try_init(|| self.build(module)).await?;
+        let program = slot.get_or_try_init(|| Box::pin(self.build(module))).await?;
         Ok(program.clone())
     }
 
@@ -134,7 +133,7 @@ impl EngineState {
         let Some(imports) = imports.flatten() else { return Ok(()) };
         let code = match self.compile(self.code, module, imports, permit).await {
             Ok(code) => code,
-            Err(error @ ImageError::Compiler { .. }) => {
+            Err(error @ (ImageError::Compiler { .. } | ImageError::Shortage { .. })) => {
                 self.remember_failure(module, &error);
                 return Err(error);
             }
@@ -182,8 +181,6 @@ impl EngineState {
     fn remember_failure(&self, module: &ModuleFile, error: &ImageError) {
         let failure = match error {
             ImageError::TooCostly { most, .. } => Failure::TooCostly(most.clone()),
-            // No compiler has run, so the next attempt costs nothing.
-            ImageError::Compiler { detail, .. } if Shortage::from_message(detail).is_some() => return,
             ImageError::Compiler { detail, .. } => Failure::Compiler(detail.clone(), std::time::Instant::now()),
             _ => return,
         };

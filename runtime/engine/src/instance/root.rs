@@ -15,6 +15,7 @@ use rustix::io::Errno;
 
 use crate::code::image::follow_symlinks;
 use crate::error::RootError;
+use crate::host::fs::DEFERRED_DIR;
 use crate::instance::config::ContainerConfig;
 use crate::instance::scratch::Scratch;
 use crate::spec::mount::{Mount, relative_path};
@@ -28,7 +29,7 @@ pub(crate) fn add(config: &mut ContainerConfig, scratch_dirs: &[Arc<Scratch>]) -
     let has_root = find_mount("/", &config.mounts).is_some();
     let image = config.image.root().filter(|_| !has_root).map(Path::to_path_buf);
     // An outer mount moves first, so that the mounts below it follow the same symlink.
-    let mut order = Vec::from_iter(0..config.mounts.len());
+    let mut order = Vec::from_iter((0..config.mounts.len()).filter(|_| image.is_some()));
     order.sort_by_key(|n| relative_path(&config.mounts[*n].guest));
     for n in order {
         if let Some(target) = image.as_ref().and_then(|image| target_in_image(image, &config.mounts[n].guest, config)) {
@@ -75,7 +76,8 @@ fn add_working_dir(path: &str, mounts: &[Mount], scratch_dirs: &[Arc<Scratch>]) 
         return create_dir_all_nofollow(&mount.host, &rest)
             .map_err(|source| RootError::WorkingDir { path: path.into(), source });
     }
-    match mount.host.join(rest).is_dir() {
+    let host = mount.host.join(rest);
+    match host == Path::new(DEFERRED_DIR) || host.is_dir() {
         true => Ok(()),
         false => Err(RootError::ReadOnly { path: path.into(), place: mount.guest.clone() }),
     }

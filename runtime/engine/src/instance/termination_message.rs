@@ -76,8 +76,12 @@ impl TerminationMessageFile {
         let is_in_scratch = scratch_dirs.iter().any(|scratch_dir| scratch_dir.path() == mount.host);
         let owner = config.owner.as_ref().map(|owner| (owner.user, owner.group));
         let is_read_only = mount.read_only;
+        // A template that is in use has the file already. No guest has changed it, so the path has no symlink.
+        let is_ready = is_in_scratch && is_blank(&mount.host.join(&rest), owner);
         let (mut file, is_volume) = if is_in_scratch {
-            create_dir_all_nofollow(&mount.host, &dir).map_err(failed)?;
+            if !is_ready {
+                create_dir_all_nofollow(&mount.host, &dir).map_err(failed)?;
+            }
             (Self { host: mount.host.clone(), dir, name, owner, initial_version: None }, false)
         } else if !dir.as_os_str().is_empty() && is_empty_or_missing(&mount.host, &dir) {
             let Some(scratch) = scratch else { return Ok(None) };
@@ -94,7 +98,8 @@ impl TerminationMessageFile {
             // An unwritable volume must not prevent the container from starting.
             return Ok(file.create_if_missing().is_ok().then_some(file));
         }
-        match file.clear() {
+        let cleared = if is_ready { Ok(()) } else { file.clear() };
+        match cleared {
             Ok(()) => {
                 if is_read_only || !is_in_scratch {
                     config.mounts.push(Mount::new(file.host.join(&file.dir).join(&file.name), &path, false));
@@ -124,11 +129,6 @@ impl TerminationMessageFile {
 
     /// Replaces anything left by a previous instance with an empty file.
     fn clear(&self) -> Result<(), Errno> {
-        // A template that is in use has the file already.
-        if self.open().is_some_and(|(_, metadata)| metadata.len() == 0 && metadata.mode() & 0o200 != 0) {
-            return Ok(());
-        }
-
         let errno = |error: io::Error| Errno::from_io_error(&error).unwrap_or(Errno::IO);
         let dir = open_dir_nofollow(&self.host, &self.dir).map_err(errno)?;
         match rustix::fs::unlinkat(&dir, &self.name, AtFlags::empty()) {
@@ -168,6 +168,16 @@ impl TerminationMessageFile {
         }
         Some((file, metadata))
     }
+}
+
+/// Returns whether a path is an empty file that its owner can write. Opening it also detects a file system that has shut down.
+fn is_blank(path: &Path, owner: Option<(u32, u32)>) -> bool {
+    File::open(path).and_then(|file| file.metadata()).is_ok_and(|file| {
+        file.is_file()
+            && file.len() == 0
+            && file.mode() & 0o200 != 0
+            && owner.is_none_or(|(user, _)| user == file.uid())
+    })
 }
 
 /// Returns whether a directory is empty or missing.

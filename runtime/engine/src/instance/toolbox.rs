@@ -71,6 +71,7 @@ impl ExecContext {
         let obstacle = match in_toolbox {
             Some(module) => match self.engine.program(module).await {
                 Ok(program) => return Ok((program, argv)),
+                Err(error) if error.shortage().is_some() => return Err(error.into()),
                 Err(error) => Some(format!("the image `toolbox` cannot run: {error}")),
             },
             // Passed to the entry module, a well-known command would start the application again.

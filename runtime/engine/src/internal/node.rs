@@ -8,7 +8,7 @@ use crate::engine::Engine;
 pub use crate::engine::ahead::{AheadCompiler, PendingModule};
 use crate::error::StartError;
 pub use crate::host::dialer::{Dialer, NetError};
-pub use crate::host::fs::DeferredFile;
+pub use crate::host::fs::{DEFERRED_DIR, DeferredFile, MemoryDir};
 pub use crate::host::mailbox::{Mailbox, Mailboxes};
 pub use crate::host::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
 pub use crate::host::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
@@ -21,7 +21,7 @@ use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
 use crate::instance::debugging::Debugging;
 pub use crate::instance::debugging::{Profiler, profile_container};
-pub use crate::instance::options::{ContainerOptions, MemoryDir};
+pub use crate::instance::options::ContainerOptions;
 pub use crate::spec::conventions::{Conventions, InvalidOrder, Warning};
 pub use crate::spec::privileges::{FilePrivileges, IdMap};
 
@@ -44,7 +44,7 @@ pub async fn create_container(
     log: Log,
 ) -> Result<Container, StartError> {
     let attachment = attachment.unwrap_or_else(|| config.standalone_attachment());
-    Container::create(engine.0.clone(), config, attachment, options.into(), log).await
+    Container::create(engine.0.clone(), config, attachment, options.into(), log).await.map_err(StartError::into_public)
 }
 
 /// Like [`Container::lines`], without the backtrace that the engine appends after a trap.

@@ -1,6 +1,7 @@
 //! Tests of what a program finds in a container: its files, its working directory and its commands.
 
 mod commands;
+mod deferred_dir;
 mod differential;
 mod dot_locks;
 mod listing_and_sync;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::{ModuleFile, imports};
 use husk_compiler::Target;
+use husk_util::internal::Shortage;
 
 /// Error returned when an image cannot be opened or compiled. Each message names the file and, where there is one, the
 /// remedy.
@@ -181,17 +182,38 @@ pub enum ImageError {
         /// The file.
         path: PathBuf,
     },
+    /// The node lacked a resource to run the compiler or to load the code. The next attempt needs no delay.
+    #[doc(hidden)]
+    #[error("{path}: could not be compiled: {detail}")]
+    Shortage { path: PathBuf, detail: String, shortage: Shortage },
 }
 
 impl ImageError {
     pub(crate) fn compiler(module: &ModuleFile, error: &std::io::Error) -> Self {
-        Self::Compiler { path: module.path.clone(), detail: error.to_string() }
+        Self::not_compiled(module, Shortage::from_error(error), error.to_string())
+    }
+
+    pub(crate) fn not_compiled(module: &ModuleFile, shortage: Option<Shortage>, detail: String) -> Self {
+        let path = module.path.clone();
+        match shortage {
+            Some(shortage) => Self::Shortage { path, detail, shortage },
+            None => Self::Compiler { path, detail },
+        }
+    }
+
+    /// Returns the resource whose lack has caused the error, if any.
+    #[doc(hidden)]
+    pub fn shortage(&self) -> Option<Shortage> {
+        match self {
+            Self::Shortage { shortage, .. } => Some(*shortage),
+            other => Shortage::from_cause(other),
+        }
     }
 
     /// Returns whether the error concerns compiling the image on this node, rather than a defect in the image.
     pub fn is_compile_error(&self) -> bool {
         use ImageError::{Compiler, NoCode, OtherCode, TooCostly};
-        matches!(self, TooCostly { .. } | Compiler { .. } | NoCode { .. } | OtherCode { .. })
+        matches!(self, TooCostly { .. } | Compiler { .. } | NoCode { .. } | OtherCode { .. } | Self::Shortage { .. })
     }
 
     /// Returns whether the module needs a feature or an import that this node lacks, or has no entry point that it can

@@ -1,5 +1,6 @@
-//! Small mounted files, such as `/etc/hosts`, that are stored only when a container changes them.
+//! Mounts that are created on first use: small files such as `/etc/hosts`, and the directory with a pod's token.
 
+use std::fmt;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,6 +12,15 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use super::agent::AgentThreads;
 
 const MODE: u32 = 0o644;
+
+/// The host path in the mount of a read-only directory that is created on first use. No such path exists.
+pub const DEFERRED_DIR: &str = "/proc/self/deferred";
+
+/// A directory on a tmpfs that is created on demand. Guests cannot add data to it.
+pub trait MemoryDir: fmt::Debug + Send + Sync {
+    /// Creates the directory unless it exists, and returns its path.
+    fn create(&self) -> io::Result<PathBuf>;
+}
 
 /// A file that has no descriptor until it is read, and is not at its path until it is changed. The containers of a pod
 /// share it.

@@ -96,7 +96,10 @@ impl View {
         for (path, mounted) in mounts().filter(|(path, _)| path.iter().count() == 1) {
             let synthetic = |kind| Ok((kind, inode(dir.path.join(path))));
             let described = match mounted {
-                Mounted::Directory(index) => rustix::fs::fstat(&self.dirs[*index].dir).map(|stat| describe(&stat)),
+                Mounted::Directory(index) => self
+                    .provide(*index)
+                    .and_then(|()| rustix::fs::fstat(&self.dirs[*index].dir))
+                    .map(|stat| describe(&stat)),
                 Mounted::Leaf(Leaf::File { file, .. }) => rustix::fs::fstat(file).map(|stat| describe(&stat)),
                 Mounted::Deferred { file, .. } => {
                     let file = file.open(&self.namespace.agent).map_err(to_errno);

@@ -1,17 +1,17 @@
 //! The mount table of a container, which all its instances share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use husk_util::internal::SmallMap;
 use rustix::fs::{Mode, OFlags};
 
 use super::agent::AgentThreads;
 use super::credentials::Credentials;
-use super::deferred::DeferredFile;
+use super::deferred::{DEFERRED_DIR, DeferredFile, MemoryDir};
 use super::guessed::Written;
 use super::root::Root;
 use super::streams::Stream;
@@ -23,6 +23,12 @@ use crate::spec::mount::{Mount, relative_path};
 /// The devices of every container, each with the host's device that implements it.
 const DEVICES: [(&str, &str); 4] =
     [("null", "/dev/null"), ("zero", "/dev/zero"), ("random", "/dev/urandom"), ("urandom", "/dev/urandom")];
+
+/// The mounts that all containers share.
+static BUILT_IN: LazyLock<MountTable> =
+    LazyLock::new(|| built_in().map(|(path, leaf)| (PathBuf::from(path), Mounted::Leaf(leaf))).collect());
+
+type MountTable = SmallMap<PathBuf, Mounted>;
 
 /// An object that is mounted at a path.
 #[derive(Clone, Debug)]
@@ -61,7 +67,10 @@ pub(super) enum Leaf {
 /// The mounts of a container and the state of its root. All paths in it are relative to the root.
 #[derive(Debug)]
 pub(crate) struct Namespace {
-    mounts: BTreeMap<PathBuf, Mounted>,
+    /// The container's own mounts, which hide those of [`BUILT_IN`].
+    mounts: MountTable,
+    /// The directory that is created on first use, with its index in `directories`.
+    deferred_dir: Option<(usize, Arc<dyn MemoryDir>)>,
     /// The mounted directories in the order [`PreopenOrder::RootFirst`].
     pub(super) directories: Vec<(PathBuf, Mount)>,
     /// The indices of the mounted directories in the order [`PreopenOrder::VolumesFirst`].
@@ -93,6 +102,7 @@ pub(crate) struct NamespaceConfig<'a> {
     pub(crate) working_dir: Option<&'a str>,
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) deferred_files: &'a [Arc<DeferredFile>],
+    pub(crate) deferred_dir: Option<&'a Arc<dyn MemoryDir>>,
     pub(crate) agent: AgentThreads,
 }
 
@@ -104,37 +114,35 @@ impl Namespace {
         root: Arc<Root>,
         warnings: Warnings,
     ) -> Result<Self, RootError> {
-        let mut mounts: BTreeMap<_, _> = built_in().map(|(path, leaf)| (path.into(), Mounted::Leaf(leaf))).collect();
-        let poll_files = poll_file::paths(config.devices);
-        mounts.extend(
-            poll_files.map(|(index, path)| (path.into(), Mounted::Leaf(Leaf::Stream(Stream::Peripheral(index))))),
-        );
+        let mut mounts = MountTable::default();
+        for (index, path) in poll_file::paths(config.devices) {
+            mounts.insert(path.into(), Mounted::Leaf(Leaf::Stream(Stream::Peripheral(index))));
+        }
+
         let mut ordered: Vec<_> = config.mounts.iter().map(|mount| (relative_path(&mount.guest), mount)).collect();
         ordered.sort_by_key(|(path, mount)| (!path.as_os_str().is_empty(), mount.guest == Mount::SERVICE_ACCOUNT_DIR));
-        let mut directories = Vec::new();
+        let mut directories: Vec<(PathBuf, Mount)> = Vec::new();
+        let mut deferred_dir = None;
         for (path, mount) in ordered {
-            if let Some(file) = config.deferred_files.iter().find(|file| file.path() == mount.host) {
-                mounts.insert(path, Mounted::Deferred { file: file.clone(), read_only: mount.read_only });
-                continue;
-            }
-
-            let (host, guest) = (mount.host.clone(), mount.guest.clone());
-            let failed = |source| RootError::Mount { host: host.clone(), guest: guest.clone(), source };
-            let file = open_path(&mount.host).map_err(failed)?;
-            let metadata = file.metadata().map_err(failed)?;
-            let mounted = if metadata.is_dir() {
+            let mounted = if let Some(file) = config.deferred_files.iter().find(|file| file.path() == mount.host) {
+                Mounted::Deferred { file: file.clone(), read_only: mount.read_only }
+            } else if let Some(source) = config.deferred_dir.filter(|_| mount.host == Path::new(DEFERRED_DIR))
+                && let Some((_, first)) = directories.first()
+            {
+                // A preopened directory needs a descriptor. The root stands in, because the guest can read it anyway.
+                let stand_in = Mount::new(&first.host, &mount.guest, true);
+                deferred_dir = Some((directories.len(), source.clone()));
+                directories.push((path.clone(), stand_in));
+                Mounted::Directory(directories.len() - 1)
+            } else if mount.host.is_dir() {
                 directories.push((path.clone(), mount.clone()));
                 Mounted::Directory(directories.len() - 1)
-            } else if path.as_os_str().is_empty() {
-                return Err(failed(io::ErrorKind::NotADirectory.into()));
-            } else if metadata.is_file() {
-                root.track(&file, &mount.host).map_err(failed)?;
-                Mounted::Leaf(Leaf::File { file, read_only: mount.read_only })
             } else {
-                return Err(RootError::Special { host, guest });
+                Mounted::Leaf(open_file(&path, mount, &root)?)
             };
             mounts.insert(path, mounted);
         }
+        directories.shrink_to_fit();
 
         let mut volumes_first = Vec::from_iter(0..directories.len());
         volumes_first.sort_by_cached_key(|index| {
@@ -146,6 +154,7 @@ impl Namespace {
         let image = image.map(|dir| open_path(dir).map_err(|source| RootError::Root { dir: dir.into(), source }));
         Ok(Self {
             mounts,
+            deferred_dir,
             directories,
             volumes_first,
             observed_order: OnceLock::new(),
@@ -163,13 +172,19 @@ impl Namespace {
 
     /// Returns the object that is mounted exactly at `path`.
     pub(super) fn mounted_at(&self, path: &Path) -> Option<&Mounted> {
-        self.mounts.get(path)
+        self.mounts.get(path).or_else(|| BUILT_IN.get(path))
+    }
+
+    /// Returns the source of the mounted directory with this index, if it is created on first use.
+    pub(super) fn deferred_dir(&self, mount: usize) -> Option<&Arc<dyn MemoryDir>> {
+        self.deferred_dir.as_ref().filter(|(index, _)| *index == mount).map(|(_, source)| source)
     }
 
     /// Returns the mounts below `path`, each with its path relative to `path`.
     pub(super) fn mounts_below<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (&'a Path, &'a Mounted)> {
-        let later = self.mounts.range::<Path, _>((Bound::Excluded(path), Bound::Unbounded));
-        later.map_while(move |(mount, mounted)| Some((mount.strip_prefix(path).ok()?, mounted)))
+        let built_in = below(&BUILT_IN, path).filter(move |(mount, _)| !self.mounts.contains_key(mount));
+        let all = below(&self.mounts, path).chain(built_in);
+        all.filter_map(move |(mount, mounted)| Some((mount.strip_prefix(path).ok()?, mounted)))
     }
 
     /// Returns whether `path` is a proper ancestor of a mount point.
@@ -198,6 +213,28 @@ impl Namespace {
     pub(super) fn hidden(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
         self.hidden.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the entries below `path`, which follow it in the table's order.
+fn below<'a>(table: &'a MountTable, path: &'a Path) -> impl Iterator<Item = &'a (PathBuf, Mounted)> {
+    let entries = table.as_slice();
+    let first = entries.partition_point(|(mount, _)| mount.as_path() <= path);
+    entries[first..].iter().take_while(move |(mount, _)| mount.starts_with(path))
+}
+
+/// Opens a mount at `path` that is not a directory.
+fn open_file(path: &Path, mount: &Mount, root: &Root) -> Result<Leaf, RootError> {
+    let failed = |source| RootError::Mount { host: mount.host.clone(), guest: mount.guest.clone(), source };
+    let file = open_path(&mount.host).map_err(failed)?;
+    if path.as_os_str().is_empty() {
+        return Err(failed(io::ErrorKind::NotADirectory.into()));
+    }
+    if !file.metadata().map_err(failed)?.is_file() {
+        return Err(RootError::Special { host: mount.host.clone(), guest: mount.guest.clone() });
+    }
+
+    root.track(&file, &mount.host).map_err(failed)?;
+    Ok(Leaf::File { file, read_only: mount.read_only })
 }
 
 fn open_path(path: &Path) -> io::Result<Arc<File>> {

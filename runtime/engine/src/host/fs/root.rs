@@ -182,13 +182,13 @@ fn copy_template(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Opens a path with the flags of `file`. A guest may have replaced it with a symlink, which is not followed.
-fn open_like(file: &File, path: &Path) -> io::Result<OwnedFd> {
+pub(super) fn open_like(file: &File, path: &Path) -> io::Result<OwnedFd> {
     let flags = rustix::fs::fcntl_getfl(file)? | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(rustix::fs::open(path.components().as_path(), flags, Mode::empty())?)
 }
 
 /// Atomically makes the descriptor of `file` refer to the object of `target`.
-fn redirect(file: &File, target: &OwnedFd) -> io::Result<()> {
+pub(super) fn redirect(file: &File, target: &OwnedFd) -> io::Result<()> {
     // SAFETY: the descriptor is open for as long as `file` is borrowed, stays open through `dup3`, and is not closed
     // here. Its other users see either the old object or the new one, which are of the same type.
     let mut descriptor = ManuallyDrop::new(unsafe { OwnedFd::from_raw_fd(file.as_raw_fd()) });

@@ -20,7 +20,7 @@ const MAX_LINE: u64 = 256;
 impl Namespace {
     /// Returns the first of these absolute paths that is a regular file, and the start of its first line. This blocks.
     pub(crate) fn first_line(self: Arc<Self>, paths: Vec<PathBuf>, dirs: Vec<Dir>) -> Option<(PathBuf, String)> {
-        let view = View { namespace: self, dirs };
+        let view = View::new(self, dirs);
         paths.into_iter().find_map(|path| view.first_line(&path).map(|line| (path, line)))
     }
 

@@ -23,8 +23,9 @@ pub(super) fn index(guest: &FsState<'_>, at: &At) -> Option<usize> {
 pub(super) async fn describe(guest: &mut impl WithGuest, index: usize) -> FsResult<String> {
     let (view, threads) = guest.with(|guest| (guest.files.view.clone(), guest.threads.clone()));
     let ((path, _), dir) = view.namespace.directories.get(index).zip(view.dirs.get(index)).ok_or(ErrorCode::NoEntry)?;
-    let file = dir.dir.clone();
-    let host = spawn_blocking(move || rustix::fs::fstatvfs(&*file)).await.map_err(to_error)?;
+    let owned = view.clone();
+    let measure = move || owned.provide(index).and_then(|()| rustix::fs::fstatvfs(&*owned.dirs[index].dir));
+    let host = spawn_blocking(measure).await.map_err(to_error)?;
     let [mut size, mut used, mut available] =
         [host.f_blocks, host.f_blocks.saturating_sub(host.f_bfree), host.f_bavail]
             .map(|blocks| blocks.saturating_mul(host.f_frsize));

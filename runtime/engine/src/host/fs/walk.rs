@@ -11,6 +11,7 @@ use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, Result};
@@ -18,6 +19,7 @@ use wasmtime_wasi::filesystem::Dir;
 
 use super::entry::{Directory, Entry, proc_path, to_errno};
 use super::namespace::{Leaf, Mounted, Namespace};
+use super::root::{open_like, redirect};
 use super::route::{Origin, Route};
 
 /// Maximum length of a path in bytes, as on Linux.
@@ -31,6 +33,8 @@ const MAX_STEPS: usize = 16 * 1024;
 pub(super) struct View {
     pub(super) namespace: Arc<Namespace>,
     pub(super) dirs: Vec<Dir>,
+    /// Whether the handle of the deferred directory refers to that directory yet.
+    has_deferred_dir: AtomicBool,
 }
 
 /// The treatment of a symlink that is the last name of a path.
@@ -92,6 +96,22 @@ struct Walk<'a> {
 }
 
 impl View {
+    pub(super) fn new(namespace: Arc<Namespace>, dirs: Vec<Dir>) -> Self {
+        Self { namespace, dirs, has_deferred_dir: AtomicBool::new(false) }
+    }
+
+    /// Creates a mounted directory if it is deferred, and redirects its handle to it. The next use repeats a failed attempt.
+    pub(super) fn provide(&self, mount: usize) -> Result<()> {
+        let missing = self.namespace.deferred_dir(mount).filter(|_| !self.has_deferred_dir.load(Ordering::Acquire));
+        let Some(source) = missing.cloned() else { return Ok(()) };
+
+        let handle = self.dirs[mount].dir.clone();
+        let create = move || redirect(&handle, &open_like(&handle, &source.create()?)?);
+        self.namespace.agent.run(create).map_err(to_errno)?;
+        self.has_deferred_dir.store(true, Ordering::Release);
+        Ok(())
+    }
+
     /// Resolves a path below a descriptor.
     pub(super) fn walk(&self, route: &Route, path: &OsStr, last: LastSymlink) -> Result<(Found, Slash)> {
         let is_absolute = path.as_bytes().starts_with(b"/");
@@ -128,7 +148,10 @@ impl View {
 
         let path = parent.path.join(&name);
         match self.namespace.mounted_at(&path) {
-            Some(Mounted::Directory(index)) => return Ok(Found::Pinned(self.mount_point(&path, *index))),
+            Some(Mounted::Directory(index)) => {
+                self.provide(*index)?;
+                return Ok(Found::Pinned(self.mount_point(&path, *index)));
+            }
             Some(Mounted::Leaf(leaf)) => return Ok(Found::Leaf(leaf.clone())),
             Some(Mounted::Deferred { file, read_only }) => {
                 let file = file.open(&self.namespace.agent).map_err(to_errno)?;
@@ -166,6 +189,7 @@ impl View {
 impl Walk<'_> {
     fn run(&mut self, mut dir: Directory) -> Result<Found> {
         for _ in 0..MAX_STEPS {
+            self.view.provide(dir.mount)?;
             let found = match self.pending.pop().unwrap_or(Step::Current) {
                 Step::Current => Found::Current(dir),
                 Step::AtParent => Found::Parent(dir),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::pipe::Pipe;
@@ -104,8 +104,8 @@ pub struct Log(Arc<Shared>);
 struct Shared {
     config: LogConfig,
     ring: Mutex<Ring>,
-    /// Sequence number of the next line. Followers wait for it to change.
-    grown: watch::Sender<u64>,
+    /// Wakes the followers when a line is added or the log is closed.
+    grown: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -142,7 +142,7 @@ impl Log {
     /// Creates an empty log.
     pub fn new(config: LogConfig) -> Self {
         let config = LogConfig { max_lines: config.max_lines.max(1), max_line: config.max_line.max(4), ..config };
-        Self(Arc::new(Shared { config, ring: Mutex::default(), grown: watch::Sender::new(0) }))
+        Self(Arc::new(Shared { config, ring: Mutex::default(), grown: Notify::new() }))
     }
 
     /// Appends output without blocking. If the log is full, the oldest lines are dropped.
@@ -162,7 +162,7 @@ impl Log {
         let next = ring.next;
         drop(ring);
         if next != before {
-            self.0.grown.send_replace(next);
+            self.0.grown.notify_waiters();
         }
     }
 
@@ -203,16 +203,15 @@ impl Log {
                 ring.finish(&self.0.config, stream, true);
             }
         }
-        let next = ring.next;
         drop(ring);
-        self.0.grown.send_replace(next);
+        self.0.grown.notify_waiters();
     }
 
     /// Closes the log, so that followers finish once they have read every line. A later write reopens it.
     pub fn close(&self) {
         self.flush();
         self.ring().closed = true;
-        self.0.grown.send_modify(|_| {});
+        self.0.grown.notify_waiters();
     }
 
     /// Returns the retained lines, oldest first.
@@ -238,7 +237,7 @@ impl Log {
 
     /// Follows the log from the line with sequence number `next`.
     pub fn follow_from(&self, next: u64) -> Follower {
-        Follower { log: self.clone(), next, missed: 0, grown: self.0.grown.subscribe() }
+        Follower { log: self.clone(), next, missed: 0 }
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {
@@ -303,7 +302,6 @@ pub struct Follower {
     log: Log,
     next: u64,
     missed: u64,
-    grown: watch::Receiver<u64>,
 }
 
 impl Follower {
@@ -314,7 +312,8 @@ impl Follower {
 
     async fn next_raw(&mut self) -> Option<RawLine> {
         loop {
-            self.grown.mark_unchanged();
+            // The future is notified from its creation on, so no line is missed after the check.
+            let grown = self.log.0.grown.notified();
             {
                 let ring = self.log.ring();
                 let oldest = ring.next - ring.lines.len() as u64;
@@ -328,8 +327,7 @@ impl Follower {
                     return None;
                 }
             }
-            // The channel cannot close, because `self.log` owns the sender.
-            let _ = self.grown.changed().await;
+            grown.await;
         }
     }
 

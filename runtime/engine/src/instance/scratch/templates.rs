@@ -14,10 +14,9 @@ use std::time::{Duration, Instant};
 
 use super::{ScratchArea, is_nearly_full, own_prefix};
 use crate::error::RootError;
-use crate::host::fs::{AgentThreads, Places, Root, TemplateUsers};
+use crate::host::fs::{AgentThreads, MemoryDir, Places, Root, TemplateUsers};
 use crate::host::peripherals::poll_file;
 use crate::instance::config::ContainerConfig;
-use crate::instance::options::MemoryDir;
 use crate::instance::root::{self, find_mount};
 use crate::instance::scratch::Scratch;
 use crate::instance::termination_message::TerminationMessageFile;
