@@ -3,6 +3,8 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
+use crate::view;
+
 /// The annotation that marks a replica. Only the agent sets it.
 pub const ANNOTATION: &str = "husk.dev/replica";
 
@@ -15,12 +17,18 @@ pub const FINALIZER: &str = "husk.dev/replica";
 pub const RESTART_IF_EVICTED: &str = "husk.dev/restart-if-evicted";
 
 /// The annotation that marks a static pod, whose manifest may contain any other annotation.
-const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
+pub(crate) const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
 
 /// Returns whether an object is a replica.
 pub fn is_replica(object: &Value) -> bool {
-    let annotations = &object["metadata"]["annotations"];
-    annotations[ANNOTATION].is_string() && annotations[CONFIG_SOURCE].is_null()
+    has_replica_mark(view::meta(object))
+}
+
+/// Like [`is_replica`], for a view of the metadata.
+#[doc(hidden)]
+pub fn has_replica_mark(meta: view::ObjectMeta<'_>) -> bool {
+    let annotations = meta.annotations().json();
+    annotations.get(ANNOTATION).as_str().is_some() && !annotations.get(CONFIG_SOURCE).is_set()
 }
 
 /// Returns whether metadata is that of a replica.

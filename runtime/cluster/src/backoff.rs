@@ -65,3 +65,11 @@ fn system_random() -> u32 {
     let _ = SystemRandom::new().fill(&mut bytes);
     u32::from_le_bytes(bytes)
 }
+
+/// Waits until `deadline`, or forever if there is none.
+pub(crate) async fn sleep_until(deadline: Option<tokio::time::Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}

@@ -2,10 +2,8 @@
 
 mod connection;
 pub(crate) mod dial;
-pub(crate) mod plugin;
 mod session;
 mod tls;
-pub(crate) mod transport;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -24,11 +22,16 @@ use tokio::sync::watch;
 
 use self::connection::Connection;
 use self::session::Session;
+use crate::kubeconfig::plugin;
 use crate::{Credentials, Error};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response, or of one event of a watch.
 pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
+
+/// Maximum number of ConfigMaps and Secrets that are watched. The others are polled, because the API server allows 100
+/// streams on a connection, and the lease and the statuses need some of them.
+pub(crate) const MAX_WATCHES: usize = 64;
 
 const JSON: &str = "application/json";
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";

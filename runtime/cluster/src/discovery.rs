@@ -1,5 +1,7 @@
 //! kubeadm's token-based discovery, which turns a join command into verified credentials.
 
+mod join_text;
+
 use std::fmt;
 use std::path::Path;
 
@@ -9,10 +11,11 @@ use husk_util::internal::text::decode_pasted;
 use ring::hmac;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use crate::certificates::{digest, read_file};
-use crate::join_text::find_command;
+use self::join_text::find_command;
+use crate::files::read_file;
+use crate::identity::digest;
 use crate::kubeconfig::{document, embedded_or_file, parse_authorities};
-use crate::supervisor::{self, Token};
+use crate::supervisor::{self, Token, is_bootstrap_token};
 use crate::{CertificateInfo, Client, Credentials, Error, Server, k0s};
 
 const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
@@ -198,14 +201,6 @@ impl fmt::Debug for JoinCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "join {}", self.server)
     }
-}
-
-/// Returns whether `token` has the form `ID.SECRET` of a bootstrap token.
-pub(crate) fn is_bootstrap_token(token: &str) -> bool {
-    let is_part = |part: &str, length| {
-        part.len() == length && part.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
-    };
-    token.split_once('.').is_some_and(|(id, secret)| is_part(id, 6) && is_part(secret, 16))
 }
 
 /// Returns whether `hash` has the form `sha256:HEX`.

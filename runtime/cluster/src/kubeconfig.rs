@@ -1,12 +1,14 @@
 //! Reads and writes kubeconfig files.
 
+pub(crate) mod plugin;
+
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_util::internal::Uplink;
-use husk_util::internal::pem::normalize;
+use husk_util::internal::pem::{encode as pem, normalize};
 use husk_util::internal::text::decode_pasted;
 use hyper::Uri;
 use serde_json::{Value, json};
@@ -14,9 +16,9 @@ use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 
-use crate::certificates::{pem, read_file};
-use crate::client::plugin::Plugin;
-use crate::replica::json::items;
+use self::plugin::Plugin;
+use crate::files::read_file;
+use crate::json::items;
 use crate::{Error, Identity};
 
 /// Name of the cluster, the user and the context in the files that Husk writes.

@@ -8,11 +8,8 @@ mod bootstrap;
 mod cache;
 mod linger;
 mod listener;
-pub(crate) mod pending;
-pub(crate) mod server;
-pub(crate) mod socket;
-pub(crate) mod throttle;
-pub(crate) mod tls;
+mod server;
+mod tunnel;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -25,9 +22,9 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use self::server::Server;
-use self::tls::ServingCertificate;
 use crate::backoff::pause;
-use crate::{Backoff, Client, Credentials, tunnel};
+use crate::inbound::tls::ServingCertificate;
+use crate::{Backoff, Client, Credentials};
 
 /// The entries of a Node's `status.declaredFeatures` that [`serve_kubelet_api`] implements.
 pub const KUBELET_API_FEATURES: &[&str] = &["ExtendWebSocketsToKubelet"];

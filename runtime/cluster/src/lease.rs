@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::internal::view;
 use husk_util::internal::idle;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use crate::backoff::pause;
-use crate::replica::json::{text, uid_of};
-use crate::replica::{Context, log_failure};
+use crate::context::{Context, log_failure};
+use crate::json::uid_of;
 use crate::{Backoff, Client, Error, Patch, encode, jitter};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -70,7 +71,7 @@ impl Lease {
         }
         let exists = match client.get(&path).await {
             Ok(lease) => {
-                self.renewed = text(&lease["spec"]["renewTime"]).parse().ok();
+                self.renewed = view::Lease::new(&lease).spec().renew_time().and_then(|time| time.parse().ok());
                 true
             }
             Err(error) if error.is_not_found() => false,

@@ -6,12 +6,17 @@
 //!
 //! [`serve_kubelet_api`] serves logs, exec and metrics to the cluster, directly or through a [`Relay`].
 
+mod addresses;
 mod backoff;
 mod certificates;
 mod client;
+mod context;
 mod discovery;
 mod error;
-mod join_text;
+mod files;
+mod identity;
+mod inbound;
+mod json;
 mod k0s;
 mod kubeconfig;
 mod kubelet_api;
@@ -24,24 +29,23 @@ mod replica;
 mod report;
 mod simulation;
 mod supervisor;
-mod token;
-mod tunnel;
+mod transport;
 mod watch;
 
 pub use backoff::{Backoff, jitter};
-pub use certificates::{
-    CertificateInfo, CertificateManager, Identity, JoinConfig, JoinProgress, Membership, maintain_serving_certificate,
-    write_atomically,
-};
+pub use certificates::{CertificateManager, JoinConfig, JoinProgress, Membership, maintain_serving_certificate};
 pub use client::{Client, Patch, encode};
+pub use context::ReplicaConfig;
 pub use discovery::{Bootstrap, JoinCommand};
 pub use error::Error;
+pub use files::write_atomically;
+pub use identity::{CertificateInfo, Identity};
 pub use kubeconfig::{Credentials, Server};
 pub use kubelet_api::{KUBELET_API_FEATURES, KubeletApiConfig, KubeletEndpoint, serve_kubelet_api};
 pub use relay::{Relay, RelayConfig};
+pub use replica::Replicator;
 pub use replica::copies::CopyKind;
-pub use replica::{ReplicaConfig, Replicator};
-pub use token::{stored_token, token_name};
+pub use replica::token::{stored_token, token_name};
 pub use watch::{WatchEvent, Watcher};
 
 /// Items for Husk's other crates. They may change in any release.
@@ -50,10 +54,11 @@ pub mod internal {
     pub use crate::certificates::authorities::{describe_authorities, follow_authorities};
     pub use crate::certificates::dependent::follow_gateway;
     pub use crate::client::get_bytes;
-    pub use crate::client::plugin::resolve as run_plugin;
-    pub use crate::client::transport::Transport;
+    pub use crate::context::Preparer;
     pub use crate::k0s::is_k0s_token;
+    pub use crate::kubeconfig::plugin::resolve as run_plugin;
     pub use crate::kubeconfig::read_context;
-    pub use crate::replica::{Preparer, node_annotations, set_preparer};
+    pub use crate::replica::{node_annotations, set_preparer};
     pub use crate::simulation::{Simulation, simulate};
+    pub use crate::transport::Transport;
 }

@@ -1,9 +1,10 @@
 //! The mirror pods that show the node's static pods in the cluster (META-12).
 
+use husk_api::internal::view;
 use husk_apiserver::node_pod_uid;
 use serde_json::{Value, json};
 
-use crate::replica::json::{has_finished, is_terminating, items, pick, text};
+use crate::json::{has_finished, is_terminating, pick, text};
 
 /// The annotation that marks a mirror pod. `kubectl describe` looks up events by the uid that it holds.
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -26,20 +27,20 @@ const LOCAL_FIELDS: [&str; 9] = [
 
 /// Returns whether a pod of the cluster is a mirror pod.
 pub(crate) fn is_mirror(remote: &Value) -> bool {
-    remote["metadata"]["annotations"][MIRROR].is_string()
+    view::meta(remote).annotations().contains_key(MIRROR)
 }
 
 /// Returns whether a pod in the node's store represents a static pod.
-pub(crate) fn is_static(local: &Value) -> bool {
-    local["metadata"]["annotations"][SOURCE].is_string()
+pub(crate) fn is_static(local: view::ObjectMeta<'_>) -> bool {
+    local.annotations().contains_key(SOURCE)
 }
 
 /// Returns whether a mirror pod can go on showing a static pod. Otherwise it must be replaced.
 pub(crate) fn is_current(remote: &Value, local: &Value, node_uid: Option<&str>) -> bool {
-    let (metadata, annotations) = (&remote["metadata"], &remote["metadata"]["annotations"]);
-    let is_owned = |uid: &str| items(&metadata["ownerReferences"]).iter().any(|owner| owner["uid"] == uid);
-    annotations[MIRROR] == node_pod_uid(local)
-        && annotations[HASH] == local["metadata"]["annotations"][HASH]
+    let meta = view::meta(remote);
+    let is_owned = |uid: &str| meta.owner_references().any(|owner| owner.uid() == uid);
+    meta.annotations().get(MIRROR) == Some(node_pod_uid(local))
+        && meta.annotations().get(HASH) == view::meta(local).annotations().get(HASH)
         && node_uid.is_none_or(is_owned)
         && !is_terminating(remote)
         // The node admits a static pod again after an eviction, but a terminal phase is final in the cluster.

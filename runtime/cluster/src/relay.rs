@@ -21,10 +21,10 @@ use tokio_rustls::TlsAcceptor;
 
 use self::ports::PortTable;
 use crate::Error;
-use crate::kubelet_api::pending::PendingConnections;
-use crate::kubelet_api::socket;
-use crate::kubelet_api::throttle::Throttle;
-use crate::kubelet_api::tls::{self, ServingCertificate};
+use crate::inbound::pending::PendingConnections;
+use crate::inbound::socket;
+use crate::inbound::throttle::Throttle;
+use crate::inbound::tls::{self, ServingCertificate};
 
 /// Port on which devices connect by default.
 const DEFAULT_PORT: u16 = 10270;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use husk_apiserver::BoxFuture;
 
-use crate::client::transport::Transport;
+use crate::transport::Transport;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<dyn Simulation>>> = const { RefCell::new(None) };

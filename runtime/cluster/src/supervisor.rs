@@ -13,8 +13,7 @@ use hyper::http::request::Builder;
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 
-use crate::certificates::digest;
-use crate::discovery::is_bootstrap_token;
+use crate::identity::digest;
 use crate::kubeconfig::parse_authorities;
 use crate::{Credentials, Error, Server};
 
@@ -24,6 +23,14 @@ const RKE2_PORT: u16 = 9345;
 /// Maximum time for one request, and maximum size of its response in bytes.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_RESPONSE: usize = 1 << 20;
+
+/// Returns whether `token` has the form `ID.SECRET` of a bootstrap token.
+pub(crate) fn is_bootstrap_token(token: &str) -> bool {
+    let is_part = |part: &str, length| {
+        part.len() == length && part.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+    };
+    token.split_once('.').is_some_and(|(id, secret)| is_part(id, 6) && is_part(secret, 16))
+}
 
 /// A token of the form `K10HASH::SECRET`.
 pub(crate) struct Token<'a> {
@@ -54,7 +61,7 @@ impl<'a> Token<'a> {
 
     /// Returns whether the token pins this CA. A single CA is pinned by its PEM file, and a chain by its root.
     pub(crate) fn pins(&self, authority: &[u8]) -> bool {
-        let file = crate::certificates::pem("CERTIFICATE", authority);
+        let file = husk_util::internal::pem::encode("CERTIFICATE", authority);
         [authority, file.as_bytes()].into_iter().any(|bytes| self.ca_hash.eq_ignore_ascii_case(&digest(bytes)))
     }
 

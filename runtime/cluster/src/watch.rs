@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::internal::view;
 use husk_util::internal::idle;
 use hyper::Method;
 use serde_json::Value;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::backoff::pause;
 use crate::client::{Body, MAX_BODY_BYTES, too_large};
-use crate::replica::json::without_managed_fields;
+use crate::json::without_managed_fields;
 use crate::{Backoff, Client, Credentials, Error, encode, jitter};
 
 /// Maximum number of objects in one response to a list request.
@@ -42,8 +43,8 @@ pub enum WatchEvent {
 
 /// A stream of the changes in a collection.
 ///
-/// Resource versions are reused only on the connection that delivered them. Behind a new connection there may be a
-/// rebuilt or restored cluster, which would accept a watch from an unknown version and then stay silent.
+/// Behind a new connection there may be a rebuilt or restored cluster, which would accept a watch from an unknown
+/// version and then stay silent. By default, a new connection therefore starts with a list.
 pub struct Watcher {
     target: Target,
     /// The progress towards the next event. It is kept here so that a cancelled call loses nothing.
@@ -104,9 +105,12 @@ impl Watcher {
     }
 
     fn start(target: Target) -> Self {
-        let (backoff, delay) = (Backoff::default(), Duration::ZERO);
-        let reflector =
-            Reflector { target: target.clone(), backoff, delay, position: None, resumable: None, stream: None };
+        let reflector = Reflector {
+            target: target.clone(),
+            backoff: Backoff::default(),
+            delay: Duration::ZERO,
+            state: State::Listing,
+        };
         Self { target, step: Box::pin(Box::new(reflector).step()) }
     }
 }
@@ -116,18 +120,30 @@ struct Reflector {
     backoff: Backoff,
     /// The time to wait before the next request.
     delay: Duration,
-    /// The last resource version, and the number of the connection that delivered it.
-    position: Option<(String, u64)>,
-    /// The state from which the watch can continue on another connection.
-    resumable: Option<Resumable>,
-    stream: Option<Stream>,
+    state: State,
 }
 
-struct Resumable {
+/// The next thing that a reflector does.
+#[derive(Default)]
+enum State {
+    #[default]
+    Listing,
+    /// It checks whether the position is valid on the current connection, and otherwise lists.
+    Resuming(Position),
+    /// It requests a watch, unless the position's connection has ended.
+    Opening(Position),
+    Watching(Position, Box<Stream>),
+}
+
+struct Position {
+    /// The last resource version.
     version: String,
+    /// The number of the connection that delivered the version.
+    connection: u64,
+    /// The time of the list from which the position has advanced.
     listed: Instant,
-    /// The cluster in which the version is valid.
-    credentials: Arc<Credentials>,
+    /// The cluster in which the version may be used on another connection, if the watcher resumes.
+    cluster: Option<Arc<Credentials>>,
 }
 
 impl Reflector {
@@ -138,98 +154,135 @@ impl Reflector {
                 Ok(None) => continue,
                 Err(error) => error,
             };
-            let was_streaming = self.end_stream().is_some();
-            self.delay = self.backoff.delay_after(&error);
-            // A list would only add to the load of a server that has asked for less.
-            if error.code() != Some(429) && (was_streaming || !matches!(error, Error::Unreachable { .. })) {
-                self.position = None;
-            }
-            if !error.is_transient() || error.code() == Some(504) {
-                self.resumable = None;
-            }
+
+            self.recover_from(&error);
             if error.code() != Some(410) && error != Error::NotJoined {
                 return (self, WatchEvent::Failed(error));
             }
         }
     }
 
+    fn recover_from(&mut self, error: &Error) {
+        let was_watching = matches!(self.state, State::Watching(..));
+        self.end_stream();
+        self.delay = self.backoff.delay_after(error);
+
+        match error {
+            _ if !error.is_transient() || error.code() == Some(504) => self.state = State::Listing,
+            // A list would only add to the load of a server that has asked for less.
+            Error::Status { code: 429, .. } => {}
+            Error::Unreachable { .. } if !was_watching => {}
+            _ => self.change_state(State::Resuming),
+        }
+    }
+
+    /// Takes the position, if there is one, into another state.
+    fn change_state(&mut self, next: impl FnOnce(Position) -> State) {
+        self.state = match std::mem::take(&mut self.state) {
+            State::Listing => State::Listing,
+            State::Resuming(position) | State::Opening(position) | State::Watching(position, _) => next(position),
+        };
+    }
+
     /// Performs one request, or reads one event.
     async fn advance(&mut self) -> Result<Option<WatchEvent>, Error> {
-        if let Some(stream) = &mut self.stream {
-            let Some(event) = stream.next().await? else {
-                if self.end_stream() == Some(false) {
-                    self.delay = self.backoff.next_delay();
-                }
-                return Ok(None);
-            };
-            return self.interpret(event);
+        if let State::Watching(position, stream) = &mut self.state {
+            if let Some(event) = stream.next().await? {
+                return position.interpret(event);
+            }
+            if !self.end_stream() {
+                self.delay = self.backoff.next_delay();
+            }
+            return Ok(None);
         }
-        let client = &self.target.client.clone();
-        let mut credentials = client.credentials();
+
+        let mut credentials = self.target.client.credentials();
         tokio::select! {
             () = pause(std::mem::take(&mut self.delay)) => {}
             _ = credentials.changed() => {}
         }
-        client.ready().await;
-        let current = *client.connections().borrow();
-        let Some((version, connection)) = self.position.clone().filter(|(_, connection)| *connection == current) else {
-            // A server that closes every connection must not cause an unbroken series of lists.
-            if self.position.take().is_some() {
+        self.target.client.ready().await;
+
+        let current = *self.target.client.connections().borrow();
+        match &mut self.state {
+            State::Opening(position) if position.connection == current => {
+                let stream = self.target.watch(&position.version).await?;
+                if stream.body.connection() == current {
+                    self.change_state(|position| State::Watching(position, stream));
+                }
+                return Ok(None);
+            }
+            State::Opening(_) => {
+                // A server that closes every connection must not cause an unbroken series of lists.
                 self.delay = self.backoff.next_delay();
+                self.change_state(State::Resuming);
                 return Ok(None);
             }
-            if self.resume().await? {
-                return Ok(None);
+            State::Resuming(position) => {
+                if let Some(connection) = self.target.resume(position).await? {
+                    position.connection = connection;
+                    self.change_state(State::Opening);
+                    return Ok(None);
+                }
             }
-            return self.list().await.map(|objects| Some(WatchEvent::Listed(objects)));
-        };
-        let (duration, bookmarks) = match self.target.is_metered {
+            State::Listing | State::Watching(..) => {}
+        }
+
+        let (objects, position) = self.target.list().await?;
+        self.state = State::Opening(position);
+        Ok(Some(WatchEvent::Listed(objects)))
+    }
+
+    /// Closes the watch, if there is one, and returns whether it lasted long enough to count as healthy.
+    fn end_stream(&mut self) -> bool {
+        let State::Watching(_, stream) = &self.state else { return false };
+        let was_healthy = stream.started.elapsed() >= HEALTHY_AFTER;
+        if was_healthy {
+            self.backoff.reset();
+        }
+
+        self.change_state(State::Opening);
+        was_healthy
+    }
+}
+
+impl Target {
+    async fn watch(&self, version: &str) -> Result<Box<Stream>, Error> {
+        let (duration, bookmarks) = match self.is_metered {
             true => (jitter(METERED_WATCH_DURATION, 1.0), ""),
             false => (jitter(WATCH_DURATION, 1.0), "&allowWatchBookmarks=true"),
         };
-        let (prefix, version, seconds) = (&self.target.prefix, encode(&version), duration.as_secs());
-        let path = format!("{prefix}watch=true&resourceVersion={version}&timeoutSeconds={seconds}{bookmarks}");
-        let body = client.send(Method::GET, &path, None).await?;
-        if body.connection() == connection {
-            let (started, buffer) = (Instant::now(), Vec::new());
-            self.stream =
-                Some(Stream { body, buffer, scanned: 0, started, deadline: started + duration + WATCH_MARGIN });
-        }
-        Ok(None)
+        let version = encode(version);
+        let seconds = duration.as_secs();
+        let path = format!("{}watch=true&resourceVersion={version}&timeoutSeconds={seconds}{bookmarks}", self.prefix);
+
+        let body = self.client.send(Method::GET, &path, None).await?;
+        let started = Instant::now();
+        let deadline = started + duration + WATCH_MARGIN;
+        Ok(Box::new(Stream { body, buffer: Vec::new(), scanned: 0, started, deadline }))
     }
 
-    /// Takes the last position over to the current connection, if that is possible.
-    async fn resume(&mut self) -> Result<bool, Error> {
-        let Target { client, prefix, .. } = &self.target;
+    /// Returns the number of the current connection, if a watch on it may continue at `position`.
+    async fn resume(&self, position: &Position) -> Result<Option<u64>, Error> {
+        let Self { client, prefix, .. } = self;
         let current = client.credentials().borrow().clone();
-        let is_valid = |state: &&Resumable| {
-            state.listed.elapsed() < MAX_RESUMED_AGE && current.is_some_and(|it| it.is_same_cluster(&state.credentials))
-        };
-        let Some(Resumable { version, .. }) = self.resumable.as_ref().filter(is_valid) else { return Ok(false) };
+        let is_same = current.zip(position.cluster.as_ref()).is_some_and(|(new, old)| new.is_same_cluster(old));
+        if !is_same || position.listed.elapsed() >= MAX_RESUMED_AGE {
+            return Ok(None);
+        }
 
         let body = client.send(Method::GET, &format!("{prefix}limit=1"), None).await?;
         let connection = body.connection();
         let page = client.json(body).await?;
 
         let number = |version: &str| version.parse::<u64>().ok();
-        let has_advanced =
-            resource_version(&page).and_then(number).zip(number(version)).is_some_and(|(new, old)| new >= old);
-        self.position = has_advanced.then(|| (version.clone(), connection));
-        Ok(has_advanced)
-    }
-
-    /// Closes the watch, if there is one, and returns whether it lasted long enough to count as healthy.
-    fn end_stream(&mut self) -> Option<bool> {
-        let was_healthy = self.stream.take()?.started.elapsed() >= HEALTHY_AFTER;
-        if was_healthy {
-            self.backoff.reset();
-        }
-        Some(was_healthy)
+        let versions = resource_version(&page).and_then(number).zip(number(&position.version));
+        Ok(versions.is_some_and(|(new, old)| new >= old).then_some(connection))
     }
 
     /// Reads all pages. The read is consistent, because a stale cache could bring deleted pods back.
-    async fn list(&mut self) -> Result<Vec<Value>, Error> {
-        let Target { client, prefix, filter, .. } = &self.target;
+    async fn list(&self) -> Result<(Vec<Value>, Position), Error> {
+        let Self { client, prefix, filter, .. } = self;
         let (mut objects, mut continuation, mut first_connection) = (Vec::new(), String::new(), None);
         loop {
             let body = client.send(Method::GET, &format!("{prefix}limit={PAGE_SIZE}{continuation}"), None).await?;
@@ -255,17 +308,17 @@ impl Reflector {
                 Some(token) if continuation.ends_with(&format!("={}", encode(token))) => return Err(malformed("list")),
                 Some(token) => continuation = format!("&continue={}", encode(token)),
                 None => {
-                    self.position = Some((version.to_owned(), connection));
-                    let credentials = client.credentials().borrow().clone().filter(|_| self.target.resumes);
-                    let state =
-                        |credentials| Resumable { version: version.to_owned(), listed: Instant::now(), credentials };
-                    self.resumable = credentials.map(state);
-                    return Ok(objects);
+                    let cluster = client.credentials().borrow().clone().filter(|_| self.resumes);
+                    let version = version.to_owned();
+                    return Ok((objects, Position { version, connection, listed: Instant::now(), cluster }));
                 }
             }
         }
     }
+}
 
+impl Position {
+    /// Converts an event, and advances to its version.
     fn interpret(&mut self, mut event: Value) -> Result<Option<WatchEvent>, Error> {
         let object = event.get_mut("object").map(Value::take).unwrap_or_default();
         if event["type"] == "ERROR" {
@@ -273,12 +326,8 @@ impl Reflector {
             return Err(Error::from_status(code.unwrap_or(500), &object, None));
         }
         let version = resource_version(&object).ok_or_else(|| malformed("watch event"))?;
-        if let Some((position, _)) = &mut self.position {
-            version.clone_into(position);
-        }
-        if let Some(resumable) = &mut self.resumable {
-            version.clone_into(&mut resumable.version);
-        }
+        version.clone_into(&mut self.version);
+
         match event["type"].as_str() {
             Some("ADDED" | "MODIFIED") => Ok(Some(WatchEvent::Applied(without_managed_fields(object)))),
             Some("DELETED") => Ok(Some(WatchEvent::Deleted(without_managed_fields(object)))),
@@ -327,7 +376,7 @@ impl Stream {
 }
 
 fn resource_version(object: &Value) -> Option<&str> {
-    object["metadata"]["resourceVersion"].as_str().filter(|version| !version.is_empty())
+    Some(view::meta(object).resource_version()).filter(|version| !version.is_empty())
 }
 
 fn malformed(what: &str) -> Error {

@@ -8,20 +8,22 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use husk_util::internal::pem::encode as pem;
 use husk_util::internal::{idle, supervise};
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
+use super::JoinConfig;
 use super::state::AUTHORITIES;
 use super::timing::LogOnce;
-use super::{CertificateInfo, JoinConfig, digest, files, pem};
-use crate::backoff::pause;
+use crate::backoff::{pause, sleep_until};
 use crate::discovery::ca_hash;
+use crate::identity::digest;
+use crate::inbound::tls::verify_client;
+use crate::json::text;
 use crate::kubeconfig::parse_authorities;
-use crate::kubelet_api::tls::verify_client;
 use crate::refusals::Refusals;
-use crate::replica::json::text;
-use crate::{Backoff, Client, Credentials, WatchEvent, Watcher};
+use crate::{Backoff, CertificateInfo, Client, Credentials, WatchEvent, Watcher, files};
 
 /// The ConfigMaps of a namespace that only the cluster's administrators can change.
 const PATH: &str = "/api/v1/namespaces/kube-public/configmaps";
@@ -121,7 +123,7 @@ async fn follow(config: &JoinConfig, client: &Client) {
     loop {
         let event = tokio::select! {
             event = watcher.next() => Some(event),
-            () = crate::replica::sleep_until(retry) => None,
+            () = sleep_until(retry) => None,
         };
         let is_listed = matches!(event, Some(WatchEvent::Listed(_)));
         let object = match event {

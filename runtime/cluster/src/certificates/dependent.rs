@@ -7,7 +7,8 @@ use tokio::sync::watch;
 
 use super::state::RECOVERY;
 use super::timing::LogOnce;
-use super::{JoinConfig, Membership, read_file};
+use super::{JoinConfig, Membership};
+use crate::files::read_file;
 use crate::{Bootstrap, Error};
 
 /// Interval at which a board that has not joined looks for a new token.

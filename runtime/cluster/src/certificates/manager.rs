@@ -7,12 +7,12 @@ use husk_util::internal::{idle, supervise};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::JoinConfig;
 use super::changes::Changes;
 use super::request::Request;
 use super::state::{CLIENT_KEY, JOIN_KEY, State};
 use super::timing::{LogOnce, Retry, until};
-use super::{JoinConfig, files};
-use crate::{Backoff, Bootstrap, Client, Credentials, Error};
+use crate::{Backoff, Bootstrap, Client, Credentials, Error, files};
 
 /// Maximum delay between two certificates, if each is rejected or due for rotation at once.
 const MAX_ISSUE_DELAY: Duration = Duration::from_secs(3600);

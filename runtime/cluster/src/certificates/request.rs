@@ -1,9 +1,11 @@
 //! Obtains a certificate through a CertificateSigningRequest.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use husk_util::internal::pem::encode as pem;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -11,9 +13,10 @@ use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
 use super::state::{CLIENT_KEY, NODE_PASSWORD};
-use super::{Identity, digest, files, pem, read_file};
+use crate::files::read_file;
+use crate::identity::digest;
 use crate::supervisor::{self, Applicant};
-use crate::{Client, Credentials, Error, Server, WatchEvent, Watcher};
+use crate::{Client, Credentials, Error, Identity, Server, WatchEvent, Watcher, files};
 
 const PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 /// Time after which a pending request is reported. Automatic approval and signing take less.
@@ -132,20 +135,35 @@ impl Request<'_> {
         files::write(&path, password.as_bytes()).map(|()| password)
     }
 
-    /// Returns the stored key, or stores a new one.
+    /// Returns the stored key, or stores a new one. An unreadable file is kept, because its request may be approved.
     fn key(&self) -> Result<KeyPair, Error> {
-        let stored = read_file(self.key_file).ok().and_then(|text| PrivatePkcs8KeyDer::from_pem_slice(&text).ok());
-        let in_use = self.replaces.map(Identity::key);
-        let stored = stored.filter(|der| in_use.as_ref().is_none_or(|key| key.secret_der() != der.secret_pkcs8_der()));
-        if let Some(key) = stored.and_then(|der| KeyPair::try_from(&der).ok()) {
+        let stored = self.stored_key();
+        if let Ok(Some(key)) = stored {
             return Ok(key);
         }
+
         let key = KeyPair::generate().map_err(|error| Error::Invalid(format!("cannot generate a key: {error}")))?;
-        match files::write(self.key_file, pem("PRIVATE KEY", key.serialized_der()).as_bytes()) {
+        match stored.and_then(|_| files::write(self.key_file, pem("PRIVATE KEY", key.serialized_der()).as_bytes())) {
             // Without the file, each attempt makes a new request. That is better than losing access to the cluster.
             Err(_) if self.replaces.is_some() && self.key_file.ends_with(CLIENT_KEY) => Ok(key),
             written => written.map(|()| key),
         }
+    }
+
+    /// Returns the stored key, unless it is missing, invalid or already in use.
+    fn stored_key(&self) -> Result<Option<KeyPair>, Error> {
+        let text = match read_file(self.key_file) {
+            Err(error) if error.raw_os_error().is_some() && error.kind() != ErrorKind::NotFound => {
+                let path = self.key_file.display();
+                return Err(Error::Invalid(format!("{path}: {error}; check the disk, or remove the file")));
+            }
+            read => read.unwrap_or_default(),
+        };
+
+        let in_use = self.replaces.map(Identity::key);
+        let stored = PrivatePkcs8KeyDer::from_pem_slice(&text).ok();
+        let stored = stored.filter(|der| in_use.as_ref().is_none_or(|key| key.secret_der() != der.secret_pkcs8_der()));
+        Ok(stored.and_then(|der| KeyPair::try_from(&der).ok()))
     }
 
     /// Returns the request in DER.
@@ -199,5 +217,22 @@ mod tests {
         let key_file = dir.path().join(CLIENT_KEY);
         let request = Request { node_name: "edge-7", names: &[], key_file: &key_file, replaces: None };
         assert_eq!(request.password().expect("a password"), stored);
+    }
+
+    #[test]
+    fn unreadable_key_is_kept_and_invalid_key_replaced() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let key_file = dir.path().join(CLIENT_KEY);
+        let request = Request { node_name: "edge-7", names: &[], key_file: &key_file, replaces: None };
+
+        // Even root cannot read a symlink to itself, but could replace it.
+        std::os::unix::fs::symlink(&key_file, &key_file).expect("a symlink");
+        assert!(request.key().is_err());
+        assert!(key_file.is_symlink());
+
+        std::fs::remove_file(&key_file).expect("removed");
+        std::fs::write(&key_file, "not a key").expect("written");
+        let key = request.key().expect("a new key");
+        assert_eq!(request.key().expect("the stored key").serialized_der(), key.serialized_der());
     }
 }

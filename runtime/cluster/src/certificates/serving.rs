@@ -10,9 +10,10 @@ use tokio::sync::watch;
 use super::request::Request;
 use super::state::{SERVING, SERVING_KEY};
 use super::timing::{LogOnce, until_due};
-use super::{Identity, digest, files, read_file};
 use crate::backoff::pause;
-use crate::{Backoff, Client, Error};
+use crate::files::read_file;
+use crate::identity::digest;
+use crate::{Backoff, Client, Error, Identity, files};
 
 /// Number of attempts to read a stored certificate from a failing disk, before another one is requested.
 const MAX_REREADS: usize = 30;

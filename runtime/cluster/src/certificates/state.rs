@@ -9,11 +9,12 @@ use std::time::Duration;
 use husk_util::internal::{Uplink, parent_dir};
 
 use super::authorities::Followed;
-use super::{Identity, digest, doorbell, files, read_file};
-use crate::discovery::is_bootstrap_token;
+use super::doorbell;
+use crate::files::read_file;
+use crate::identity::digest;
 use crate::kubeconfig::OWN_CONTEXT;
-use crate::supervisor::Token;
-use crate::{Bootstrap, Credentials, Error, jitter};
+use crate::supervisor::{Token, is_bootstrap_token};
+use crate::{Bootstrap, Credentials, Error, Identity, files, jitter};
 
 /// The node's credentials, unless they are in the configured kubeconfig.
 const KUBECONFIG: &str = "kubeconfig";

@@ -3,9 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use super::Identity;
 use crate::backoff::pause;
-use crate::{Backoff, Client, Error, jitter};
+use crate::{Backoff, Client, Error, Identity, jitter};
 
 /// Interval at which a member rereads its files and the time, because not every change of them causes an event.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(300);

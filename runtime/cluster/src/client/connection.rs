@@ -15,7 +15,8 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioTimer;
 use tokio::time::{Instant, timeout};
 
-use crate::replica::dependencies::MAX_WATCHES;
+use super::MAX_WATCHES;
+use crate::kubeconfig::plugin;
 use crate::{Credentials, Error};
 
 /// Time without received data after which a ping is sent. It exceeds the usual lease intervals, so pings cost nothing
@@ -48,7 +49,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) async fn open(credentials: Arc<Credentials>, number: u64) -> io::Result<Self> {
-        let effective = super::plugin::resolve(&credentials).await.map_err(io::Error::other)?;
+        let effective = plugin::resolve(&credentials).await.map_err(io::Error::other)?;
         let stream = super::dial::dial(&effective).await?;
         let (transport, _) = stream.get_ref();
         let local_address = transport.local_address;
@@ -101,7 +102,7 @@ impl Connection {
     /// Replaces the token of a plugin if it has expired.
     pub(super) async fn refresh_token(&self) -> Result<(), Error> {
         if self.credentials.plugin.is_some() {
-            let token = super::plugin::resolve(&self.credentials).await?.token;
+            let token = plugin::resolve(&self.credentials).await?.token;
             *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
         }
         Ok(())

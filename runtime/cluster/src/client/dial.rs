@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::transport::Transport;
+use crate::transport::Transport;
 use crate::{Credentials, Server, simulation};
 
 /// Timeout for each step: the name lookup, the TCP handshake and the TLS handshake.

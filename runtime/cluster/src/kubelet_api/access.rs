@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
+use super::KubeletApiConfig;
 use super::cache::Cache;
-use super::{KubeletApiConfig, tls};
+use crate::inbound::tls;
 use crate::{Backoff, Client, Error};
 
 /// Maximum number of reviews of one kind that run at a time.

@@ -3,13 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use husk_api::internal::view;
 use husk_apiserver::{Api, NODES, Page};
 use husk_util::internal::{idle, supervise};
 use tokio::sync::watch;
 
-use super::tls::ServingCertificate;
 use super::{KubeletApiConfig, KubeletEndpoint};
-use crate::node::object::detected_addresses;
+use crate::addresses::detected_addresses;
+use crate::inbound::tls::ServingCertificate;
 use crate::{Client, Identity, maintain_serving_certificate};
 
 /// Delay before the node's own Node is read again after a failure.
@@ -56,7 +57,7 @@ pub(super) async fn run(
 
 /// Waits until the node's own Node may have changed since `revision`.
 async fn node_change(api: &Api, revision: u64) {
-    let change = async { api.objects().watch(NODES.scope(None), revision)?.next().await };
+    let change = async { api.objects().watch(NODES.scope(None), revision)?.next_key().await };
     if change.await.is_err() {
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -76,8 +77,12 @@ fn addresses(
         Some(_) if !config.node_ip.is_empty() => config.node_ip.clone(),
         Some(_) if let Some(bound) = config.address.filter(|address| !address.is_unspecified()) => vec![bound],
         Some(_) => {
-            let node = nodes.items.iter().find(|node| node["metadata"]["name"] == config.node_name.as_str());
-            node.map(|node| detected_addresses(&node["status"], source)).unwrap_or_default()
+            let node = nodes
+                .items
+                .iter()
+                .map(|node| view::Node::new(node))
+                .find(|node| node.meta().name() == config.node_name);
+            node.map(|node| detected_addresses(node.status(), source)).unwrap_or_default()
         }
     }
 }

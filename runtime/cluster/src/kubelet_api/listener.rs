@@ -10,9 +10,10 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::server::Server;
-use super::{FailureLog, KubeletApiConfig, KubeletEndpoint, Publish, socket};
+use super::{FailureLog, KubeletApiConfig, KubeletEndpoint, Publish};
 use crate::Backoff;
 use crate::backoff::pause;
+use crate::inbound::socket;
 
 /// The kubelet's default port.
 const DEFAULT_PORT: u16 = 10250;

@@ -18,10 +18,10 @@ use tokio_rustls::rustls::{self, pki_types::CertificateDer};
 use super::KubeletApiConfig;
 use super::access::{Access, Refusal};
 use super::linger::{Lingering, Slot};
-use super::pending::{PendingConnections, Ticket};
-use super::throttle::Throttle;
-use super::tls::{self, ServingCertificate};
 use crate::Client;
+use crate::inbound::pending::{PendingConnections, Ticket};
+use crate::inbound::throttle::Throttle;
+use crate::inbound::tls::{self, ServingCertificate};
 
 /// Maximum number of connections without an authorized request.
 const MAX_PENDING: usize = 64;

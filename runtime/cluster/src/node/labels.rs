@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{object, path};
+use crate::context::Context;
+use crate::json::{fields, uid_of};
 use crate::refusals::Refusals;
-use crate::replica::Context;
-use crate::replica::json::{fields, uid_of};
 use crate::{Error, Patch};
 
 #[derive(Default)]

@@ -5,7 +5,7 @@
 
 mod extended;
 mod labels;
-pub(crate) mod object;
+mod object;
 pub(crate) mod reservation;
 mod system_update;
 #[cfg(test)]
@@ -21,9 +21,9 @@ use tokio::time::Instant;
 
 use self::labels::Labels;
 use self::reservation::Reservation;
-use crate::backoff::pause;
-use crate::replica::json::{is_outdated, now, pick, uid_of};
-use crate::replica::{Context, log_failure, publish, sleep_until, store_error};
+use crate::backoff::{pause, sleep_until};
+use crate::context::{Context, log_failure, publish, store_error};
+use crate::json::{is_outdated, now, pick, uid_of};
 use crate::report::pacing::{Pace, Pacer};
 use crate::{Backoff, Error, Patch, WatchEvent, Watcher, encode, jitter};
 
@@ -82,7 +82,7 @@ impl NodeLoop {
             // The watcher marks its own idle waits, so that its stall counts as one of this loop.
             tokio::select! {
                 event = watcher.next() => self.observe(event).await,
-                change = local.next() => drop(change?),
+                change = local.next_key() => drop(change?),
                 Ok(()) = requests.changed() => {}
                 Ok(()) = endpoint.changed() => {}
                 Ok(()) = connections.changed() => {}
@@ -150,13 +150,14 @@ impl NodeLoop {
         let delay = if config.is_metered() { METERED_RELEASE_DELAY } else { Duration::ZERO };
         self.reservation.update(&context.local_requests.borrow(), delay, Instant::now());
         let key = NODES.key("", &config.node_name);
-        let copy = |local: &mut Value| self.remote.as_ref().is_some_and(|remote| extended::copy(remote, local));
-        let local = match context.objects().update(&key, copy).await {
+        let mut copy = |local: &mut Value| self.remote.as_ref().is_some_and(|remote| extended::copy(remote, local));
+        let local = match context.objects().modify(&key, &mut copy).await {
             // A full disk must not keep the node from reporting its status.
-            Err(_) => context.objects().get(&key).await.map_err(store_error)?,
+            Err(_) => context.objects().read(&key).await.map_err(store_error)?,
             Ok(local) => local,
         };
-        let Some(local) = local.filter(|local| local["status"].is_object()) else { return Ok(None) };
+        let Some(local) = local.filter(|local| local.status().is_set()) else { return Ok(None) };
+        let local = local.without_managed_fields();
         let (endpoint, source) = (*context.endpoint.borrow(), context.client.local_address());
         let desired = object::status(config, &local["status"], &self.reservation.held, endpoint, source);
         let remote = match self.remote.clone() {
@@ -175,10 +176,10 @@ impl NodeLoop {
     async fn sync_system_update(&mut self, local: &Value) -> Result<(), Error> {
         let (context, Some(remote)) = (self.context.clone(), self.remote.clone()) else { return Ok(()) };
         let (name, key) = (&context.config.node_name, NODES.key("", &context.config.node_name));
-        let copy = |node: &mut Value| {
+        let mut copy = |node: &mut Value| {
             system_update::copy_request(&remote, node) | system_update::copy_acknowledgement(&remote, node)
         };
-        context.objects().update(&key, copy).await.map_err(store_error)?;
+        context.objects().modify(&key, &mut copy).await.map_err(store_error)?;
         if let Some(patch) = system_update::status_patch(local, &remote) {
             let node = context.client.patch(&path(name), Patch::Merge, &patch).await?;
             self.set_remote(Some(&node));

@@ -3,13 +3,14 @@
 use std::net::IpAddr;
 
 use husk_api::Gate;
+use husk_api::internal::view;
 use husk_core::admission::FUEL;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
 use serde_json::{Map, Value, json};
 
-use crate::replica::json::{condition, fields, is_equivalent, items, pick, replacing, text};
-use crate::report::status::is_global;
+use crate::addresses::detected_addresses;
+use crate::json::{condition, fields, is_equivalent, items, pick, replacing, text};
 use crate::{KUBELET_API_FEATURES, KubeletEndpoint, ReplicaConfig};
 
 /// A condition that the node problem detector sets too, and the end of the node's own message for it.
@@ -90,7 +91,7 @@ pub(super) fn status(
         Some(relay) => vec![relay],
         None if config.is_relayed => Vec::new(),
         None if !config.node_ip.is_empty() => config.node_ip.clone(),
-        None => detected_addresses(local, source),
+        None => detected_addresses(view::NodeStatus::new(local), source),
     };
     // There is no `Hostname` address. The API server would prefer it, and can rarely resolve the name of a device.
     if !addresses.is_empty() {
@@ -98,14 +99,6 @@ pub(super) fn status(
         status["addresses"] = addresses.iter().map(entry).collect();
     }
     status
-}
-
-/// Returns the routable addresses that the agent has found, or else `source`, which is a loopback address only if the
-/// API server's is.
-pub(crate) fn detected_addresses(local: &Value, source: Option<IpAddr>) -> Vec<IpAddr> {
-    let all = items(&local["addresses"]).iter().filter_map(|each| text(&each["address"]).parse().ok());
-    let routable: Vec<IpAddr> = all.filter(|ip| is_global(*ip)).collect();
-    if routable.is_empty() { source.into_iter().collect() } else { routable }
 }
 
 /// Returns `status.declaredFeatures`, which must be sorted.

@@ -5,20 +5,20 @@
 use std::time::Duration;
 
 use husk_api::k8s::Pod;
-use husk_api::replica::is_replica;
+use husk_api::replica::has_replica_mark;
+use husk_apiserver::internal::Object;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
-use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::replica::json::{has_finished, pick};
+use crate::json::{is_terminal, pick};
 
 /// Returns the requests of an admitted pod that is not a replica.
-pub(crate) fn requests_of(pod: &Value) -> Option<ResourceList> {
-    if is_replica(pod) || has_finished(pod) || pod["status"]["startTime"].is_null() {
+pub(crate) fn requests_of(pod: &Object) -> Option<ResourceList> {
+    if has_replica_mark(pod.meta()) || is_terminal(pod.phase()) || pod.pod_status().start_time().is_none() {
         return None;
     }
-    let pod: Pod = husk_api::from_json(&pick(pod, &["metadata", "spec"])).ok()?;
+    let pod: Pod = husk_api::from_json(&pick(&pod.without_managed_fields(), &["metadata", "spec"])).ok()?;
     let mut requests = husk_core::resources::pod_requests(&husk_api::core_spec(&pod));
     requests.insert("pods".into(), Quantity::new(1, Notation::Decimal));
     Some(requests)

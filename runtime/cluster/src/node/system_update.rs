@@ -5,7 +5,7 @@ use husk_api::system_update::{BOARD_LABEL, COMMITTED_LABEL, REQUEST, STATUS, VER
 use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
 use serde_json::{Value, json};
 
-use crate::replica::json::{condition, fields, pick, text};
+use crate::json::{condition, fields, pick, text};
 
 /// Returns the annotations of the cluster's Node that the node acts on.
 pub(super) fn annotations(remote: &Value) -> Value {

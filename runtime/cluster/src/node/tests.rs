@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::object::{labels, patch, status};
 use super::reservation::Reservation;
-use crate::replica::json::{items, text};
+use crate::json::{items, text};
 use crate::{KubeletEndpoint, ReplicaConfig};
 
 fn local() -> Value {

@@ -17,8 +17,8 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::protocol::{self, CONNECTION_WINDOW, MAX_CONNECTIONS, STREAM_WINDOW, TUNNEL_PATH};
 use super::{Port, Shared, session};
-use crate::kubelet_api::pending::Ticket;
-use crate::kubelet_api::tls;
+use crate::inbound::pending::Ticket;
+use crate::inbound::tls;
 
 /// Interval of the relay's pings. They only clean up after devices that are gone; a device checks its tunnel itself.
 const PING_INTERVAL: Duration = Duration::from_secs(15 * 60);

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use ring::digest::{SHA256, digest};
 use tokio::net::TcpListener;
 
-use crate::kubelet_api::socket;
+use crate::inbound::socket;
 use crate::write_atomically;
 
 /// The ports of all nodes that have ever connected, and the file with one line `PORT NODE` for each.

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::Port;
 use super::device::{Exchange, response};
 use super::protocol::{CONNECTION_ID, MAX_CONNECTIONS, Notice};
-use crate::kubelet_api::socket;
+use crate::inbound::socket;
 
 /// The cause of a tunnel's end when the device has closed it.
 pub(super) const DISCONNECTED: &str = "the device disconnected";

@@ -4,7 +4,7 @@ use husk_api::k8s::{Node, Pod};
 use husk_core::scheduling::{Taint, Toleration, first_untolerated};
 use serde_json::Value;
 
-use super::json::{pick, uid_of};
+use crate::json::{pick, uid_of};
 use crate::report::status::Refusal;
 
 /// Decodes a pod. One that Husk cannot run stays pending, because its controller would replace a failed one at once.

@@ -6,14 +6,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use husk_api::replica::{ANNOTATION, is_replica};
-use husk_apiserver::{Expected, Key, Objects, Scope, Shared, StorageError, revision_of, set_revision};
+use husk_api::replica::{ANNOTATION, has_replica_mark};
+use husk_apiserver::internal::Object;
+use husk_apiserver::{Expected, Key, Objects, Scope, StorageError, set_revision};
 use husk_util::internal::progress;
 use serde_json::{Value, json};
 
-use super::json::{Name, name_of, pick, uid_of};
 use crate::Backoff;
 use crate::backoff::pause;
+use crate::json::{Name, name_in, pick};
 
 /// A kind of object that the node copies from the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,12 +86,12 @@ pub(crate) fn empty_copy((namespace, name): &Name) -> Value {
 }
 
 /// Returns the stored copy and its key.
-pub(crate) async fn get(objects: &Objects, kind: CopyKind, name: &Name) -> Result<Option<(Key, Shared)>, StorageError> {
+pub(crate) async fn get(objects: &Objects, kind: CopyKind, name: &Name) -> Result<Option<(Key, Object)>, StorageError> {
     for resource in kind.resources() {
         let key = Key::new(resource, &name.0, &name.1);
         // A damaged copy has lost its mark, but the hidden resource holds only copies.
         let is_hidden = resource == kind.hidden_resource();
-        if let Some(copy) = objects.get(&key).await?.filter(|object| is_hidden || is_replica(object)) {
+        if let Some(copy) = objects.read(&key).await?.filter(|object| is_hidden || has_replica_mark(object.meta())) {
             return Ok(Some((key, copy)));
         }
     }
@@ -101,8 +102,12 @@ pub(crate) async fn get(objects: &Objects, kind: CopyKind, name: &Name) -> Resul
 pub(crate) async fn names(objects: &Objects, kind: CopyKind) -> Result<BTreeSet<Name>, StorageError> {
     let mut names = BTreeSet::new();
     for resource in kind.resources() {
-        let page = objects.list(&Scope { resource: resource.into(), namespace: None }).await?;
-        names.extend(page.items.iter().filter(|object| is_replica(object)).map(|object| name_of(object)));
+        for object in objects.snapshot(&Scope { resource: resource.into(), namespace: None }).await?.summaries() {
+            let object = object?;
+            if has_replica_mark(object.meta()) {
+                names.insert(name_in(object.meta()));
+            }
+        }
     }
     Ok(names)
 }
@@ -118,23 +123,23 @@ pub(crate) async fn set(
     progress();
     match (get(objects, kind, name).await?, copy) {
         (None, None) => Ok(()),
-        (Some((key, stored)), None) => objects.remove(&key, uid_of(&stored)).await,
+        (Some((key, stored)), None) => objects.remove(&key, stored.uid()).await,
         (Some((key, stored)), Some(copy)) => {
-            let (mut copy, revision) = (copy.clone(), revision_of(&stored));
+            let (mut copy, revision) = (copy.clone(), stored.revision());
             set_revision(&mut copy, revision);
-            if copy != *stored {
-                objects.storage(&key.resource).put(&key, Expected::Revision(revision), copy).await?;
+            if copy != stored.to_value() {
+                objects.storage(&key.resource).write(&key, Expected::Revision(revision), copy).await?;
             }
             Ok(())
         }
         (None, Some(copy)) => {
             if let Some(resource) = kind.visible_resource().filter(|_| !kind.is_reserved(name)) {
-                match objects.create(&Key::new(resource, &name.0, &name.1), copy.clone()).await {
+                match objects.insert(&Key::new(resource, &name.0, &name.1), copy.clone()).await {
                     Err(StorageError::Conflict) => {}
                     created => return created.map(drop),
                 }
             }
-            objects.create(&Key::new(kind.hidden_resource(), &name.0, &name.1), copy.clone()).await.map(drop)
+            objects.insert(&Key::new(kind.hidden_resource(), &name.0, &name.1), copy.clone()).await.map(drop)
         }
     }
 }

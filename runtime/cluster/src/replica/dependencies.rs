@@ -6,25 +6,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::internal::view;
 use husk_apiserver::BoxFuture;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::copies::{self, CopyKind};
-use super::json::{Name, collection_path, object_path, pick, text};
 use super::references::Reference;
-use super::{Context, Task, log_failure, sleep_until};
-use crate::backoff::pause;
-use crate::{Backoff, Error, WatchEvent, encode, jitter, token};
+use super::token;
+use crate::backoff::{pause, sleep_until};
+use crate::context::{Context, Task, log_failure};
+use crate::json::{Name, collection_path, object_path, pick};
+use crate::{Backoff, Error, WatchEvent, encode, jitter};
 
 /// Number of failures that are not reported, because the Node authorizer learns of a new pod with a delay.
 const TOLERATED_FAILURES: u32 = 3;
 /// Time after a failure at which a watch that has resumed without an event is confirmed by a list.
 const CONFIRM_AFTER: Duration = Duration::from_secs(60);
-/// Maximum number of ConfigMaps and Secrets that are watched. The others are polled, because the API server allows 100
-/// streams on a connection, and the lease and the statuses need some of them.
-pub(crate) const MAX_WATCHES: usize = 64;
 /// Interval at which an object that is not watched is read again, like the TTL of a kubelet's cache.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const METERED_POLL_INTERVAL: Duration = Duration::from_secs(1800);
@@ -192,8 +191,9 @@ async fn fetch_claim(context: Arc<Context>, name: Name, mut progress: Progress) 
 
 async fn bound_claim(context: &Context, name: &Name) -> Result<Value, Error> {
     let claim = context.client.get(&object_path("persistentvolumeclaims", name)).await?;
-    let volume_name = text(&claim["spec"]["volumeName"]);
-    if volume_name.is_empty() || claim["status"]["phase"] != "Bound" {
+    let fields = view::PersistentVolumeClaim::new(&claim);
+    let volume_name = fields.spec().volume_name();
+    if volume_name.is_empty() || fields.status().phase() != "Bound" {
         return Err(Error::Invalid("PVC is not bound".into()));
     }
     let volume = context.client.get(&format!("/api/v1/persistentvolumes/{}", encode(volume_name))).await?;

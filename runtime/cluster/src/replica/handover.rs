@@ -11,17 +11,19 @@ mod rules;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use husk_api::replica::{HELD, is_replica};
-use husk_apiserver::{PODS, Shared};
+use husk_api::internal::view;
+use husk_api::replica::{HELD, has_replica_mark};
+use husk_apiserver::PODS;
+use husk_apiserver::internal::Object;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use self::preparation::{Preparations, Stage};
 use self::rules::{is_held, is_sibling, is_successor, may_hold, patience};
-use super::json::{Name, collection_path, has_finished, is_terminating, items, name_of, uid_of};
 use super::plan::{Step, delete, new_replica};
 use super::pods::PodLoop;
-use super::store_error;
+use crate::context::store_error;
+use crate::json::{Name, collection_path, is_terminal, is_terminating, items, name_of, uid_of};
 use crate::report::events;
 use crate::report::status::Refusal;
 use crate::{Error, encode};
@@ -78,7 +80,10 @@ impl PodLoop {
             true => !is_same || is_terminating(remote),
             false => is_same && may_hold(remote, local, is_prepared),
         };
-        if !is_wanted || !self.can_hand_over() || self.replicas().await?.iter().any(|other| is_sibling(local, other)) {
+        if !is_wanted
+            || !self.can_hand_over()
+            || self.replicas(|pod| pod.phase() == "Running").await?.iter().any(|other| is_sibling(local, other))
+        {
             // A successor that was waiting for this replica may start without it.
             if self.hand_overs.held.remove(name).is_some() {
                 self.queue_waiting();
@@ -118,7 +123,8 @@ impl PodLoop {
         if exchange::is_due(&self.context, name).await? {
             return Ok(Succession::Waiting);
         }
-        let replicas = if self.can_hand_over() { self.replicas().await? } else { Vec::new() };
+        let is_marked = |pod: &Object| pod.meta().annotations().contains_key(HELD);
+        let replicas = if self.can_hand_over() { self.replicas(is_marked).await? } else { Vec::new() };
         let Some(held) = replicas.into_iter().find(|pod| is_held(pod) && is_successor(pod, remote)) else {
             return Ok(Succession::None);
         };
@@ -143,20 +149,21 @@ impl PodLoop {
         self.context.preparer.is_some() && !self.is_leaving
     }
 
-    async fn replicas(&self) -> Result<Vec<Shared>, Error> {
-        let mut pods = self.context.objects().list(&PODS.scope(None)).await.map_err(store_error)?.items;
-        pods.retain(|pod| is_replica(pod) && !has_finished(pod));
-        Ok(pods)
+    /// Returns the unfinished replicas that `is_wanted` selects. Only these are parsed.
+    async fn replicas(&self, is_wanted: fn(&Object) -> bool) -> Result<Vec<Value>, Error> {
+        let mut pods = self.context.objects().read_all(&PODS.scope(None)).await.map_err(store_error)?;
+        pods.retain(|pod| is_wanted(pod) && has_replica_mark(pod.meta()) && !is_terminal(pod.phase()));
+        Ok(pods.iter().map(Object::to_value).collect())
     }
 
     /// Marks the replica, so that it also survives a restart of the agent once the cluster has forgotten it.
     async fn hold(&mut self, name: &Name, remote: &Value) -> Result<(), Error> {
         let seconds = patience(remote).unwrap_or_default().as_secs();
-        let mark = |pod: &mut Value| {
+        let mut mark = |pod: &mut Value| {
             pod["metadata"]["annotations"][HELD] = seconds.to_string().into();
             uid_of(pod) == uid_of(remote)
         };
-        self.context.objects().update(&PODS.key(&name.0, &name.1), mark).await.map_err(store_error)?;
+        self.context.objects().modify(&PODS.key(&name.0, &name.1), &mut mark).await.map_err(store_error)?;
 
         let message =
             format!("The pod keeps running until its successor can start, or for {seconds} s if it gets none");
@@ -200,8 +207,8 @@ impl PodLoop {
 
     fn has_outage_taint(&self) -> bool {
         let node = self.context.node.borrow();
-        let is_of_outage = |taint: &Value| OUTAGE_TAINTS.iter().any(|key| taint["key"] == *key);
-        node.as_deref().is_none_or(|node| items(&node["spec"]["taints"]).iter().any(is_of_outage))
+        let is_of_outage = |taint: view::Taint<'_>| OUTAGE_TAINTS.contains(&taint.key());
+        node.as_deref().is_none_or(|node| view::Node::new(node).spec().taints().any(is_of_outage))
     }
 }
 
@@ -211,5 +218,5 @@ pub(super) enum Succession {
     None,
     Waiting,
     /// It is prepared to replace this one.
-    Ready(Shared),
+    Ready(Value),
 }

@@ -3,18 +3,16 @@
 use std::collections::BTreeSet;
 
 use husk_api::RawObject;
-use husk_api::replica::is_replica;
+use husk_api::replica::has_replica_mark;
 use husk_apiserver::{DeleteOptions, NAMESPACES, ObjectRef, RESOURCES, Registry, StorageError, WriteOptions};
 use serde_json::json;
-
-use super::json::text;
 
 /// The annotation of a namespace that was created for the cluster's pods.
 const ANNOTATION: &str = "husk.dev/created-for-cluster";
 
 /// Creates a namespace unless it exists. A pod also runs without it, so a failure is only logged.
 pub(super) async fn ensure(registry: &Registry, name: &str) {
-    if !matches!(registry.objects().get(&NAMESPACES.key("", name)).await, Ok(None)) {
+    if !matches!(registry.objects().read(&NAMESPACES.key("", name)).await, Ok(None)) {
         return;
     }
     let value = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "annotations": {ANNOTATION: "true"}}});
@@ -27,9 +25,9 @@ pub(super) async fn ensure(registry: &Registry, name: &str) {
 /// Deletes the namespaces that [`ensure`] has created, unless they are in `used` or a local client has put an object
 /// into them.
 pub(super) async fn prune(registry: &Registry, used: &BTreeSet<String>) -> Result<(), StorageError> {
-    for namespace in registry.objects().list(&NAMESPACES.scope(None)).await?.items {
-        let name = text(&namespace["metadata"]["name"]);
-        if namespace["metadata"]["annotations"][ANNOTATION].is_string()
+    for namespace in registry.objects().read_all(&NAMESPACES.scope(None)).await? {
+        let name = namespace.name();
+        if namespace.meta().annotations().contains_key(ANNOTATION)
             && !used.contains(name)
             && is_empty(registry, name).await?
             && let Err(error) = registry.delete(ObjectRef::new(&NAMESPACES, "", name), &DeleteOptions::default()).await
@@ -45,12 +43,13 @@ async fn is_empty(registry: &Registry, namespace: &str) -> Result<bool, StorageE
         if !resource.namespaced || resource.kind == "Event" || !resource.verbs.contains(&"delete") {
             continue;
         }
-        for object in registry.objects().list(&resource.scope(Some(namespace))).await?.items {
+        for object in registry.objects().snapshot(&resource.scope(Some(namespace))).await?.summaries() {
+            let object = object?;
             let is_default = matches!(
-                (resource.kind, text(&object["metadata"]["name"])),
+                (resource.kind, object.name()),
                 ("ServiceAccount", "default") | ("ConfigMap", "kube-root-ca.crt")
             );
-            if resource.kind == "Pod" || !(is_default || is_replica(&object)) {
+            if resource.kind == "Pod" || !(is_default || has_replica_mark(object.meta())) {
                 return Ok(false);
             }
         }

@@ -1,11 +1,13 @@
 //! Decides what to do about one pod name, from the cluster's object and the node's. It does no I/O and reads no clock.
 
+use husk_api::internal::view;
 use husk_api::replica::{ANNOTATION, FINALIZER, HELD, LOCAL_IP, RESTART_IF_EVICTED, is_replica};
 use husk_apiserver::PODS;
+use husk_apiserver::internal::Object;
 use husk_core::reasons::POD_SCHEDULED;
 use serde_json::{Value, json};
 
-use super::json::{condition, fields, has_finished, is_terminating, items, pick, text, uid_of};
+use crate::json::{condition, fields, has_finished, is_terminating, items, pick, uid_of};
 use crate::mirror;
 use crate::report::status::{self, Refusal};
 
@@ -42,12 +44,14 @@ pub(super) fn plan(remote: Option<&Value>, local: Option<&Value>, node_uid: Opti
         // A successor with the same name starts after this.
         (_, Some(local)) if is_replica(local) && has_ended(local) => vec![Step::Remove],
         (_, Some(local)) if is_replica(local) => stop(local, &Value::Null).into_iter().collect(),
-        (Some(remote), _) if mirror::is_mirror(remote) => match local.filter(|local| mirror::is_static(local)) {
+        (Some(remote), _) if mirror::is_mirror(remote) => match local
+            .filter(|local| mirror::is_static(view::meta(local)))
+        {
             Some(local) if mirror::is_current(remote, local, node_uid) => vec![Step::Report(local["status"].clone())],
             _ => delete(remote).into_iter().collect(),
         },
         (Some(remote), _) => without_replica(remote, local.is_some()),
-        (None, Some(local)) if mirror::is_static(local) && node_uid.is_some() => vec![Step::CreateMirror],
+        (None, Some(local)) if mirror::is_static(view::meta(local)) && node_uid.is_some() => vec![Step::CreateMirror],
         (None, _) => Vec::new(),
     }
 }
@@ -61,14 +65,15 @@ fn follow(remote: &Value, local: &Value) -> Vec<Step> {
         steps.push(Step::Update);
     }
     // Before its admission a replica has no status of its own.
-    let scheduled = condition(&local["status"], POD_SCHEDULED);
-    let is_admitted = !local["status"]["startTime"].is_null();
+    let own = view::Pod::new(local).status();
+    let scheduled = own.condition(POD_SCHEDULED).unwrap_or_default();
+    let is_admitted = own.start_time().is_some();
     if is_admitted && (has_finished(local) || !has_finished(remote)) {
         steps.push(Step::Report(local["status"].clone()));
     } else if has_finished(local) && !has_finished(remote) {
         steps.push(Step::Report(status::lost(&remote["status"])));
-    } else if !is_admitted && scheduled["status"] == "False" && !has_finished(remote) {
-        steps.push(Step::Refuse(Refusal::pending("WaitingForResources", text(&scheduled["message"]).into())));
+    } else if !is_admitted && scheduled.status() == "False" && !has_finished(remote) {
+        steps.push(Step::Refuse(Refusal::pending("WaitingForResources", scheduled.message().into())));
     }
     if is_terminating(remote) && has_ended(local) {
         steps.extend(delete(remote));
@@ -79,10 +84,8 @@ fn follow(remote: &Value, local: &Value) -> Vec<Step> {
 }
 
 /// Returns the finished replicas beyond the limit. Those that have logs are kept first, and of these the newest.
-pub(super) fn surplus(mut finished: Vec<&Value>) -> Vec<&Value> {
-    finished.sort_by_key(|pod| {
-        (!items(&pod["status"]["containerStatuses"]).is_empty(), text(&pod["metadata"]["creationTimestamp"]))
-    });
+pub(super) fn surplus(mut finished: Vec<&Object>) -> Vec<&Object> {
+    finished.sort_by_key(|&pod| (!pod.pod_status().container_statuses().is_empty(), pod.meta().creation_timestamp()));
     finished.truncate(finished.len().saturating_sub(MAX_FINISHED));
     finished
 }
@@ -105,9 +108,9 @@ fn without_replica(remote: &Value, is_name_taken: bool) -> Vec<Step> {
 
 /// Returns whether a pod that runs at most once was started before the node lost its state.
 fn must_not_run_again(pod: &Value) -> bool {
-    let mut containers =
-        ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|list| items(&pod["status"][list]));
-    pod["spec"]["restartPolicy"] == "Never" && containers.any(status::has_started)
+    let pod = view::Pod::new(pod);
+    let mut containers = pod.status().init_container_statuses().chain(pod.status().container_statuses());
+    pod.spec().restart_policy() == "Never" && containers.any(status::has_started)
 }
 
 /// Returns whether the node has terminated a deleted replica. Only the node sets its grace period to zero.
@@ -116,7 +119,7 @@ pub(super) fn has_ended(local: &Value) -> bool {
 }
 
 fn grace_period(pod: &Value) -> Option<i64> {
-    pod["metadata"]["deletionGracePeriodSeconds"].as_i64().filter(|_| is_terminating(pod))
+    view::meta(pod).deletion_grace_period_seconds().filter(|_| is_terminating(pod))
 }
 
 /// Begins or shortens the termination of a replica. As on a kubelet, a pod that was deleted by force gets its own
@@ -128,12 +131,12 @@ fn stop(local: &Value, remote: &Value) -> Option<Step> {
 
 /// Returns the grace period in the spec of a replica. It is never zero, which would mean that the replica has ended.
 pub(super) fn own_grace_period(local: &Value) -> i64 {
-    local["spec"]["terminationGracePeriodSeconds"].as_i64().unwrap_or(DEFAULT_GRACE_SECONDS).max(1)
+    view::Pod::new(local).spec().termination_grace_period_seconds().unwrap_or(DEFAULT_GRACE_SECONDS).max(1)
 }
 
 /// Deletes the cluster's pod, unless only its finalizers keep it.
 pub(super) fn delete(remote: &Value) -> Option<Step> {
-    (grace_period(remote) != Some(0) || items(&remote["metadata"]["finalizers"]).is_empty()).then_some(Step::Delete)
+    (grace_period(remote) != Some(0) || view::meta(remote).finalizers().is_empty()).then_some(Step::Delete)
 }
 
 /// Returns the replica of a pod that has been decoded successfully.
@@ -153,13 +156,14 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
         return false;
     }
     let before = replica.clone();
+    let spec = view::Pod::new(remote).spec();
     // These annotations would make the node treat the pod as static.
     let is_reserved = |key: &str| key.starts_with("kubernetes.io/config.") || key.starts_with("husk.dev/config.");
     let is_own = |key: &str| [RESTART_IF_EVICTED, HELD, LOCAL_IP].contains(&key);
     let annotations = fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key) && !is_own(key));
     replica["metadata"]["annotations"] = annotations.map(|(key, value)| (key.clone(), value.clone())).collect();
     replica["metadata"]["annotations"][ANNOTATION] = "true".into();
-    if remote["spec"]["restartPolicy"] == "Always" && !has_finished(remote) {
+    if spec.restart_policy() == "Always" && !has_finished(remote) {
         replica["metadata"]["annotations"][RESTART_IF_EVICTED] = "true".into();
     }
     if let Some(metadata) = replica["metadata"].as_object_mut() {
@@ -172,8 +176,8 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
     }
     replica["spec"] = remote["spec"].clone();
     remove_past_ephemeral_containers(replica, &before, remote);
-    for gate in items(&remote["spec"]["readinessGates"]) {
-        let kind = text(&gate["conditionType"]);
+    for gate in spec.readiness_gates() {
+        let kind = gate.condition_type();
         let (new, old) = (condition(&remote["status"], kind), condition(&before["status"], kind));
         if new.is_object() && new["status"] != old["status"] && !status::is_node_condition(kind) {
             let others = items(&replica["status"]["conditions"]).iter().filter(|other| other["type"] != kind);
@@ -188,9 +192,9 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
 fn remove_past_ephemeral_containers(replica: &mut Value, before: &Value, remote: &Value) {
     let Some(Value::Array(containers)) = replica["spec"].get_mut("ephemeralContainers") else { return };
     containers.retain(|container| {
-        let is_same = |other: &&Value| other["name"] == container["name"];
-        let reported = items(&remote["status"]["ephemeralContainerStatuses"]).iter().find(is_same);
-        items(&before["spec"]["ephemeralContainers"]).iter().any(|known| is_same(&known))
+        let name = view::Container::new(container).name();
+        let reported = view::Pod::new(remote).status().ephemeral_container_statuses().find(|it| it.name() == name);
+        view::Pod::new(before).spec().ephemeral_containers().any(|known| known.name() == name)
             || !reported.is_some_and(status::has_started)
     });
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::replica::is_replica;
+use husk_api::internal::view;
+use husk_api::replica::has_replica_mark;
+use husk_apiserver::internal::Object;
 use husk_apiserver::{PODS, StorageError};
 use husk_core::spec::ResourceList;
 use husk_util::internal::idle;
@@ -15,13 +17,14 @@ use tokio::time::Instant;
 use super::copies::{self, CopyKind};
 use super::dependencies::Dependencies;
 use super::handover::{HandOvers, exchange};
-use super::json::{Name, has_finished, is_outdated, is_terminating, name_of, uid_of};
+use super::namespaces;
 use super::plan::surplus;
 use super::queue::WorkQueue;
-use super::references::references;
+use super::references::{references, references_in};
 use super::steps::mark_deleted;
-use super::{Context, Task, log_failure, namespaces, publish, sleep_until};
-use crate::backoff::pause;
+use crate::backoff::{pause, sleep_until};
+use crate::context::{Context, Task, log_failure, publish};
+use crate::json::{Name, has_finished, is_outdated, is_terminal, is_terminating, name_in, name_of, uid_of};
 use crate::node::reservation;
 use crate::report::pacing::Pacer;
 use crate::{WatchEvent, mirror};
@@ -118,9 +121,9 @@ impl PodLoop {
             tokio::select! {
                 biased;
                 Some(event) = events.recv() => self.observe_remote(event),
-                change = idle(changes.next()) => {
+                change = idle(changes.next_update()) => {
                     let change = change?;
-                    self.observe_local((change.key.namespace.clone(), change.key.name.clone()), change.after.as_deref());
+                    self.observe_local((change.key.namespace.clone(), change.key.name.clone()), change.after.as_ref());
                 }
                 Ok(()) = node.changed() => self.queue_all().await?,
                 Ok(()) = connections.changed() => self.queue_all().await?,
@@ -187,18 +190,20 @@ impl PodLoop {
         self.has_new_references = true;
     }
 
-    fn observe_local(&mut self, name: Name, pod: Option<&Value>) {
+    fn observe_local(&mut self, name: Name, pod: Option<&Object>) {
         // The requests of a static pod depend on its mirror, so they are set when the name is reconciled.
-        if !pod.is_some_and(mirror::is_static) {
+        if !pod.is_some_and(|pod| mirror::is_static(pod.meta())) {
             self.withhold(&name, pod);
         }
-        if pod.is_some_and(|pod| is_replica(pod) || mirror::is_static(pod)) || self.remote.contains_key(&name) {
+        if pod.is_some_and(|pod| has_replica_mark(pod.meta()) || mirror::is_static(pod.meta()))
+            || self.remote.contains_key(&name)
+        {
             self.queue.add(name);
         }
     }
 
     /// Sets the pod of this name whose requests are withheld from the cluster's scheduler.
-    pub(super) fn withhold(&mut self, name: &Name, pod: Option<&Value>) {
+    pub(super) fn withhold(&mut self, name: &Name, pod: Option<&Object>) {
         let requests = pod.and_then(reservation::requests_of);
         if requests.as_ref() != self.local_requests.get(name) {
             match requests {
@@ -210,11 +215,12 @@ impl PodLoop {
     }
 
     async fn queue_all(&mut self) -> Result<(), StorageError> {
-        let pods = self.context.objects().list(&PODS.scope(None)).await?.items;
+        let pods = self.context.objects().read_all(&PODS.scope(None)).await?;
         let mut removed: BTreeSet<Name> = self.local_requests.keys().chain(self.remote.keys()).cloned().collect();
         for pod in pods {
-            removed.remove(&name_of(&pod));
-            self.observe_local(name_of(&pod), Some(&pod));
+            let name = name_in(pod.meta());
+            removed.remove(&name);
+            self.observe_local(name, Some(&pod));
         }
         removed.into_iter().for_each(|name| self.observe_local(name, None));
         // A loop that was restarted may have missed the end of the last local pod.
@@ -230,7 +236,7 @@ impl PodLoop {
         let is_active = |pod: &&Value| {
             !mirror::is_mirror(pod)
                 && !has_finished(pod)
-                && (!is_terminating(pod) || pod["status"]["phase"] == "Running")
+                && (!is_terminating(pod) || view::Pod::new(pod).status().phase() == "Running")
         };
         let active = || self.remote.values().filter(is_active);
         publish(&self.context.namespaces, active().map(|pod| name_of(pod).0).collect());
@@ -247,20 +253,20 @@ impl PodLoop {
             needed.extend(references(&successor).iter().map(|reference| reference.copy()));
         }
 
-        let mut replicas = objects.list(&PODS.scope(None)).await?.items;
-        replicas.retain(|pod| is_replica(pod));
-        let is_reported = |pod: &&Value| {
-            let remote = self.remote.get(&name_of(pod)).filter(|remote| uid_of(remote) == uid_of(pod));
-            has_finished(pod) && !is_terminating(pod) && remote.is_some_and(has_finished)
+        let mut replicas = objects.read_all(&PODS.scope(None)).await?;
+        replicas.retain(|pod| has_replica_mark(pod.meta()));
+        let is_reported = |pod: &&Object| {
+            let remote = self.remote.get(&name_in(pod.meta())).filter(|remote| uid_of(remote) == pod.uid());
+            is_terminal(pod.phase()) && !pod.is_terminating() && remote.is_some_and(has_finished)
         };
-        for old in surplus(replicas.iter().map(|pod| &**pod).filter(is_reported).collect()) {
-            let (namespace, name) = name_of(old);
-            let mark = |pod: &mut Value| uid_of(pod) == uid_of(old) && mark_deleted(pod, 1);
-            objects.update(&PODS.key(&namespace, &name), mark).await?;
+        for old in surplus(replicas.iter().filter(is_reported).collect()) {
+            let mut mark = |pod: &mut Value| uid_of(pod) == old.uid() && mark_deleted(pod, 1);
+            objects.modify(&PODS.key(old.namespace(), old.name()), &mut mark).await?;
         }
-        for pod in replicas.iter().filter(|pod| !has_finished(pod)) {
-            needed.extend(references(pod).iter().map(|reference| reference.copy()));
+        for pod in replicas.iter().filter(|pod| !is_terminal(pod.phase())) {
+            needed.extend(references_in(pod.meta(), pod.pod_spec()).iter().map(|reference| reference.copy()));
         }
+
         let mut kinds = vec![CopyKind::ConfigMap, CopyKind::Secret, CopyKind::Claim, CopyKind::Token];
         let has_left = self.is_leaving && replicas.is_empty();
         if has_left {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::json::Name;
+use crate::json::Name;
 use crate::{Backoff, Error};
 
 const FIRST_DELAY: Duration = Duration::from_millis(500);

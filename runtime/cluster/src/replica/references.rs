@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use husk_api::internal::view;
 use serde_json::Value;
 
 use super::copies::CopyKind;
-use super::json::{Name, items, name_of, text, uid_of};
-use crate::token::TokenRequest;
+use super::token::TokenRequest;
+use crate::json::Name;
 
 /// An object that must be stored before a pod starts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,44 +32,51 @@ impl Reference {
 
 /// Returns the references of a pod.
 pub(super) fn references(pod: &Value) -> BTreeSet<Reference> {
-    let (spec, (namespace, pod_name)) = (&pod["spec"], name_of(pod));
-    let (mut all, mut tokens) = (BTreeSet::new(), Vec::new());
-    let mut add = |kind: CopyKind, name: &Value| {
-        if !text(name).is_empty() {
-            let name = (namespace.clone(), text(name).to_owned());
+    let pod = view::Pod::new(pod);
+    references_in(pod.meta(), pod.spec())
+}
+
+/// Returns the references of the pod with this metadata and spec.
+pub(super) fn references_in(meta: view::ObjectMeta<'_>, spec: view::PodSpec<'_>) -> BTreeSet<Reference> {
+    let mut all = BTreeSet::new();
+    let mut add = |kind: CopyKind, name: &str| {
+        if !name.is_empty() {
+            let name = (meta.namespace().to_owned(), name.to_owned());
             all.insert(match kind {
-                CopyKind::Claim => Reference::Claim(name, uid_of(pod).to_owned()),
+                CopyKind::Claim => Reference::Claim(name, meta.uid().to_owned()),
                 _ => Reference::Object(kind, name),
             });
         }
     };
-    for secret in items(&spec["imagePullSecrets"]) {
-        add(CopyKind::Secret, &secret["name"]);
+
+    for secret in spec.image_pull_secrets() {
+        add(CopyKind::Secret, secret.name());
     }
-    for list in ["initContainers", "containers", "ephemeralContainers"] {
-        for container in items(&spec[list]) {
-            for source in items(&container["envFrom"]) {
-                add(CopyKind::ConfigMap, &source["configMapRef"]["name"]);
-                add(CopyKind::Secret, &source["secretRef"]["name"]);
-            }
-            for variable in items(&container["env"]) {
-                add(CopyKind::ConfigMap, &variable["valueFrom"]["configMapKeyRef"]["name"]);
-                add(CopyKind::Secret, &variable["valueFrom"]["secretKeyRef"]["name"]);
-            }
+    for container in spec.all_containers() {
+        for source in container.env_from() {
+            add(CopyKind::ConfigMap, source.config_map_ref().name());
+            add(CopyKind::Secret, source.secret_ref().name());
+        }
+        for variable in container.env() {
+            add(CopyKind::ConfigMap, variable.value_from().config_map_key_ref().name());
+            add(CopyKind::Secret, variable.value_from().secret_key_ref().name());
         }
     }
-    for volume in items(&spec["volumes"]) {
-        add(CopyKind::ConfigMap, &volume["configMap"]["name"]);
-        add(CopyKind::Secret, &volume["secret"]["secretName"]);
-        add(CopyKind::Claim, &volume["persistentVolumeClaim"]["claimName"]);
-        if volume["ephemeral"].is_object() {
-            add(CopyKind::Claim, &Value::from(format!("{pod_name}-{}", text(&volume["name"]))));
+
+    let mut tokens = Vec::new();
+    for volume in spec.volumes() {
+        add(CopyKind::ConfigMap, volume.config_map().name());
+        add(CopyKind::Secret, volume.secret().secret_name());
+        add(CopyKind::Claim, volume.persistent_volume_claim().claim_name());
+        if volume.ephemeral().is_set() {
+            add(CopyKind::Claim, &format!("{}-{}", meta.name(), volume.name()));
         }
-        for source in items(&volume["projected"]["sources"]) {
-            add(CopyKind::ConfigMap, &source["configMap"]["name"]);
-            add(CopyKind::Secret, &source["secret"]["name"]);
-            if source["serviceAccountToken"].is_object() {
-                tokens.push(Reference::Token(TokenRequest::new(pod, &source["serviceAccountToken"])));
+        for source in volume.projected().sources() {
+            add(CopyKind::ConfigMap, source.config_map().name());
+            add(CopyKind::Secret, source.secret().name());
+            let projection = source.service_account_token();
+            if projection.is_set() {
+                tokens.push(Reference::Token(TokenRequest::new(meta, spec.service_account_name(), projection)));
             }
         }
     }

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::copies::{self, CopyKind};
-use super::json::{Name, items, name_of, object_path, pick};
-use super::{Context, log_failure, publish, store_error};
 use crate::backoff::pause;
 use crate::client::dial::STEP_TIMEOUT;
+use crate::context::{Context, log_failure, publish, store_error};
+use crate::json::{Name, items, name_of, object_path, pick};
 use crate::{Error, WatchEvent};
 
 /// Number of stored Services beyond which only those in the namespaces of the node's pods are added.
@@ -124,7 +124,7 @@ pub(super) async fn replicate(context: Arc<Context>) {
                 let name = name_of(&service);
                 if selection.add(&name, &covered.borrow()) {
                     let stored = copies::get(context.objects(), CopyKind::Service, &name).await.ok().flatten();
-                    let has_new_spec = stored.is_none_or(|(_, stored)| stored["spec"] != service["spec"]);
+                    let has_new_spec = stored.is_none_or(|(_, stored)| stored.spec().to_value() != service["spec"]);
                     store(&context, &name, Some(&service)).await;
                     if has_new_spec && selection.is_prefetched(&name, &namespaces) {
                         context.remote_services.send_if_modified(|wanted| wanted.insert(name));

@@ -1,17 +1,21 @@
 //! Performs the steps that [`plan`] returns for a pod.
 
+use husk_api::internal::view;
 use husk_api::replica::{LOCAL_IP, is_replica};
+use husk_apiserver::internal::Object;
 use husk_apiserver::{PODS, StorageError};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::dependencies::Readiness;
 use super::handover::{Handling, Succession, exchange};
-use super::json::{self, Name, collection_path, items, object_path, uid_of, without_managed_fields};
 use super::plan::{Step, new_replica, plan, update_replica};
 use super::pods::PodLoop;
 use super::references::references;
-use super::{admission, namespaces, store_error};
+use super::{admission, namespaces};
+use crate::addresses::is_global;
+use crate::context::store_error;
+use crate::json::{self, Name, collection_path, items, object_path, uid_of, without_managed_fields};
 use crate::report::events;
 use crate::report::pacing::Pace;
 use crate::report::status::{self, Refusal};
@@ -20,12 +24,13 @@ use crate::{Error, Patch, WatchEvent, encode, mirror, node};
 impl PodLoop {
     /// Brings the node's and the cluster's pod of one name into agreement.
     pub(super) async fn reconcile(&mut self, name: &Name) -> Result<(), Error> {
-        let local = self.context.objects().get(&PODS.key(&name.0, &name.1)).await.map_err(store_error)?;
+        let stored = self.context.objects().read(&PODS.key(&name.0, &name.1)).await.map_err(store_error)?;
+        let local = stored.as_ref().map(Object::without_managed_fields);
         let (remote, node) = (self.remote.get(name).cloned(), self.context.node.borrow().clone());
         if remote.is_none() {
             self.pacers.remove(name);
         }
-        let steps = plan(remote.as_ref(), local.as_deref(), node.as_deref().map(uid_of));
+        let steps = plan(remote.as_ref(), local.as_ref(), node.as_deref().map(uid_of));
         let (remote, local) = (remote.unwrap_or_default(), local.unwrap_or_default());
         if self.hand_over(name, &remote, &local).await? == Handling::Done {
             return Ok(());
@@ -44,10 +49,10 @@ impl PodLoop {
                 outcome => result = result.and(outcome),
             }
         }
-        if mirror::is_static(&local) && node.is_some() {
+        if mirror::is_static(view::meta(&local)) && node.is_some() {
             // The scheduler sees a static pod only through its mirror, which the cluster may refuse.
             let is_mirrored = mirror::is_mirror(&remote) || self.remote.get(name).is_some_and(mirror::is_mirror);
-            self.withhold(name, (!is_mirrored).then_some(&*local));
+            self.withhold(name, stored.as_ref().filter(|_| !is_mirrored));
         } else if local.is_null()
             && let Some(pod) =
                 self.remote.get_mut(name).filter(|pod| json::has_finished(pod) && !mirror::is_mirror(pod))
@@ -71,12 +76,12 @@ impl PodLoop {
             Step::Start => self.start(name, remote).await,
             Step::Update => {
                 admission::decode(remote).map_err(|refusal| Error::Invalid(refusal.message))?;
-                let updated = context.objects().update(&key, |pod| is_same(pod) && update_replica(pod, remote));
-                updated.await.map(drop).map_err(store_error)
+                let mut update = |pod: &mut Value| is_same(pod) && update_replica(pod, remote);
+                context.objects().modify(&key, &mut update).await.map(drop).map_err(store_error)
             }
             Step::Stop(seconds) => {
-                let marked = context.objects().update(&key, |pod| is_same(pod) && mark_deleted(pod, seconds));
-                marked.await.map(drop).map_err(store_error)
+                let mut mark = |pod: &mut Value| is_same(pod) && mark_deleted(pod, seconds);
+                context.objects().modify(&key, &mut mark).await.map(drop).map_err(store_error)
             }
             Step::Remove => {
                 self.needs_pruning = true;
@@ -115,7 +120,8 @@ impl PodLoop {
         }
         // A pod that was admitted before the node lost its state is not judged again.
         let node_name = &context.config.node_name;
-        if remote["status"]["startTime"].is_null() && admission::check_node(&pod, node_name, &node).is_err() {
+        let is_new = view::Pod::new(remote).status().start_time().is_none();
+        if is_new && admission::check_node(&pod, node_name, &node).is_err() {
             // The watch of the Node may lag behind the change that made the scheduler choose it.
             let node = context.client.get(&node::path(node_name)).await?;
             if let Err(refusal) = admission::check_node(&pod, node_name, &node) {
@@ -126,7 +132,7 @@ impl PodLoop {
         if let Succession::Ready(held) = succession {
             return exchange::begin(&context, &held, new_replica(remote)).await;
         }
-        match context.objects().create(&PODS.key(&name.0, &name.1), new_replica(remote)).await {
+        match context.objects().insert(&PODS.key(&name.0, &name.1), new_replica(remote)).await {
             // After a conflict, the change that caused it queues the name again.
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
             Err(error) => Err(store_error(error)),
@@ -140,9 +146,10 @@ impl PodLoop {
         let selector = format!("spec.nodeName={},metadata.name={}", self.context.config.node_name, name.1);
         let path = format!("{}?fieldSelector={}", collection_path("pods", &name.0), encode(&selector));
         let list = self.context.client.get(&path).await?;
-        let version = |pod: &Value| pod["metadata"]["resourceVersion"].clone();
         let event = match items(&list["items"]).iter().find(|pod| uid_of(pod) == uid_of(remote)) {
-            Some(latest) if version(latest) == version(remote) => return Ok(true),
+            Some(latest) if view::meta(latest).resource_version() == view::meta(remote).resource_version() => {
+                return Ok(true);
+            }
             Some(latest) => {
                 let mut latest = without_managed_fields(latest.clone());
                 (latest["apiVersion"], latest["kind"]) = ("v1".into(), "Pod".into());
@@ -197,7 +204,7 @@ impl PodLoop {
             Err(error) if error.is_not_found() || error.is_conflict() => Value::Null,
             deleted => deleted?,
         };
-        if items(&deleted["metadata"]["finalizers"]).is_empty() {
+        if view::meta(&deleted).finalizers().is_empty() {
             self.observe_remote(WatchEvent::Deleted(remote.clone()));
         } else {
             self.observe_remote(WatchEvent::Applied(without_managed_fields(deleted)));
@@ -209,9 +216,10 @@ impl PodLoop {
 /// Adds the pod's address on the device to a status patch. As `podIP`, it would make kube-proxy send traffic to the
 /// loopback interface of other nodes.
 fn with_local_address(mut patch: Value, status: &Value, remote: &Value) -> Value {
-    let is_local = json::text(&status["podIP"]).parse().is_ok_and(|ip| !status::is_global(ip));
-    if is_local && remote["metadata"]["annotations"][LOCAL_IP] != status["podIP"] {
-        patch["metadata"]["annotations"] = json!({LOCAL_IP: status["podIP"]});
+    let address = view::PodStatus::new(status).pod_ip();
+    let is_local = address.parse().is_ok_and(|ip| !is_global(ip));
+    if is_local && view::meta(remote).annotations().get(LOCAL_IP) != Some(address) {
+        patch["metadata"]["annotations"] = json!({LOCAL_IP: address});
     }
     patch
 }
@@ -219,7 +227,7 @@ fn with_local_address(mut patch: Value, status: &Value, remote: &Value) -> Value
 /// Marks a replica as deleted, unless it already has a shorter grace period. Returns whether it has changed.
 pub(super) fn mark_deleted(pod: &mut Value, seconds: i64) -> bool {
     let metadata = &mut pod["metadata"];
-    if metadata["deletionGracePeriodSeconds"].as_i64().is_some_and(|current| current <= seconds) {
+    if view::ObjectMeta::new(metadata).deletion_grace_period_seconds().is_some_and(|current| current <= seconds) {
         return false;
     }
     let deadline = jiff::Timestamp::now().checked_add(jiff::SignedDuration::from_secs(seconds));

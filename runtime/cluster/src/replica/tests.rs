@@ -5,17 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::replica::RESTART_IF_EVICTED;
+use husk_apiserver::internal::Object;
 use husk_apiserver::{CONFIG_MAPS, Memory, Objects};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::admission;
 use super::copies::{self, CopyKind};
-use super::json::{Name, name_of};
 use super::plan::{MAX_FINISHED, Step, new_replica, plan, surplus, update_replica};
 use super::queue::WorkQueue;
 use super::references::references;
 use super::services::{Selection, cover, remote_subsets};
+use crate::json::{Name, name_of};
 use crate::report::status;
 use crate::{Error, mirror};
 
@@ -246,6 +247,7 @@ fn finished_replicas_are_limited() {
         json!({"metadata": {"creationTimestamp": format!("{n:03}")}, "status": {"containerStatuses": statuses}})
     };
     let all: Vec<Value> = (0..MAX_FINISHED + 2).map(finished).collect();
+    let all: Vec<_> = all.iter().map(Object::from_value).collect();
     assert_eq!(surplus(all.iter().rev().collect()), [&all[5], &all[0]]);
     let remote = in_phase(pod("a"), "Failed");
     assert_eq!(steps(Some(&remote), Some(&replica("Failed"))), ["Update", "Report Failed"]);

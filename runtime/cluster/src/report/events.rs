@@ -1,49 +1,26 @@
 //! Forwards the events of the Node, of the cluster's pods and of static pods, through a bounded queue.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::replica::is_replica;
-use husk_apiserver::{PODS, Scope, Shared, StorageError};
+use husk_api::internal::view;
+use husk_api::replica::has_replica_mark;
+use husk_apiserver::internal::Object;
+use husk_apiserver::{PODS, Scope, StorageError};
 use husk_util::internal::idle;
 use serde_json::{Value, json};
-use tokio::sync::watch;
 
 use crate::backoff::pause;
-use crate::replica::Context;
-use crate::replica::json::{Name, collection_path, name_of, now, object_path, pick, text, uid_of};
+use crate::context::Context;
+use crate::json::{Name, collection_path, name_of, now, object_path, pick, text, uid_of};
 use crate::{Backoff, Error, Patch, mirror};
 
-/// Maximum number of event series that wait to be sent.
-pub(super) const MAX_QUEUED: usize = 256;
 /// Pause after each event, which corresponds to the kubelet's `eventRecordQPS` of 50.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Delay before the node's events are listed again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Reasons that often occur within one second, in their usual order.
 const SEQUENCE: [&str; 6] = ["Starting", "Pulling", "Compiling", "Pulled", "Created", "Started"];
-
-/// The events that have not been sent, oldest first.
-#[derive(Default)]
-pub(crate) struct EventQueue(pub(super) watch::Sender<VecDeque<Shared>>);
-
-impl EventQueue {
-    /// Queues an event, or replaces an earlier state of its series. A full queue drops its oldest normal event or, if it
-    /// has none, its oldest warning.
-    pub(crate) fn push(&self, event: Shared) {
-        self.0.send_modify(|queue| {
-            let is_same = |other: &Shared| other["metadata"]["name"] == event["metadata"]["name"];
-            match queue.iter().position(is_same) {
-                Some(index) => queue[index] = event,
-                None => queue.push_back(event),
-            }
-            if queue.len() > MAX_QUEUED {
-                queue.remove(queue.iter().position(|event| event["type"] != "Warning").unwrap_or(0));
-            }
-        });
-    }
-}
 
 /// Returns a warning event about a pod that has no replica.
 pub(crate) fn warning(pod: &Value, node_name: &str, reason: &str, message: &str) -> Value {
@@ -71,34 +48,37 @@ pub(crate) async fn collect(context: Arc<Context>) {
 
 async fn follow(context: &Context) -> Result<(), StorageError> {
     let scope = Scope { resource: "events".into(), namespace: None };
-    let mut page = context.objects().list(&scope).await?;
-    let mut changes = context.objects().watch(scope, page.revision)?;
-    page.items.sort_by(|a, b| text(&a["lastTimestamp"]).cmp(text(&b["lastTimestamp"])));
-    for event in page.items {
-        offer(context, event).await?;
+    let snapshot = context.objects().snapshot(&scope).await?;
+    let mut changes = context.objects().watch(scope, snapshot.revision)?;
+
+    let mut events = snapshot.into_vec()?;
+    events.sort_by(|a, b| a.field("lastTimestamp").as_str().cmp(&b.field("lastTimestamp").as_str()));
+    for event in events {
+        offer(context, &event).await?;
     }
+
     loop {
-        let change = idle(changes.next()).await?;
-        if let Some(event) = &change.after {
-            offer(context, event.clone()).await?;
+        if let Some(event) = idle(changes.next_update()).await?.after {
+            offer(context, &event).await?;
         }
     }
 }
 
-async fn offer(context: &Context, event: Shared) -> Result<(), StorageError> {
-    let about = &event["involvedObject"];
-    let is_forwarded = match text(&about["kind"]) {
+async fn offer(context: &Context, event: &Object) -> Result<(), StorageError> {
+    let about: view::ObjectReference<'_> = event.field("involvedObject").view();
+    let source: view::EventSource<'_> = event.field("source").view();
+    let is_forwarded = match about.kind() {
         // The node's scheduler and controllers have counterparts in the cluster.
-        _ if event["source"]["component"] != "kubelet" => false,
+        _ if source.component() != "kubelet" => false,
         "Node" => true,
         "Pod" => {
-            let pod = context.objects().get(&PODS.key(text(&about["namespace"]), text(&about["name"]))).await?;
-            pod.is_some_and(|pod| is_replica(&pod) || mirror::is_static(&pod))
+            let pod = context.objects().read(&PODS.key(about.namespace(), about.name())).await?;
+            pod.is_some_and(|pod| has_replica_mark(pod.meta()) || mirror::is_static(pod.meta()))
         }
         _ => false,
     };
     if is_forwarded {
-        context.events.push(event);
+        context.events.push(event.to_value().into());
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! Computes the status that the cluster should have for a pod, and the patch that sets it.
 
-use std::net::IpAddr;
-
+use husk_api::internal::view;
 use husk_core::reasons::{self, CONTAINERS_READY, POD_SCHEDULED, READY};
 use serde_json::{Map, Value, json};
 
-use crate::replica::json::{condition, is_equivalent, items, pick, replacing, text};
+use crate::addresses::is_global;
+use crate::json::{condition, is_equivalent, is_terminal, items, pick, replacing, text};
 
 const CONTAINER_LISTS: [&str; 3] = ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"];
 /// The other fields that the node owns, except for the conditions and the lists of addresses. The server keeps
@@ -81,13 +81,14 @@ fn unready(status: &Value, reason: &str) -> Value {
 /// Converts the node's status of a pod to the one for the cluster's object `remote`.
 pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> Value {
     let (current, mut new) = (&remote["status"], pick(status, &PLAIN_FIELDS));
-    if !current["startTime"].is_null() {
+    let reported = view::PodStatus::new(current);
+    if reported.start_time().is_some() {
         new["startTime"] = current["startTime"].clone();
     }
     // A terminal phase is final, whichever component has set it. So is an eviction, even if the node restarted the pod
     // because the response to its report was lost.
-    let is_kept = current["phase"] != status["phase"] || current["reason"] == reasons::EVICTED;
-    if matches!(text(&current["phase"]), "Succeeded" | "Failed") && is_kept {
+    let is_kept = reported.phase() != view::PodStatus::new(status).phase() || reported.reason() == reasons::EVICTED;
+    if is_terminal(reported.phase()) && is_kept {
         for field in ["phase", "reason", "message"] {
             new[field] = current[field].clone();
         }
@@ -99,7 +100,8 @@ pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> V
         new[first] = new[list][0]["ip"].clone();
     }
     for list in CONTAINER_LISTS {
-        let may_restart = remote["spec"]["restartPolicy"] == "Always" && list != "ephemeralContainerStatuses";
+        let may_restart =
+            view::Pod::new(remote).spec().restart_policy() == "Always" && list != "ephemeralContainerStatuses";
         let reported = |container: &Value| {
             let known = items(&current[list]).iter().find(|known| known["name"] == container["name"]);
             known.filter(|known| !may_restart && is_revived(known, container)).unwrap_or(container).clone()
@@ -124,37 +126,28 @@ pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> V
 }
 
 /// Returns whether a container's status shows that it runs or has run.
-pub(crate) fn has_started(container: &Value) -> bool {
-    container["state"]["running"].is_object() || container["state"]["terminated"].is_object()
+pub(crate) fn has_started(container: view::ContainerStatus<'_>) -> bool {
+    container.state().running().is_set() || container.state().terminated().is_set()
 }
 
 /// Adds the statuses of the ephemeral containers that the node no longer has, as terminated. They are the only record
 /// that these containers have run.
 fn add_past_containers(containers: &mut Vec<Value>, known: &[Value]) {
-    for past in known.iter().filter(|past| has_started(past)) {
+    for past in known.iter().filter(|past| has_started(view::ContainerStatus::new(past))) {
         if containers.iter().all(|container| container["name"] != past["name"]) {
             containers.push(terminated(past.clone()));
         }
     }
 }
 
-/// Returns whether other machines may be able to route to an address.
-pub(crate) fn is_global(ip: IpAddr) -> bool {
-    let is_link_local = match ip.to_canonical() {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
-    };
-    !(ip.to_canonical().is_loopback() || ip.is_unspecified() || is_link_local)
-}
-
 /// Returns whether a container that the cluster knows as terminated runs for the first time again, because the node
 /// has lost its state. The API server rejects that transition.
 fn is_revived(known: &Value, new: &Value) -> bool {
-    let ended = &known["state"]["terminated"];
-    ended.is_object()
-        && !new["state"]["terminated"].is_object()
-        && !new["lastState"]["terminated"].is_object()
-        && new["restartCount"].as_i64() <= known["restartCount"].as_i64()
+    let [known, new] = [known, new].map(view::ContainerStatus::new);
+    known.state().terminated().is_set()
+        && !new.state().terminated().is_set()
+        && !new.last_state().terminated().is_set()
+        && new.restart_count() <= known.restart_count()
 }
 
 /// Returns the strategic merge patch that changes the node's part of the status `current` to `desired`, if they differ.

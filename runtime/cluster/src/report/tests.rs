@@ -5,9 +5,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::events::{EventQueue, MAX_QUEUED, cluster_name};
+use super::events::cluster_name;
 use super::pacing::{Pace, Pacer};
 use super::status::{for_cluster, lost, patch};
+use crate::context::event_queue::{EventQueue, MAX_QUEUED};
 
 fn local() -> Value {
     json!({

@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 
 use crate::Error;
 use crate::backoff::pause;
-use crate::replica::json::{Name, is_terminating, name_of, text, uid_of};
+use crate::context::{Context, store_error};
+use crate::json::{Name, is_terminating, name_of, text, uid_of};
+use crate::replica::copies;
 use crate::replica::plan::{has_ended, own_grace_period};
 use crate::replica::steps::mark_deleted;
-use crate::replica::{Context, copies, store_error};
 
 /// The resource of the records, which have the names of the successors. The API does not serve it.
 const EXCHANGES: &str = "exchanges.cluster.husk.dev";
@@ -29,7 +30,7 @@ pub(in crate::replica) async fn begin(context: &Context, held: &Value, replica: 
     record["held"] = json!({"name": name_of(held).1, "uid": uid_of(held)});
     record["replica"] = replica;
 
-    match context.objects().create(&key(&name), record).await {
+    match context.objects().insert(&key(&name), record).await {
         Ok(_) | Err(StorageError::Conflict) => context.exchanges.notify_one(),
         Err(error) => return Err(store_error(error)),
     }
@@ -38,7 +39,7 @@ pub(in crate::replica) async fn begin(context: &Context, held: &Value, replica: 
 
 /// Returns whether a recorded exchange is about to create the replica with this name.
 pub(super) async fn is_due(context: &Context, name: &Name) -> Result<bool, Error> {
-    Ok(context.objects().get(&key(name)).await.map_err(store_error)?.is_some())
+    Ok(context.objects().read(&key(name)).await.map_err(store_error)?.is_some())
 }
 
 /// Returns the replicas that the recorded exchanges are about to create.
@@ -79,7 +80,7 @@ async fn complete_all(context: &Context) -> Result<(), StorageError> {
         }
 
         tokio::select! {
-            change = idle(changes.next()) => drop(change?),
+            change = idle(changes.next_key()) => drop(change?),
             () = context.exchanges.notified() => {}
         }
     }
@@ -92,17 +93,17 @@ async fn advance(context: &Context, record: &Value) -> Result<bool, StorageError
     let old_key = PODS.key(&name.0, text(&record["held"]["name"]));
     let old_uid = text(&record["held"]["uid"]);
 
-    let stop = |pod: &mut Value| {
+    let mut stop = |pod: &mut Value| {
         let seconds = own_grace_period(pod);
         uid_of(pod) == old_uid && !is_terminating(pod) && mark_deleted(pod, seconds)
     };
-    match objects.update(&old_key, stop).await?.filter(|old| uid_of(old) == old_uid) {
-        Some(old) if !has_ended(&old) => return Ok(false),
+    match objects.modify(&old_key, &mut stop).await?.filter(|old| old.uid() == old_uid) {
+        Some(old) if !has_ended(&old.to_value()) => return Ok(false),
         Some(_) if old_key.name == name.1 => objects.remove(&old_key, old_uid).await?,
         _ => {}
     }
 
-    match objects.create(&PODS.key(&name.0, &name.1), record["replica"].clone()).await {
+    match objects.insert(&PODS.key(&name.0, &name.1), record["replica"].clone()).await {
         Ok(_) | Err(StorageError::Conflict) => objects.remove(&key(&name), uid_of(record)).await.map(|()| true),
         Err(error) => Err(error),
     }

@@ -4,21 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_apiserver::BoxFuture;
+use husk_api::internal::view;
 use husk_util::internal::idle;
 use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::Backoff;
 use crate::backoff::pause;
-use crate::replica::json::uid_of;
-use crate::replica::{Context, Task, publish};
+use crate::context::{Context, Task, publish};
+use crate::json::uid_of;
 
 /// Maximum delay between two attempts, as for a kubelet's pulls.
 const MAX_DELAY: Duration = Duration::from_secs(300);
-
-/// A function that gets a replica ready to start without the network. It stays ready until the result is dropped.
-pub type Preparer = Arc<dyn Fn(Value) -> BoxFuture<Result<Box<dyn Send>, String>> + Send + Sync>;
 
 /// The progress of a preparation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +65,9 @@ impl Preparations {
 
     /// Ends the preparations of all pods except the pending ones among `remote`.
     pub(in crate::replica) fn retain<'a>(&mut self, remote: impl Iterator<Item = &'a Value> + Clone) {
-        self.all.retain(|uid, _| remote.clone().any(|pod| uid_of(pod) == uid && pod["status"]["phase"] == "Pending"));
+        self.all.retain(|uid, _| {
+            remote.clone().any(|pod| uid_of(pod) == uid && view::Pod::new(pod).status().phase() == "Pending")
+        });
     }
 }
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use husk_api::duration::ConfigDuration;
+use husk_api::internal::view;
 use husk_api::replica::{HAND_OVER, HELD, is_replica};
 use serde_json::Value;
 
-use crate::replica::json::{condition, has_finished, is_terminating, items, text, uid_of};
+use crate::json::{has_finished, is_terminating, uid_of};
 
 /// Default and maximum time for which a held pod waits for a successor to appear.
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(30);
@@ -16,16 +17,15 @@ const MAX_PATIENCE: Duration = Duration::from_secs(86_400);
 ///
 /// A mistyped value counts as `true`, which is the safer reading.
 pub(super) fn patience(pod: &Value) -> Option<Duration> {
-    let value = &pod["metadata"]["annotations"][HAND_OVER];
-    value.as_str().filter(|value| *value != "false")?;
+    let value = view::meta(pod).annotations().get(HAND_OVER).filter(|value| *value != "false")?;
 
-    let given = serde_json::from_value::<ConfigDuration>(value.clone());
+    let given = serde_json::from_value::<ConfigDuration>(value.into());
     Some(given.map_or(DEFAULT_PATIENCE, |span| span.0.min(MAX_PATIENCE))).filter(|span| span.as_secs() > 0)
 }
 
 /// Returns the patience of a replica that is marked as held.
 pub(super) fn held_for(local: &Value) -> Option<Duration> {
-    let seconds = local["metadata"]["annotations"][HELD].as_str()?.parse().ok()?;
+    let seconds = view::meta(local).annotations().get(HELD)?.parse().ok()?;
     Some(Duration::from_secs(seconds).min(MAX_PATIENCE))
 }
 
@@ -37,14 +37,15 @@ pub(super) fn is_held(local: &Value) -> bool {
 ///
 /// An eviction, and a deletion with a shorter grace period than the pod's own, are not.
 pub(super) fn may_hold(remote: &Value, local: &Value, is_prepared: bool) -> bool {
-    let grace = remote["metadata"]["deletionGracePeriodSeconds"].as_i64();
-    let is_ordinary = grace >= remote["spec"]["terminationGracePeriodSeconds"].as_i64()
-        && condition(&remote["status"], "DisruptionTarget")["status"] != "True";
+    let deleted = view::Pod::new(remote);
+    let is_ordinary = deleted.meta().deletion_grace_period_seconds()
+        >= deleted.spec().termination_grace_period_seconds()
+        && deleted.status().condition("DisruptionTarget").is_none_or(|target| target.status() != "True");
 
     // After a reboot, a pod is pending again while its init containers run.
-    let has_run =
-        |status: &Value| items(&status["containerStatuses"]).iter().any(|it| it["lastState"]["terminated"].is_object());
-    let works = is_prepared || local["status"]["phase"] == "Running" || has_run(&local["status"]);
+    let status = view::Pod::new(local).status();
+    let has_run = status.container_statuses().any(|it| it.last_state().terminated().is_set());
+    let works = is_prepared || status.phase() == "Running" || has_run;
 
     is_terminating(remote)
         && !has_finished(remote)
@@ -65,7 +66,7 @@ pub(super) fn is_sibling(local: &Value, other: &Value) -> bool {
     is_other_of_same_workload(local, other)
         && is_live_replica(other)
         && !is_held(other)
-        && other["status"]["phase"] == "Running"
+        && view::Pod::new(other).status().phase() == "Running"
 }
 
 fn is_live_replica(local: &Value) -> bool {
@@ -78,19 +79,18 @@ fn is_other_of_same_workload(pod: &Value, other: &Value) -> bool {
 
 /// Returns the namespace, the kind and the name that the pods of one workload share across its versions.
 fn workload(pod: &Value) -> Option<[&str; 3]> {
-    let metadata = &pod["metadata"];
-    let owner = items(&metadata["ownerReferences"]).iter().find(|owner| owner["controller"] == true)?;
-    let kind = text(&owner["kind"]);
+    let meta = view::meta(pod);
+    let owner = meta.controller()?;
 
-    let name = match kind {
-        _ if pod["spec"]["restartPolicy"] != "Always" => return None,
+    let name = match owner.kind() {
+        _ if view::Pod::new(pod).spec().restart_policy() != "Always" => return None,
         // Each pod has an identity of its own.
-        "StatefulSet" => text(&metadata["name"]),
-        "ReplicaSet" => text(&owner["name"]).trim_end_matches(text(&metadata["labels"]["pod-template-hash"])),
+        "StatefulSet" => meta.name(),
+        "ReplicaSet" => owner.name().trim_end_matches(meta.labels().get("pod-template-hash").unwrap_or_default()),
         "Node" => return None,
-        _ => text(&owner["name"]),
+        _ => owner.name(),
     };
-    Some([text(&metadata["namespace"]), kind, name])
+    Some([meta.namespace(), owner.kind(), name])
 }
 
 #[cfg(test)]

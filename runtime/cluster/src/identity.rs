@@ -1,16 +1,19 @@
 //! A certificate with its private key.
 
+mod x509;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use husk_util::internal::hex;
 use husk_util::internal::pem::{encode as pem, normalize};
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
-use super::CertificateInfo;
+pub use self::x509::CertificateInfo;
 use crate::Error;
 
 /// A certificate chain and the matching private key. It is cheap to clone.
@@ -104,5 +107,5 @@ impl fmt::Debug for Identity {
 
 /// Returns the SHA-256 digest in hexadecimal.
 pub(crate) fn digest(bytes: &[u8]) -> String {
-    ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
 }

@@ -1,7 +1,7 @@
 //! Finds the join command in text that was copied from a terminal, a document or an email.
 
-use crate::discovery::{NEW_COMMAND, is_bootstrap_token, is_ca_hash};
-use crate::supervisor::Token;
+use super::{NEW_COMMAND, is_ca_hash};
+use crate::supervisor::{Token, is_bootstrap_token};
 use crate::{Error, JoinCommand};
 
 /// The quotation marks of shells, Markdown and word processors.

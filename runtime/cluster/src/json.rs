@@ -1,10 +1,10 @@
 //! Accessors for objects in JSON form. They accept any value, so that a malformed object cannot cause a panic.
 
 pub(crate) use husk_api::internal::json::{has_finished, is_terminating, items, text, uid as uid_of};
+use husk_api::internal::view;
+use husk_util::internal::percent_encode;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
-
-use crate::encode;
 
 /// The namespace and the name of an object.
 pub(crate) type Name = (String, String);
@@ -14,7 +14,16 @@ pub(crate) fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 pub(crate) fn name_of(object: &Value) -> Name {
-    (text(&object["metadata"]["namespace"]).to_owned(), text(&object["metadata"]["name"]).to_owned())
+    name_in(view::meta(object))
+}
+
+pub(crate) fn name_in(meta: view::ObjectMeta<'_>) -> Name {
+    (meta.namespace().to_owned(), meta.name().to_owned())
+}
+
+/// Returns whether a pod in this phase has finished.
+pub(crate) fn is_terminal(phase: &str) -> bool {
+    matches!(phase, "Succeeded" | "Failed")
 }
 
 /// Returns the condition of the given type in a status, or null.
@@ -59,7 +68,7 @@ pub(crate) fn replacing(old: &Value, new: &Value) -> Value {
 /// Returns whether `new` is older than `known`, which has the same name. A watch delivers such versions after the
 /// response to a request has revealed a newer one.
 pub(crate) fn is_outdated(new: &Value, known: &Value) -> bool {
-    let version = |object: &Value| text(&object["metadata"]["resourceVersion"]).parse::<u64>().ok();
+    let version = |object: &Value| view::meta(object).resource_version().parse::<u64>().ok();
     version(new).zip(version(known)).is_some_and(|(new, known)| new < known)
 }
 
@@ -78,10 +87,10 @@ pub(crate) fn now() -> String {
 
 /// Returns the path of a collection of the core API group in a namespace.
 pub(crate) fn collection_path(plural: &str, namespace: &str) -> String {
-    format!("/api/v1/namespaces/{}/{plural}", encode(namespace))
+    format!("/api/v1/namespaces/{}/{plural}", percent_encode(namespace))
 }
 
 /// Returns the path of a namespaced object of the core API group.
 pub(crate) fn object_path(plural: &str, (namespace, name): &Name) -> String {
-    format!("{}/{}", collection_path(plural, namespace), encode(name))
+    format!("{}/{}", collection_path(plural, namespace), percent_encode(name))
 }

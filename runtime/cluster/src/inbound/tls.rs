@@ -13,7 +13,7 @@ use tokio_rustls::rustls::server::{ClientHello, NoServerSessionStorage, Resolves
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{self, CertificateError, DistinguishedName, RootCertStore, ServerConfig};
 
-use crate::certificates::read_file;
+use crate::files::read_file;
 use crate::kubeconfig::parse_authorities;
 use crate::{CertificateInfo, Client, Identity};
 
@@ -127,7 +127,7 @@ impl ServingCertificate {
     }
 
     /// Generates a certificate that is valid at any time.
-    pub(super) fn self_signed(name: &str) -> Result<Arc<Self>, String> {
+    pub(crate) fn self_signed(name: &str) -> Result<Arc<Self>, String> {
         let generated = rcgen::generate_simple_self_signed([name.to_owned()]).map_err(|error| error.to_string())?;
         let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
         let certified =
@@ -137,7 +137,7 @@ impl ServingCertificate {
     }
 
     /// Presents another certificate from now on.
-    pub(super) fn replace(&self, identity: &Identity) {
+    pub(crate) fn replace(&self, identity: &Identity) {
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = identity.certified_key();
     }
 }

@@ -15,10 +15,10 @@ use tokio::net::TcpStream;
 /// A stream to the API server that can be observed and closed while HTTP/2 owns it.
 pub struct Transport {
     stream: Box<dyn Stream + Sync>,
-    pub(super) local_address: IpAddr,
+    pub(crate) local_address: IpAddr,
     /// The number of completed reads. They are counted below TLS, because one record can take seconds on a slow link.
-    pub(super) reads: Arc<AtomicUsize>,
-    pub(super) close: Arc<dyn Fn() + Send + Sync>,
+    pub(crate) reads: Arc<AtomicUsize>,
+    pub(crate) close: Arc<dyn Fn() + Send + Sync>,
 }
 
 impl Transport {
@@ -31,7 +31,7 @@ impl Transport {
         Self { stream: Box::new(stream), local_address, reads: Arc::default(), close: Arc::new(close) }
     }
 
-    pub(super) fn from_tcp(stream: TcpStream) -> io::Result<Self> {
+    pub(crate) fn from_tcp(stream: TcpStream) -> io::Result<Self> {
         let socket = std::net::TcpStream::from(stream.as_fd().try_clone_to_owned()?);
         // The shutdown fails if the peer has reset the connection already.
         Ok(Self::new(stream, socket.local_addr()?.ip(), move || drop(socket.shutdown(Shutdown::Both))))

@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use husk_api::internal::view;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::copies::{self, CopyKind};
+use super::dependencies::Progress;
 use crate::backoff::pause;
-use crate::replica::Context;
-use crate::replica::copies::{self, CopyKind};
-use crate::replica::dependencies::Progress;
-use crate::replica::json::{Name, name_of, object_path, text, uid_of};
+use crate::context::Context;
+use crate::json::{Name, name_in, object_path, text};
 use crate::{Backoff, Error, jitter};
 
 /// Lifetime of a token whose projection specifies none.
@@ -48,14 +49,17 @@ pub fn stored_token(copy: &Value) -> Option<&str> {
 }
 
 impl TokenRequest {
-    pub(crate) fn new(pod: &Value, projection: &Value) -> Self {
-        let account = pod["spec"]["serviceAccountName"].as_str().filter(|name| !name.is_empty());
+    pub(crate) fn new(
+        pod: view::ObjectMeta<'_>,
+        account: &str,
+        projection: view::ServiceAccountTokenProjection<'_>,
+    ) -> Self {
         Self {
-            pod: name_of(pod),
-            pod_uid: uid_of(pod).to_owned(),
-            account: account.unwrap_or("default").to_owned(),
-            audience: text(&projection["audience"]).to_owned(),
-            seconds: projection["expirationSeconds"].as_i64(),
+            pod: name_in(pod),
+            pod_uid: pod.uid().to_owned(),
+            account: if account.is_empty() { "default" } else { account }.to_owned(),
+            audience: projection.audience().to_owned(),
+            seconds: projection.expiration_seconds(),
         }
     }
 
@@ -89,7 +93,8 @@ pub(crate) async fn maintain(context: Arc<Context>, request: TokenRequest, mut p
         let delay = match request.send(&context).await {
             Ok(response) => {
                 let stored = copies::get(context.objects(), CopyKind::Token, &name).await.ok().flatten();
-                let stored = stored.as_ref().map(|(_, copy)| &**copy);
+                let stored = stored.map(|(_, copy)| copy.to_value());
+                let stored = stored.as_ref();
                 let copy = renewed(&name, stored, text(&response["status"]["token"]), Timestamp::now().as_second());
                 if copies::set(context.objects(), CopyKind::Token, &name, Some(&copy)).await.is_err() {
                     // The status needs no disk, so a pod's token does not expire while the disk fails.

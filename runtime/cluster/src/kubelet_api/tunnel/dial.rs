@@ -16,7 +16,7 @@ use tokio_rustls::rustls;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::client::dial::{Route, dial_tcp, has_direct_route};
-use crate::kubelet_api::tls;
+use crate::inbound::tls;
 use crate::relay::protocol::{self, CONNECTION_WINDOW, STREAM_WINDOW, TUNNEL_PATH};
 use crate::{CertificateInfo, Client, Credentials, KubeletApiConfig, KubeletEndpoint, Server};
 

@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::dial::{Failure, Sender, Tunnel};
+use super::server::Server;
+use super::{FailureLog, Publish};
 use crate::backoff::pause;
-use crate::kubelet_api::server::Server;
-use crate::kubelet_api::{FailureLog, Publish};
 use crate::relay::protocol::{self, Notice};
 use crate::{Backoff, Client, KubeletApiConfig};
 

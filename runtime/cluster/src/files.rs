@@ -29,7 +29,7 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Fails if the disk does not return a file, which may then be neither ignored nor replaced.
-pub(super) fn check_readable(path: &Path) -> Result<(), Error> {
+pub(crate) fn check_readable(path: &Path) -> Result<(), Error> {
     match read_file(path) {
         Err(error) if is_disk_fault(&error) => {
             Err(Error::Invalid(format!("{}: {error}; check the disk", path.display())))
@@ -62,7 +62,7 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Like [`write_atomically`], with an error that names the file.
-pub(super) fn write(path: &Path, text: &[u8]) -> Result<(), Error> {
+pub(crate) fn write(path: &Path, text: &[u8]) -> Result<(), Error> {
     let write = || write_atomically(path, text);
     let written = if WITH_SPARE.iter().any(|name| path.ends_with(name)) {
         spare::update(path, write)
@@ -73,7 +73,7 @@ pub(super) fn write(path: &Path, text: &[u8]) -> Result<(), Error> {
 }
 
 /// Durably removes a file, if it exists, and any copy that an interrupted write has left.
-pub(super) fn remove(path: &Path) -> Result<(), Error> {
+pub(crate) fn remove(path: &Path) -> Result<(), Error> {
     let _ = fs::remove_file(path.with_added_extension(TEMPORARY));
     match spare::update_existing(path, || fs::remove_file(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
