@@ -4,7 +4,7 @@
 //! boot, and `Testing` into `Failed` at the next one. Only the environment of the slot on trial is ever written, and a
 //! checksum covers it, so a power cut leaves the old or the new slot committed.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use husk_update::Slot;
 
@@ -40,6 +40,25 @@ struct Environment {
     state: State,
     /// Timeout of the hardware watchdog that the loader starts, or 0.
     watchdog_seconds: u16,
+}
+
+impl Environment {
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (content, checksum) = bytes.split_at_checked(CHECKSUM)?;
+        let states = [State::Ok, State::Installed, State::Testing, State::Failed];
+        let environment = Self {
+            revision: little_endian(&content[REVISION..REVISION + 4]) as u32,
+            state: *states.get(usize::from(content[STATE]))?,
+            watchdog_seconds: little_endian(&content[WATCHDOG..WATCHDOG + 2]) as u16,
+        };
+        (checksum == crc32(content).to_le_bytes()).then_some(environment)
+    }
+}
+
+/// Returns the slot with the higher revision, given the environments of A and B.
+fn newest(environments: [Option<Environment>; 2]) -> Slot {
+    let [a, b] = environments.map(|environment| environment.map_or(0, |it| it.revision));
+    if b > a { Slot::B } else { Slot::A }
 }
 
 /// Returns the content of [`LABEL_FILE`] in a slot. Without a slot, it is that in an update, which suits both.
@@ -79,22 +98,19 @@ impl BootGuard {
 
     /// Returns the slot that the loader has started. It is right only until the state is changed.
     pub fn booted(&self, disk: &impl Disk) -> Slot {
-        self.newest(disk, |_| true)
+        // The loader skips an unreadable environment too.
+        newest([Slot::A, Slot::B].map(|slot| self.read(disk, slot).unwrap_or_default()))
     }
 
-    /// Returns the slot that boots after any reset.
-    pub fn committed(&self, disk: &impl Disk) -> Slot {
-        self.newest(disk, |state| state == State::Ok)
-    }
-
-    fn newest(&self, disk: &impl Disk, is_eligible: fn(State) -> bool) -> Slot {
-        let revision = |slot| self.read(disk, slot).filter(|it| is_eligible(it.state)).map_or(0, |it| it.revision);
-        if revision(Slot::B) > revision(Slot::A) { Slot::B } else { Slot::A }
+    /// Returns the slot that boots after any reset. Fails if an environment is unreadable, because it may be the newer.
+    pub fn committed(&self, disk: &impl Disk) -> io::Result<Slot> {
+        let both = [self.read(disk, Slot::A)?, self.read(disk, Slot::B)?];
+        Ok(newest(both.map(|environment| environment.filter(|it| it.state == State::Ok))))
     }
 
     /// Makes the next boot, and only that one, use `slot`.
     pub fn request_trial(&self, disk: &impl Disk, slot: Slot) -> io::Result<()> {
-        if slot == self.committed(disk) {
+        if slot == self.committed(disk)? {
             self.commit(disk, slot)
         } else {
             self.supersede(disk, slot, State::Installed)
@@ -103,12 +119,12 @@ impl BootGuard {
 
     /// Makes every boot use `slot`, and cancels a request for a trial.
     pub fn commit(&self, disk: &impl Disk, slot: Slot) -> io::Result<()> {
-        let is_valid = self.read(disk, slot).is_some_and(|own| own.state == State::Ok);
-        if !is_valid || slot != self.committed(disk) {
+        let is_valid = self.read(disk, slot)?.is_some_and(|own| own.state == State::Ok);
+        if !is_valid || slot != self.committed(disk)? {
             self.supersede(disk, slot, State::Ok)?;
         }
 
-        match self.read(disk, slot.other()) {
+        match self.read(disk, slot.other())? {
             Some(other @ Environment { state: State::Installed | State::Testing, .. }) => {
                 self.write(disk, slot.other(), Environment { revision: 0, state: State::Failed, ..other })
             }
@@ -118,7 +134,7 @@ impl BootGuard {
 
     /// Gives a slot a higher revision than the other one has.
     fn supersede(&self, disk: &impl Disk, slot: Slot, state: State) -> io::Result<()> {
-        let other = self.read(disk, slot.other()).or_else(|| self.read(disk, slot));
+        let other = self.read(disk, slot.other())?.or(self.read(disk, slot)?);
         let revision = other.map_or(0, |other| other.revision).saturating_add(1);
         let watchdog_seconds = other.map_or(0, |other| other.watchdog_seconds);
         self.write(disk, slot, Environment { revision, state, watchdog_seconds })
@@ -129,16 +145,12 @@ impl BootGuard {
     }
 
     /// Returns the environment of a slot, unless the loader would ignore it.
-    fn read(&self, disk: &impl Disk, slot: Slot) -> Option<Environment> {
-        let bytes = fat::read(disk, self.partition(slot).range.start, SHORT_NAME, CHECKSUM + 4)?;
-        let (content, checksum) = bytes.split_at_checked(CHECKSUM)?;
-        let states = [State::Ok, State::Installed, State::Testing, State::Failed];
-        let environment = Environment {
-            revision: little_endian(&content[REVISION..REVISION + 4]) as u32,
-            state: *states.get(usize::from(content[STATE]))?,
-            watchdog_seconds: little_endian(&content[WATCHDOG..WATCHDOG + 2]) as u16,
-        };
-        (checksum == crc32(content).to_le_bytes()).then_some(environment)
+    fn read(&self, disk: &impl Disk, slot: Slot) -> io::Result<Option<Environment>> {
+        match fat::try_read(disk, self.partition(slot).range.start, SHORT_NAME, CHECKSUM + 4) {
+            Ok(bytes) => Ok(Environment::decode(&bytes)),
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Writes the whole file system, because a power cut while the firmware wrote to it may have damaged any part.
@@ -180,13 +192,13 @@ mod tests {
         for slot in [Slot::B, Slot::A, Slot::B] {
             guard.request_trial(&disk, slot).expect("requested");
             guard.commit(&disk, slot.other()).expect("cancelled");
-            assert_eq!([guard.booted(&disk), guard.committed(&disk)], [slot.other(); 2]);
+            assert_eq!([guard.booted(&disk), guard.committed(&disk).expect("readable")], [slot.other(); 2]);
 
             guard.request_trial(&disk, slot).expect("requested");
-            assert_eq!([guard.booted(&disk), guard.committed(&disk)], [slot, slot.other()]);
+            assert_eq!([guard.booted(&disk), guard.committed(&disk).expect("readable")], [slot, slot.other()]);
             guard.commit(&disk, slot).expect("committed");
-            assert_eq!(guard.committed(&disk), slot);
-            assert_eq!(guard.read(&disk, slot).map(|own| own.watchdog_seconds), Some(90));
+            assert_eq!(guard.committed(&disk).expect("readable"), slot);
+            assert_eq!(guard.read(&disk, slot).expect("readable").map(|own| own.watchdog_seconds), Some(90));
         }
     }
 
@@ -195,15 +207,38 @@ mod tests {
         for (first_cut, second_cut) in (0..25).map(|n| (n % 5, n / 5)) {
             let (disk, guard) = card();
             for cut in [first_cut, second_cut] {
-                let before = guard.committed(&disk);
+                let before = guard.committed(&disk).expect("readable");
                 disk.writes_until_cut.set(Some(cut));
                 let result =
                     guard.request_trial(&disk, before.other()).and_then(|()| guard.commit(&disk, before.other()));
 
-                let after = guard.committed(&disk);
+                let after = guard.committed(&disk).expect("readable");
                 assert_eq!(after, if result.is_ok() { before.other() } else { before });
-                assert_eq!(guard.read(&disk, after).map(|own| own.state), Some(State::Ok));
+                assert_eq!(guard.read(&disk, after).expect("readable").map(|own| own.state), Some(State::Ok));
             }
         }
+    }
+
+    #[test]
+    fn unreadable_environment_prevents_all_writes() {
+        let (disk, guard) = card();
+        guard.commit(&disk, Slot::B).expect("committed");
+        let before = disk.sectors.borrow().clone();
+
+        for unreadable in [Slot::A, Slot::B] {
+            let start = guard.partition(unreadable).range.start;
+            let (content, _) = fat::find(&disk, start, SHORT_NAME).expect("readable").expect("a file");
+            for offset in [start, content] {
+                disk.unreadable.set(Some(offset));
+                assert!(guard.committed(&disk).is_err());
+                for slot in [Slot::A, Slot::B] {
+                    assert!(guard.request_trial(&disk, slot).is_err() && guard.commit(&disk, slot).is_err());
+                }
+            }
+            disk.unreadable.set(None);
+        }
+
+        assert!(*disk.sectors.borrow() == before);
+        assert_eq!(guard.committed(&disk).expect("readable"), Slot::B);
     }
 }

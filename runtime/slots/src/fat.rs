@@ -74,19 +74,26 @@ pub(crate) fn find(disk: &impl Disk, start: u64, name: &[u8; 11]) -> io::Result<
 /// Returns the content of a file as `find` locates it, unless it is damaged or larger than `limit` bytes.
 #[doc(hidden)]
 pub fn read(disk: &impl Disk, start: u64, name: &[u8; 11], limit: usize) -> Option<Vec<u8>> {
-    let geometry = Geometry::read(disk, start).ok().filter(|geometry| geometry.cluster_size > 0)?;
-    let (offset, size) = find(disk, start, name).ok()??;
-    let size = usize::try_from(size).ok().filter(|size| *size <= limit)?;
+    try_read(disk, start, name, limit).ok()
+}
+
+/// Like [`read`], with the cause of a failure. Damage is reported as `InvalidData`, or as `UnexpectedEof` if it points
+/// beyond the disk.
+pub(crate) fn try_read(disk: &impl Disk, start: u64, name: &[u8; 11], limit: usize) -> io::Result<Vec<u8>> {
+    let geometry = Geometry::read(disk, start)?;
+    let found = find(disk, start, name)?.filter(|(_, size)| geometry.cluster_size > 0 && *size <= limit as u64);
+    let (offset, size) = found.ok_or_else(|| invalid("the file is missing or damaged"))?;
+    let size = size as usize;
 
     let mut cluster = (offset - geometry.data) / geometry.cluster_size + FIRST_CLUSTER;
     let mut content = Vec::new();
     while content.len() < size {
         for index in 0..geometry.cluster_size / SECTOR_SIZE {
-            content.extend(disk.read_sector(geometry.cluster_offset(cluster) + index * SECTOR_SIZE).ok()?);
+            content.extend(disk.read_sector(geometry.cluster_offset(cluster) + index * SECTOR_SIZE)?);
         }
-        let table = disk.read_sector(geometry.table + 2 * cluster / SECTOR_SIZE * SECTOR_SIZE).ok()?;
+        let table = disk.read_sector(geometry.table + 2 * cluster / SECTOR_SIZE * SECTOR_SIZE)?;
         cluster = little_endian(&table[(2 * cluster % SECTOR_SIZE) as usize..][..2]);
     }
     content.truncate(size);
-    Some(content)
+    Ok(content)
 }

@@ -11,10 +11,15 @@ use crate::{Disk, Sector};
 pub(crate) struct FaultyDisk {
     pub(crate) sectors: RefCell<BTreeMap<u64, Sector>>,
     pub(crate) writes_until_cut: Cell<Option<u32>>,
+    /// The offset of a sector whose reads fail.
+    pub(crate) unreadable: Cell<Option<u64>>,
 }
 
 impl Disk for FaultyDisk {
     fn read_sector(&self, offset: u64) -> io::Result<Sector> {
+        if self.unreadable.get() == Some(offset) {
+            return Err(io::Error::other("bad sector"));
+        }
         Ok(self.sectors.borrow().get(&offset).copied().unwrap_or([0; _]))
     }
 

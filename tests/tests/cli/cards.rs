@@ -128,7 +128,7 @@ fn layout_3_opens() {
 
         if let Some(guard) = partitions.states.map(BootGuard) {
             guard.request_trial(&card, Slot::B).expect("requested");
-            assert_eq!([guard.booted(&card), guard.committed(&card)], [Slot::B, Slot::A]);
+            assert_eq!([guard.booted(&card), guard.committed(&card).expect("readable")], [Slot::B, Slot::A]);
         }
     }
 }

@@ -74,7 +74,7 @@ impl Slots for CardSlots {
 
     fn committed(&self) -> io::Result<Slot> {
         match &self.loader {
-            Loader::Uefi(guard) => Ok(guard.committed(&self.disk)),
+            Loader::Uefi(guard) => guard.committed(&self.disk),
             Loader::Other(state) => state.committed(&self.disk),
         }
     }
