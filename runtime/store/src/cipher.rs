@@ -20,13 +20,13 @@ pub(crate) const ENCRYPTED_VERSION: u8 = 2;
 const KEY_LEN: usize = 32;
 
 /// A key that encrypts objects.
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct DeviceKey([u8; KEY_LEN]);
 
 impl DeviceKey {
     /// Returns the contents of a key file with one new key.
     pub(crate) fn generate_file() -> io::Result<String> {
-        let digits = random::<KEY_LEN>()?.map(|byte| format!("{byte:02x}"));
-        Ok(digits.concat() + "\n")
+        Ok(husk_util::internal::hex(&random::<KEY_LEN>()?) + "\n")
     }
 
     /// Parses a key file, which has one key in hexadecimal per line. The result is not empty.

@@ -3,6 +3,7 @@
 mod journaled;
 mod recovery;
 mod stamp;
+mod stubs;
 mod tables;
 mod unread;
 
@@ -13,96 +14,40 @@ use redb::{Database, DatabaseError};
 
 use self::journaled::Journaled;
 pub(crate) use self::stamp::Digests;
+pub(crate) use self::stubs::Evictable;
 use self::tables::LoadError;
 pub(crate) use self::tables::format_row;
 pub(crate) use self::unread::{Progress, Salvaged};
-use crate::cipher::ENCRYPTED_VERSION;
+use crate::bodies::Summarize;
+use crate::contents::{Loaded, Row};
 use crate::error::{DiskError, OpenError, is_fault, is_full};
-use crate::internal::{Finding, Follow};
-use crate::key::ObjectKey;
-use crate::medium::{Medium, RawFile};
+use crate::medium::{Medium, Overlay, RawFile};
 use crate::meter::{Meter, Metered};
 use crate::object::Object;
-use crate::overlay::Overlay;
-use crate::rows::{Edit, RowKey, Rows, Table, to_number};
-use crate::secrets::Secrets;
+use crate::report::Finding;
+use crate::rows::{Detail, Edit, Rows};
+use crate::secrets::{Secrets, Stubs};
 
-/// End of the reason for rejecting a database of a later format.
-const FROM_NEWER_AGENT: &str = "it is from a newer agent";
-
-/// Size of redb's cache. All data is in memory anyway, so it only has to hold the pages of one transaction.
+/// Size of redb's cache. No read is served from it, so it only has to hold the pages of one transaction.
 const CACHE: usize = 1 << 20;
 
-/// A row to write, or to delete if the value is `None`.
-#[derive(Clone, Debug)]
-pub(crate) enum Row {
-    Object(ObjectKey, Option<Arc<Object>>),
-    Record(Arc<str>, Option<Arc<[u8]>>),
-    Fact(Arc<str>, Option<Arc<[u8]>>),
+/// When the database, which is all that earlier agents read, is updated from the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Follow {
+    /// Before a transaction is acknowledged.
+    EveryCommit,
+    /// When the store is opened, maintained or closed.
+    Periodically,
 }
 
-impl Row {
-    /// Returns the pod's UID if this row is a pod record.
-    pub(crate) fn record(&self) -> Option<Arc<str>> {
-        match self {
-            Self::Record(uid, _) => Some(uid.clone()),
-            Self::Object(..) | Self::Fact(..) => None,
-        }
-    }
+/// The reason why the contents of the store's file are unusable.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Corruption {
+    #[error("{0}")]
+    Damaged(String),
+    #[error("it has format version {found}, this agent supports {supported}: it is from a newer agent")]
+    NewerFormat { found: u8, supported: u8 },
 }
-
-/// The contents loaded from disk.
-#[derive(Debug, Default)]
-pub(crate) struct Loaded {
-    /// Whether most of the file is unused.
-    pub(crate) is_sparse: bool,
-    /// Describes the objects that cannot be decoded.
-    unreadable: Vec<String>,
-    pub(crate) objects: Vec<Arc<Object>>,
-    /// The stored bytes of the objects that are still encrypted.
-    pub(crate) encrypted: Vec<(ObjectKey, Vec<u8>)>,
-    pub(crate) records: Vec<(Arc<str>, Arc<[u8]>)>,
-    pub(crate) facts: Vec<(Arc<str>, Arc<[u8]>)>,
-}
-
-impl Loaded {
-    fn new(rows: Rows) -> Self {
-        let mut loaded = Self::default();
-        for (RowKey(table, name), value) in rows {
-            match table {
-                Table::Facts => loaded.facts.push((name.into(), value.into())),
-                Table::Records => loaded.records.push((name.into(), value.into())),
-                Table::Objects => {
-                    if loaded.add_object(&name, value).is_none() {
-                        loaded.unreadable.push(format!("its object {} is unreadable", name.replace('\0', "/")));
-                    }
-                }
-            }
-        }
-        loaded
-    }
-
-    fn add_object(&mut self, name: &str, value: Vec<u8>) -> Option<()> {
-        let key = ObjectKey::from_bytes(name.as_bytes())?;
-        match value.first() {
-            Some(&ENCRYPTED_VERSION) => self.encrypted.push((key, value)),
-            _ => self.objects.push(Arc::new(Object::from_bytes(key, &value)?)),
-        }
-        Some(())
-    }
-
-    pub(crate) fn fact(&self, name: &str) -> Option<&[u8]> {
-        self.facts.iter().find(|(fact, _)| &**fact == name).map(|(_, value)| &**value)
-    }
-
-    pub(crate) fn number(&self, name: &str) -> Option<u64> {
-        to_number(self.fact(name)?)
-    }
-}
-
-/// The store's file is unusable because of its contents. Holds a human-readable reason.
-#[derive(Debug)]
-pub(crate) struct Corruption(pub(crate) String);
 
 /// The rows and the size of the database's file, or `None` if there is no file.
 type Stored = Result<Option<(Rows, u64)>, Corruption>;
@@ -116,6 +61,10 @@ pub(crate) struct Disk {
     meter: Arc<Meter>,
     pub(crate) secrets: Secrets,
     journaled: Option<Journaled>,
+    /// Without it, all bodies stay in memory.
+    pub(crate) summarize: Option<Summarize>,
+    /// The objects whose bodies have been written since the state last took this list.
+    pub(crate) evictable: Vec<Evictable>,
     pub(crate) findings: Vec<Finding>,
     /// Describes the data that could not be recovered at opening.
     pub(crate) losses: Vec<String>,
@@ -133,6 +82,8 @@ impl Disk {
             meter,
             secrets: Secrets::default(),
             journaled: None,
+            summarize: None,
+            evictable: Vec::new(),
             findings: Vec::new(),
             losses: Vec::new(),
             kept: None,
@@ -147,29 +98,34 @@ impl Disk {
     /// Opens the existing file and reads all of it. Returns `None` if there is no file.
     pub(crate) fn load(&mut self) -> Result<Result<Option<Loaded>, Corruption>, OpenError> {
         let load = |(rows, size)| Loaded { is_sparse: tables::is_sparse(&rows, size), ..Loaded::new(rows) };
-        let loaded = self.read_rows()?.map(|found| found.map(load));
+        let loaded = self.read_rows(Detail::Whole)?.map(|found| found.map(load));
         if let Some(why) = loaded.iter().flatten().find_map(|loaded| loaded.unreadable.first()) {
             self.database = None;
-            return Ok(Err(Corruption(why.clone())));
+            return Ok(Err(Corruption::Damaged(why.clone())));
         }
         Ok(loaded)
     }
 
+    /// Decrypts the objects from [`load`](Self::load).
+    pub(crate) fn decrypt(&mut self, loaded: &mut Loaded) {
+        self.secrets.open(&*self.medium, loaded, Stubs::default());
+    }
+
     /// Opens the database and reads its rows.
-    fn read_rows(&mut self) -> Result<Stored, OpenError> {
+    fn read_rows(&mut self, detail: Detail) -> Result<Stored, OpenError> {
         let file = match self.medium.open() {
             Ok(Some(file)) => file,
             Ok(None) => return Ok(Ok(None)),
             Err(error) => return Err(self.open_error("open it", error)),
         };
-        match self.load_file(file) {
+        match self.load_file(file, detail) {
             Ok((database, loaded)) => {
                 self.database = Some(database);
                 Ok(Ok(Some(loaded)))
             }
             Err(LoadError::Damaged(damage)) => Ok(Err(damage)),
             Err(LoadError::Disk(error)) if is_full(&error) || is_fault(&error) || self.medium.has_journal() => {
-                self.load_without_writing()
+                self.load_without_writing(detail)
             }
             Err(LoadError::Disk(error)) => Err(self.open_error("open it", error)),
         }
@@ -177,9 +133,9 @@ impl Disk {
 
     /// Loads from a disk that refuses writes, because pods must still run. redb's recovery writes go to memory, and the
     /// database stays closed.
-    fn load_without_writing(&self) -> Result<Stored, OpenError> {
+    fn load_without_writing(&self, detail: Detail) -> Result<Stored, OpenError> {
         let file = self.medium.open().map_err(|error| self.open_error("open it", error))?;
-        match file.map(|file| self.load_file(Box::new(Overlay::new(file)))).transpose() {
+        match file.map(|file| self.load_file(Box::new(Overlay::new(file)), detail)).transpose() {
             Ok(loaded) => Ok(Ok(loaded.map(|(_, loaded)| loaded))),
             Err(LoadError::Damaged(damage)) => Ok(Err(damage)),
             Err(LoadError::Disk(error)) => Err(self.open_error("open it", error)),
@@ -199,7 +155,7 @@ impl Disk {
         };
         // This failure leaves the file untouched, so the database stays open.
         self.secrets.prepare(&*self.medium, rows).map_err(|error| self.error(error.into()))?;
-        match tables::write(database, self.secrets.encode_rows(rows)) {
+        match tables::write(database, &mut self.secrets.encode_rows(rows)) {
             Ok(()) => {
                 self.secrets.written(rows);
                 self.meter.transaction();
@@ -291,8 +247,13 @@ impl Disk {
     /// Makes the next transaction write all rows.
     pub(crate) fn invalidate(&mut self) {
         self.database = None;
+        self.invalidate_journal();
+    }
+
+    /// Makes the journal's next frame a snapshot.
+    pub(crate) fn invalidate_journal(&mut self) {
         if let Some(journaled) = &mut self.journaled {
-            journaled.journal.needs_snapshot = true;
+            journaled.journal.invalidate();
         }
     }
 
@@ -316,20 +277,20 @@ impl Disk {
         OpenError::Io { name: self.medium.name(), doing: operation, error }
     }
 
-    fn load_file(&self, file: Box<dyn RawFile>) -> Result<(Database, (Rows, u64)), LoadError> {
+    fn load_file(&self, file: Box<dyn RawFile>, detail: Detail) -> Result<(Database, (Rows, u64)), LoadError> {
         let size = tables::check_magic(&*file, &self.meter)?;
         let database = self.open_database(file)?;
-        let rows = tables::read(&database)?;
+        let rows = tables::read(&database, detail)?;
         Ok((database, (rows, size)))
     }
 
     fn build(&mut self, rows: &[Row], retires_old: bool) -> Result<Database, redb::Error> {
         self.secrets.prepare(&*self.medium, rows)?;
-        let database = self.create_database(self.secrets.encode_store(rows))?;
+        let database = self.create_database(&mut self.secrets.encode_store(rows))?;
         self.publish(database, retires_old)
     }
 
-    fn create_database(&self, edits: impl Iterator<Item = io::Result<Edit>>) -> Result<Database, redb::Error> {
+    fn create_database(&self, edits: &mut dyn Iterator<Item = io::Result<Edit>>) -> Result<Database, redb::Error> {
         let database = self.open_database(self.medium.create()?)?;
         tables::write(&database, edits)?;
         Ok(database)

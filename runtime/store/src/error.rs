@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use crate::key::ObjectKey;
+use crate::value::ReadFailure;
 
 /// Error from opening a store.
 #[derive(Debug, Error)]
@@ -71,13 +72,13 @@ pub enum Conflict {
     },
 }
 
-/// A write that is invalid regardless of the store's contents.
+/// A write that is invalid or exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidWrite {
     /// A part of the key is empty, is too long, or contains a NUL character.
     #[error("{0:?} is not a valid object key: its parts must have 1 to 512 bytes and no NUL")]
     Key(ObjectKey),
-    /// The value is larger than an API server would accept.
+    /// The value is larger than an API server would accept, or than the store has room for.
     #[error("{what} has {size} bytes, the limit is {limit}")]
     TooLarge {
         /// Description of the value.
@@ -118,6 +119,16 @@ impl DiskError {
     }
 }
 
+/// The body of an object could not be read from the disk. The object still exists.
+#[derive(Debug, Error)]
+#[error("cannot read {key} from the store: {cause}")]
+pub struct ReadError {
+    /// Key of the object.
+    pub key: ObjectKey,
+    /// The reason.
+    pub cause: ReadFailure,
+}
+
 /// The reason why a watch cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WatchError {
@@ -147,7 +158,12 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 
 /// Returns whether the disk is read-only or failing, which may pass.
 pub(crate) fn is_fault(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::ReadOnlyFilesystem || husk_util::internal::is_disk_fault(error)
+    error.kind() == io::ErrorKind::ReadOnlyFilesystem || husk_util::internal::is_disk_fault(error) || lacks_body(error)
+}
+
+/// Returns whether a write has failed because of a body that it had to copy.
+pub(crate) fn lacks_body(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<ReadError>())
 }
 
 fn remedy(error: &io::Error) -> &'static str {

@@ -62,5 +62,5 @@ impl History {
 fn weight(change: &Change) -> usize {
     let Some(previous) = &change.previous else { return change.object.weight() };
     let shares_body = change.kind == ChangeKind::Modified && Arc::ptr_eq(&previous.body, &change.object.body);
-    change.object.weight().max(previous.weight()) - if shares_body { previous.body.len() } else { 0 }
+    change.object.weight().max(previous.weight()) - if shares_body { previous.body_len() } else { 0 }
 }

@@ -22,6 +22,9 @@
 //! costs one 4 KiB page in each, and the redb file is updated only for earlier versions. [`Store::open`] uses a journal
 //! that exists, but creates none.
 //!
+//! The agent also limits the size of its store, and leaves large Secrets and ConfigMaps in the journal until they are
+//! read. A store from [`Store::open`] has no limit, and holds all bodies in memory.
+//!
 //! # Data that is only in memory
 //! Statuses ([`Object::status`]) and objects of volatile resources (events) change often and can be reconstructed, so
 //! they are not written. Their versions are reserved on disk in blocks of a million, so a version is still never issued
@@ -72,8 +75,10 @@
 #![forbid(unsafe_code)]
 
 mod batch;
+mod bodies;
 mod cipher;
 mod compat;
+mod contents;
 mod disk;
 mod erase;
 mod error;
@@ -86,13 +91,14 @@ mod medium;
 mod merge;
 mod meter;
 mod object;
-mod opening;
-mod overlay;
 mod pending;
+mod quota;
+mod report;
 mod rows;
 mod secrets;
 mod state;
 mod store;
+mod value;
 
 pub use batch::{Batch, Expect};
 pub use error::{CommitError, Conflict, DiskError, InvalidWrite, OpenError, WatchError};
@@ -101,9 +107,9 @@ pub use key::ObjectKey;
 pub use medium::{Medium, RawFile};
 pub use meter::Written;
 pub use object::{Change, ChangeKind, Object};
-pub use opening::{Boot, Opened, Options, Quarantined, Unreadable};
 pub use pending::Limits;
 pub use secrets::{LockedSecrets, is_secret_resource};
+pub use store::opening::{Boot, Opened, Options, Quarantined, Unreadable};
 pub use store::{Changes, Committed, List, Scope, Store};
 
 #[allow(deprecated)]

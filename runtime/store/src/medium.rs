@@ -1,6 +1,7 @@
 //! Storage backend of a store: a file, or a test double.
 
 mod file;
+mod overlay;
 mod unread;
 
 use std::fmt::Debug;
@@ -16,6 +17,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
 use self::file::PlainFile;
+pub(crate) use self::overlay::Overlay;
 use self::unread::UnreadFiles;
 use crate::erase::erase;
 use crate::error::{OpenError, is_fault, is_full};

@@ -1,22 +1,16 @@
 //! Merges the rows of files that have become readable into a store that has run without them.
 
-use std::sync::Arc;
-
 use crate::batch::{Batch, Expect};
-use crate::disk::{Digests, Progress, Row};
-use crate::internal::{Contents, UNREADABLE_FACT};
+use crate::contents::{Contents, Row};
+use crate::disk::{Digests, Progress};
 use crate::key::ObjectKey;
-use crate::object::Object;
-use crate::rows::{RowKey, Table, digest};
-use crate::state::State;
+use crate::report::UNREADABLE_FACT;
+use crate::rows::{RowKey, Table};
+use crate::state::{State, tombstone_name};
+use crate::value::digest;
 
 /// Prefix of the facts that hold a [`Base`]. Earlier agents would drop a name that begins with `store.`.
 pub(crate) const BASE_FACTS: &str = "journal.unread-";
-
-/// Prefix of the facts that stand for the objects that were deleted while the store was incomplete.
-pub(crate) const TOMBSTONES: &str = "journal.deleted-";
-/// Number of facts above which deletions get no tombstone.
-const MAX_FACTS: usize = 4096;
 
 /// Resources whose objects an agent creates when it finds none. The originals have the user's changes.
 const RECREATED: [&str; 3] = ["namespaces", "nodes", "serviceaccounts"];
@@ -121,21 +115,6 @@ pub(crate) fn put_all(state: &State, mut batch: Batch, added: Contents) -> Batch
     batch
 }
 
-/// Returns the row that keeps an unread version of a deleted object from returning.
-pub(crate) fn tombstone(state: &State, object: &Object) -> Option<Row> {
-    const OWNERS: &[u8] = br#""ownerReferences":"#;
-
-    // Controllers delete their objects all the time, and would delete one that returns.
-    let is_needed = state.facts.contains_key(UNREADABLE_FACT)
-        && state.facts.len() < MAX_FACTS
-        && !object.body.windows(OWNERS.len()).any(|window| window == OWNERS);
-    is_needed.then(|| Row::Fact(tombstone_name(object.key.to_row().digest()).into(), Some(Vec::new().into())))
-}
-
-fn tombstone_name(key: u64) -> String {
-    format!("{TOMBSTONES}{key:x}")
-}
-
 fn is_recreated(key: &ObjectKey) -> bool {
     RECREATED.contains(&key.resource())
 }
@@ -149,11 +128,11 @@ fn digests(rows: &[Row]) -> Digests {
 /// Returns the digests of a row's key and value, unless the row describes the store itself. The stored encoding would
 /// not do, because it changes with each version and each encryption.
 fn row_digest(row: &Row) -> Option<(u64, u64)> {
-    let (key, value): (RowKey, &Arc<[u8]>) = match row {
-        Row::Object(key, object) => (key.to_row(), &object.as_ref()?.body),
-        Row::Record(uid, record) => (RowKey(Table::Records, uid.to_string()), record.as_ref()?),
+    let (key, value) = match row {
+        Row::Object(key, object) => (key.to_row(), object.as_ref()?.body_digest()),
+        Row::Record(uid, record) => (RowKey(Table::Records, uid.to_string()), digest(record.as_deref()?)),
         Row::Fact(name, _) if name.starts_with("store.") || &**name == UNREADABLE_FACT => return None,
-        Row::Fact(name, value) => (RowKey::fact(name), value.as_ref()?),
+        Row::Fact(name, value) => (RowKey::fact(name), digest(value.as_deref()?)),
     };
-    Some((key.digest(), digest(value)))
+    Some((key.digest(), value))
 }

@@ -2,12 +2,17 @@
 
 use std::sync::Arc;
 
+use ring::digest::SHA256;
 use serde::{Deserialize, Serialize};
 
 use crate::key::ObjectKey;
+use crate::value::digest;
 
 /// Format version of an object in plain text. The module `cipher` defines version 2.
 const VERSION: u8 = 1;
+
+/// The first bytes of a stub. They are not JSON, so a reader that forgets to load a Secret cannot take it for empty.
+const STUB: &[u8] = b"\0husk: the body is on disk\0";
 
 /// An API object. The store treats its JSON as opaque bytes.
 ///
@@ -30,16 +35,57 @@ pub struct Object {
 }
 
 impl Object {
-    /// Returns the approximate memory usage in bytes.
+    /// Returns the part of the body that is in memory, if `body` is only a stub. `Store::load` returns the whole body.
+    #[doc(hidden)]
+    pub fn summary(&self) -> Option<&[u8]> {
+        self.stub().map(|stub| stub.summary)
+    }
+
+    /// Returns the length of the whole body.
+    #[doc(hidden)]
+    pub fn body_len(&self) -> usize {
+        self.stub().map_or(self.body.len(), |stub| stub.len)
+    }
+
+    /// Returns whether the whole body equals `body`, without reading the disk.
+    #[doc(hidden)]
+    pub fn has_body(&self, body: &[u8]) -> bool {
+        match self.stub() {
+            Some(stub) => stub.len == body.len() && stub.sha256 == ring::digest::digest(&SHA256, body).as_ref(),
+            None => *self.body == *body,
+        }
+    }
+
+    /// Returns the [`digest`] of the whole body.
+    pub(crate) fn body_digest(&self) -> u64 {
+        self.stub().map_or_else(|| digest(&self.body), |stub| stub.digest)
+    }
+
+    /// Returns a stub for the body, which must be whole.
+    pub(crate) fn to_stub(&self, summary: &[u8]) -> Arc<[u8]> {
+        let sha256 = ring::digest::digest(&SHA256, &self.body);
+        let stub = Stub { len: self.body.len(), digest: digest(&self.body), sha256: sha256.as_ref(), summary };
+        // Encoding into a vector cannot fail.
+        postcard::to_extend(&stub, STUB.to_vec()).unwrap_or_default().into()
+    }
+
+    fn stub(&self) -> Option<Stub<'_>> {
+        postcard::from_bytes(self.body.strip_prefix(STUB)?).ok()
+    }
+
+    /// Returns the approximate memory usage in bytes, with the whole body.
     pub(crate) fn weight(&self) -> usize {
-        self.body.len() + self.status.as_ref().map_or(0, |status| status.len()) + 128
+        self.body_len() + self.status.as_ref().map_or(0, |status| status.len()) + 128
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let stored = Stored { version: self.version, uid: &self.uid, body: &self.body };
+        // These are the fields of `Stored`. serde would copy the body one byte at a time.
+        let start = (self.version, &*self.uid, self.body.len());
         // Encoding fails only for sequences of unknown length or a full buffer. There are no such sequences, and a
         // vector grows.
-        postcard::to_extend(&stored, Vec::from([VERSION])).unwrap_or_default()
+        let mut bytes = postcard::to_extend(&start, Vec::from([VERSION])).unwrap_or_default();
+        bytes.extend_from_slice(&self.body);
+        bytes
     }
 
     pub(crate) fn from_bytes(key: ObjectKey, bytes: &[u8]) -> Option<Self> {
@@ -49,11 +95,20 @@ impl Object {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct Stored<'a> {
     version: u64,
     uid: &'a str,
     body: &'a [u8],
+}
+
+/// Describes a body that is on disk. A stub itself is never written.
+#[derive(Serialize, Deserialize)]
+struct Stub<'a> {
+    len: usize,
+    digest: u64,
+    sha256: &'a [u8],
+    summary: &'a [u8],
 }
 
 /// The kind of a change to an object.

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, io};
 
+use crate::bodies::Bodies;
 use crate::cipher::{DeviceKey, ENCRYPTED_VERSION};
-use crate::disk::{Loaded, Row};
+use crate::contents::{Loaded, Row};
 use crate::key::ObjectKey;
 use crate::medium::Medium;
 use crate::object::Object;
@@ -54,9 +55,31 @@ pub(crate) struct Secrets {
     pub(crate) lock_reason: String,
     /// The device keys, once they were needed. The first one encrypts, and all of them decrypt.
     keys: Vec<DeviceKey>,
+    /// The rows for which stubs stand.
+    pub(crate) bodies: Arc<Bodies>,
+}
+
+/// The objects that were loaded as stubs, and the encryption of their rows.
+#[derive(Debug, Default)]
+pub(crate) struct Stubs {
+    pub(crate) objects: Vec<Arc<Object>>,
+    pub(crate) keys: Vec<DeviceKey>,
+    pub(crate) has_plain_secret: bool,
+    pub(crate) uses_old_key: bool,
 }
 
 impl Secrets {
+    /// Adopts the encryption state of the store's own file, and completes its objects.
+    pub(crate) fn open(&mut self, medium: &dyn Medium, loaded: &mut Loaded, mut stubs: Stubs) {
+        *self = Self { bodies: self.bodies.clone(), ..Self::unlock(medium, loaded) };
+        self.is_encrypted &= !stubs.has_plain_secret;
+        self.uses_old_key |= stubs.uses_old_key;
+        if self.keys.is_empty() {
+            self.keys = stubs.keys;
+        }
+        loaded.objects.append(&mut stubs.objects);
+    }
+
     /// Decrypts the encrypted objects of a file, and adds them to its other objects.
     pub(crate) fn unlock(medium: &dyn Medium, loaded: &mut Loaded) -> Self {
         // An older agent keeps the marker, but writes plain text.
@@ -66,19 +89,10 @@ impl Secrets {
         if loaded.encrypted.is_empty() {
             return secrets;
         }
-        let problem = match medium.read_key().and_then(|text| text.as_deref().map(DeviceKey::parse_file).transpose()) {
-            Ok(Some(keys)) => {
-                secrets.keys = keys;
-                "it has no matching key".to_owned()
-            }
-            Ok(None) => "it is missing".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        secrets.lock_reason = format!("key file {}: {problem}", medium.key_name());
+
+        secrets.read_keys(medium);
         for (name, bytes) in std::mem::take(&mut loaded.encrypted) {
-            let found = secrets.keys.iter().enumerate().find_map(|(n, key)| Some((n, key.decrypt(&name, &bytes)?)));
-            if let Some((n, object)) = found {
-                secrets.uses_old_key |= n > 0;
+            if let Some(object) = secrets.decrypt(&name, &bytes) {
                 loaded.objects.push(Arc::new(object));
             } else {
                 secrets.locked.insert(name, bytes);
@@ -90,16 +104,39 @@ impl Secrets {
     /// Reads the key file again, and returns the locked objects that it decrypts. They stay locked until they are
     /// [`written`](Self::written).
     pub(crate) fn retry(&mut self, medium: &dyn Medium) -> Vec<Arc<Object>> {
-        let mut loaded = Loaded::default();
-        self.locked.iter().for_each(|(key, bytes)| loaded.encrypted.push((key.clone(), bytes.clone())));
+        if self.locked.is_empty() {
+            return Vec::new();
+        }
 
-        let found = Self::unlock(medium, &mut loaded);
+        let mut found = Self::default();
+        found.read_keys(medium);
+        let decrypted = self.locked.iter().filter_map(|(name, bytes)| found.decrypt(name, bytes));
+        let objects: Vec<_> = decrypted.map(Arc::new).collect();
+
         self.lock_reason = found.lock_reason;
-        if !loaded.objects.is_empty() {
+        if !objects.is_empty() {
             self.uses_old_key |= found.uses_old_key;
             self.keys = found.keys;
         }
-        loaded.objects
+        objects
+    }
+
+    fn read_keys(&mut self, medium: &dyn Medium) {
+        let problem = match medium.read_key().and_then(|text| text.as_deref().map(DeviceKey::parse_file).transpose()) {
+            Ok(Some(keys)) => {
+                self.keys = keys;
+                "it has no matching key".to_owned()
+            }
+            Ok(None) => "it is missing".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        self.lock_reason = format!("key file {}: {problem}", medium.key_name());
+    }
+
+    fn decrypt(&mut self, name: &ObjectKey, bytes: &[u8]) -> Option<Object> {
+        let (n, object) = self.keys.iter().enumerate().find_map(|(n, key)| Some((n, key.decrypt(name, bytes)?)))?;
+        self.uses_old_key |= n > 0;
+        Some(object)
     }
 
     /// Reads or creates the device key if one of the rows needs it. A key file that exists is never replaced.
@@ -114,7 +151,7 @@ impl Secrets {
     }
 
     /// Returns rows in their stored encoding. Call [`prepare`](Self::prepare) first.
-    pub(crate) fn encode_rows(&self, rows: &[Row]) -> impl Iterator<Item = io::Result<Edit>> {
+    pub(crate) fn encode_rows(&self, rows: &[Row]) -> impl Iterator<Item = io::Result<Edit>> + Clone {
         rows.iter().map(|row| {
             Ok(match row {
                 Row::Object(key, object) => (key.to_row(), object.as_ref().map(|it| self.encode(it)).transpose()?),
@@ -125,13 +162,26 @@ impl Secrets {
     }
 
     /// Like [`encode_rows`](Self::encode_rows), preceded by the marker of encryption and the locked objects.
-    pub(crate) fn encode_store(&self, rows: &[Row]) -> impl Iterator<Item = io::Result<Edit>> {
+    pub(crate) fn encode_store(&self, rows: &[Row]) -> impl Iterator<Item = io::Result<Edit>> + Clone {
         let marker = self.is_encrypted.then(|| (RowKey::fact(ENCRYPTED_FACT), Some(vec![ENCRYPTED_VERSION])));
         let locked = self.locked.iter().map(|(key, bytes)| (key.to_row(), Some(bytes.clone())));
         marker.into_iter().chain(locked).map(Ok).chain(self.encode_rows(rows))
     }
 
+    /// Returns the key with which an object is written. Call [`prepare`](Self::prepare) first.
+    pub(crate) fn key_for(&self, key: &ObjectKey) -> Option<&DeviceKey> {
+        self.keys.first().filter(|_| self.encrypts(key))
+    }
+
     fn encode(&self, object: &Object) -> io::Result<Vec<u8>> {
+        if object.summary().is_some() {
+            let (row, key) = self.bodies.read_row(object).map_err(io::Error::other)?;
+            if key.as_ref() == self.key_for(&object.key) {
+                return Ok(row);
+            }
+            return self.encode(&self.bodies.load(object).map_err(io::Error::other)?);
+        }
+
         if !self.encrypts(&object.key) {
             return Ok(object.to_bytes());
         }

@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use crate::batch::{Batch, Expect, Write};
-use crate::disk::{Row, format_row};
+use crate::contents::Row;
+use crate::disk::{Evictable, format_row};
 use crate::error::{CommitError, Conflict, InvalidWrite};
 use crate::history::History;
 use crate::key::ObjectKey;
 use crate::object::{Change, ChangeKind, Object};
 use crate::pending::Pending;
+use crate::quota::Quota;
+use crate::report::UNREADABLE_FACT;
+use crate::rows::RESERVED_FACT;
 
 /// Number of versions reserved on disk ahead of use, so that the versions of in-memory changes are never issued twice.
 /// Each start skips the unused remainder.
@@ -20,8 +24,10 @@ const MAX_OBJECT: usize = 3 << 20;
 /// Maximum size of a pod record. It is far above that of a pod with the maximum number of containers.
 const MAX_RECORD: usize = 3 << 20;
 
-/// Name of the metadata entry that holds the highest reserved version.
-pub(crate) const RESERVED_FACT: &str = "store.reserved";
+/// Prefix of the facts that stand for the objects that were deleted while the store was incomplete.
+pub(crate) const TOMBSTONES: &str = "journal.deleted-";
+/// Number of facts above which deletions get no tombstone.
+const MAX_FACTS: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct State {
@@ -31,6 +37,7 @@ pub(crate) struct State {
     pub(crate) facts: BTreeMap<Arc<str>, Arc<[u8]>>,
     pub(crate) history: History,
     pub(crate) pending: Pending,
+    pub(crate) quota: Quota,
     /// The version of the last change.
     pub(crate) version: u64,
     /// Versions up to this one are reserved on the disk.
@@ -78,10 +85,36 @@ impl State {
         Ok(draft.plan)
     }
 
+    /// Adds a plan to `quota`, unless it grows the store beyond a limit.
+    pub(crate) fn admit(&self, plan: &Plan, quota: &mut Quota) -> Result<(), InvalidWrite> {
+        let durable = || plan.changes.iter().filter(|change| !self.is_volatile(change.object.key.resource()));
+        let mut after = *quota;
+        durable().for_each(|change| after.apply(change));
+
+        if !plan.is_essential {
+            let mut written = durable().filter(|change| change.kind != ChangeKind::Deleted);
+            written.try_for_each(|change| after.check(*quota, &change.object.key))?;
+        }
+        *quota = after;
+        Ok(())
+    }
+
+    /// Replaces bodies by their stubs. The history keeps the whole objects, so that watches rarely read the disk.
+    pub(crate) fn evict(&mut self, evictable: &mut Vec<Evictable>) {
+        for (written, stub) in std::mem::take(evictable) {
+            if let Some(object) = self.objects.get_mut(&written.key).filter(|it| Arc::ptr_eq(&it.body, &written.body)) {
+                *object = Arc::new(Object { body: stub, ..Object::clone(object) });
+            }
+        }
+    }
+
     /// Applies a plan to the in-memory state.
     pub(crate) fn apply(&mut self, plan: Plan) -> Vec<Arc<Object>> {
         for change in plan.changes {
             self.version = change.version();
+            if !self.is_volatile(change.object.key.resource()) {
+                self.quota.apply(&change);
+            }
             match change.kind {
                 ChangeKind::Deleted => self.objects.remove(&change.object.key),
                 ChangeKind::Added | ChangeKind::Modified => {
@@ -170,7 +203,7 @@ impl Draft<'_> {
         let before = self.current(&key, expect)?;
         let same_object = before.as_ref().filter(|before| &*before.uid == uid);
         // As upstream, a write that changes nothing does not create a new version.
-        if let Some(before) = same_object.filter(|before| *before.body == *body) {
+        if let Some(before) = same_object.filter(|before| before.has_body(&body)) {
             if let Some(status) = status {
                 return self.status(key, status, expect);
             }
@@ -206,7 +239,7 @@ impl Draft<'_> {
         let object = Arc::new(Object { version: self.version, ..(*before).clone() });
         if !self.state.is_volatile(key.resource()) {
             self.plan.rows.push(Row::Object(key.clone(), None));
-            self.plan.rows.extend(crate::merge::tombstone(self.state, &before));
+            self.plan.rows.extend(tombstone(self.state, &before));
         }
         self.touched.insert(key, None);
         self.plan.objects.push(object.clone());
@@ -236,6 +269,21 @@ impl Draft<'_> {
             }
         }
     }
+}
+
+/// Returns the row that keeps an unread version of a deleted object from returning.
+fn tombstone(state: &State, object: &Object) -> Option<Row> {
+    const OWNERS: &[u8] = br#""ownerReferences":"#;
+
+    // Controllers delete their objects all the time, and would delete one that returns.
+    let is_needed = state.facts.contains_key(UNREADABLE_FACT)
+        && state.facts.len() < MAX_FACTS
+        && !object.body.windows(OWNERS.len()).any(|window| window == OWNERS);
+    is_needed.then(|| Row::Fact(tombstone_name(object.key.to_row().digest()).into(), Some(Vec::new().into())))
+}
+
+pub(crate) fn tombstone_name(key: u64) -> String {
+    format!("{TOMBSTONES}{key:x}")
 }
 
 pub(crate) fn reserve_row(reserved: u64) -> Row {

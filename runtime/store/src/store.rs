@@ -2,6 +2,7 @@
 
 mod deferred;
 mod group;
+pub(crate) mod opening;
 pub(crate) mod salvage;
 pub(crate) mod upkeep;
 
@@ -13,19 +14,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use husk_core::Instant;
 use husk_core::io::Urgency;
 
+use self::opening::{Opened, Options};
 use crate::batch::Batch;
-use crate::disk::{Disk, Row};
-use crate::error::{CommitError, DiskError, InvalidWrite, OpenError, WatchError};
+use crate::bodies::Bodies;
+use crate::contents::Row;
+use crate::disk::Disk;
+use crate::error::{CommitError, DiskError, InvalidWrite, OpenError, ReadError, WatchError};
 use crate::key::ObjectKey;
 use crate::medium::{FileMedium, Medium};
 use crate::meter::{Meter, Written};
 use crate::object::{Change, Object};
-use crate::opening::{self, Opened, Options};
 use crate::pending::{Due, Pending};
 use crate::secrets::LockedSecrets;
 use crate::state::{Plan, RESERVE, State, reserve_row};
 
-/// The agent's state: all of it in memory, and the durable part also on disk.
+/// The agent's state in memory, and its durable part on disk.
 ///
 /// All methods take `&self`. Reads, `post` and `persist` never wait for the disk. [`commit`](Self::commit),
 /// [`advance`](Self::advance) and [`flush`](Self::flush) do, and must be called on a thread that may block.
@@ -34,6 +37,7 @@ pub struct Store {
     disk: Mutex<Disk>,
     /// Held only briefly.
     state: RwLock<State>,
+    bodies: Arc<Bodies>,
     meter: Arc<Meter>,
     on_change: Box<dyn Fn(u64) + Send + Sync>,
 }
@@ -126,7 +130,13 @@ impl Store {
     }
 
     pub(crate) fn new(disk: Disk, state: State, meter: Arc<Meter>, on_change: Box<dyn Fn(u64) + Send + Sync>) -> Self {
-        Self { disk: Mutex::new(disk), state: RwLock::new(state), meter, on_change }
+        Self {
+            bodies: disk.secrets.bodies.clone(),
+            disk: Mutex::new(disk),
+            state: RwLock::new(state),
+            meter,
+            on_change,
+        }
     }
 
     /// Returns the version of the last change, which is the `metadata.resourceVersion` of a list.
@@ -137,6 +147,16 @@ impl Store {
     /// Returns the object with the given key.
     pub fn object(&self, key: &ObjectKey) -> Option<Arc<Object>> {
         self.read().objects.get(key).cloned()
+    }
+
+    /// Returns an object with its whole body. For a [stub](Object::summary) it reads the disk, without waiting for a
+    /// transaction, and must be called on a thread that may block.
+    ///
+    /// # Errors
+    /// Fails if neither copy of the journal returns the body.
+    #[doc(hidden)]
+    pub fn load(&self, object: &Arc<Object>) -> Result<Arc<Object>, ReadError> {
+        if object.summary().is_some() { self.bodies.load(object).map(Arc::new) } else { Ok(object.clone()) }
     }
 
     /// Returns all objects in a scope.
@@ -176,6 +196,7 @@ impl Store {
     /// caught up. A watch that resumes from before the latest changes then expires.
     pub fn shorten_history(&self) {
         self.write().history.shorten();
+        self.bodies.sweep();
     }
 
     /// Returns a node metadata entry.
@@ -209,6 +230,9 @@ impl Store {
             let mut state = self.write();
             let may_defer = batch.is_deferred && disk.is_open() && reserved.is_ok();
             let plan = state.plan(batch)?;
+            let mut quota = state.quota;
+            state.admit(&plan, &mut quota)?;
+
             if plan.rows.is_empty() || (may_defer && state.try_defer(now, &plan)) {
                 let objects = state.apply(plan);
                 return Ok(self.committed(state, objects));
@@ -365,6 +389,7 @@ impl Store {
                 state.pending.reset_backoff();
                 state.pending.failed(now, transaction.taken);
                 state.has_unwritten_batch = true;
+                disk.invalidate_journal();
                 Ok(state.apply(plan))
             }
             Err(error) => {
@@ -372,6 +397,7 @@ impl Store {
                 Err(error)
             }
         };
+        state.evict(&mut disk.evictable);
         for batch in std::mem::take(&mut state.deferred) {
             post_now(&mut state, batch);
         }

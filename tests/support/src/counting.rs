@@ -7,6 +7,7 @@ thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
     static TOTAL_BYTES: Cell<i64> = const { Cell::new(0) };
     static LIVE_BYTES: Cell<i64> = const { Cell::new(0) };
+    static PEAK_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
 /// The system allocator with counters. A binary must declare it as its `#[global_allocator]`.
@@ -16,6 +17,7 @@ fn count(allocations: u64, bytes: i64) {
     ALLOCATIONS.set(ALLOCATIONS.get() + allocations);
     TOTAL_BYTES.set(TOTAL_BYTES.get() + bytes.max(0));
     LIVE_BYTES.set(LIVE_BYTES.get() + bytes);
+    PEAK_BYTES.set(PEAK_BYTES.get().max(LIVE_BYTES.get()));
 }
 
 fn size(bytes: usize) -> i64 {
@@ -50,6 +52,15 @@ pub fn allocations<T>(run: impl FnOnce() -> T) -> (u64, T) {
     let before = ALLOCATIONS.get();
     let result = run();
     (ALLOCATIONS.get() - before, result)
+}
+
+/// Runs a closure and returns the most bytes that it had allocated at one time, and its result.
+pub fn peak_bytes<T>(run: impl FnOnce() -> T) -> (i64, T) {
+    let before = live_bytes();
+    PEAK_BYTES.set(before);
+
+    let result = run();
+    (PEAK_BYTES.get() - before, result)
 }
 
 /// Returns the number of bytes currently allocated.

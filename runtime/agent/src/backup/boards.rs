@@ -71,7 +71,8 @@ pub(super) fn capture(writer: &mut Writer<'_>, stores: &BoardStores) -> io::Resu
         let name = &dir[BOARDS.len() + 1..];
         match writer.retries.run(|| stores.get(writer.data_dir, name)) {
             Ok(store) => {
-                let state = create::capture(writer, &store, name).encode()?;
+                let mut state = Vec::new();
+                create::capture(writer, &store, name).write(&mut state)?;
                 attachments.push((format!("{dir}/{STATE}").into(), state.into()));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

@@ -1,16 +1,19 @@
 //! Writes a backup. It needs no write to the node's disk, and continues after read errors.
 
 use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use husk_apiserver::internal::Claims;
 use husk_store::Store;
 use husk_store::internal::{LOSS_FACT, is_incomplete};
+use tar::EntryType;
 
-use super::writer::Writer;
+use super::state::Capture;
+use super::writer::{Writer, header};
 use super::{NodeBackups, boards, images, tree};
-use crate::backup_format::state::State;
 use crate::backup_format::{AUTHORITY, BackupSummary, CLUSTER, HEADER, Header, STATE, SUMMARY, VERSION};
 
 pub(super) fn write(node: &NodeBackups, claims: Claims, output: &mut dyn Write) -> io::Result<()> {
@@ -21,11 +24,8 @@ pub(super) fn write(node: &NodeBackups, claims: Claims, output: &mut dyn Write) 
 
 fn write_archive(node: &NodeBackups, claims: Claims, mut writer: Writer<'_>) -> io::Result<()> {
     let created = format!("{:.0}", jiff::Timestamp::now());
-    let mut state = capture(&mut writer, &*node.store()?, &node.node_name);
-    state.attachments = boards::capture(&mut writer, &node.boards)?;
-
     writer.add_bytes(HEADER, &serde_json::to_vec(&Header { version: VERSION })?)?;
-    writer.add_bytes(STATE, &state.encode()?)?;
+    let objects = add_state(node, &mut writer)?;
 
     // Claims come first, so that they are as close in time to the objects as possible.
     if claims != Claims::Omitted {
@@ -42,7 +42,7 @@ fn write_archive(node: &NodeBackups, claims: Claims, mut writer: Writer<'_>) -> 
     let summary = BackupSummary {
         node: node.node_name.clone(),
         created,
-        objects: state.objects.len(),
+        objects,
         claims: claims != Claims::Omitted,
         warnings,
         missing,
@@ -52,8 +52,20 @@ fn write_archive(node: &NodeBackups, claims: Claims, mut writer: Writer<'_>) -> 
     writer.archive.finish()
 }
 
+/// Adds the contents of the store, and returns the number of objects.
+fn add_state(node: &NodeBackups, writer: &mut Writer<'_>) -> io::Result<usize> {
+    let mut state = capture(writer, &node.store()?, &node.node_name);
+    state.attachments = boards::capture(writer, &node.boards)?;
+
+    let size = state.size()?;
+    writer.start_entry(header(EntryType::Regular, size, None), Path::new(STATE))?;
+    state.write(writer.archive.get_mut())?;
+    writer.finish_entry(size)?;
+    Ok(state.objects())
+}
+
 /// Returns the contents of a node's store, and records the parts that are unavailable.
-pub(super) fn capture(writer: &mut Writer<'_>, store: &Store, node: &str) -> State {
+pub(super) fn capture(writer: &mut Writer<'_>, store: &Arc<Store>, node: &str) -> Capture {
     // These checks come first, because the store can become complete at any time.
     if is_incomplete(store) {
         writer.missing.push(format!("objects of node {node}, because a part of its store cannot be read"));
@@ -65,5 +77,5 @@ pub(super) fn capture(writer: &mut Writer<'_>, store: &Store, node: &str) -> Sta
         writer.warnings.push(format!("node {node} had lost state before this backup; keep the earlier backups"));
     }
 
-    State::capture(store)
+    Capture::new(writer, store, node)
 }

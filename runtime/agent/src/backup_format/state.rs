@@ -31,9 +31,14 @@ pub(crate) struct SavedObject {
     pub(crate) body: Arc<[u8]>,
 }
 
+/// Encodes a part of a [`State`].
+pub(crate) fn encode(part: &impl Serialize) -> io::Result<Vec<u8>> {
+    postcard::to_allocvec(part).map_err(|error| invalid(error.to_string()))
+}
+
 impl State {
     pub(crate) fn encode(&self) -> io::Result<Vec<u8>> {
-        postcard::to_allocvec(&(self, &self.attachments)).map_err(|error| invalid(error.to_string()))
+        encode(&(self, &self.attachments))
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> io::Result<Self> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use husk_store::internal::{self, Follow};
 use husk_store::{OpenError, Opened, Options, Store};
-use husk_util::internal::{idle, run_blocking};
+use husk_util::internal::{Backoff, idle, run_blocking};
 
 /// Interval between checks for the end of a trial, and the first delay after a failure.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -16,10 +16,11 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 
 /// Opens the store and, unless the system is on trial, tries to encrypt it before anything is written to it.
 pub(crate) fn open(path: &Path, options: Options, is_on_trial: bool) -> Result<Opened, OpenError> {
+    let bounds = super::bounds::for_this_node();
     if is_on_trial {
-        return internal::open(path, options, Follow::EveryCommit);
+        return internal::open(path, options, Follow::EveryCommit, bounds);
     }
-    let opened = internal::open(path, options, Follow::Periodically)?;
+    let opened = internal::open(path, options, Follow::Periodically, bounds)?;
     // `complete` repeats a failed attempt and logs its error.
     let _ = opened.store.encrypt();
     Ok(opened)
@@ -30,7 +31,7 @@ pub(crate) async fn complete(store: Arc<Store>, is_on_trial: impl Fn() -> bool) 
     while is_on_trial() {
         idle(tokio::time::sleep(INTERVAL)).await;
     }
-    let mut delay = INTERVAL;
+    let mut backoff = Backoff::new(INTERVAL, MAX_BACKOFF);
     loop {
         let store = store.clone();
         let error = match run_blocking(move || leave_trial(&store)).await {
@@ -38,9 +39,10 @@ pub(crate) async fn complete(store: Arc<Store>, is_on_trial: impl Fn() -> bool) 
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
+
+        let delay = backoff.next_delay();
         tracing::warn!(error, "cannot encrypt the stored Secrets; retrying in {} s", delay.as_secs());
         idle(tokio::time::sleep(delay)).await;
-        delay = (delay * 2).min(MAX_BACKOFF);
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod accounts;
 pub(crate) mod boot;
+mod bounds;
 mod claims;
 mod commit_queue;
 mod condition_times;

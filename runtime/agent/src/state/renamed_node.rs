@@ -25,6 +25,8 @@ pub(crate) fn follow(store: &Store, now: Instant, name: &str) {
 
     let mut batch = Batch::new().delete(node.key.clone(), Expect::Any);
     for stored in contents(store).objects {
+        // An unreadable Secret or ConfigMap merely keeps the old name in its labels and annotations.
+        let Ok(stored) = store.load(&stored).inspect_err(|error| tracing::warn!("{error}")) else { continue };
         let Ok(before @ Value::Object(_)) = serde_json::from_slice(&stored.body) else { continue };
         if is_mirror_pod(&before) || is_replica(&before) {
             continue;

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::status::{pod_object, state_loss};
 
-/// Status message of such a pod.
+/// Status message of such a pod. It marks the stored record, so it is part of the format and must not change.
 const MESSAGE: &str = "The pod's record on the node is unreadable. The pod may have run, so it is not started again.";
 
 /// Replaces or removes the unreadable records, and records the loss. Must be called on a thread that may block.

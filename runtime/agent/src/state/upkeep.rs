@@ -7,7 +7,7 @@ use husk_apiserver::Objects;
 use husk_store::Store;
 use husk_store::internal::{self as store, Finding};
 use husk_util::internal::spare;
-use husk_util::internal::{idle, run_blocking, supervise};
+use husk_util::internal::{idle, next_tick, run_blocking, supervise};
 use tokio::time::Instant;
 
 pub(crate) use super::protected_files::ProtectedFiles;
@@ -45,7 +45,7 @@ async fn verify_periodically(files: &ProtectedFiles, store: &Arc<Store>, objects
     let mut verified = Instant::now();
     let mut backoff = POLL_INTERVAL;
     loop {
-        idle(tokio::time::sleep(POLL_INTERVAL)).await;
+        idle(next_tick(POLL_INTERVAL)).await;
 
         let age = verified.elapsed();
         let files = files.clone();

@@ -3,12 +3,14 @@
 use std::io;
 
 use super::stamp::{self, Stamp};
-use super::{Disk, Row, tables};
-use crate::error::{DiskError, is_fault};
-use crate::internal::{Finding, Follow};
+use super::{Disk, Follow, tables};
+use crate::contents::Row;
+use crate::error::{DiskError, is_fault, lacks_body};
 use crate::journal::Journal;
-use crate::rows::{self, Edit, RowKey, Rows};
-use crate::state::RESERVED_FACT;
+use crate::key::ObjectKey;
+use crate::report::Finding;
+use crate::rows::{self, Detail, Edit, RESERVED_FACT, RowKey, Rows};
+use crate::value::Value;
 
 /// Name of the fact with the reserved version of the last database that was imported into the journal.
 pub(super) const IMPORTED_FACT: &str = "store.imported";
@@ -20,6 +22,8 @@ pub(super) const ERASING_FACT: &str = "store.erasing";
 pub(super) struct Journaled {
     pub(super) journal: Journal,
     pub(super) follow: Follow,
+    /// Whether a rollback to a version without a journal is ruled out, so that the database may lack large rows.
+    pub(super) may_omit: bool,
     /// The two facts above, which every snapshot repeats.
     facts: Rows,
     /// The stamp's `head`, unless the last update of the database failed.
@@ -30,7 +34,16 @@ pub(super) struct Journaled {
 
 impl Journaled {
     pub(super) fn new(journal: Journal, follow: Follow) -> Self {
-        Self { journal, follow, facts: Rows::new(), followed: None, reserved: None }
+        let may_omit = follow == Follow::Periodically;
+        Self { journal, follow, may_omit, facts: Rows::new(), followed: None, reserved: None }
+    }
+
+    fn omits_large_rows(&self) -> bool {
+        self.may_omit && self.journal.is_large()
+    }
+
+    fn follows_every_commit(&self) -> bool {
+        self.follow == Follow::EveryCommit && !self.omits_large_rows()
     }
 
     /// Takes note of the rows with which the store starts.
@@ -50,8 +63,15 @@ impl Disk {
     pub(crate) fn commit(&mut self, rows: &[Row], all: impl FnOnce() -> Vec<Row>) -> Result<(), DiskError> {
         self.move_unread().map_err(|error| self.error(error.into()))?;
 
-        // If two rows have the same key, the later one wins.
-        let all = || [all(), rows.to_vec()].concat();
+        // If two rows have the same key, the later one wins. A replaced body is not read, so its deletion cannot fail.
+        let is_written =
+            |key: &ObjectKey| rows.iter().any(|row| matches!(row, Row::Object(written, _) if written == key));
+        let all = || {
+            let mut all = all();
+            all.retain(|row| !matches!(row, Row::Object(key, Some(it)) if it.summary().is_some() && is_written(key)));
+            all.extend_from_slice(rows);
+            all
+        };
         match (self.has_journal(), self.is_open()) {
             (true, _) => self.with_journal(|disk, journaled| disk.append(journaled, rows, all)),
             (false, true) => self.write(rows),
@@ -63,6 +83,7 @@ impl Disk {
     pub(crate) fn set_follow(&mut self, follow: Follow) -> Result<(), DiskError> {
         self.with_journal(|disk, journaled| {
             let is_changed = std::mem::replace(&mut journaled.follow, follow) != follow;
+            journaled.may_omit |= follow == Follow::Periodically;
             if journaled.journal.exists() && (is_changed || journaled.followed.is_none()) {
                 disk.update_database(journaled, None)?;
             }
@@ -73,6 +94,11 @@ impl Disk {
     /// Returns whether a copy is known to be incomplete.
     pub(crate) fn needs_maintenance(&self) -> bool {
         self.journaled.as_ref().is_some_and(|it| it.journal.needs_healing || it.followed.is_none())
+    }
+
+    /// Returns whether a body may be damaged in both copies.
+    pub(crate) fn may_have_damaged_body(&self) -> bool {
+        self.journaled.as_ref().is_some_and(|it| it.journal.may_have_damaged_body())
     }
 
     /// Verifies and repairs the journal, and updates the database. The outcome is added to `findings`.
@@ -101,7 +127,7 @@ impl Disk {
                 return disk.medium.erase_retired();
             }
 
-            journaled.facts.insert(erasing.clone(), Vec::new());
+            journaled.facts.insert(erasing.clone(), Value::Inline(Vec::new()));
             disk.secrets.is_encrypted = true;
             disk.snapshot(journaled, &all()).inspect_err(|_| disk.secrets.is_encrypted = was_encrypted)?;
             disk.secrets.uses_old_key = false;
@@ -131,22 +157,27 @@ impl Disk {
         let edits: Vec<Edit> = self.secrets.encode_rows(rows).collect::<Result<_, _>>()?;
 
         let is_followed = journaled.followed == Some(journaled.journal.head);
-        let is_appended = journaled.journal.append(&edits)?;
-        if !is_appended {
+        let mut appended = journaled.journal.append(&edits)?;
+        if appended.is_none() {
             let all = all();
-            match self.snapshot(journaled, &all) {
-                // The files may have been opened for reading only.
-                Err(error) if is_fault(&error) => {
-                    journaled.journal.reopen(&*self.medium, &self.meter);
-                    self.snapshot(journaled, &all)?;
-                }
+            let mut result = self.snapshot(journaled, &all);
+            // The files may have been opened for reading only.
+            if result.as_ref().is_err_and(is_fault) {
+                journaled.journal.reopen(&*self.medium, &self.meter);
+                result = self.snapshot(journaled, &all);
+            }
+            match result {
+                Err(error) if lacks_body(&error) => appended = Some(journaled.journal.append(&edits)?.ok_or(error)?),
                 result => result?,
             }
         }
+
+        let is_appended = appended.is_some();
+        self.locate(&journaled.journal, rows, appended.unwrap_or_default());
         self.secrets.written(rows);
         self.meter.transaction();
 
-        let is_due = journaled.follow == Follow::EveryCommit;
+        let is_due = journaled.follows_every_commit();
         if is_due && !(is_followed && is_appended && self.repeat_in_database(journaled, edits)) {
             // The transaction is durable regardless. `maintain` retries, and reports the error.
             let _ = self.update_database(journaled, None);
@@ -156,8 +187,13 @@ impl Disk {
 
     fn snapshot(&mut self, journaled: &mut Journaled, rows: &[Row]) -> io::Result<()> {
         self.secrets.prepare(&*self.medium, rows)?;
-        let facts = journaled.facts.iter().map(|(key, value)| Ok((key.clone(), Some(value.clone()))));
-        journaled.journal.snapshot(facts.chain(self.secrets.encode_store(rows)))
+        self.evictable.clear();
+
+        let facts = journaled.facts.iter().map(|(key, value)| Ok((key.clone(), value.inline().map(Vec::from))));
+        let placed = journaled.journal.snapshot(facts.chain(self.secrets.encode_store(rows)))?;
+        self.locate(&journaled.journal, rows, placed);
+        self.secrets.bodies.retain_replaced(journaled.journal.head);
+        Ok(())
     }
 
     /// Makes both files complete. Returns their rows, if it has read them.
@@ -166,7 +202,7 @@ impl Disk {
         if !journaled.journal.exists() {
             // The database has been the only copy, and must not be imported over what follows.
             let reserved = all.iter().rev().find_map(|row| match row {
-                Row::Fact(name, Some(value)) if &**name == RESERVED_FACT => Some(value.to_vec()),
+                Row::Fact(name, Some(value)) if &**name == RESERVED_FACT => Some(Value::Inline(value.to_vec())),
                 _ => None,
             });
             journaled.facts.extend(reserved.map(|value| (RowKey::fact(IMPORTED_FACT), value)));
@@ -210,9 +246,10 @@ impl Disk {
             journaled.reserved = value.as_deref().and_then(rows::to_number);
         }
         let head = journaled.journal.head;
-        edits.push(Stamp { head, reserved: journaled.reserved, digests: None }.to_edit());
+        edits.push(Stamp { head, reserved: journaled.reserved, digests: None, omitted: Vec::new() }.to_edit());
 
-        let is_written = self.database.as_ref().is_some_and(|it| tables::write(it, edits.into_iter().map(Ok)).is_ok());
+        let is_written =
+            self.database.as_ref().is_some_and(|it| tables::write(it, &mut edits.into_iter().map(Ok)).is_ok());
         journaled.followed = is_written.then_some(head);
         self.renew_reserve();
         is_written
@@ -222,8 +259,11 @@ impl Disk {
     fn update_database(&mut self, journaled: &mut Journaled, rows: Option<Rows>) -> io::Result<()> {
         // redb verifies a file only when it opens it, and may panic on later damage.
         self.database = None;
-        let old = self.read_rows().ok().and_then(Result::ok).flatten();
-        let is_sparse = old.as_ref().is_some_and(|(rows, size)| tables::is_sparse(rows, *size));
+        let old = self.read_rows(Detail::Digests).ok().and_then(Result::ok).flatten();
+        let is_sparse = old.as_ref().is_some_and(|(rows, size)| {
+            let has_large_rows = rows.iter().any(|(key, value)| key.is_large(value.size()));
+            tables::is_sparse(rows, *size) || (has_large_rows && journaled.omits_large_rows())
+        });
         let old = old.map(|(rows, _)| rows).filter(|_| self.database.is_some());
 
         self.write_database(journaled, old, rows)?;
@@ -241,21 +281,31 @@ impl Disk {
     fn write_database(&mut self, journaled: &mut Journaled, old: Option<Rows>, new: Option<Rows>) -> io::Result<()> {
         journaled.followed = None;
         let open = self.database.take().filter(|_| old.is_some());
-        let new = new.or_else(|| journaled.journal.read()).ok_or_else(|| io::Error::other("its journal is damaged"))?;
+        let mut new =
+            new.or_else(|| journaled.journal.read()).ok_or_else(|| io::Error::other("its journal is damaged"))?;
 
         let head = journaled.journal.head;
-        let digests = (journaled.follow == Follow::Periodically).then(|| stamp::digests(&new));
-        journaled.reserved = rows::number(&new, RESERVED_FACT);
-        let mut edits = rows::difference(old.unwrap_or_default(), new);
-        edits.push(Stamp { head, reserved: journaled.reserved, digests }.to_edit());
+        let is_followed = journaled.follows_every_commit();
+        let mut omitted = Vec::new();
+        if journaled.omits_large_rows() {
+            let large = new.iter().filter(|(key, value)| key.is_large(value.size()));
+            omitted.extend(large.map(|(key, value)| (key.clone(), value.digest())));
+        }
+        for (key, _) in &omitted {
+            new.remove(key);
+        }
 
-        let edits = edits.into_iter().map(Ok);
+        journaled.reserved = rows::number(&new, RESERVED_FACT);
+        let digests = (!is_followed).then(|| stamp::digests(&new));
+        let stamp = Stamp { head, reserved: journaled.reserved, digests, omitted };
+        let old = old.unwrap_or_default();
+        let edits = &mut rows::difference(&old, &new).chain([Ok(stamp.to_edit())]);
         let written = match open {
             Some(database) => tables::write(&database, edits).map(|()| database),
             None => self.create_database(edits).and_then(|database| self.publish(database, true)),
         };
         let database = written.inspect_err(|_| self.medium.discard()).map_err(|error| self.error(error).error)?;
-        self.database = Some(database).filter(|_| journaled.follow == Follow::EveryCommit);
+        self.database = Some(database).filter(|_| is_followed);
         self.renew_reserve();
 
         journaled.followed = Some(head);

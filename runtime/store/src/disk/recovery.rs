@@ -2,12 +2,14 @@
 
 use super::journaled::{ERASING_FACT, IMPORTED_FACT, Journaled};
 use super::stamp::{self, Digests, Stamp};
-use super::{Corruption, Disk, FROM_NEWER_AGENT, Loaded, Progress};
+use super::{Corruption, Disk, Follow, Progress};
+use crate::contents::Loaded;
 use crate::error::{OpenError, is_fault};
-use crate::internal::{Finding, Follow};
-use crate::journal::{Journal, Replayed};
-use crate::rows::{RowKey, Rows, number};
-use crate::state::RESERVED_FACT;
+use crate::journal::{Fallback, Journal, Replayed};
+use crate::report::Finding;
+use crate::rows::{Detail, RESERVED_FACT, RowKey, Rows, number};
+use crate::secrets::Stubs;
+use crate::value::Value;
 
 const LOST_WRITES: &str = "both copies of the journal are damaged or missing, so recent changes may be lost";
 const LOST_IN_ROLLBACK: &str = "an earlier version ran on an outdated file, so the changes before its start are lost";
@@ -26,18 +28,20 @@ pub(super) enum Coverage {
 /// The outcome of one attempt to read the files.
 pub(super) struct Reading {
     pub(super) found: Result<Option<Rows>, Corruption>,
+    /// The objects whose rows have been taken out of `found`.
+    pub(super) stubs: Stubs,
     pub(super) journaled: Journaled,
     pub(super) coverage: Coverage,
     pub(super) progress: Progress,
     pub(super) losses: Vec<String>,
     /// The reason why the rows are from the journal alone.
-    pub(super) unusable_database: Option<String>,
+    pub(super) unusable_database: Option<Corruption>,
 }
 
 impl Disk {
-    /// Like [`load`](Self::load), for a store that has or gets a journal.
+    /// Like [`load`](Self::load) and [`decrypt`](Self::decrypt), for a store that has or gets a journal.
     pub(crate) fn recover(&mut self, follow: Follow) -> Result<Result<Option<Loaded>, Corruption>, OpenError> {
-        let Reading { found, mut journaled, mut losses, unusable_database, .. } = self.read_or_keep(follow)?;
+        let Reading { found, stubs, mut journaled, mut losses, unusable_database, .. } = self.read_or_keep(follow)?;
         if let Some(why) = unusable_database {
             self.report_unusable_database(&why, &mut losses)?;
         }
@@ -48,7 +52,11 @@ impl Disk {
             self.database = None;
         }
 
-        let loaded = found.map(|rows| rows.map(Loaded::new));
+        let mut loaded = found.map(|rows| rows.map(Loaded::new));
+        if let Ok(Some(loaded)) = &mut loaded {
+            self.secrets.open(&*self.medium, loaded, stubs);
+        }
+
         losses.extend(loaded.iter().flatten().flat_map(|loaded| loaded.unreadable.clone()));
         journaled.journal.needs_snapshot |= !losses.is_empty();
         self.journaled = Some(journaled);
@@ -56,12 +64,31 @@ impl Disk {
         Ok(loaded)
     }
 
-    /// Reads all files, and overwrites no row in them.
+    /// Reads all files. Each row of the result is in memory or has a stub.
     pub(super) fn read(&mut self, follow: Follow) -> Result<Reading, OpenError> {
+        let outline = self.read_files(follow, Detail::SmallValues)?;
+        self.complete(outline)
+    }
+
+    /// Adds the large values to a reading that lacks them.
+    pub(super) fn complete(&mut self, mut reading: Reading) -> Result<Reading, OpenError> {
+        if self.resolve(&mut reading) {
+            return Ok(reading);
+        }
+
+        // A value is only in the database, or the disk has not returned it a second time.
+        let follow = reading.journaled.follow;
+        drop(reading);
+        self.secrets.bodies.sweep();
+        self.read_files(follow, Detail::Whole)
+    }
+
+    /// Reads all files, and overwrites no row in them.
+    pub(super) fn read_files(&mut self, follow: Follow, detail: Detail) -> Result<Reading, OpenError> {
         self.database = None;
         let failed_reads = self.meter.failed_reads();
-        let (stored, is_database_unread) = match self.read_rows() {
-            Err(OpenError::Io { error, .. }) if is_fault(&error) => (Err(Corruption(error.to_string())), true),
+        let (stored, is_database_unread) = match self.read_rows(detail) {
+            Err(OpenError::Io { error, .. }) if is_fault(&error) => (Err(Corruption::Damaged(error.to_string())), true),
             stored => (stored?, self.meter.failed_reads() > failed_reads),
         };
         let (mut database, damage) = match stored {
@@ -72,10 +99,12 @@ impl Disk {
         let reserved = database.as_ref().and_then(|rows| number(rows, RESERVED_FACT));
         let is_foreign = stamp.as_ref().is_none_or(|stamp| stamp.reserved != reserved);
 
-        let fallback = stamp.as_ref().map(|stamp| stamp.head).zip(database.as_ref());
-        let opened = Journal::open(&*self.medium, &self.meter, fallback);
+        let fallback = stamp.as_ref().zip(database.as_ref());
+        let fallback = fallback.map(|(stamp, rows)| Fallback { head: stamp.head, rows, omitted: &stamp.omitted });
+        let opened = Journal::open(&*self.medium, &self.meter, fallback, detail);
         let (journal, replayed) = opened.map_err(|error| self.open_error("open its journal", error))?;
         let mut journaled = Journaled::new(journal, follow);
+        journaled.may_omit |= !is_foreign && stamp.as_ref().is_some_and(|stamp| !stamp.omitted.is_empty());
         let mut losses = Vec::new();
 
         if let Some(replayed) = &replayed {
@@ -106,7 +135,7 @@ impl Disk {
             }
             (Some(replayed), Some(_)) => Ok(Some(replayed.rows)),
             (Some(replayed), None) => {
-                unusable_database = Some(damage.map_or_else(|| "it is missing".to_owned(), |damage| damage.0));
+                unusable_database = Some(damage.unwrap_or_else(|| Corruption::Damaged("it is missing".into())));
                 Ok(Some(replayed.rows))
             }
             (None, Some(database)) => Ok(Some(mark_imported(database, reserved))),
@@ -119,11 +148,11 @@ impl Disk {
         if let Ok(Some(rows)) = &found {
             journaled.adopt(rows);
         }
-        Ok(Reading { found, journaled, coverage, progress, losses, unusable_database })
+        Ok(Reading { found, stubs: Stubs::default(), journaled, coverage, progress, losses, unusable_database })
     }
 
-    fn report_unusable_database(&mut self, why: &str, losses: &mut Vec<String>) -> Result<(), OpenError> {
-        if why.ends_with(FROM_NEWER_AGENT) {
+    fn report_unusable_database(&mut self, why: &Corruption, losses: &mut Vec<String>) -> Result<(), OpenError> {
+        if matches!(why, Corruption::NewerFormat { .. }) {
             let kept_as = self.medium.set_aside().map_err(|error| self.open_error("set it aside", error))?;
             losses.push(format!("{why}, and is kept as {kept_as}"));
         } else {
@@ -149,11 +178,11 @@ fn import(mut replayed: Replayed, database: Rows, stamp: Option<Stamp>, losses: 
 
     stamp::merge(&base, database, &mut replayed.rows);
     // That agent may have encrypted Secrets that the old frames hold in plain text.
-    replayed.rows.insert(RowKey::fact(ERASING_FACT), Vec::new());
+    replayed.rows.insert(RowKey::fact(ERASING_FACT), Value::Inline(Vec::new()));
     replayed.rows
 }
 
 fn mark_imported(mut rows: Rows, reserved: Option<u64>) -> Rows {
-    rows.extend(reserved.map(|reserved| (RowKey::fact(IMPORTED_FACT), reserved.to_le_bytes().into())));
+    rows.extend(reserved.map(|reserved| (RowKey::fact(IMPORTED_FACT), Value::number(reserved))));
     rows
 }

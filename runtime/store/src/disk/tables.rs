@@ -4,10 +4,12 @@ use std::io;
 
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, TableDefinition, TableError};
 
-use super::{Corruption, FROM_NEWER_AGENT, Row};
+use super::Corruption;
+use crate::contents::Row;
 use crate::medium::RawFile;
 use crate::meter::Meter;
-use crate::rows::{Edit, RowKey, Rows, Table};
+use crate::rows::{Detail, Edit, RowKey, Rows, Table};
+use crate::value::{Value, digest};
 
 /// Format version of the store. A newer agent reads all earlier versions; an older one quarantines the store.
 const FORMAT: u8 = 1;
@@ -37,7 +39,7 @@ pub(super) enum LoadError {
 
 /// Returns whether most of a file is unused. redb releases space only on a clean shutdown, which is rare on a device.
 pub(super) fn is_sparse(rows: &Rows, file_size: u64) -> bool {
-    file_size > SLACK + 6 * rows.values().map(|value| value.len() as u64 + 128).sum::<u64>()
+    file_size > SLACK + 6 * rows.values().map(|value| value.size() as u64 + 128).sum::<u64>()
 }
 
 /// Checks that the file is a redb file, and returns its size.
@@ -58,7 +60,7 @@ pub(super) fn check_magic(file: &dyn RawFile, meter: &Meter) -> Result<u64, Load
     }
 }
 
-pub(super) fn read(database: &Database) -> Result<Rows, LoadError> {
+pub(super) fn read(database: &Database, detail: Detail) -> Result<Rows, LoadError> {
     let transaction = database.begin_read().map_err(redb::Error::from)?;
     let meta = transaction.open_table(META).map_err(|error| match error {
         TableError::Storage(error) => LoadError::from(redb::Error::from(error)),
@@ -67,32 +69,36 @@ pub(super) fn read(database: &Database) -> Result<Rows, LoadError> {
     let format = meta.get(FORMAT_KEY).map_err(redb::Error::from)?.map(|value| value.value().to_vec());
     match format.as_deref() {
         Some([FORMAT]) => {}
-        Some([version]) => {
-            return Err(damaged(format!(
-                "it has format version {version}, this agent supports {FORMAT}: {FROM_NEWER_AGENT}"
-            )));
-        }
+        Some(&[found]) => return Err(LoadError::Damaged(Corruption::NewerFormat { found, supported: FORMAT })),
         _ => return Err(damaged("it has no format version")),
     }
 
     let mut rows = Rows::new();
+    let mut insert = |key: RowKey, bytes: &[u8]| {
+        let value = match detail.keeps(&key, bytes.len()) {
+            true => Value::Inline(bytes.into()),
+            false => Value::Skipped { len: bytes.len(), digest: digest(bytes) },
+        };
+        rows.insert(key, value);
+    };
+
     let records = transaction.open_table(RECORDS).map_err(redb::Error::from)?;
     for (table, stored) in [(Table::Facts, meta), (Table::Records, records)] {
         for row in stored.iter()? {
             let (name, value) = row?;
-            rows.insert(RowKey(table, name.value().into()), value.value().into());
+            insert(RowKey(table, name.value().into()), value.value());
         }
     }
     for row in transaction.open_table(OBJECTS).map_err(redb::Error::from)?.iter()? {
         let (key, value) = row?;
         let key = str::from_utf8(key.value()).map_err(|_| damaged("the key of an object is unreadable"))?;
-        rows.insert(RowKey(Table::Objects, key.into()), value.value().into());
+        insert(RowKey(Table::Objects, key.into()), value.value());
     }
     Ok(rows)
 }
 
 /// Writes one transaction.
-pub(super) fn write(database: &Database, edits: impl Iterator<Item = io::Result<Edit>>) -> Result<(), redb::Error> {
+pub(super) fn write(database: &Database, edits: &mut dyn Iterator<Item = io::Result<Edit>>) -> Result<(), redb::Error> {
     // One sync per transaction suffices: a page that did not reach the disk fails its checksum, and the previous
     // transaction is used. Quick repair would add 50 % to every write, and the whole file is read and checked at
     // startup anyway.
@@ -122,7 +128,7 @@ pub(crate) fn format_row() -> Row {
 }
 
 fn damaged(why: impl Into<String>) -> LoadError {
-    LoadError::Damaged(Corruption(why.into()))
+    LoadError::Damaged(Corruption::Damaged(why.into()))
 }
 
 impl From<DatabaseError> for LoadError {

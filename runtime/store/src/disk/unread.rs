@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use super::journaled::Journaled;
 use super::recovery::{Coverage, Reading};
-use super::{Disk, Loaded};
+use super::{Disk, Follow};
+use crate::contents::Loaded;
 use crate::error::OpenError;
-use crate::internal::{Finding, Follow};
 use crate::journal::Journal;
 use crate::medium::{IN_PLACE, Medium};
+use crate::report::Finding;
+use crate::rows::Detail;
 
 /// Delay before the first retry. It doubles with each further one.
 const FIRST_DELAY: Duration = Duration::from_millis(200);
@@ -41,9 +43,15 @@ pub(crate) struct Salvaged {
 }
 
 impl Salvaged {
-    /// Reads a medium from [`Medium::open_unread`].
-    pub(crate) fn read(medium: Box<dyn Medium>) -> Option<Self> {
-        let reading = Disk::new(medium, Arc::default()).read(Follow::Periodically).ok()?;
+    /// Reads a medium from [`Medium::open_unread`]. Returns `None` if that gets no further than `known`.
+    pub(crate) fn read(medium: Box<dyn Medium>, known: Progress) -> Option<Self> {
+        let mut disk = Disk::new(medium, Arc::default());
+        let outline = disk.read_files(Follow::Periodically, Detail::SmallValues).ok()?;
+        if outline.coverage != Coverage::Whole && outline.progress <= known {
+            return None;
+        }
+
+        let reading = disk.complete(outline).ok()?;
         let loaded = reading.found.ok().flatten().map(Loaded::new);
         let is_damaged = !reading.losses.is_empty() || loaded.as_ref().is_none_or(|it| !it.unreadable.is_empty());
         Some(Self { loaded, progress: reading.progress, is_final: reading.coverage == Coverage::Whole, is_damaged })
@@ -53,13 +61,14 @@ impl Salvaged {
 impl Disk {
     /// Reads the files, with retries. If a part stays unreadable, the result has an empty journal in their place.
     pub(super) fn read_or_keep(&mut self, follow: Follow) -> Result<Reading, OpenError> {
-        let mut reading = if self.is_moving() {
+        let is_moving = self.is_moving();
+        let mut reading = if is_moving {
             let medium = self.medium.open_unread(IN_PLACE).map_err(|error| self.open_error("open it", error))?;
             Self::new(medium, Arc::default()).read(follow)?
         } else {
             self.read_with_retries(follow)?
         };
-        if reading.coverage == Coverage::Whole && !self.is_moving() {
+        if reading.coverage == Coverage::Whole && !is_moving {
             return Ok(reading);
         }
 
@@ -101,7 +110,7 @@ impl Disk {
     /// Resumes the use of the files that could not be moved. Their rows must be in memory.
     pub(crate) fn reuse_unmoved(&mut self) {
         let Some(follow) = self.journaled.as_ref().map(|it| it.follow).filter(|_| !self.is_moving()) else { return };
-        if let Ok(Reading { coverage: Coverage::Whole, journaled, .. }) = self.read(follow) {
+        if let Ok(Reading { coverage: Coverage::Whole, journaled, .. }) = self.read_files(follow, Detail::SmallValues) {
             self.journaled = Some(journaled);
             self.unmoved = None;
         }

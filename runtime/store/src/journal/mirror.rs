@@ -3,25 +3,59 @@
 use std::cell::Cell;
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redb::StorageBackend as _;
 
-use super::page::{self, Header, PAGE, Page};
+use super::page::{self, Header, Kind, PAGE, Page};
 use crate::error::is_full;
 use crate::medium::Medium;
 use crate::meter::{Meter, Metered, READ_ATTEMPTS};
+use crate::value::ReadFailure;
 
 /// The two files.
 #[derive(Debug)]
 pub(super) struct Mirror {
-    files: [io::Result<Metered>; 2],
+    files: [io::Result<Arc<Metered>>; 2],
+    pub(super) readers: Arc<Readers>,
     /// Whether each file may lack a frame that the other one has.
     pub(super) is_stale: [bool; 2],
     /// Whether any read has failed since the files were opened.
     pub(super) has_failed_read: Cell<bool>,
     /// Whether such a read was of a page that the other file cannot replace.
     pub(super) has_unread_page: Cell<bool>,
+}
+
+/// The open files from which bodies are read, concurrently with transactions. The newest come last.
+#[derive(Debug, Default)]
+pub(super) struct Readers(Mutex<Vec<Arc<Metered>>>);
+
+impl Readers {
+    /// Returns a page of a frame from any file in which it is intact.
+    pub(super) fn read(&self, position: usize, sequence: u64, index: usize) -> Result<Page, ReadFailure> {
+        let files = self.files().clone();
+        let is_wanted = |(header, _): (Header, &[u8])| {
+            header.sequence == sequence && header.index == index && header.kind != Kind::Blank
+        };
+
+        let mut page = [0; PAGE];
+        let mut failure = None;
+        for file in files.iter().rev().cycle().take(files.len() * READ_ATTEMPTS) {
+            match file.file.read(offset(position), &mut page) {
+                Ok(()) if page::decode(&page).is_some_and(is_wanted) => return Ok(page),
+                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => failure = Some(error),
+                _ => {}
+            }
+        }
+
+        // A copy that could not be opened may be intact.
+        let failure = failure.or_else(|| (files.len() < 2).then(|| rustix::io::Errno::IO.into()));
+        Err(failure.map_or(ReadFailure::Damaged, ReadFailure::Unreadable))
+    }
+
+    fn files(&self) -> MutexGuard<'_, Vec<Arc<Metered>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The contents of both files at one position.
@@ -46,6 +80,7 @@ impl Mirror {
     pub(super) fn closed() -> Self {
         Self {
             files: [0, 1].map(|_| Err(io::ErrorKind::NotFound.into())),
+            readers: Arc::default(),
             is_stale: [false; 2],
             has_failed_read: Cell::new(false),
             has_unread_page: Cell::new(false),
@@ -56,13 +91,29 @@ impl Mirror {
     /// descriptors are short.
     pub(super) fn open(&mut self, medium: &dyn Medium, meter: &Arc<Meter>) {
         for (copy, old) in self.files.iter_mut().enumerate() {
-            let new = medium.open_journal(copy).map(|file| Metered::new(file, meter.clone()));
+            let new = medium.open_journal(copy).map(|file| Arc::new(Metered::new(file, meter.clone())));
             if old.is_err() || new.as_ref().err().is_none_or(is_full) {
                 *old = new;
             }
         }
         self.has_failed_read.set(false);
         self.has_unread_page.set(false);
+
+        // If the files were removed, the previous descriptors hold the only copies of the bodies.
+        let has_bodies = Arc::strong_count(&self.readers) > 1;
+        self.update_readers(if has_bodies { 2 } else { 0 });
+    }
+
+    /// Gives the readers the current files, and closes all but the oldest `kept` of their others.
+    pub(super) fn update_readers(&self, kept: usize) {
+        let mut files = self.readers.files();
+        files.truncate(kept);
+        files.extend(self.files.iter().flatten().cloned());
+    }
+
+    /// Returns whether both files are open.
+    pub(super) fn has_both(&self) -> bool {
+        self.files.iter().all(Result::is_ok)
     }
 
     /// Returns an error if neither file is open.
@@ -98,7 +149,7 @@ impl Mirror {
     pub(super) fn extend(&self, positions: Range<usize>, blank: &Page) -> io::Result<()> {
         self.check_open()?;
 
-        let files = || self.files.iter().flatten();
+        let files = || self.files.iter().flatten().map(|file| &**file);
         let fill = |file: &Metered| positions.clone().try_for_each(|position| file.write(offset(position), blank));
         // Nothing is synced until both have space, so that attempts on a full disk cause no wear.
         let extended = files().try_for_each(fill).and_then(|()| files().try_for_each(Metered::sync_data));
@@ -183,7 +234,7 @@ impl Mirror {
     fn file(&self, copy: usize) -> io::Result<&Metered> {
         let duplicate =
             |error: &io::Error| error.raw_os_error().map_or(error.kind().into(), io::Error::from_raw_os_error);
-        self.files[copy].as_ref().map_err(duplicate)
+        self.files[copy].as_deref().map_err(duplicate)
     }
 }
 

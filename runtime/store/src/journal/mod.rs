@@ -4,7 +4,9 @@
 //! frame with all rows, a *snapshot*, frees the earlier ones. The files are written in advance and always have room for
 //! another snapshot, so only a growing store needs disk space. There is no header or index whose loss would matter.
 
+mod frame;
 mod mirror;
+mod pack;
 mod page;
 mod placement;
 mod scan;
@@ -13,14 +15,17 @@ use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 
+use self::frame::{Frame, Slot};
 use self::mirror::{Healed, Mirror};
+use self::pack::{Chunk, Edits, MAX_CHUNKS, Measured};
 use self::page::{Header, Kind, PAYLOAD, Page};
-pub(crate) use self::scan::Replayed;
 use self::scan::Scan;
-use crate::error::is_fault;
+pub(crate) use self::scan::{Fallback, Replayed};
+use crate::error::{is_fault, lacks_body};
 use crate::medium::Medium;
 use crate::meter::Meter;
-use crate::rows::{Edit, RowKey, Rows};
+use crate::rows::{Detail, Edit, RowKey, Rows};
+use crate::value::{Span, Value};
 
 /// Pages that are kept for deletions and pod records on a full disk.
 const MARGIN: usize = 64;
@@ -28,6 +33,13 @@ const MARGIN: usize = 64;
 const SMALL_GROWTH: usize = 16 << 10;
 /// Frame numbers that are skipped after a read error, because the page may belong to an interrupted frame.
 const UNSEEN_FRAMES: u64 = 1 << 16;
+/// Total size in bytes up to which large rows also stay in memory and in the database.
+const MAX_CACHED: usize = 1 << 20;
+/// Number of pages up to which a snapshot gets twice its size as room for transactions.
+const SMALL_SNAPSHOT: usize = 256;
+
+/// The values of a frame's large rows, at the indexes of their edits. It may be empty if there are none.
+pub(crate) type Placed = Vec<Option<Value>>;
 
 #[derive(Debug)]
 pub(crate) struct Journal {
@@ -46,6 +58,10 @@ pub(crate) struct Journal {
     has_history: bool,
     /// Number of the last complete frame.
     pub(crate) head: u64,
+    /// Whether the frames up to `head` were written from the rows that are in memory, so that another can follow.
+    is_current: bool,
+    /// Whether the last snapshot has failed because a body was unavailable.
+    is_blocked: bool,
     /// Whether the files may lack rows that are in memory.
     pub(crate) needs_snapshot: bool,
     /// Whether one file may lack pages.
@@ -57,6 +73,8 @@ pub(crate) struct Journal {
 struct Sizes {
     by_key: HashMap<u64, usize>,
     total: usize,
+    /// The part of `total` that large rows take.
+    large: usize,
 }
 
 impl Journal {
@@ -72,6 +90,8 @@ impl Journal {
             sizes: Sizes::default(),
             has_history: false,
             head: 0,
+            is_current: false,
+            is_blocked: false,
             needs_snapshot: true,
             needs_healing: true,
         }
@@ -84,7 +104,8 @@ impl Journal {
     pub(crate) fn open(
         medium: &dyn Medium,
         meter: &Arc<Meter>,
-        fallback: Option<(u64, &Rows)>,
+        fallback: Option<Fallback<'_>>,
+        detail: Detail,
     ) -> io::Result<(Self, Option<Replayed>)> {
         let mut mirror = Mirror::closed();
         mirror.open(medium, meter);
@@ -95,7 +116,7 @@ impl Journal {
         mirror.sync();
 
         let scan = Scan::new(&mirror);
-        let replayed = scan.replay(&mirror, fallback);
+        let replayed = scan.replay(&mirror, fallback, detail);
         let head = replayed.as_ref().map_or(0, |replayed| replayed.head);
         let is_free = |position: &usize| replayed.as_ref().is_none_or(|replayed| !replayed.used.contains(position));
         let unseen = if mirror.has_failed_read.get() { UNSEEN_FRAMES } else { 0 };
@@ -109,6 +130,8 @@ impl Journal {
             sizes: Sizes::default(),
             has_history: scan.has_history(),
             head,
+            is_current: false,
+            is_blocked: false,
             needs_snapshot: unseen > 0 || replayed.as_ref().is_none_or(|replayed| replayed.has_gap || !replayed.is_own),
             needs_healing: true,
         };
@@ -130,6 +153,22 @@ impl Journal {
         self.mirror.has_unread_page.get()
     }
 
+    /// Returns whether the large rows are too many to have copies outside the journal.
+    pub(crate) fn is_large(&self) -> bool {
+        self.sizes.large > MAX_CACHED
+    }
+
+    /// Returns whether a snapshot has failed because of a body, although both files are open.
+    pub(crate) fn may_have_damaged_body(&self) -> bool {
+        self.is_blocked && self.mirror.has_both()
+    }
+
+    /// Makes the next frame a snapshot, because rows have changed in memory only.
+    pub(crate) fn invalidate(&mut self) {
+        self.needs_snapshot = true;
+        self.is_current = false;
+    }
+
     /// Returns whether a frame may be in only one file.
     pub(crate) fn is_uneven(&self) -> bool {
         self.mirror.is_stale.contains(&true)
@@ -148,41 +187,55 @@ impl Journal {
 
     /// Sets the rows for which [`reserve`](Self::reserve) makes room.
     pub(crate) fn measure(&mut self, rows: &Rows) {
-        rows.iter().for_each(|(key, value)| self.sizes.set(key, Some(value)));
+        rows.iter().for_each(|(key, value)| self.sizes.set(key, Some(value.size())));
     }
 
-    /// Extends the files unless they have room for three snapshots and the margin.
+    /// Extends the files unless they have room for two snapshots, transactions and the margin.
     pub(crate) fn reserve(&mut self) -> io::Result<()> {
         self.grow_for(self.sizes.pages())
     }
 
-    /// Durably appends a transaction. Returns `false`, having written nothing, if a snapshot is due instead.
-    pub(crate) fn append(&mut self, edits: &[Edit]) -> io::Result<bool> {
-        if std::mem::replace(&mut self.needs_snapshot, true) {
-            return Ok(false);
+    /// Durably appends a transaction. Returns `None`, having written nothing, if a snapshot is due instead.
+    pub(crate) fn append(&mut self, edits: &[Edit]) -> io::Result<Option<Placed>> {
+        // An unreadable body must not stop other writes. The periodic verification repeats the snapshot.
+        let is_forced = self.is_blocked && self.is_current;
+        if std::mem::replace(&mut self.needs_snapshot, true) && !is_forced {
+            return Ok(None);
         }
 
-        let added: usize = edits.iter().map(|(key, value)| Sizes::of(key, value.as_ref())).sum();
+        let added: usize = edits.iter().map(|(key, value)| Sizes::of(key, value.as_ref().map(Vec::len))).sum();
         let snapshot = pages_for(self.sizes.total + added);
-        let payload = page::pack(edits.iter().cloned().map(Ok))?;
-        let needed = payload.len().div_ceil(PAYLOAD) + snapshot + MARGIN / 4;
-        if self.usable() < needed || self.capacity < 2 * snapshot + MARGIN / 2 {
-            return Ok(false);
+        let measured = pack::measure(&mut edits.iter().cloned().map(Ok))?;
+        let needed = measured.pages + snapshot + MARGIN / 4;
+        let missing =
+            needed.saturating_sub(self.usable()).max((2 * snapshot + MARGIN / 2).saturating_sub(self.capacity));
+
+        // A large store gets its room on use. Without it, snapshots would cause more wear than the transactions.
+        let may_grow = is_forced || (snapshot > SMALL_SNAPSHOT && self.capacity < 3 * snapshot);
+        if missing > 0 && (!may_grow || self.grow_to(self.capacity + missing + 2 * MARGIN).is_err()) {
+            return Ok(None);
         }
 
-        self.write(Kind::Changes, &payload)?;
-        edits.iter().for_each(|(key, value)| self.sizes.set(key, value.as_ref()));
-        Ok(true)
+        let placed = self.write(Kind::Changes, measured, &mut edits.iter().cloned().map(Ok))?;
+        edits.iter().for_each(|(key, value)| self.sizes.set(key, value.as_ref().map(Vec::len)));
+        Ok(Some(placed))
     }
 
     /// Durably writes all rows, and frees the earlier frames. Of two rows with the same key, the later one wins.
-    pub(crate) fn snapshot(&mut self, edits: impl Iterator<Item = io::Result<Edit>>) -> io::Result<()> {
+    pub(crate) fn snapshot(&mut self, edits: impl Iterator<Item = io::Result<Edit>> + Clone) -> io::Result<Placed> {
         self.needs_snapshot = true;
-        let mut sizes = Sizes::default();
-        let measured = edits.map(|edit| edit.inspect(|(key, value)| sizes.set(key, value.as_ref())));
-        let payload = page::pack(measured)?;
+        let result = self.write_snapshot(edits);
+        self.is_blocked = result.as_ref().is_err_and(lacks_body);
+        self.needs_healing |= self.is_blocked;
+        result
+    }
 
-        let pages = payload.len().div_ceil(PAYLOAD);
+    fn write_snapshot(&mut self, mut edits: impl Iterator<Item = io::Result<Edit>> + Clone) -> io::Result<Placed> {
+        let mut sizes = Sizes::default();
+        let count = |edit: io::Result<Edit>| edit.inspect(|(key, value)| sizes.set(key, value.as_ref().map(Vec::len)));
+        let measured = pack::measure(&mut edits.clone().map(count))?;
+
+        let pages = measured.pages;
         if let Err(error) = self.grow_for(sizes.pages()) {
             let is_large = sizes.total > self.sizes.total + SMALL_GROWTH;
             let needed = if is_large { 2 * sizes.pages() + MARGIN / 2 } else { 2 * pages };
@@ -194,14 +247,14 @@ impl Journal {
             self.grow_to(self.capacity + pages)?;
         }
 
-        self.write(Kind::Snapshot, &payload)?;
+        let placed = self.write(Kind::Snapshot, measured, &mut edits)?;
         self.sizes = sizes;
-        Ok(())
+        Ok(placed)
     }
 
     /// Returns the rows that are on disk, or `None` if a frame is damaged in both files.
     pub(crate) fn read(&self) -> Option<Rows> {
-        let replayed = Scan::new(&self.mirror).replay(&self.mirror, None)?;
+        let replayed = Scan::new(&self.mirror).replay(&self.mirror, None, Detail::SmallValues)?;
         (replayed.head == self.head && !replayed.has_gap).then_some(replayed.rows)
     }
 
@@ -210,8 +263,11 @@ impl Journal {
         self.mirror.open(medium, meter);
     }
 
-    /// Repairs each file from the other.
+    /// Repairs each file from the other. All rows must just have been read from the files or written to them.
     pub(crate) fn heal(&mut self) -> io::Result<[Healed; 2]> {
+        self.mirror.update_readers(0);
+        self.is_blocked = false;
+
         let blank = self.blank()?;
         let mut healed = [Healed::default(), Healed::default()];
         let mut is_whole = true;
@@ -259,7 +315,7 @@ impl Journal {
             self.capacity = capacity;
             self.free.retain(|position| *position < capacity);
             // The empty frame records the capacity, so that the missing pages do not count as damage.
-            if self.append(&[])? {
+            if self.append(&[])?.is_some() {
                 self.mirror.truncate(capacity);
             }
         }
@@ -267,30 +323,81 @@ impl Journal {
     }
 
     /// Writes a frame, for which there must be enough free pages. One working file is sufficient.
-    fn write(&mut self, kind: Kind, payload: &[u8]) -> io::Result<()> {
-        let chunks: Vec<&[u8]> = payload.chunks(PAYLOAD).collect();
-        let count = chunks.len();
+    fn write(&mut self, kind: Kind, measured: Measured, edits: Edits<'_>) -> io::Result<Placed> {
         self.sequence += 1;
-        let header =
-            Header { kind, sequence: self.sequence, parent: self.head, index: 0, count, capacity: self.capacity };
+        let header = Header {
+            kind,
+            sequence: self.sequence,
+            parent: self.head,
+            count: measured.pages,
+            capacity: self.capacity,
+            ..Header::default()
+        };
 
-        let positions = self.place(count, &|index| page::encode(Header { index, ..header }, chunks[index]))?;
+        let mut slots = Vec::new();
+        let written = self.write_pages(header, measured, edits, &mut slots);
+        let spans = written.inspect_err(|_| self.free.extend(slots.iter().map(|slot| slot.position)))?;
 
         if kind == Kind::Snapshot {
             self.free = (0..self.capacity).collect();
-        }
-        for position in &positions {
-            self.free.remove(position);
+            for slot in &slots {
+                self.free.remove(&slot.position);
+            }
         }
         self.head = self.sequence;
         self.needs_snapshot = false;
+        self.is_current = true;
+
+        let frame = Frame::new(&self.mirror, self.sequence, slots);
+        Ok(spans.into_iter().map(|span| Some(Value::Stored(frame.clone(), span?))).collect())
+    }
+
+    fn write_pages(
+        &mut self,
+        header: Header,
+        measured: Measured,
+        edits: Edits<'_>,
+        slots: &mut Vec<Slot>,
+    ) -> io::Result<Vec<Option<Span>>> {
+        let Measured { pages, mut chunks, mut spans } = measured;
+        if chunks.is_empty() {
+            spans = pack::pack(edits, &mut |chunk| {
+                chunks.push(chunk);
+                // The last page waits for the check below.
+                if chunks.len() == MAX_CHUNKS && slots.len() + MAX_CHUNKS < pages {
+                    self.write_chunks(header, &std::mem::take(&mut chunks), slots)?;
+                }
+                Ok(())
+            })?;
+        }
+
+        if slots.len() + chunks.len() != pages {
+            return Err(io::Error::other("the length of a frame has changed while it was written"));
+        }
+        self.write_chunks(header, &chunks, slots)?;
+        Ok(spans)
+    }
+
+    /// Durably writes the next pages of a frame, and moves their positions from the free ones to `slots`.
+    fn write_chunks(&mut self, header: Header, chunks: &[Chunk], slots: &mut Vec<Slot>) -> io::Result<()> {
+        let first = slots.len();
+        let page = |n: usize| {
+            page::encode(Header { index: first + n, restart: chunks[n].restart, ..header }, &chunks[n].payload)
+        };
+        let positions = self.place(chunks.len(), &page).inspect_err(|_| self.is_current = false)?;
+
+        for (position, chunk) in positions.into_iter().zip(chunks) {
+            self.free.remove(&position);
+            slots.push(Slot { index: slots.len(), position, restart: chunk.restart });
+        }
         Ok(())
     }
 
     fn grow_for(&mut self, snapshot: usize) -> io::Result<()> {
         // The margin absorbs a few avoided pages, so that they cause no failure on a full disk.
         let lost = self.avoided.len().saturating_sub(MARGIN / 4);
-        if self.capacity < 3 * snapshot + MARGIN + lost { self.grow_to(capacity_for(snapshot) + lost) } else { Ok(()) }
+        let needed = 2 * snapshot + room_for(snapshot) / 2 + MARGIN + lost;
+        if self.capacity < needed { self.grow_to(capacity_for(snapshot) + lost) } else { Ok(()) }
     }
 
     fn grow_to(&mut self, capacity: usize) -> io::Result<()> {
@@ -306,15 +413,18 @@ impl Journal {
 }
 
 impl Sizes {
-    fn of(key: &RowKey, value: Option<&Vec<u8>>) -> usize {
+    fn of(key: &RowKey, len: Option<usize>) -> usize {
         const TAGS_AND_LENGTHS: usize = 8;
-        value.map_or(0, |value| key.1.len() + value.len() + TAGS_AND_LENGTHS)
+        len.map_or(0, |len| key.1.len() + len + TAGS_AND_LENGTHS)
     }
 
-    fn set(&mut self, key: &RowKey, value: Option<&Vec<u8>>) {
-        let size = Self::of(key, value);
+    fn set(&mut self, key: &RowKey, len: Option<usize>) {
+        let size = Self::of(key, len);
         let before = if size > 0 { self.by_key.insert(key.digest(), size) } else { self.by_key.remove(&key.digest()) };
         self.total = self.total + size - before.unwrap_or(0);
+
+        let if_large = |size| if key.is_large(size) { size } else { 0 };
+        self.large = self.large + if_large(size) - before.map_or(0, if_large);
     }
 
     fn pages(&self) -> usize {
@@ -329,5 +439,10 @@ fn pages_for(bytes: usize) -> usize {
 
 /// Returns the capacity that the files get for a snapshot of this many pages.
 fn capacity_for(snapshot: usize) -> usize {
-    4 * snapshot + 2 * MARGIN
+    2 * snapshot + room_for(snapshot) + 2 * MARGIN
+}
+
+/// Returns the pages for the transactions between two snapshots of this size.
+fn room_for(snapshot: usize) -> usize {
+    (2 * snapshot.min(SMALL_SNAPSHOT)).max(snapshot / 5)
 }

@@ -4,7 +4,7 @@ use std::io;
 
 use super::page::Page;
 use super::{Journal, MARGIN, capacity_for};
-use crate::error::is_full;
+use crate::error::{is_full, lacks_body};
 
 /// Number of further positions that are tried for a page. They are spread over the free ones, because bad sectors come
 /// in runs.
@@ -123,5 +123,5 @@ impl Journal {
 
 /// Returns whether a write may succeed at another position.
 fn may_be_local(error: &io::Error) -> bool {
-    !is_full(error) && error.kind() != io::ErrorKind::ReadOnlyFilesystem
+    !is_full(error) && !lacks_body(error) && error.kind() != io::ErrorKind::ReadOnlyFilesystem
 }

@@ -9,9 +9,8 @@ use husk_util::internal::{has_space, lost_found, parent_dir, sync_dir};
 use rustix::io::Errno;
 
 use super::file::PlainFile;
-use super::{IN_PLACE, Medium, RawFile, if_exists, journal_path, may_exist, stale_path};
+use super::{IN_PLACE, Medium, Overlay, RawFile, if_exists, journal_path, may_exist, stale_path};
 use crate::erase::erase;
-use crate::overlay::Overlay;
 
 /// Bytes that a new store needs in addition to the size of the old journal.
 const NEW_STORE: u64 = 2 << 20;

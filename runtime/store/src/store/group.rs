@@ -19,7 +19,9 @@ impl Store {
         let mut outcomes = Vec::with_capacity(batches.len());
         while outcomes.len() < batches.len() {
             let rest = &batches[outcomes.len()..];
-            let group = &rest[..independent_prefix(&self.read(), rest).max(1)];
+            // A deferred batch needs no transaction, so it starts no group.
+            let len = if rest[0].is_deferred { 1 } else { independent_prefix(&self.read(), rest).max(1) };
+            let group = &rest[..len];
             // The handling of a full or failing disk depends on the batch, so each then gets its own attempt.
             match (group.len() > 1).then(|| self.commit_group(now, group)).flatten() {
                 Some(committed) => outcomes.extend(committed),
@@ -52,12 +54,14 @@ impl Store {
         }
         let mut state = self.write();
         let (mut merged, mut outcomes, mut version) = (Plan::default(), Vec::new(), state.version);
+        let mut quota = state.quota;
         for batch in batches {
-            outcomes.push(state.plan_after(version, batch.clone()).map(|plan| {
+            outcomes.push(state.plan_after(version, batch.clone()).and_then(|plan| {
+                state.admit(&plan, &mut quota)?;
                 version = plan.changes.last().map_or(version, |change| change.version());
                 merged.rows.extend(plan.rows);
                 merged.changes.extend(plan.changes);
-                Committed { version, objects: plan.objects }
+                Ok(Committed { version, objects: plan.objects })
             }));
         }
         if merged.rows.is_empty() {

@@ -2,14 +2,17 @@
 
 use std::io;
 
-use super::upkeep::Contents;
+use super::upkeep::contents;
 use super::{Committed, Store};
-use crate::batch::Batch;
-use crate::disk::{Disk, Loaded, Row, Salvaged};
+use crate::batch::{Batch, Expect};
+use crate::contents::{Contents, Loaded, Row};
+use crate::disk::{Disk, Salvaged};
 use crate::error::CommitError;
-use crate::internal::{Finding, LOSS_FACT, UNREADABLE_FACT, loss_fact};
-use crate::merge::{BASE_FACTS, Base, TOMBSTONES, put_all};
+use crate::merge::{BASE_FACTS, Base, put_all};
+use crate::report::{Finding, LOSS_FACT, UNREADABLE_FACT, loss_fact};
 use crate::secrets::Secrets;
+use crate::state::TOMBSTONES;
+use crate::value::ReadFailure;
 
 /// Name of the fact that the restore of a backup adds. The same transaction drops all bases.
 const RESTORE_FACT: &str = "node.restore";
@@ -82,11 +85,35 @@ pub fn apply_unwritten(store: &Store, batch: Batch) -> Result<Committed, CommitE
 }
 
 impl Store {
+    /// Deletes the objects whose bodies are damaged in both copies, and records the loss. Returns whether there were
+    /// any. It deletes nothing while the disk fails reads.
+    pub(super) fn drop_damaged(&self, disk: &mut Disk) -> bool {
+        let mut batch = Batch::new();
+        let mut names = Vec::new();
+        for error in contents(self).objects.iter().filter_map(|object| self.load(object).err()) {
+            if !matches!(error.cause, ReadFailure::Damaged) {
+                return false;
+            }
+            names.push(error.key.to_string());
+            batch = batch.delete(error.key, Expect::Any);
+        }
+        if names.is_empty() {
+            return false;
+        }
+
+        let description = format!("{}: both copies of {} were damaged", disk.medium().name(), names.join(", "));
+        let loss = loss_fact(self.fact(LOSS_FACT).as_deref(), &description);
+        self.apply_and_write(disk, batch.fact(LOSS_FACT, loss));
+        true
+    }
+
     fn take_back_set(&self, number: u64, prepare: &dyn Fn(&mut Contents)) {
         // A failing disk is slow, so transactions continue during the reading. One of them may move the files.
         let location = self.disk().location(number);
         let medium = self.disk().medium().open_unread(location);
-        let Some(Salvaged { loaded, progress, is_final, is_damaged }) = medium.ok().and_then(Salvaged::read) else {
+        let known = Base::load(&self.read(), number).progress;
+        let salvaged = medium.ok().and_then(|medium| Salvaged::read(medium, known));
+        let Some(Salvaged { loaded, progress, is_final, is_damaged }) = salvaged else {
             return;
         };
 
@@ -109,8 +136,10 @@ impl Store {
             added.facts.retain(|(name, _)| !name.starts_with(BASE_FACTS) || is_needed(name));
             prepare(&mut added);
 
-            batch = put_all(&self.read(), deletions, added);
             base = Base::new(progress, &found);
+            // Each body is then freed as soon as the batch has its copy.
+            drop(found);
+            batch = put_all(&self.read(), deletions, added);
         } else if !is_final {
             return;
         }
@@ -136,8 +165,7 @@ impl Store {
 
         // The files stay until their rows have two other copies. The next call repeats a failed removal.
         if self.write_all(&mut disk) && is_final {
-            let rows = self.read().all_rows();
-            disk.maintain(&rows);
+            self.maintain(&mut disk);
             if disk.has_journal() {
                 let _ = disk.discard_unread(number);
             }
@@ -237,7 +265,9 @@ impl Store {
     /// Writes the batches that are in memory only, and returns whether they are durable.
     fn write_all(&self, disk: &mut Disk) -> bool {
         let is_written = disk.commit(&[], || self.read().all_rows()).is_ok();
-        self.write().has_unwritten_batch &= !is_written;
+        let mut state = self.write();
+        state.has_unwritten_batch &= !is_written;
+        state.evict(&mut disk.evictable);
         is_written
     }
 }

@@ -4,32 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use super::Store;
-use crate::disk::Row;
+use crate::contents::Contents;
+use crate::disk::{Disk, Follow};
 use crate::error::DiskError;
-use crate::internal::{Finding, Follow};
-use crate::object::Object;
-
-/// The durable contents of a store at one moment, with decrypted Secrets.
-#[derive(Debug, Default)]
-pub struct Contents {
-    /// The API objects.
-    pub objects: Vec<Arc<Object>>,
-    /// The pod records by UID.
-    pub records: Vec<(Arc<str>, Arc<[u8]>)>,
-    /// The facts by name, except the store's own.
-    pub facts: Vec<(Arc<str>, Arc<[u8]>)>,
-}
-
-impl Contents {
-    pub(crate) fn push(&mut self, row: Row) {
-        match row {
-            Row::Object(_, Some(object)) => self.objects.push(object),
-            Row::Record(uid, Some(record)) => self.records.push((uid, record)),
-            Row::Fact(name, Some(value)) if !name.starts_with("store.") => self.facts.push((name, value)),
-            _ => {}
-        }
-    }
-}
+use crate::report::Finding;
 
 /// Returns a consistent copy of the contents, including the records that are not written yet.
 pub fn contents(store: &Store) -> Contents {
@@ -42,8 +20,19 @@ pub fn contents(store: &Store) -> Contents {
 /// Reads the journal from the disk, repairs it, and updates the database. [`findings`] returns the outcome.
 pub fn maintain(store: &Store) {
     let mut disk = store.disk();
-    let rows = store.read().all_rows();
-    disk.maintain(&rows);
+    store.maintain(&mut disk);
+    if disk.may_have_damaged_body() && store.drop_damaged(&mut disk) {
+        store.maintain(&mut disk);
+    }
+}
+
+impl Store {
+    pub(super) fn maintain(&self, disk: &mut Disk) {
+        let rows = self.read().all_rows();
+        disk.maintain(&rows);
+        self.write().evict(&mut disk.evictable);
+        self.bodies.sweep();
+    }
 }
 
 /// Returns whether a copy is known to be incomplete, so that [`maintain`] should be called soon.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use husk_core::Instant;
-use husk_store::internal::{self, Finding, Follow, LOSS_FACT};
+use husk_store::internal::{self, Bounds, Finding, Follow, LOSS_FACT};
 use husk_store::{Batch, Expect, ObjectKey, Store};
 
 use crate::support::sim::Random;
@@ -16,7 +16,7 @@ pub(crate) const FILES: [&str; 3] = ["store", JOURNALS[0], JOURNALS[1]];
 pub(crate) type Pods = BTreeMap<String, Vec<u8>>;
 
 pub(crate) fn open(machine: &Machine) -> Store {
-    internal::open_on(machine.medium(), options(), Follow::Periodically).expect("it opens").store
+    internal::open_on(machine.medium(), options(), Follow::Periodically, Bounds::default()).expect("it opens").store
 }
 
 pub(crate) fn pods(store: &Store) -> Pods {
@@ -173,7 +173,7 @@ fn power_cuts_with_damage_keep_acknowledged_writes() {
             let mut attempted = acknowledged.clone();
             machine.cut_after(random.below(500) as u64);
             let follow = if random.below(4) == 0 { Follow::EveryCommit } else { Follow::Periodically };
-            if let Ok(opened) = internal::open_on(machine.medium(), options(), follow) {
+            if let Ok(opened) = internal::open_on(machine.medium(), options(), follow, Bounds::default()) {
                 while !machine.is_off() {
                     let name = random.below(12).to_string();
                     let len = random.below(30_000);
@@ -236,7 +236,7 @@ fn upgrade_on_a_full_disk_creates_the_journal_later() {
 fn rollback_keeps_the_writes_of_both_versions() {
     for follow in [Follow::EveryCommit, Follow::Periodically] {
         let (machine, _) = killed();
-        let store = internal::open_on(machine.medium(), options(), follow).expect("it opens").store;
+        let store = internal::open_on(machine.medium(), options(), follow, Bounds::default()).expect("it opens").store;
         create(&store, "by-new");
         delete(&store, "large");
 
@@ -286,7 +286,9 @@ fn interrupted_encryption_still_erases_every_copy() {
     for operations in (0..400).step_by(57) {
         let machine = Machine::default();
         let is_plain = |name: &&str| machine.file(name).expect("a file").windows(16).any(|it| it == &secret[..16]);
-        let store = internal::open_on(machine.medium(), options(), Follow::EveryCommit).expect("it opens").store;
+        let store = internal::open_on(machine.medium(), options(), Follow::EveryCommit, Bounds::default())
+            .expect("it opens")
+            .store;
         store.commit(Instant::ZERO, Batch::new().put(key.clone(), "u", secret.clone(), Expect::Any)).expect("created");
         assert!(FILES.iter().all(is_plain));
 

@@ -10,6 +10,7 @@ mod files;
 mod format;
 mod groups;
 mod journal;
+mod large;
 mod objects;
 mod power_loss;
 mod records;
@@ -18,3 +19,8 @@ mod size;
 mod support;
 mod threads;
 mod unreadable;
+
+use husk_test_support::counting::Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use husk_core::Instant;
-use husk_store::internal::{self, Follow, LOSS_FACT, has_unread, is_incomplete};
+use husk_store::internal::{self, Bounds, Follow, LOSS_FACT, has_unread, is_incomplete};
 use husk_store::{Batch, Expect, ObjectKey, Store};
 
 use crate::journal::{FILES, JOURNALS, assert_intact, create, delete, killed, large, names, open, pods};
@@ -55,7 +55,7 @@ fn power_cut_during_salvage_loses_nothing() {
         let machine = original.with_files(&FILES);
         spoil(&machine, &FILES, ALL);
         machine.cut_after(operations);
-        if let Ok(opened) = internal::open_on(machine.medium(), options(), Follow::Periodically) {
+        if let Ok(opened) = internal::open_on(machine.medium(), options(), Follow::Periodically, Bounds::default()) {
             machine.cure();
             internal::take_back(&opened.store, &|_| {});
         }
@@ -120,7 +120,8 @@ fn unreadable_files_stay_in_place_and_encrypted_during_a_trial() {
 
     let before = FILES.map(|name| machine.file(name));
     spoil(&machine, &FILES, ALL);
-    let store = internal::open_on(machine.medium(), options(), Follow::EveryCommit).expect("it opens").store;
+    let store =
+        internal::open_on(machine.medium(), options(), Follow::EveryCommit, Bounds::default()).expect("it opens").store;
     assert!(store.commit(Instant::ZERO, put("new", "", Expect::Any)).is_err());
     internal::maintain(&store);
     assert!(FILES.map(|name| machine.file(name)) == before);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::medium::RawFile;
+use super::RawFile;
 
 const BLOCK: usize = 4096;
 

@@ -9,17 +9,22 @@ use fnv::FnvHasher;
 use husk_core::Instant;
 use husk_core::record::{Interruption, PodRecord, RecordError};
 
-use crate::disk::{Corruption, Disk, Loaded, Row};
+use super::Store;
+use super::salvage::{has_unread, take_back};
+use super::upkeep::contents;
+use crate::bodies::Summarize;
+use crate::contents::{Loaded, Row};
+use crate::disk::{Disk, Follow};
 use crate::error::{DiskError, OpenError, is_fault};
 use crate::history::History;
-use crate::internal::{Follow, LOSS_FACT, contents, has_unread, loss_fact, take_back};
 use crate::medium::Medium;
 use crate::merge::Base;
 use crate::meter::Meter;
 use crate::pending::{Limits, Pending};
-use crate::secrets::Secrets;
-use crate::state::{RESERVE, RESERVED_FACT, State, reserve_row};
-use crate::store::Store;
+use crate::quota::{Quota, cost};
+use crate::report::{LOSS_FACT, loss_fact};
+use crate::rows::RESERVED_FACT;
+use crate::state::{RESERVE, State, reserve_row};
 
 /// Name of the metadata entry (a "fact") that holds the ID of the last boot.
 const BOOT_FACT: &str = "store.boot";
@@ -65,6 +70,15 @@ impl Options {
         let volatile = vec!["events".to_owned(), "events.events.k8s.io".to_owned()];
         Self { boot, volatile, limits: Limits::default(), on_change: Box::new(|_| {}) }
     }
+}
+
+/// Limits the memory of a store with a journal. The default has no limits.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Bounds {
+    /// The memory in bytes that the objects may need at a start. A larger store still opens.
+    pub max_bytes: Option<u64>,
+    /// Lets the bodies of large Secrets and ConfigMaps stay on disk.
+    pub summarize: Option<Summarize>,
 }
 
 /// An open store and its recovered contents.
@@ -129,7 +143,7 @@ impl std::fmt::Debug for Options {
 /// Opens a store. `encrypts_new` determines whether a store that has to be created is encrypted.
 pub(crate) fn open(medium: Box<dyn Medium>, options: Options, encrypts_new: bool) -> Result<Opened, OpenError> {
     let follow = medium.has_journal().then_some(Follow::EveryCommit);
-    open_with(medium, options, encrypts_new, follow)
+    open_with(medium, options, encrypts_new, follow, Bounds::default())
 }
 
 /// Like [`open`]. With `follow`, the store has a journal.
@@ -138,27 +152,30 @@ pub(crate) fn open_with(
     options: Options,
     encrypts_new: bool,
     follow: Option<Follow>,
+    bounds: Bounds,
 ) -> Result<Opened, OpenError> {
     let meter = Arc::new(Meter::default());
     let mut disk = Disk::new(medium, meter.clone());
+    disk.summarize = bounds.summarize;
     let found = match follow {
         Some(follow) => disk.recover(follow)?,
         None => disk.load()?,
     };
     let (mut loaded, set_aside) = match found {
         Ok(loaded) => (loaded, None),
-        Err(Corruption(why)) => {
+        Err(why) => {
             let name = disk.medium().name();
             let kept_as = match disk.medium().set_aside() {
                 // The file is damaged and not merely unreadable, so a later write may replace it.
                 Err(error) if follow.is_some() && is_fault(&error) => name.clone(),
                 result => result.map_err(|error| disk.open_error("set it aside", error))?,
             };
-            (None, Some(Quarantined { name, kept_as, why }))
+            (None, Some(Quarantined { name, kept_as, why: why.to_string() }))
         }
     };
     match &mut loaded {
-        Some(loaded) => disk.secrets = Secrets::unlock(disk.medium(), loaded),
+        Some(loaded) if follow.is_none() => disk.decrypt(loaded),
+        Some(_) => {}
         None => disk.secrets.is_encrypted = encrypts_new,
     }
     let first_version = match &loaded {
@@ -185,6 +202,7 @@ pub(crate) fn open_with(
     let Loaded { objects, records, facts, .. } = loaded.unwrap_or_default();
     let startup_facts = startup.facts.iter().cloned();
     let mut state = State {
+        quota: Quota::new(objects.iter().map(|object| cost(object)).sum(), bounds.max_bytes.unwrap_or(u64::MAX)),
         objects: objects.into_iter().map(|object| (object.key.clone(), object)).collect(),
         records: records.into_iter().collect(),
         facts: facts.into_iter().filter(|(name, _)| !name.starts_with("store.")).chain(startup_facts).collect(),
@@ -224,10 +242,12 @@ pub(crate) fn open_with(
         }
         Err(error) => return Err(disk.open_error("write to it", error.error)),
     };
-    if follow.is_some() && degraded.is_none() {
-        disk.maintain(&state.all_rows());
-    }
+    state.evict(&mut disk.evictable);
+
     let store = Store::new(disk, state, meter, options.on_change);
+    if follow.is_some() && degraded.is_none() {
+        store.maintain(&mut store.disk());
+    }
     if follow.is_some() {
         startup.take_back(&store);
     }
