@@ -206,7 +206,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             setup::kubectl()?;
             setup::control_plane()?;
             setup::registry()?;
-            crate::site::install_peers()?;
+            setup::site_peers()?;
             guests::build_all()?;
 
             let mut names = arguments.finish();

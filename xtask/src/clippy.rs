@@ -3,28 +3,15 @@
 //! `cargo clippy` would check every dependency a second time. Cargo keeps the warnings of a crate, and repeats them in
 //! later builds.
 
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::missing::Missing;
-use crate::run::line;
-use crate::toolchain::sysroot_in_use;
+use crate::run::{clippy_driver, line};
 
-/// Makes a command of Cargo or nextest compile with Clippy, if that is installed. Commands share the workspace's
-/// compiled crates only if they agree in this.
-pub(crate) fn use_as_compiler(command: &mut Command) {
-    let Some(driver) = driver() else { return };
-
-    // As an environment variable, the setting would also reach the builds that tests start.
-    command.arg("--config").arg(format!("build.rustc-workspace-wrapper={}", json!(driver)));
-    // A lint that a newer Clippy denies must not stop the demo.
-    command.env("CLIPPY_ARGS", "--cap-lints=warn");
-}
-
-/// Runs a `cargo build` that [uses Clippy](use_as_compiler), and fails if it has warnings.
+/// Runs a `cargo build` that [uses Clippy](crate::run::use_clippy), and fails if it has warnings.
 pub(crate) fn deny_warnings(build: &mut Command) -> Result<()> {
     build.arg("--message-format=json").stderr(Stdio::inherit());
     let output = build.output().context("could not start cargo")?;
@@ -37,18 +24,13 @@ pub(crate) fn deny_warnings(build: &mut Command) -> Result<()> {
     let findings = findings.concat();
     ensure!(output.status.success(), "`{}` failed ({}):\n{findings}", line(build), output.status);
     ensure!(findings.is_empty(), "the build has warnings:\n{findings}");
-    driver().map(drop).ok_or_else(|| Missing::error("Clippy is missing; run `rustup component add clippy`"))
+    clippy_driver().map(drop).ok_or_else(|| Missing::error("Clippy is missing; run `rustup component add clippy`"))
 }
 
 /// Returns the text of a line of Cargo's output, if it is a diagnostic.
 fn finding(line: &str) -> Option<String> {
     let record: Value = serde_json::from_str(line).ok()?;
     record["message"]["rendered"].as_str().map(str::to_owned)
-}
-
-fn driver() -> Option<PathBuf> {
-    // rustup has a proxy on the `PATH` even if the component is missing.
-    Some(sysroot_in_use().ok()?.join("bin/clippy-driver")).filter(|driver| driver.is_file())
 }
 
 #[cfg(test)]
@@ -62,7 +44,7 @@ mod tests {
 
     #[test]
     fn lint_of_an_earlier_build_fails_only_the_check() {
-        let Some(_) = CLIPPY.check_some(driver()) else { return };
+        let Some(_) = CLIPPY.check_some(clippy_driver()) else { return };
         let dir = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("written");
         let build = || {

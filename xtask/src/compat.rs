@@ -12,7 +12,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::guests::{self, Clang};
+use crate::clang::Clang;
+use crate::guests;
 use crate::run::{build, cargo, output, root, run, run_quietly, target_dir};
 use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2};
 use crate::{Task, boards, setup};

@@ -13,8 +13,6 @@
 //! C guests are the directories in `examples/guests` that have `.c` files and no `Cargo.toml`. Those named `mcu-…` are
 //! for microcontrollers.
 
-mod clang;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,7 +24,7 @@ use husk_prerequisites::built::GUESTS_STAMP;
 use pico_args::Arguments;
 use serde_json::Value;
 
-pub(crate) use self::clang::Clang;
+use crate::clang::Clang;
 use crate::run::{cargo, output, root, run, run_quietly, target_dir};
 use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2, rust_lld};
 use crate::{Task, missing, reject_extra_args, setup};

@@ -7,11 +7,11 @@
 mod bench;
 mod boards;
 mod browser;
+mod clang;
 mod clippy;
 mod cluster;
 mod compat;
 pub mod compute;
-mod conformance;
 mod debian;
 mod demo;
 mod deny;
@@ -32,6 +32,7 @@ mod sbom;
 mod sdk;
 mod semver;
 pub mod setup;
+mod setup_task;
 mod sim;
 mod site;
 mod small;
@@ -40,6 +41,7 @@ mod source_date;
 mod sysroot;
 mod test;
 mod tests_run;
+mod tier;
 pub mod toolchain;
 mod vectors;
 mod workflows;
@@ -65,14 +67,14 @@ const TASKS: &[Task] = &[
     site::TASK,
     cluster::TASK,
     test::TASK,
-    setup::TASK,
+    setup_task::TASK,
     guests::TASK,
     languages::TASK,
     vectors::TASK,
     sim::TASK,
     kubelet::TASK,
     soak::TASK,
-    conformance::TASK,
+    test::conformance::TASK,
     compat::TASK,
     semver::TASK,
     sdk::TASK,

@@ -122,7 +122,7 @@ impl Suite {
         nextest.arg("--manifest-path").arg(&self.manifest).arg("--target-dir").arg(&self.target_dir);
         nextest.arg("--tool-config-file").arg(format!("xtask:{}", config.display()));
         nextest.args(self.prefix.iter().flat_map(|_| ["--test", SYSTEM_TARGET])).args(["--filterset", &self.filter]);
-        crate::clippy::use_as_compiler(&mut nextest);
+        crate::run::use_clippy(&mut nextest);
         nextest.env(FROZEN_VARIABLE, "1");
         nextest.envs(self.board.iter().map(|description| ("HUSK_BOARD", description)));
         nextest.envs(self.path.iter().map(|path| ("PATH", path)));

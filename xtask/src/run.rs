@@ -5,8 +5,10 @@ use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 
 use anyhow::{Context, Result, bail};
+use serde_json::json;
 
 /// The binaries of the workspace that tests start.
 const TESTED_BINARIES: &[&str] = &["husk", "husk-compiler", "demo-site", "local-cluster"];
@@ -54,7 +56,7 @@ pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
 pub(crate) fn workspace(subcommand: &str) -> Command {
     let mut command = cargo();
     command.args([subcommand, "--workspace"]);
-    crate::clippy::use_as_compiler(&mut command);
+    use_clippy(&mut command);
     command
 }
 
@@ -146,4 +148,31 @@ pub fn line(command: &Command) -> String {
 fn program(command: &Command) -> String {
     let name = Path::new(command.get_program()).file_name().unwrap_or(command.get_program());
     name.to_string_lossy().into_owned()
+}
+
+/// Makes a command of Cargo or nextest compile with Clippy, if that is installed. Commands share the workspace's
+/// compiled crates only if they agree in this.
+pub(crate) fn use_clippy(command: &mut Command) {
+    let Some(driver) = clippy_driver() else { return };
+
+    // As an environment variable, the setting would also reach the builds that tests start.
+    command.arg("--config").arg(format!("build.rustc-workspace-wrapper={}", json!(driver)));
+    // A lint that a newer Clippy denies must not stop the demo.
+    command.env("CLIPPY_ARGS", "--cap-lints=warn");
+}
+
+pub(crate) fn clippy_driver() -> Option<PathBuf> {
+    // rustup has a proxy on the `PATH` even if the component is missing.
+    Some(sysroot_in_use().ok()?.join("bin/clippy-driver")).filter(|driver| driver.is_file())
+}
+
+/// Returns the sysroot of the `rustc` that cargo uses.
+pub(crate) fn sysroot_in_use() -> Result<PathBuf> {
+    static FOUND: OnceLock<PathBuf> = OnceLock::new();
+    if let Some(found) = FOUND.get() {
+        return Ok(found.clone());
+    }
+    let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
+    let sysroot = PathBuf::from(output(Command::new(rustc).args(["--print", "sysroot"]))?);
+    Ok(FOUND.get_or_init(|| sysroot).clone())
 }

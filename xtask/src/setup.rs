@@ -1,4 +1,4 @@
-//! `cargo xtask setup`: installs the prerequisites of the other tasks.
+//! Installs the prerequisites of the tasks.
 
 mod conda;
 pub(crate) mod languages;
@@ -11,46 +11,13 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use husk_prerequisites::{PYMODBUS, PYTHON_CLIENT, find_program, kubectl, pymodbus, python_client};
 
-use crate::boards::tier::Selection;
-use crate::guests::Clang;
+use crate::clang::Clang;
+use crate::debian;
 use crate::missing::{self, Missing};
 use crate::packages::{self, Manager};
 use crate::run::{cache_dir, cargo, output, run, which};
 use crate::sysroot::{self, Compiler};
 use crate::toolchain::{BARE_WASM, Source, Toolchain, WASIP1, WASIP2};
-use crate::{Task, debian, reject_extra_args};
-
-pub(crate) const TASK: Task = Task {
-    name: "setup",
-    summary: "Install the prerequisites of demo and test: Wasm targets, compilers, test tools",
-    help: "\
-Usage: cargo xtask setup
-
-Safe to run repeatedly; it changes nothing if nothing is missing.
-
-Rust targets: wasm32-wasip2, wasm32-wasip1 (guests) and wasm32v1-none (guests for
-microcontrollers). Rustup is tried first. If that fails,
-Debian's packages are used (rustc-web cargo-web rust-web-src, and a newer
-wasi-libc that is unpacked but not installed), and the standard library is built from
-their sources: once per target and compiler, one to two minutes each, kept in
-~/.cache/husk. Installing packages needs root.
-
-Guests in C: a wasi-sdk if WASI_SDK_PATH names one, else any clang that can link a
-program for WASI.
-
-Tests: cargo-nextest, kubectl 1.30 or newer, chrony and docker-registry are used from the PATH
-or else placed in ~/.cache/husk. pip installs the Kubernetes client for Python and pymodbus
-into virtual environments there. etcd and the Kubernetes servers come from the PATH, or from
-micromamba, mamba or conda.
-
-System packages, including the emulators of the default tier, are
-installed with apt or dnf if you are root. Otherwise one command for all of them is printed.
-Tests that need a program which cannot be obtained are skipped; under CI=true that is an error.",
-    run: |arguments| {
-        reject_extra_args(arguments)?;
-        install_all()
-    },
-};
 
 /// Debian's name for the registry of the Distribution project.
 const REGISTRY: &str = "docker-registry";
@@ -91,11 +58,6 @@ const C_PACKAGES: &[&str] = &["clang", "lld", "wasi-libc", "libclang-rt-dev-wasm
 
 /// Lowest minor version of Rust 1.x that the workspace builds with.
 const MINOR_VERSION: u32 = 95;
-
-/// Installs the prerequisites of the default tier. Those that only some tests need cause a warning if they are missing.
-pub(crate) fn install_all() -> Result<()> {
-    missing::warn(install(&Selection::Default.packages()?))
-}
 
 /// Installs the prerequisites of the tests, and `more_packages`. Tries all of them, and returns one [`Missing`] for
 /// those that only some tests need.
@@ -354,6 +316,13 @@ pub(crate) fn cxx() -> Result<()> {
         return Ok(());
     }
     packages::install(&["g++"]).context("libFuzzer needs a C++ compiler")
+}
+
+/// Installs the broker, the meter's library and kubectl, for the demo site.
+pub(crate) fn site_peers() -> Result<()> {
+    packages::install(&["mosquitto", "mosquitto-clients"])?;
+    pymodbus()?;
+    kubectl()
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use pico_args::Arguments;
 
 use crate::run::{build, run, target_dir, workspace};
-use crate::{Task, boards, guests, packages, reject_extra_args, setup};
+use crate::{Task, boards, guests, reject_extra_args, setup};
 
 pub(crate) const TASK: Task = Task {
     name: "site",
@@ -47,16 +47,9 @@ pub(crate) fn soak(seeds: Range<u64>) -> Result<()> {
     run(test.env("CI", "true"))
 }
 
-/// Installs the broker, the meter's library and kubectl.
-pub(crate) fn install_peers() -> Result<()> {
-    packages::install(&["mosquitto", "mosquitto-clients"])?;
-    setup::pymodbus()?;
-    setup::kubectl()
-}
-
 /// Installs the site's programs and builds its board. Returns the path of the board's description.
 fn prepare() -> Result<PathBuf> {
-    install_peers()?;
+    setup::site_peers()?;
     guests::build_components()?;
 
     eprintln!("site: building the board image, which takes long the first time");

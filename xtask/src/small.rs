@@ -13,9 +13,9 @@ use anyhow::{Context, Result};
 
 use crate::debian;
 use crate::missing::Missing;
-use crate::run::{cargo, output, root, run, target_dir};
+use crate::run::{cargo, output, root, run, sysroot_in_use, target_dir};
 use crate::sysroot::Compiler;
-use crate::toolchain::{Source, rust_lld, sysroot_in_use};
+use crate::toolchain::{Source, rust_lld};
 
 /// Flags for all crates.
 const FLAGS: &[&str] = &[

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use pico_args::Arguments;
 
 use crate::run::{build, run, workspace};
-use crate::{Task, guests, reject_extra_args, setup, site};
+use crate::{Task, guests, reject_extra_args, setup_task, site};
 
 pub(crate) const TASK: Task = Task {
     name: "soak",
@@ -57,7 +57,7 @@ fn soak(mut arguments: Arguments) -> Result<()> {
     ensure!((1..=MAX_JOBS).contains(&jobs), "--jobs must be between 1 and {MAX_JOBS}");
     ensure!((1..=MAX_SPEED).contains(&speed), "--speed must be between 1 and {MAX_SPEED}");
 
-    setup::install_all()?;
+    setup_task::install_all()?;
     guests::build_all()?;
     if husk.is_none() {
         build("husk")?;

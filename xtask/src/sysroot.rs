@@ -12,8 +12,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-use crate::run::{cache_dir, output, root, run};
-use crate::toolchain::sysroot_in_use;
+use crate::run::{cache_dir, output, root, run, sysroot_in_use};
 
 /// Part of the cache key. Increment it when the build procedure changes.
 const BUILD_REVISION: u32 = 4;

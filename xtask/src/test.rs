@@ -1,6 +1,7 @@
 //! `cargo xtask test`: the default tier of checks, and the shards with the slow ones.
 
 mod commands;
+pub(crate) mod conformance;
 mod plan;
 mod progress;
 mod report;
@@ -15,6 +16,7 @@ use self::plan::Plan;
 pub(crate) use self::progress::Progress;
 use self::report::Summary;
 use self::runner::Verdict;
+use crate::tier::Tier;
 use crate::{Task, reject_extra_args};
 
 pub(crate) const TASK: Task = Task {
@@ -69,13 +71,6 @@ whose prerequisite is missing is skipped, or fails under CI=true.",
 
 /// The test target of the installation tests, which the default tier does not run.
 pub(crate) const INSTALL: &str = "install";
-
-/// How much is tested.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Tier {
-    Default,
-    All,
-}
 
 /// The treatment of plans that have already passed with the same content of the checkout.
 #[derive(Clone, Copy, PartialEq, Eq)]

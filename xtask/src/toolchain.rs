@@ -7,11 +7,10 @@ use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 
 use anyhow::{Result, bail};
 
-use crate::run::{cargo, output};
+use crate::run::{cargo, output, sysroot_in_use};
 use crate::sysroot::{self, Compiler};
 
 /// Target for guests that are WASI components.
@@ -95,17 +94,6 @@ impl Toolchain {
             }
         }
     }
-}
-
-/// Returns the sysroot of the `rustc` that cargo uses.
-pub(crate) fn sysroot_in_use() -> Result<PathBuf> {
-    static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    if let Some(found) = FOUND.get() {
-        return Ok(found.clone());
-    }
-    let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let sysroot = PathBuf::from(output(Command::new(rustc).args(["--print", "sysroot"]))?);
-    Ok(FOUND.get_or_init(|| sysroot).clone())
 }
 
 /// Returns the path of the active toolchain's `rust-lld`.

@@ -1,7 +1,8 @@
-//! The modules of the engine and of init form layers, and every import points down. That rules out cycles.
+//! No crate has an import cycle between its top-level modules. Those of the engine and of init also have a fixed order.
 //!
 //! The sources are read as tokens, so paths in `use` trees, in expressions and in macros all count, under every `cfg`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -15,17 +16,54 @@ const HOST: &str = "linker guest wasi fs sockets http dialer mailbox lifecycle c
 /// The modules of `husk-init`, from top to bottom.
 const INIT: &str = "internal supervise console provision update network storage time system settings journal paths";
 
+/// The directories that hold all crates.
+const CRATE_DIRS: [&str; 8] = ["benchmarks", "boards", "examples", "guest-sdk", "images", "runtime", "tests", "xtask"];
+
 /// The module with deprecated aliases, which refer to items by their public paths.
 const ALIASES: &str = "compat";
 
 /// A path below the crate's root.
 type ModulePath = Vec<String>;
 
+/// One path of a `use` tree, and the name that it gets.
+struct Leaf {
+    path: ModulePath,
+    name: String,
+}
+
 /// A path that a module refers to.
 struct Import {
     file: PathBuf,
     from: ModulePath,
     to: ModulePath,
+}
+
+#[test]
+fn no_crate_has_an_import_cycle() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let crates: Vec<PathBuf> = CRATE_DIRS.iter().flat_map(|dir| crates_in(&root.join(dir))).collect();
+    assert!(crates.contains(&root.join("runtime/cluster")) && crates.contains(&root.join("boards/mcu/agent")));
+
+    let mut found = Vec::new();
+    for sources in crates.iter().map(|dir| dir.join("src")) {
+        found.extend(cycles(&sources).iter().map(|import| format!("{}/{import}", sources.display())));
+    }
+    assert!(found.is_empty(), "these imports form cycles:\n{}", found.join("\n"));
+}
+
+#[test]
+fn cycle_is_followed_through_the_root() {
+    let root = "pub use a::{Item, Other as Renamed}; pub mod internal { pub use crate::a::Hidden; }";
+    let check = |last| {
+        let files = [("lib.rs", root), ("a.rs", "use crate::b;"), ("b.rs", "use crate::c;"), ("c.rs", last)];
+        cycles(write_example(&files).path())
+    };
+
+    for last in ["use crate::a;", "use crate::Item;", "use crate::Renamed;", "fn f() { crate::internal::Hidden::g() }"]
+    {
+        assert_eq!(check(last), ["a.rs: `a` imports `b`", "b.rs: `b` imports `c`", "c.rs: `c` imports `a`"], "{last}");
+    }
+    assert_eq!(check("use crate::c::Own; mod tests { use crate::a; }"), [""; 0]);
 }
 
 #[test]
@@ -93,13 +131,86 @@ fn assert_layers(sources: &str, parent: &[&str], layers: &str) {
 
 /// Checks a crate whose layers are `high` and `low`.
 fn check_example(files: &[(&str, &str)]) -> Vec<String> {
+    violations(write_example(files).path(), &[], "high low")
+}
+
+fn write_example(files: &[(&str, &str)]) -> tempfile::TempDir {
     let sources = tempfile::tempdir().expect("temp dir");
     for (file, source) in files {
         let path = sources.path().join(file);
         fs::create_dir_all(path.parent().expect("a directory")).expect("the directory is writable");
         fs::write(path, source).expect("the directory is writable");
     }
-    violations(sources.path(), &[], "high low")
+    sources
+}
+
+/// Returns the directories of the crates in or below `dir`.
+fn crates_in(dir: &Path) -> Vec<PathBuf> {
+    let is_crate = dir.join("Cargo.toml").is_file() && dir.join("src").is_dir();
+    let mut crates = Vec::from_iter(is_crate.then(|| dir.to_owned()));
+
+    for entry in dir.read_dir().into_iter().flatten().flatten() {
+        let is_skipped = ["fixtures", "node_modules", "src", "target"].iter().any(|name| entry.file_name() == *name);
+        if !is_skipped && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            crates.extend(crates_in(&entry.path()));
+        }
+    }
+    crates
+}
+
+/// Returns a message for each import between top-level modules that lies on a cycle. Tests and aliases are exempt.
+fn cycles(sources: &Path) -> Vec<String> {
+    let mut imports = read_imports(sources, Path::new(""));
+    imports.retain(|import| !module_of(&import.file).is_empty());
+    let modules: BTreeSet<&String> = imports.iter().map(|import| &import.from[0]).collect();
+
+    let mut exports = BTreeMap::new();
+    for root in ["lib.rs", "main.rs"].iter().flat_map(|file| fs::read_to_string(sources.join(file))) {
+        read_exports(root.parse().expect("the file is Rust"), &[], &mut exports);
+    }
+
+    let mut edges = BTreeMap::new();
+    for Import { file, from, to } in &imports {
+        let exported = (1..=to.len()).find_map(|length| exports.get(&to[..length])?.first());
+        let imported = to.first().filter(|name| modules.contains(name)).or(exported);
+
+        let is_exempt = from[0] == ALIASES || from.iter().any(|name| name.ends_with("tests"));
+        if let Some(imported) = imported.filter(|imported| !is_exempt && **imported != from[0]) {
+            edges.insert((&from[0], imported), file);
+        }
+    }
+
+    let mut found = Vec::new();
+    for (&(importer, imported), file) in &edges {
+        let mut reached = BTreeSet::new();
+        let mut pending = vec![imported];
+        while let Some(module) = pending.pop() {
+            pending.extend(edges.keys().filter(|edge| edge.0 == module && reached.insert(edge.1)).map(|edge| edge.1));
+        }
+        if reached.contains(importer) {
+            found.push(format!("{}: `{importer}` imports `{imported}`", file.display()));
+        }
+    }
+    found
+}
+
+/// Maps each name that a `use` in the crate's root file introduces to the path that it stands for.
+fn read_exports(tokens: TokenStream, module: &[String], exports: &mut BTreeMap<ModulePath, ModulePath>) {
+    let tokens = Vec::from_iter(tokens);
+    for (at, token) in tokens.iter().enumerate() {
+        match (&tokens[..at], token) {
+            ([.., TokenTree::Ident(keyword), TokenTree::Ident(name)], TokenTree::Group(body)) if keyword == "mod" => {
+                read_exports(body.stream(), &[module, &[name.to_string()]].concat(), exports);
+            }
+            (_, TokenTree::Group(group)) => read_exports(group.stream(), module, exports),
+            (_, TokenTree::Ident(keyword)) if keyword == "use" => {
+                let mut leaves = Vec::new();
+                read_tree(&tokens[at + 1..], module.to_vec(), &mut leaves);
+                exports.extend(leaves.into_iter().map(|Leaf { path, name }| ([module, &[name]].concat(), path)));
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Returns a message for each import between the children of `parent` that does not point down in `layers`.
@@ -147,7 +258,7 @@ fn read_imports(sources: &Path, dir: &Path) -> Vec<Import> {
 /// Returns the module in a file. `absent.rs` replaces its directory's module in builds without a feature.
 fn module_of(file: &Path) -> ModulePath {
     let mut module: ModulePath = file.with_extension("").iter().map(|name| name.to_string_lossy().into()).collect();
-    module.pop_if(|name| matches!(name.as_str(), "lib" | "mod" | "absent"));
+    module.pop_if(|name| matches!(name.as_str(), "lib" | "main" | "mod" | "absent"));
     module
 }
 
@@ -170,7 +281,11 @@ fn scan(tokens: TokenStream, file: &Path, module: &ModulePath, imports: &mut Vec
             _ if starts_path(rest) => {
                 let mut paths = Vec::new();
                 let after = read_tree(rest, module.clone(), &mut paths);
-                imports.extend(paths.into_iter().map(|to| Import { file: file.into(), from: module.clone(), to }));
+                imports.extend(paths.into_iter().map(|Leaf { path: to, .. }| Import {
+                    file: file.into(),
+                    from: module.clone(),
+                    to,
+                }));
                 after
             }
             _ => after,
@@ -190,7 +305,7 @@ fn starts_path(tokens: &[TokenTree]) -> bool {
 }
 
 /// Resolves a path or a `use` tree relative to `base`, and returns the tokens that follow it.
-fn read_tree<'a>(tokens: &'a [TokenTree], mut base: ModulePath, paths: &mut Vec<ModulePath>) -> &'a [TokenTree] {
+fn read_tree<'a>(tokens: &'a [TokenTree], mut base: ModulePath, paths: &mut Vec<Leaf>) -> &'a [TokenTree] {
     match tokens {
         [TokenTree::Ident(segment), after @ ..] => {
             match segment.to_string().as_str() {
@@ -202,7 +317,11 @@ fn read_tree<'a>(tokens: &'a [TokenTree], mut base: ModulePath, paths: &mut Vec<
             if let Some(more) = strip_separator(after) {
                 return read_tree(more, base, paths);
             }
-            paths.push(base);
+            let name = match after {
+                [TokenTree::Ident(keyword), name, ..] if keyword == "as" => name.to_string(),
+                _ => base.last().cloned().unwrap_or_default(),
+            };
+            paths.push(Leaf { path: base, name });
             after
         }
         [TokenTree::Group(list), after @ ..] if list.delimiter() == Delimiter::Brace => {
@@ -214,7 +333,7 @@ fn read_tree<'a>(tokens: &'a [TokenTree], mut base: ModulePath, paths: &mut Vec<
         }
         // A glob or generic arguments.
         _ => {
-            paths.push(base);
+            paths.push(Leaf { path: base, name: "*".into() });
             tokens
         }
     }

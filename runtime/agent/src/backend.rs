@@ -53,11 +53,11 @@ impl Backend for Containers {
     }
 
     fn time(&self) -> Option<Value> {
-        crate::status::time::document()
+        crate::time::document()
     }
 
     fn set_time(&self, now: Timestamp) -> Result<(), ApiError> {
-        crate::status::time::set(now)
+        crate::time::set(now)
     }
 
     fn usage(&self) -> Option<NodeUsage> {

@@ -48,7 +48,6 @@ use self::logs::LogsSection;
 use self::microcontrollers::MicrocontrollersSection;
 pub use self::network::{EgressDefault, NetworkSettings};
 use self::otlp::OtlpSection;
-use crate::DaemonOptions;
 
 /// Default compile timeout. A large module takes a minute on a development machine, and several on a small CPU.
 const COMPILE_TIME: Duration = Duration::from_secs(300);
@@ -381,23 +380,6 @@ impl Configuration {
     /// Returns the warnings about the file's syntax and about fields without effect.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
-    }
-
-    /// Returns the agent's options, except for the cluster to join.
-    pub fn daemon_options(&self) -> DaemonOptions {
-        DaemonOptions {
-            network: self.network(),
-            // Validated when the configuration was parsed.
-            logs: self.husk.logs.policy().unwrap_or_default(),
-            writes_per_day: self.writes_per_day().unwrap_or_default(),
-            fuel_counter: self.fuel_counter(),
-            otlp: self.husk.otlp.settings().unwrap_or_default(),
-            access: self.registry_access(),
-            managed: None,
-            microcontrollers: self.husk.microcontrollers.clone(),
-            #[cfg(feature = "cluster")]
-            cluster: None,
-        }
     }
 
     /// Returns the code that counts the fuel of guests.

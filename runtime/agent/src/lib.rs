@@ -29,6 +29,7 @@ cfg_if::cfg_if! {
         #[cfg(feature = "controllers")]
         mod controllers;
         mod daemon;
+        mod daemon_config;
         mod health;
         mod inspector;
         mod managed;
@@ -44,6 +45,8 @@ cfg_if::cfg_if! {
         mod state;
         mod status;
         mod system_update;
+        mod tasks;
+        mod time;
         mod uploads;
         #[cfg(feature = "controllers")]
         mod volumes;
@@ -58,7 +61,8 @@ cfg_if::cfg_if! {
             Configuration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskSettings, InvalidConfiguration,
             MemoryReservationPolicy, Metering, NetworkSettings, UserNamespaces,
         };
-        pub use daemon::{Daemon, DaemonConfig, DaemonError, DaemonOptions, Reconfiguration};
+        pub use daemon::{Daemon, DaemonError, DaemonOptions};
+        pub use daemon_config::{DaemonConfig, Reconfiguration};
         pub use inspector::files::diagnostic_files;
         pub use node::LocalNode;
         pub use sources::bundles::inbox::BundlesConfig;

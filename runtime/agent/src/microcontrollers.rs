@@ -26,7 +26,6 @@ use crate::ClusterConfig;
 use crate::backup::boards::{self, BoardStores};
 use crate::backup_format::BOARDS;
 use crate::config::microcontrollers::{MicrocontrollerEntry, MicrocontrollersSection};
-use crate::daemon::tasks::{Tasks, named};
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::state::boot::boot;
@@ -34,6 +33,7 @@ use crate::state::encryption;
 use crate::state::references::StoredReferences;
 use crate::state::storage::StoreStorage;
 use crate::state::wear::{self, Wear};
+use crate::tasks::{Tasks, named};
 
 /// Maximum total size of the events of one board, as JSON.
 const MAX_EVENT_BYTES: usize = 256 << 10;

@@ -1,8 +1,14 @@
 //! The default locations of the agent's data and socket. Clients use the same defaults.
 
-use std::env;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use husk_util::internal::parent_dir;
+
+/// The directory of the system service's configuration.
+const CONFIG_DIR: &str = "/etc/husk";
 
 /// Returns the default path of the API's Unix socket: `/run/husk/husk.sock` for root and `$XDG_RUNTIME_DIR/husk.sock`
 /// for other users. Without a runtime directory, the socket is in the data directory.
@@ -52,6 +58,16 @@ impl<F: Fn(&str) -> Option<OsString>> ProcessEnv<F> {
     fn dir(&self, variable: &str) -> Option<PathBuf> {
         (self.variable)(variable).map(PathBuf::from).filter(|path| path.is_absolute())
     }
+}
+
+/// Returns whether the agent may add spares to a directory that users fill. Any other one may be a source tree.
+pub(crate) fn is_reserved_for_node(dir: &Path, data_dir: &Path) -> bool {
+    let partition = parent_dir(data_dir);
+    let device = |path: &Path| fs::metadata(path).ok().map(|dir| dir.dev());
+
+    dir.starts_with(data_dir)
+        || dir.starts_with(CONFIG_DIR)
+        || (dir.parent() == Some(partition) && device(partition) != device(&partition.join("..")))
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::time::{Instant, sleep_until};
 
-use crate::daemon::DaemonConfig;
+use crate::DaemonConfig;
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::pod_sync::listing::{Listed, Listing};

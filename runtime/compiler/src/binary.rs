@@ -124,3 +124,10 @@ pub fn without_function_bodies(valid: &[u8]) -> Vec<u8> {
     }
     reduced
 }
+
+/// Returns whether a module, or a module in a component, has DWARF line numbers.
+#[cfg(feature = "source-lines")]
+pub(crate) fn has_line_numbers(binary: &[u8]) -> bool {
+    let mut all = core_modules(binary).into_iter().flat_map(sections);
+    all.any(|(id, content)| id == CUSTOM_SECTION && content.starts_with(b"\x0b.debug_line"))
+}

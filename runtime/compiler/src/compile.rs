@@ -17,7 +17,7 @@ pub fn compile_for_this_node(code: CodeConfig, binary: &[u8]) -> wasmtime::Resul
     #[cfg_attr(not(feature = "source-lines"), expect(unused_mut))]
     let mut config = for_this_node(code.to_wasmtime(), binary);
     #[cfg(feature = "source-lines")]
-    config.generate_address_map(crate::source_map::has_line_numbers(binary));
+    config.generate_address_map(crate::binary::has_line_numbers(binary));
 
     let compiled = precompiled(config, Target::here(), binary);
     match (compiled, code.fallback()) {

@@ -13,7 +13,7 @@ use husk_meter::internal::Origins;
 use similar::{Algorithm, DiffOp};
 use wasmparser::{BinaryReader, FunctionBody, Parser, Payload};
 
-use crate::binary::{CUSTOM_SECTION, core_modules, sections};
+use crate::binary::has_line_numbers;
 use crate::names::{demangle, printable};
 use crate::settings::Preemption;
 use crate::target::Target;
@@ -64,12 +64,6 @@ struct Module {
     code: usize,
     bodies: Vec<Range<usize>>,
     debug_sections: HashMap<String, Range<usize>>,
-}
-
-/// Returns whether a module, or a module in a component, has DWARF line numbers.
-pub(crate) fn has_line_numbers(binary: &[u8]) -> bool {
-    let mut all = core_modules(binary).into_iter().flat_map(sections);
-    all.any(|(id, content)| id == CUSTOM_SECTION && content.starts_with(b"\x0b.debug_line"))
 }
 
 impl SourceMap {

@@ -12,7 +12,10 @@ use husk_engine::{Image, ImageConfig, ImageError};
 
 use self::file::ModuleFile;
 use crate::digest::Digest;
-use crate::names::ALIASES;
+
+/// Well-known image names and the guests that replace them. `--image NAME=PATH` adds further mappings.
+pub(super) const ALIASES: &[(&str, &str)] =
+    &[("alpine", "toolbox"), ("busybox", "toolbox"), ("httpd", "web"), ("nginx", "web"), ("pause", "pause")];
 
 static REGISTERED: OnceLock<&'static [BuiltinImage]> = OnceLock::new();
 

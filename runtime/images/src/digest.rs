@@ -40,7 +40,7 @@ impl Digest {
 
     /// Returns the hexadecimal digits without the prefix. This is a blob's file name.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        husk_util::internal::hex(&self.0)
     }
 }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use husk_engine::ImageError;
+use husk_util::internal::{Shortage, is_disk_fault, os_cause};
 
 use crate::digest::Digest;
 use crate::reference::InvalidName;
@@ -70,7 +71,10 @@ impl StoreError {
 
     /// Returns the error for a blob that could not be read. A failing disk is no evidence of damage.
     pub(crate) fn unreadable(blob: Digest, path: &Path, error: &io::Error) -> Self {
-        if !husk_util::internal::is_disk_fault(error) {
+        if let Some(errno) = os_cause(error).filter(|_| Shortage::from_error(error).is_some()) {
+            return io_error_at(path)(errno.into());
+        }
+        if !is_disk_fault(error) {
             return Self::damaged(blob, error.to_string());
         }
         io_error_at(path)(io::Error::other(format!(

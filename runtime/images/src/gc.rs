@@ -1,12 +1,11 @@
 //! Image garbage collection. When the disk fills, removes images that no pod or bundle uses, least recently used first.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use crate::config::ImagesConfig;
 use crate::digest::Digest;
+use crate::disk::Disk;
 use crate::error::{StoreError, io_error_at, is_full};
 use crate::partials;
 use crate::store::{ImageStore, StoredImage};
@@ -20,13 +19,6 @@ pub struct Collected {
     pub freed: u64,
     /// Number of bytes that could not be freed because the remaining images are in use or too young.
     pub missing: u64,
-}
-
-/// Capacity and free space of the store's file system, in bytes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Disk {
-    pub(crate) capacity: u64,
-    pub(crate) available: u64,
 }
 
 impl ImageStore {
@@ -132,14 +124,6 @@ impl ImageStore {
 }
 
 impl Disk {
-    pub(crate) fn from_path(path: &Path) -> io::Result<Self> {
-        let stat = rustix::fs::statvfs(path)?;
-        Ok(Self {
-            capacity: stat.f_blocks.saturating_mul(stat.f_frsize),
-            available: stat.f_bavail.saturating_mul(stat.f_frsize),
-        })
-    }
-
     /// Returns the number of bytes to free, computed as in the kubelet: none below the high threshold, otherwise enough
     /// to reach the low one.
     fn excess(self, config: &ImagesConfig) -> u64 {

@@ -9,12 +9,11 @@ mod compat;
 mod compression;
 mod config;
 mod digest;
+mod disk;
 mod error;
 pub mod files;
 mod gc;
-mod import;
 mod index;
-mod layer;
 mod layout;
 mod lease;
 mod limiter;
@@ -23,14 +22,13 @@ mod names;
 mod oci;
 mod parity;
 mod partials;
+mod paths;
 mod pin;
 mod pull;
 mod recent_files;
 mod reference;
 mod registry;
-mod signed_only;
 mod source;
-mod staging;
 mod stop_signal;
 mod store;
 mod toolbox;
@@ -42,7 +40,6 @@ pub use config::ImagesConfig;
 pub use digest::{Digest, NoDigest};
 pub use error::StoreError;
 pub use gc::Collected;
-pub use import::Imported;
 pub use layout::is_layout;
 pub use names::{ImageTable, ResolveError};
 pub use pull::{ImageUnavailable, Images, PullContext, PullEvent, ResolvedImage};
@@ -53,6 +50,7 @@ pub use registry::{
 #[cfg(feature = "pull")]
 pub use registry::{HttpFile, push};
 pub use source::ImageSource;
+pub use store::import::Imported;
 pub use store::{ImageStore, StoredImage};
 pub use toolbox::{TOOLBOX, exec_programs};
 
@@ -60,10 +58,10 @@ pub use toolbox::{TOOLBOX, exec_programs};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bundle::keys::key_seed;
-    pub use crate::bundle::managed::{MANAGED_KEYS, or as managed_keys_or};
     pub use crate::bundle::migrate::{Compilers, migrate};
     pub use crate::bundle::settings::{Document, DocumentError, MAX_DOCUMENT_BYTES};
     pub use crate::bundle::trust::is_read_failure;
+    pub use crate::paths::{MANAGED_KEYS, managed_keys_or};
     pub use crate::pin::ModulePin;
     pub use crate::registry::access::{Helpers, RegistryAccess};
     #[cfg(feature = "pull")]

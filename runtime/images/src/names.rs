@@ -8,12 +8,8 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 
-use crate::builtin::BuiltinImage;
+use crate::builtin::{ALIASES, BuiltinImage};
 use crate::reference::{InvalidName, Reference};
-
-/// Well-known image names and the guests that replace them. `--image NAME=PATH` adds further mappings.
-pub(super) const ALIASES: &[(&str, &str)] =
-    &[("alpine", "toolbox"), ("busybox", "toolbox"), ("httpd", "web"), ("nginx", "web"), ("pause", "pause")];
 
 /// Built-in images whose names are also common for users' own images.
 const GENERIC_NAMES: &[&str] = &["modbus", "mqtt-bridge"];

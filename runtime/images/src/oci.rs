@@ -2,6 +2,8 @@
 //!
 //! Both ordinary images, whose layers are tar files, and CNCF Wasm artifacts, whose layers are modules, are supported.
 
+pub(crate) mod layer;
+
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
@@ -9,9 +11,9 @@ use husk_api::internal::go_json::{self, Shape};
 use husk_engine::ImageConfig;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use self::layer::LayerKind;
 use crate::digest::Digest;
 use crate::error::StoreError;
-use crate::layer::LayerKind;
 use crate::message::{json_error, one_line};
 use crate::names::NO_LINUX_IMAGES;
 

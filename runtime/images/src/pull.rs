@@ -7,6 +7,7 @@
 
 mod fetch;
 mod retention;
+mod signed_only;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -20,6 +21,7 @@ use husk_engine::{Image, ImageError, Metering};
 use tokio::task::JoinError;
 
 use self::fetch::SourceLookup;
+use crate::bundle::trust::is_revoked;
 use crate::config::ImagesConfig;
 use crate::error::StoreError;
 use crate::lease::Lease;
@@ -29,7 +31,6 @@ use crate::pin::ModulePin;
 use crate::reference::Reference;
 use crate::registry::access::RegistryAccess;
 use crate::registry::{Keyring, PullErrorKind, Registries};
-use crate::signed_only;
 use crate::store::{ImageStore, LeasedImage};
 
 /// The agent's image manager.
@@ -145,7 +146,7 @@ impl Images {
     ///
     /// A stored image whose key is not among them counts as unsigned.
     pub fn set_trusted_keys(&self, paths: Vec<PathBuf>) {
-        self.0.store.trust_only(paths);
+        self.0.store.trust_only(paths, is_revoked);
     }
 
     /// Opens a stored image, unless it lacks a signature that the node requires.

@@ -5,11 +5,11 @@ use std::{fs, io};
 
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
-use crate::import::{Origin, named_after};
 use crate::layout::{Layout, archive_stem, is_layout, is_tar};
 use crate::oci::Descriptor;
 use crate::reference::Reference;
 use crate::store::ImageStore;
+use crate::store::import::{Origin, named_after};
 
 /// A local source of images.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -21,12 +21,14 @@
 mod code;
 mod commit;
 pub(crate) mod export;
+pub(crate) mod import;
 mod open;
 pub(crate) mod other_engine;
 pub(crate) mod redundancy;
 mod removal;
 mod retained;
 mod revocation;
+pub(crate) mod staging;
 pub(crate) mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,9 +44,9 @@ use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::files;
 use crate::index::{BundleRecord, Index, Record};
-use crate::layer::LayerKind;
 use crate::lease::{self, Lease};
 use crate::oci::Descriptor;
+use crate::oci::layer::LayerKind;
 use crate::reference::Reference;
 
 /// The image store of a node. Cheap to clone.
@@ -57,7 +59,7 @@ struct Inner {
     /// Metering mode that precompiled code must match to be used.
     metering: Metering,
     /// Paths of the keys whose signatures still count, or `None` if this process does not know them.
-    trusted_keys: Mutex<Option<Vec<PathBuf>>>,
+    trusted_keys: Mutex<Option<revocation::TrustedKeys>>,
     /// Cache of the images that this process has opened and verified.
     opened: Mutex<BTreeMap<Digest, Opened>>,
     /// Leases held by this process: one open file per image, however many pods use it.

@@ -9,6 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use husk_util::internal::Backoff;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -116,7 +117,7 @@ struct Agent<'a> {
     is_healthy: bool,
     started: Instant,
     last_heartbeat: Instant,
-    backoff: Duration,
+    backoff: Backoff,
     next_start: Instant,
 }
 
@@ -129,7 +130,7 @@ impl<'a> Agent<'a> {
             is_healthy: false,
             started: now,
             last_heartbeat: now,
-            backoff: INITIAL_BACKOFF,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             next_start: now,
         };
         agent.poll(now);
@@ -184,16 +185,16 @@ impl<'a> Agent<'a> {
     /// Schedules a restart after the agent exited unexpectedly.
     fn schedule_restart(&mut self, status: WaitStatus) {
         if self.started.elapsed() > BACKOFF_RESET {
-            self.backoff = INITIAL_BACKOFF;
+            self.backoff.reset();
         }
         let how = match (status.exit_status(), status.terminating_signal()) {
             (Some(code), _) => format!("with code {code}"),
             (None, Some(signal)) => format!("on signal {signal}"),
             (None, None) => "unexpectedly".into(),
         };
-        log(format_args!("the agent exited {how}; restarting in {} s", self.backoff.as_secs()));
-        self.next_start = Instant::now() + self.backoff;
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        let delay = self.backoff.next_delay();
+        log(format_args!("the agent exited {how}; restarting in {} s", delay.as_secs()));
+        self.next_start = Instant::now() + delay;
     }
 
     /// Asks the agent to stop its pods and exit, and waits for as long as it requests. Kills it after that.
@@ -309,7 +310,7 @@ mod tests {
                 is_healthy,
                 started: now,
                 last_heartbeat: now,
-                backoff: INITIAL_BACKOFF,
+                backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
                 next_start: now,
             };
 

@@ -1,6 +1,6 @@
 //! Compiles and links the C code.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,7 @@ use std::{fs, thread};
 use object::read::elf::ElfFile32;
 use object::{LittleEndian, Object as _, ObjectSection as _, ObjectSymbol as _};
 
-use crate::glue::Glue;
+use crate::glue::{Built, Glue};
 use crate::{Cpu, Error};
 
 const SOURCES: [(&str, &str); 5] = [
@@ -48,17 +48,6 @@ impl Cpu {
             Self::CortexM | Self::Riscv32 => (384, 208),
         }
     }
-}
-
-/// The native code. Functions are named by the offsets of their bytecode.
-pub(crate) struct Built {
-    pub(crate) code: Vec<u8>,
-    /// The offset in the text by which to call `enter`, and each function.
-    pub(crate) enter: u32,
-    pub(crate) addresses: BTreeMap<u32, u32>,
-    pub(crate) sizes: BTreeMap<u32, usize>,
-    /// The functions whose native frame is too large. If there are any, the code must not be used.
-    pub(crate) oversized: BTreeSet<u32>,
 }
 
 pub(crate) fn build(cpu: Cpu, glue: &Glue<'_>, units: &[String]) -> Result<Built, Error> {

@@ -1,12 +1,14 @@
 //! Follows the values through one function. It accepts the function only if each value that is read has been written in
 //! that width, and only in the shapes for which the rest of the translation is correct.
 
+mod sites;
+
+use self::sites::Sites;
 use crate::Cpu;
 use crate::artifact::{Artifact, Function, Kind, Signature};
 use crate::decode::{self, Instruction, Operand};
 use crate::registers::{Part, Parts, Reg};
 use crate::semantics::{self, Callee, Facts, Flow, Step};
-use crate::sites::Sites;
 
 /// The reason why the interpreter keeps a function.
 pub(crate) type Reason = &'static str;

@@ -1,13 +1,12 @@
 //! Lays out the new text: the original bytecode with its entries redirected, the stubs through which the interpreter
 //! enters and leaves the native code, the tables of `runtime.c`, and the native code.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pulley_interpreter::{AddrO32, FReg, PcRelOffset, Reg as _, UpperRegSet, XReg, encode};
 use wasmtime_environ::{BuiltinFunctionIndex, HostCall};
 
 use crate::artifact::{Artifact, Kind};
-use crate::clang::Built;
 use crate::flow::Plan;
 use crate::registers::Counts;
 use crate::{Cpu, Error, MARK};
@@ -238,4 +237,15 @@ fn integers(counts: Counts) -> impl Iterator<Item = XReg> {
 
 fn floats(counts: Counts) -> impl Iterator<Item = FReg> {
     (0..counts.floats).filter_map(FReg::new)
+}
+
+/// The native code. Functions are named by the offsets of their bytecode.
+pub(crate) struct Built {
+    pub(crate) code: Vec<u8>,
+    /// The offset in the text by which to call `enter`, and each function.
+    pub(crate) enter: u32,
+    pub(crate) addresses: BTreeMap<u32, u32>,
+    pub(crate) sizes: BTreeMap<u32, usize>,
+    /// The functions whose native frame is too large. If there are any, the code must not be used.
+    pub(crate) oversized: BTreeSet<u32>,
 }

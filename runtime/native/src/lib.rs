@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `artifact`, `decode` | Read the functions, their signatures and their instructions |
 //! | `semantics` | Express one instruction in C |
-//! | `flow`, `sites` | Decide whether a function can be translated, and what it needs |
+//! | `flow` | Decides whether a function can be translated, and what it needs |
 //! | `select` | Choose functions if space is short |
 //! | `emit`, `clang` | Write and compile the C |
 //! | `glue` | Write the bytecode and the tables that join both sides |
@@ -24,7 +24,6 @@ mod glue;
 mod registers;
 mod select;
 mod semantics;
-mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 

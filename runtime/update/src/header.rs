@@ -11,11 +11,11 @@
 //!
 //! The header comes first, so that a board can refuse an update before downloading it.
 
-use std::fmt::Write as _;
 use std::io::{self, Read};
 use std::ops::Range;
 
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
+use husk_text::text::hex;
 use semver::Version;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -46,14 +46,6 @@ impl Blob {
         let size = io::copy(reader, &mut hasher)?;
         Ok(Self { size, sha256: hex(&hasher.finalize()) })
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// The system image that a delta applies to.

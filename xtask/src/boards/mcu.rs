@@ -20,7 +20,7 @@ use super::board::read;
 use super::data::keys;
 use super::tier;
 use crate::run::{build, root, run, run_quietly, target_dir};
-use crate::test::Tier;
+use crate::tier::Tier;
 use crate::{debian, guests, packages, reject_extra_args, small};
 
 /// Address at which the serial port of an emulated board is exposed.

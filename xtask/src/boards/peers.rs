@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 
-use crate::guests::Clang;
+use crate::clang::Clang;
 use crate::run::{output, root, run};
 use crate::{debian, setup};
 

@@ -20,7 +20,7 @@ use super::{host, image, machine};
 use crate::missing::{self, Missing, Policy};
 use crate::nextest::{SYSTEM_SOURCES, Suite};
 use crate::run::{build_tested_binaries, target_dir};
-use crate::test::Tier;
+use crate::tier::Tier;
 use crate::{debian, guests, packages, setup, small};
 
 /// Returns whether the tier includes the microcontroller.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use crate::guests::Clang;
+use crate::clang::Clang;
 use crate::run::{cargo, output, root, run, run_quietly, target_dir};
 use crate::toolchain::{Toolchain, WASIP1};
 use crate::{packages, setup};

@@ -3,9 +3,9 @@
 use anyhow::{Context, Result};
 
 use super::commands::{clippy, docs, format, simulate};
+use super::conformance::conformance;
 use super::runner::Run;
 use super::{INSTALL, Tier, slow};
-use crate::conformance::conformance;
 use crate::nextest::Suite;
 use crate::run::build_tested_binaries;
 use crate::vectors::vectors;

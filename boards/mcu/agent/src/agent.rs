@@ -1,5 +1,16 @@
 //! Boot sequence and main loop of the agent.
 
+mod actions;
+mod calls;
+mod devices;
+#[cfg_attr(not(feature = "node"), path = "agent/node/absent.rs")]
+mod node;
+mod pods;
+mod requests;
+mod scheduler;
+mod slots;
+mod state;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -16,12 +27,12 @@ use husk_mcu_wire::manifest::{self, MAX_PODS, Manifest};
 use husk_mcu_wire::message::{NodeEvent, Subject};
 use husk_mcu_wire::{Board, Ring};
 
+use self::node::Gateway;
+use self::pods::{Container, Pod, Process, share};
+use self::slots::{Slots, UpdateState};
+use self::state::WriteBudget;
 use crate::engine::{self, Programs};
 use crate::heap::Heap;
-use crate::node::Gateway;
-use crate::pods::{Container, Pod, Process, share};
-use crate::slots::{Slots, UpdateState};
-use crate::state::WriteBudget;
 use crate::{Hardware, NodeHardware};
 
 /// Maximum sleep time in milliseconds. Only the watchdog needs this wake-up: all other deadlines have a timer.

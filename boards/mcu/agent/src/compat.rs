@@ -2,4 +2,4 @@
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Peripheral`")]
-pub use crate::devices::Peripheral as Device;
+pub use crate::hardware::Peripheral as Device;

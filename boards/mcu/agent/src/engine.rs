@@ -1,5 +1,9 @@
 //! The wasmtime engine and its modules, which are loaded in place in flash.
 
+#[cfg_attr(feature = "unmetered-benchmark", path = "engine/fuel_benchmark.rs")]
+mod fuel;
+pub(crate) mod instance;
+
 use alloc::boxed::Box;
 use alloc::string::ToString as _;
 use alloc::sync::Arc;
@@ -9,9 +13,9 @@ use husk_mcu_wire::Board;
 use husk_mcu_wire::bundle::Bundle;
 use wasmtime::{Config, Engine, ExternType, InstancePre, Linker, Module, WasmFeatures};
 
+use self::instance::{Import, RegionProvider};
+use crate::Processor;
 use crate::heap::Heap;
-use crate::instance::{self, Import, RegionProvider};
-use crate::{Processor, fuel};
 
 /// A module with its imports resolved.
 pub(crate) type Program = InstancePre<RegionProvider>;

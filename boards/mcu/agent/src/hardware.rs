@@ -1,12 +1,13 @@
 //! Hardware interfaces that a board provides to the agent.
 
+use core::convert::Infallible;
 use core::ops::Range;
 
+use embedded_hal::digital::{InputPin, StatefulOutputPin};
+use embedded_hal::i2c::{Error as _, ErrorKind, I2c, Operation};
 use husk_mcu_wire::frame::MAX_FRAME;
 use husk_mcu_wire::message::Cause;
 use husk_mcu_wire::node::Identity;
-
-use crate::Peripheral;
 
 /// All hardware that the agent uses.
 pub struct Hardware<'a> {
@@ -130,4 +131,26 @@ pub trait Console {
 pub trait Watchdog {
     /// Restarts the watchdog's timeout.
     fn feed(&mut self);
+}
+
+/// A peripheral that a container can claim.
+pub enum Peripheral<'a> {
+    /// An output pin. It is driven low while no container holds it.
+    Output(&'a mut dyn StatefulOutputPin<Error = Infallible>),
+    /// An input pin.
+    Input(&'a mut dyn InputPin<Error = Infallible>),
+    /// An I2C bus.
+    I2c(&'a mut dyn Bus),
+}
+
+/// An [`I2c`] bus with its error type erased. It must fail instead of waiting indefinitely for a line that is held low.
+pub trait Bus {
+    /// Executes a transaction. See [`I2c::transaction`].
+    fn transact(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind>;
+}
+
+impl<T: I2c> Bus for T {
+    fn transact(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind> {
+        self.transaction(address, operations).map_err(|error| error.kind())
+    }
 }

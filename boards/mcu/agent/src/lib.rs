@@ -13,31 +13,17 @@
 
 extern crate alloc;
 
-mod actions;
 mod agent;
-mod calls;
 mod compat;
-mod devices;
 mod engine;
-#[cfg_attr(feature = "unmetered-benchmark", path = "fuel_benchmark.rs")]
-mod fuel;
 mod hardware;
 mod heap;
-mod instance;
 mod memory;
-#[cfg_attr(not(feature = "node"), path = "node/absent.rs")]
-mod node;
-mod pods;
-mod requests;
-mod scheduler;
-mod slots;
-mod state;
 
 #[doc(hidden)]
 pub use agent::Tables;
 pub use compat::Device;
-pub use devices::{Bus, Peripheral};
-pub use hardware::{Clock, Console, Flash, FlashError, Hardware, Processor, Watchdog};
+pub use hardware::{Bus, Clock, Console, Flash, FlashError, Hardware, Peripheral, Processor, Watchdog};
 #[doc(hidden)]
 pub use hardware::{Loader, NodeHardware, Uplink};
 pub use husk_mcu_wire as wire;

@@ -1,7 +1,6 @@
 //! Connects the agent to a Kubernetes cluster: the node's certificate, the replication and the kubelet API.
 
 mod leftovers;
-pub(crate) mod references;
 mod report;
 pub(crate) mod settings;
 mod state;
@@ -23,12 +22,12 @@ use tokio::sync::watch;
 use self::report::Reporter;
 use self::settings::{Keys, SettingsSync};
 use crate::ClusterSettings;
-use crate::daemon::tasks::{Tasks, named};
 use crate::inspector::ClusterState;
 use crate::managed::Managed;
 use crate::node::LocalNode;
 use crate::restart::Restarts;
 use crate::status::pod_object::is_mirror_pod;
+use crate::tasks::{Tasks, named};
 
 /// How the agent takes part in a cluster. It may join one, or leave it, while it runs.
 #[derive(Clone, Debug)]

@@ -13,7 +13,8 @@ use husk_engine::internal::Shortage;
 use husk_node::net::NetworkConfig;
 use husk_util::internal::{is_disk_fault, spare};
 
-use super::{DaemonConfig, DaemonError};
+use super::DaemonError;
+use crate::DaemonConfig;
 
 /// Name of the file, in the data directory, with the key and the certificate of the node's authority.
 const AUTHORITY_FILE: &str = "authority.pem";

@@ -2,11 +2,11 @@
 
 mod config;
 mod error;
+mod events;
 mod heap;
 mod listen;
 mod open;
 mod start;
-pub(crate) mod tasks;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use husk_store::Store;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
-use self::tasks::Tasks;
+use crate::Reconfiguration;
 use crate::health::Health;
 use crate::inspector::NodeInspector;
 use crate::node::LocalNode;
@@ -32,8 +32,9 @@ use crate::restart::Restarts;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::StaticPods;
 use crate::state::records::RecordWriter;
+use crate::tasks::Tasks;
 
-pub use self::config::{DaemonConfig, DaemonOptions, Reconfiguration, set_managed};
+pub use self::config::{DaemonOptions, set_managed};
 pub use self::error::{DaemonError, start_io_error};
 pub use self::start::open_objects;
 

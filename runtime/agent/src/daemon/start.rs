@@ -20,8 +20,8 @@ use tokio::sync::watch;
 
 use super::listen::listen;
 use super::open::{STATE_FILE, open_store};
-use super::tasks::{Tasks, named, restartable};
-use super::{Daemon, DaemonConfig, DaemonError, DaemonOptions, grace};
+use super::{Daemon, DaemonError, DaemonOptions, grace};
+use crate::DaemonConfig;
 use crate::backup::NodeBackups;
 use crate::backup::boards::BoardStores;
 use crate::health::Health;
@@ -49,6 +49,7 @@ use crate::status::node_status::NodeStatusUpdater;
 use crate::status::state_loss::LossMonitor;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events, stalls};
+use crate::tasks::{Tasks, named, restartable};
 use crate::uploads::NodeUploads;
 use crate::uploads::retention::Retention;
 
@@ -94,7 +95,7 @@ impl Daemon {
         let mut network = options.network;
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, ProtectedFiles::new(&config), on_change).await?;
-        let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
+        let mut events = super::events::for_start(&opened, &config.node.node_name, &boot().id);
         let budget = wear::budget(options.writes_per_day, options.logs.writes_per_day);
         let (mut state, restored, mut recovery) = recover(&config, opened, version, budget).await;
 
@@ -118,6 +119,7 @@ impl Daemon {
             kubelet_options,
             keys.clone(),
             options.access.clone(),
+            options.allowed_host_paths,
         )?;
         let node = Arc::new(LocalNode::from(kubelet));
         state.objects = with_resource_metrics(state.objects, &node);

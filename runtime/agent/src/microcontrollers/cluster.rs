@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::Gateway;
 use crate::ClusterConfig;
 use crate::config::microcontrollers::MicrocontrollerEntry;
-use crate::daemon::tasks::{Tasks, named};
+use crate::tasks::{Tasks, named};
 
 /// The label and the taint of every board. The taint keeps away the pods that are meant for Linux nodes.
 const MICROCONTROLLER: &str = "husk.dev/microcontroller";

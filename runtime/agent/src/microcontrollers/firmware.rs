@@ -106,7 +106,7 @@ impl Updater {
             tokio::select! {
                 // Each session publishes the state again, which starts the proof again.
                 _ = states.changed() => {}
-                change = changes.next(), if !is_on_trial => drop(change?),
+                change = changes.next_key(), if !is_on_trial => drop(change?),
                 () = sleep_until(retry.unwrap_or_else(Instant::now)), if retry.is_some() => {}
                 () = sleep(PROOF_TIME), if is_on_trial => drop(self.handle.commit_firmware().await),
             }
@@ -125,13 +125,13 @@ impl Updater {
         self.report_if_invalid(&request).await;
 
         let Some(version) = version else {
-            let label = |node: &mut Value| {
+            let mut label = |node: &mut Value| {
                 let before = node["metadata"]["labels"].clone();
                 node["metadata"]["labels"][BOARD_LABEL] = firmware.board.name.into();
                 node["metadata"]["labels"][VERSION_LABEL] = firmware.version.replace('+', "_").into();
                 node["metadata"]["labels"] != before
             };
-            return self.objects.update(&key, label).await.map(drop);
+            return self.objects.modify(&key, &mut label).await.map(drop);
         };
 
         // An invalid request does not withdraw the previous one, so its correction does not repeat a failed update.
@@ -263,11 +263,11 @@ impl Updater {
 
     async fn publish(&self, status: &Status) -> Result<(), StorageError> {
         let mut has_changed = false;
-        let update = |node: &mut Value| {
+        let mut update = |node: &mut Value| {
             has_changed = set_status(node, status);
             has_changed
         };
-        self.objects.update(&NODES.key("", &self.name), update).await?;
+        self.objects.modify(&NODES.key("", &self.name), &mut update).await?;
 
         node_events::record(&self.objects, &self.name, Vec::from_iter(event(status).filter(|_| has_changed))).await;
         Ok(())

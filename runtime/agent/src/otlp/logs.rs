@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_api::internal::json::{items, text};
-use husk_apiserver::{Objects, PODS, StorageError, node_pod_uid};
+use husk_apiserver::internal::{Object, static_pod_uid};
+use husk_apiserver::{Objects, PODS, StorageError};
 use husk_engine::Log;
 use husk_engine::internal::{RawLine, next_raw_line};
 use husk_node::container::logs::Logs;
-use serde_json::Value;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
@@ -126,16 +125,16 @@ pub(super) async fn collect(objects: &Objects, logs: &Logs, buffer: Arc<LogBuffe
 impl Followers<'_> {
     async fn watch(&mut self, objects: &Objects) -> Result<(), StorageError> {
         let mut changes = objects.watch_from_now(PODS.scope(None))?;
-        let pods = objects.list(&PODS.scope(None)).await?.items;
-        self.by_pod.retain(|uid, _| pods.iter().any(|pod| node_pod_uid(pod) == uid));
+        let pods = objects.read_all(&PODS.scope(None)).await?;
+        self.by_pod.retain(|uid, _| pods.iter().any(|pod| uid_on_node(pod) == uid));
         pods.iter().for_each(|pod| self.add(pod));
         drop(pods);
 
         loop {
-            let change = changes.next().await?;
+            let change = changes.next_update().await?;
             match (&change.after, &change.before) {
                 (Some(pod), _) => self.add(pod),
-                (None, Some(pod)) => drop(self.by_pod.remove(node_pod_uid(pod))),
+                (None, Some(pod)) => drop(self.by_pod.remove(uid_on_node(pod))),
                 (None, None) => {}
             }
             while self.tasks.try_join_next().is_some() {}
@@ -143,16 +142,15 @@ impl Followers<'_> {
     }
 
     /// Follows those containers of a pod that have a log by now.
-    fn add(&mut self, pod: &Value) {
-        let uid = node_pod_uid(pod);
+    fn add(&mut self, pod: &Object) {
+        let uid = uid_on_node(pod);
         let known = self.by_pod.entry(uid.to_owned()).or_default();
-        let lists = ["initContainers", "containers", "ephemeralContainers"];
 
-        for name in lists.iter().flat_map(|list| items(&pod["spec"][*list])).map(|container| text(&container["name"])) {
+        for name in pod.pod_spec().all_containers().map(|container| container.name()) {
             let Some(output) = self.logs.output(&uid.into(), name).filter(|_| !known.contains_key(name)) else {
                 continue;
             };
-            let [namespace, pod] = ["namespace", "name"].map(|field| text(&pod["metadata"][field]).to_owned());
+            let [namespace, pod] = [pod.namespace(), pod.name()].map(str::to_owned);
             let origin = Arc::new(Origin { namespace, pod, uid: uid.to_owned(), container: name.to_owned() });
 
             let (sender, removed) = oneshot::channel();
@@ -176,4 +174,8 @@ async fn follow(log: Log, origin: Arc<Origin>, buffer: Arc<LogBuffer>, mut remov
         buffer.push(Line { origin: origin.clone(), line }, missed);
         tokio::task::consume_budget().await;
     }
+}
+
+fn uid_on_node(pod: &Object) -> &str {
+    static_pod_uid(pod.meta()).unwrap_or(pod.uid())
 }

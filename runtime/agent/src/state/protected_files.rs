@@ -2,17 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use husk_apiserver::Credentials;
-use husk_util::internal::parent_dir;
 use husk_util::internal::spare::{self, Removal, Writer};
 
 use crate::DaemonConfig;
-
-/// The directory of the system service's configuration.
-const CONFIG_DIR: &str = "/etc/husk";
+use crate::paths::is_reserved_for_node;
 
 /// The locations of the files that have spares.
 #[derive(Clone)]
@@ -66,16 +62,6 @@ pub fn protect_keys(data_dir: &Path, trusted_keys: &[PathBuf]) {
     for dir in trusted_keys.iter().filter(|dir| is_reserved_for_node(dir, data_dir) && dir.is_dir()) {
         spare::protect_user_files(dir, is_key);
     }
-}
-
-/// Returns whether the agent may add spares to a directory that users fill. Any other one may be a source tree.
-pub(crate) fn is_reserved_for_node(dir: &Path, data_dir: &Path) -> bool {
-    let partition = parent_dir(data_dir);
-    let device = |path: &Path| fs::metadata(path).ok().map(|dir| dir.dev());
-
-    dir.starts_with(data_dir)
-        || dir.starts_with(CONFIG_DIR)
-        || (dir.parent() == Some(partition) && device(partition) != device(&partition.join("..")))
 }
 
 /// Protects the data directory of the node, or that of one of its microcontrollers.

@@ -1,5 +1,8 @@
 //! Provides the API's ConfigMaps, Secrets, claims, Services and NetworkPolicies to the kubelet.
 
+#[cfg(feature = "cluster")]
+mod cluster;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -24,10 +27,10 @@ use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+#[cfg(feature = "cluster")]
+use self::cluster::{ClusterReferences, FILE_KINDS, NETWORK_KINDS};
 use super::accounts::StoredAccounts;
 use super::volatile::is_derived;
-#[cfg(feature = "cluster")]
-use crate::cluster::references::{ClusterReferences, FILE_KINDS, NETWORK_KINDS};
 
 /// Delay before a failed watch is started again, so that a lasting failure does not occupy a CPU.
 pub(super) const REWATCH_DELAY: Duration = Duration::from_millis(50);

@@ -8,5 +8,4 @@ pub(crate) mod pod_object;
 pub(crate) mod service_events;
 pub(crate) mod stalls;
 pub(crate) mod state_loss;
-pub(crate) mod time;
 pub(crate) mod wall_clock;

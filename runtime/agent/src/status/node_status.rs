@@ -138,7 +138,7 @@ impl NodeStatusUpdater {
             ..NodeReport::default()
         };
         let addresses = self.node.network().addresses().borrow().clone();
-        let mut conditions = vec![super::time::condition()];
+        let mut conditions = vec![crate::time::condition()];
         let node = self.objects.read(&NODES.key("", &fields.name)).await?;
         conditions.push(self.loss.condition(&fields.name, node.as_ref()).await);
         // The type and the reason are those of the node problem detector.

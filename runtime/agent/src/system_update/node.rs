@@ -66,7 +66,7 @@ async fn follow(
         }
         node_events::record(objects, name, events).await;
         tokio::select! {
-            change = idle(changes.next()) => drop(change?),
+            change = idle(changes.next_key()) => drop(change?),
             () = changed(notifications) => {}
         }
     }

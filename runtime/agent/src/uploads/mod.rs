@@ -16,10 +16,10 @@ use husk_images::{Digest, ImageStore, StoreError};
 use serde_json::{Value, json};
 
 use self::retention::Retention;
-use crate::daemon::tasks::named;
 use crate::node_events::{self, NodeEvent};
 use crate::sources::bundles::inbox::{BundlesConfig, InboxEvent};
 use crate::sources::bundles::to_node_event;
+use crate::tasks::named;
 
 /// Disk space that uploads leave to the node's state.
 const STATE_RESERVE: u64 = 4 << 20;

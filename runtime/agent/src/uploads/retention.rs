@@ -9,10 +9,10 @@ use husk_apiserver::RESOURCES;
 use husk_images::internal::MODULES_ANNOTATION;
 use husk_images::{ImageStore, StoreError};
 use husk_store::{Scope, Store};
-use husk_util::internal::{idle, run_blocking};
+use husk_util::internal::{idle, next_tick, run_blocking};
 use tokio::sync::watch;
 
-/// Minimum time between two scans of the objects.
+/// Interval of scans while the objects change.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before a failed update of the list is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -55,7 +55,7 @@ impl Retention {
             }
 
             is_first = false;
-            idle(tokio::time::sleep(SCAN_INTERVAL)).await;
+            idle(next_tick(SCAN_INTERVAL)).await;
             let _ = idle(version.changed()).await;
         }
     }

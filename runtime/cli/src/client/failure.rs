@@ -41,7 +41,7 @@ pub(crate) struct Status {
     pub(crate) message: String,
     /// Kind of the affected object.
     kind: String,
-    name: String,
+    pub(crate) name: String,
     /// The invalid fields, each with its error.
     pub(crate) causes: Vec<Cause>,
     /// The operation that failed and its file, such as `error when creating "pod.yaml"`.

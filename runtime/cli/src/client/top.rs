@@ -63,7 +63,7 @@ enum TopCommand {
 /// Turns a 404 for the metrics API itself, rather than for a named object, into a clearer error.
 fn explain_missing_api(error: Failure) -> Failure {
     match error {
-        Failure::Server(status) if status.code == 404 && !status.message.contains('"') => {
+        Failure::Server(status) if status.code == 404 && status.name.is_empty() => {
             Failure::other("Metrics API not available: this agent does not collect pod metrics")
         }
         error => error,

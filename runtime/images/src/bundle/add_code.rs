@@ -9,7 +9,7 @@ use super::read::Bundle;
 use crate::ImageStore;
 use crate::code::{AcceptedCode, CodeLayer};
 use crate::layout::wrong_digest;
-use crate::staging::Staging;
+use crate::store::staging::Staging;
 
 /// Adds a bundle's code for `engine` and this target to the stored images that contain the same modules. They keep
 /// their other code, and the bundle's pods and other images are ignored.

@@ -102,3 +102,19 @@ fn lines(problems: &[Problem]) -> String {
     }
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use husk_util::internal::Shortage;
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn shortage_is_recognised_by_cause_not_text() {
+        let cause = std::io::Error::from(Errno::MFILE);
+        let unreadable = BundleError::from(StoreError::unreadable(Digest::of(b""), Path::new("blob"), &cause));
+        assert_eq!(Shortage::from_cause(&unreadable), Some(Shortage::Transient));
+        assert_eq!(Shortage::from_cause(&BundleError::refused(Path::new("bundle"), cause.to_string())), None);
+    }
+}

@@ -17,14 +17,11 @@ use super::pods::{ForNode, check, join};
 use super::read::Bundle;
 use super::trust::{Signed, Trust};
 use crate::error::io_error_at;
-use crate::import::{Imported, Origin, Staged};
 use crate::index::{BundleRecord, Index};
+use crate::paths::{PODS_SUFFIX, pods_dir, pods_path};
+use crate::store::import::{Imported, Origin, Staged};
 use crate::{Digest, ImageStore, StoreError, files};
 
-/// Directory for the pods of bundles, relative to the data directory.
-const PODS: &str = "bundle-pods";
-/// File name suffix of a pods file.
-const PODS_SUFFIX: &str = ".yaml";
 /// File name suffix of a staged pods file that is not yet committed.
 const STAGED_SUFFIX: &str = ".new";
 
@@ -61,11 +58,6 @@ pub struct InstalledBundle {
     pub images: usize,
     /// ID of the trusted key that signed the bundle.
     pub signed_by: Option<Digest>,
-}
-
-/// Returns the directory that holds the pods of bundles.
-pub fn pods_dir(data_dir: &Path) -> PathBuf {
-    data_dir.join(PODS)
 }
 
 /// Imports a bundle into a data directory, whether or not an agent is running there. A bundle with the same name is
@@ -263,11 +255,6 @@ fn recover_staged_file(new: &Path, dir: &Path, bundles: &BTreeMap<String, Bundle
     }
 }
 
-/// Returns the path of the file that holds the pods of a bundle.
-pub(crate) fn pods_path(data_dir: &Path, bundle: &str) -> PathBuf {
-    PodsFile::new(data_dir, bundle).path
-}
-
 /// The file that holds the pods of a bundle.
 struct PodsFile {
     dir: PathBuf,
@@ -278,7 +265,7 @@ struct PodsFile {
 impl PodsFile {
     fn new(data_dir: &Path, bundle: &str) -> Self {
         let dir = pods_dir(data_dir);
-        let path = dir.join(format!("{bundle}{PODS_SUFFIX}"));
+        let path = pods_path(data_dir, bundle);
         let new = dir.join(format!(".{bundle}{PODS_SUFFIX}{STAGED_SUFFIX}"));
         Self { dir, path, staged: new }
     }

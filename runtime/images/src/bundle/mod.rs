@@ -35,14 +35,14 @@ mod write;
 
 #[allow(deprecated)]
 pub use crate::compat::{build_with_images, build_with_version};
+pub use crate::paths::pods_dir;
 pub use add_code::add_trusted_code;
 #[cfg(feature = "pull")]
 pub(crate) use attestation::{SignedImage, is_attested};
 pub use build::{BuildOptions, CompileFor, CompileWithHuskFuel, Plan, build, build_with_options};
 pub use error::BundleError;
-pub(crate) use import::pods_path;
+pub use import::finish_interrupted_import;
 pub use import::{InstalledBundle, TakenBundle, installed, installed_versions, remove, take};
-pub use import::{finish_interrupted_import, pods_dir};
 pub use keys::{PrivateKey, PublicKey};
 pub use pods::{ForNode, PodFile};
 pub use read::{Bundle, BundleHeader};
@@ -50,7 +50,6 @@ pub use semver::Version;
 pub use sign::sign;
 pub use summary::{CodeSummary, ImageSummary, PodsSummary, SignatureSummary, Summary};
 pub use trust::{Signed, Trust, trusted_keys};
-pub(crate) use trust::{is_read_failure, managed};
 
 /// Index annotation that holds the bundle's name.
 const NAME: &str = "dev.husk.bundle.name";

@@ -8,6 +8,7 @@ use super::error::BundleError;
 use super::keys::PublicKey;
 use super::read::{Bundle, BundleHeader};
 use crate::Digest;
+use crate::index::Record;
 
 /// Default directory of trusted keys, relative to the data directory.
 const DEFAULT_DIR: &str = "trust.d";
@@ -40,17 +41,13 @@ pub fn trusted_keys(configured: Option<&[PathBuf]>, data_dir: &Path) -> Vec<Path
     configured.map_or_else(|| vec![data_dir.join(DEFAULT_DIR)], <[PathBuf]>::to_vec)
 }
 
-/// The keys that a signed settings document has set.
-pub(crate) mod managed {
-    use std::path::{Path, PathBuf};
+/// Returns whether the keys at `paths` are known to include no signer of an image.
+pub(crate) fn is_revoked(paths: &[PathBuf], record: &Record) -> bool {
+    let (trust, problems) = Trust::read(paths);
+    let is_trusted = record.also_signed_by.iter().chain(&record.signed_by).any(|key| trust.knows(*key));
 
-    /// Path of their file in the data directory.
-    pub const MANAGED_KEYS: &str = "managed/keys.pem";
-
-    /// Returns the path of that file if it exists, and otherwise `own`.
-    pub fn or(own: Vec<PathBuf>, data_dir: &Path) -> Vec<PathBuf> {
-        Some(data_dir.join(MANAGED_KEYS)).filter(|path| crate::files::may_exist(path)).map_or(own, |path| vec![path])
-    }
+    // A failing disk or a lack of descriptors must not stop every pod.
+    !is_trusted && !problems.iter().any(is_read_failure)
 }
 
 /// Returns whether a problem of [`Trust::read`] may hide a key. A missing or invalid file does not.

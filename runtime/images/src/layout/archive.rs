@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 
+use husk_util::internal::Shortage;
 use tar::EntryType;
 
 use super::Strictness;
@@ -150,6 +151,9 @@ impl Archive {
 }
 
 fn invalid(path: &Path, error: io::Error) -> StoreError {
+    if Shortage::from_error(&error).is_some() {
+        return StoreError::Io { path: path.to_owned(), source: error };
+    }
     StoreError::refused(path, format!("invalid or truncated tar file: {}", tar_error(error)))
 }
 

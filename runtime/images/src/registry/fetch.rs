@@ -16,14 +16,15 @@ use super::finished;
 use super::packed::Offer;
 use super::pull::{Progress, Pull};
 use super::transport::Transport;
+use crate::bundle::trust::is_revoked;
 use crate::bundle::{Trust, is_attested};
 use crate::code::{CodeSelection, is_needed};
 use crate::digest::Digest;
-use crate::gc::Disk;
+use crate::disk::Disk;
 use crate::layout::{MAX_DOCUMENT, MAX_NESTING, Resolved};
 use crate::message::json_error;
 use crate::oci::{Descriptor, Index, MANIFEST, Manifest};
-use crate::staging::Staging;
+use crate::store::staging::Staging;
 use crate::store::{LeasedImage, layer_limit};
 use crate::{ImageStore, Imported, Reference};
 
@@ -47,7 +48,7 @@ pub(super) async fn pull(
     let image: Reference = request.image.parse().map_err(crate::StoreError::from)?;
     let store = ImageStore::at(&request.store);
     if !request.trusted_keys.is_empty() {
-        store.trust_only(request.trusted_keys.clone());
+        store.trust_only(request.trusted_keys.clone(), is_revoked);
     }
     let remote: Reference = source.image.parse().map_err(crate::StoreError::from)?;
     let transport = Transport::new(source, remote.registry())?;

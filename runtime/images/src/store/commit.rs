@@ -10,8 +10,8 @@ use super::ImageStore;
 use crate::digest::Digest;
 use crate::error::StoreError;
 use crate::files;
-use crate::import::Staged;
 use crate::index::{Index, Record};
+use crate::store::import::Staged;
 
 impl ImageStore {
     /// Commits staged images atomically. The first callback updates the index in the same commit. The second makes

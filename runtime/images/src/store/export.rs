@@ -98,7 +98,7 @@ impl SavedIndex {
     /// Returns the files with the pods of bundles, relative to the data directory.
     pub fn pod_files(&self) -> impl Iterator<Item = PathBuf> {
         let with_pods = self.index.bundles.iter().filter(|(_, bundle)| bundle.pods.is_some());
-        with_pods.map(|(name, _)| crate::bundle::pods_path(Path::new(""), name))
+        with_pods.map(|(name, _)| crate::paths::pods_path(Path::new(""), name))
     }
 
     /// Returns the paths and contents of the pod files that the backup lacks and that `data_dir` has. Any other bundle
@@ -106,7 +106,7 @@ impl SavedIndex {
     pub fn replace_lost_pods(&mut self, data_dir: &Path, is_saved: &dyn Fn(&Path) -> bool) -> Vec<(String, Vec<u8>)> {
         let mut found = Vec::new();
         for (name, bundle) in &self.index.bundles {
-            let path = crate::bundle::pods_path(Path::new(""), name);
+            let path = crate::paths::pods_path(Path::new(""), name);
             if bundle.pods.is_none() || is_saved(&path) || name.contains('/') {
                 continue;
             }

@@ -15,7 +15,7 @@ use crate::layout::MAX_DOCUMENT;
 use crate::lease::Lease;
 use crate::oci::{Descriptor, Manifest};
 use crate::reference::Reference;
-use crate::staging::Staging;
+use crate::store::staging::Staging;
 use crate::{files, tree};
 
 /// Age at which an opened image is verified again on its next use, because a sector may have failed meanwhile.

@@ -11,7 +11,7 @@ use super::ImageStore;
 use crate::code::{AcceptedCode, metering_name};
 use crate::error::{StoreError, io_error_at};
 use crate::index::{Index, Record};
-use crate::staging::Staging;
+use crate::store::staging::Staging;
 use crate::{Digest, files, lease};
 
 /// A stored image, as an update to another engine sees it.

@@ -14,8 +14,8 @@ use husk_util::internal::{lost_found, separate_inode};
 
 use super::ImageStore;
 use crate::digest::Digest;
+use crate::disk::Disk;
 use crate::error::StoreError;
-use crate::gc::Disk;
 use crate::index::Index;
 use crate::parity::Outcome;
 use crate::{files, parity};
@@ -40,7 +40,7 @@ pub fn protect_images(data_dir: &Path) -> Result<(), StoreError> {
 
     let index = store.index()?;
     for (name, _) in index.bundles.iter().filter(|(_, bundle)| bundle.pods.is_some()) {
-        spare::protect(&crate::bundle::pods_path(data_dir, name), Removal::IsDamage, |text| text.contains("kind"));
+        spare::protect(&crate::paths::pods_path(data_dir, name), Removal::IsDamage, |text| text.contains("kind"));
     }
     store.protect_blobs_up_to(&index, max_copy);
 

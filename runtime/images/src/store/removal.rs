@@ -8,7 +8,7 @@ use crate::digest::Digest;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::reference::Reference;
-use crate::staging::Staging;
+use crate::store::staging::Staging;
 use crate::{files, lease, partials};
 
 impl ImageStore {

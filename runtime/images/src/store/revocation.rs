@@ -7,28 +7,34 @@ use std::sync::PoisonError;
 
 use super::ImageStore;
 use crate::Digest;
-use crate::bundle::{Trust, is_read_failure, managed};
 use crate::index::Record;
+use crate::paths::managed_keys_or;
+
+/// Returns whether the keys at these paths include no signer of an image. The store itself parses no keys.
+type RevocationCheck = fn(&[PathBuf], &Record) -> bool;
+
+#[derive(Debug)]
+pub(super) struct TrustedKeys {
+    paths: Vec<PathBuf>,
+    is_revoked: RevocationCheck,
+}
 
 impl ImageStore {
     /// Makes an image count as signed only while its key is in one of these files or directories.
-    pub(crate) fn trust_only(&self, paths: Vec<PathBuf>) {
-        *self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(paths);
+    pub(crate) fn trust_only(&self, paths: Vec<PathBuf>, is_revoked: RevocationCheck) {
+        *self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(TrustedKeys { paths, is_revoked });
     }
 
     /// Returns the paths of the trusted keys, if they are known. A settings document may replace them at any time.
     pub(crate) fn trusted_keys(&self) -> Option<Vec<PathBuf>> {
-        let own = self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        Some(managed::or(own, husk_util::internal::parent_dir(self.folder())))
+        let own = self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.paths.clone();
+        Some(managed_keys_or(own, husk_util::internal::parent_dir(self.folder())))
     }
 
     /// Returns the key that has signed an image, if the node trusts none of its signers any more.
     pub(super) fn removed_key(&self, record: &Record) -> Option<Digest> {
         let key = record.signed_by?;
-        let (trust, problems) = Trust::read(&self.trusted_keys()?);
-        let is_trusted = record.also_signed_by.iter().chain([&key]).any(|key| trust.knows(*key));
-
-        // A failing disk or a lack of descriptors must not stop every pod.
-        (!is_trusted && !problems.iter().any(is_read_failure)).then_some(key)
+        let is_revoked = self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.is_revoked;
+        is_revoked(&self.trusted_keys()?, record).then_some(key)
     }
 }

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use super::{ImageStore, LeasedImage};
 use crate::compression::{Compression, read_head};
 use crate::digest::{Digest, Hashing};
+use crate::disk::Disk;
 use crate::error::{StoreError, io_error_at};
 use crate::files;
-use crate::gc::Disk;
-use crate::import::{stage_dir_manifest, stage_module_manifest, write_tar};
 use crate::reference::Reference;
-use crate::staging::Staging;
+use crate::store::import::{stage_dir_manifest, stage_module_manifest, write_tar};
+use crate::store::staging::Staging;
 
 /// The annotation of a pod that maps the paths of its images to digests, as a JSON object.
 pub const MODULES_ANNOTATION: &str = "husk.dev/modules";

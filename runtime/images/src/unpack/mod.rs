@@ -14,13 +14,14 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path};
 
+use husk_util::internal::with_message;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 use tar::EntryType;
 
 use self::dir::{Child, Dir};
-use crate::layer::Content;
 use crate::message::{one_line, tar_error};
+use crate::oci::layer::Content;
 
 /// Maximum total size in bytes of an image's files and tar headers. This guards against decompression bombs.
 const MAX_BYTES: u64 = 4 << 30;
@@ -95,7 +96,8 @@ impl Unpacker {
                 return Err(limit_error(format!("a path is longer than {MAX_PATH} bytes")));
             }
             self.entry(entry, &path).map_err(|error| {
-                io::Error::new(error.kind(), format!("`{}`: {error}", one_line(&path.to_string_lossy())))
+                let message = format!("`{}`: {error}", one_line(&path.to_string_lossy()));
+                with_message(error, message)
             })?;
         }
         // Read the data after the end of the archive too, because the layer's digest covers it.

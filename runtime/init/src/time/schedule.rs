@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use husk_util::internal::Backoff;
+
 /// Minimum interval between two polls. RFC 4330 forbids less than 15 s.
 const MIN_INTERVAL: Duration = Duration::from_secs(16);
 /// Interval after a successful poll, and the maximum after failures.
@@ -24,7 +26,7 @@ impl Schedule {
 
     /// Records a poll.
     pub(super) fn polled(&mut self, is_success: bool, now: Instant) {
-        let backoff = MIN_INTERVAL.saturating_mul(2_u32.saturating_pow(self.failures)).min(MAX_INTERVAL);
+        let backoff = Backoff::new(MIN_INTERVAL, MAX_INTERVAL).after(self.failures);
         self.last = Some(now);
         (self.interval, self.failures) =
             if is_success { (MAX_INTERVAL, 0) } else { (backoff, self.failures.saturating_add(1)) };

@@ -16,12 +16,12 @@ use husk_mcu_wire::manifest::{self, Command, Manifest};
 use husk_mcu_wire::{Board, List, SECTOR};
 use husk_node::Process;
 use husk_node::internal::Remote;
+use husk_util::internal::{Backoff, hex};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::hex;
 use crate::code;
 use crate::encode::{self, Encoded, Program, Source, saturated};
 use crate::fields::{self, Origin};
@@ -68,15 +68,15 @@ struct Entry {
     result: Option<Prepared>,
     task: Option<tokio::task::AbortHandle>,
     retry: Option<Instant>,
-    backoff: Duration,
+    backoff: Option<Backoff>,
     /// The last bundle that the board has refused. Writing it again would only wear the flash.
     refused: Option<(Arc<[u8]>, Obstacle)>,
 }
 
 impl Entry {
     fn fail(&mut self, obstacle: Obstacle) {
-        self.backoff = (self.backoff * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
-        self.retry = Some(Instant::now() + self.backoff);
+        let backoff = self.backoff.get_or_insert(Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF));
+        self.retry = Some(Instant::now() + backoff.next_delay());
         self.result = Some(Err(obstacle));
     }
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use ed25519_dalek::SigningKey;
 use husk_mcu_wire::node::channel;
+use husk_util::internal::hex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::random;
 use super::transport::{Connection, Incoming, Messages, Transport};
-use super::{hex, random};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of handshakes in progress beyond which the oldest is dropped, so that idle connections lock no board out.

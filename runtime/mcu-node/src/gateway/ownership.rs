@@ -9,10 +9,9 @@ use husk_api::internal::json::items;
 use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
 use husk_apiserver::{Involved, Key, NODES, NodeCondition, Objects, StorageError};
 use husk_core::event::EventKind;
+use husk_util::internal::hex;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-
-use super::hex;
 
 /// The resource and the name of the stored list. The API does not serve it.
 const RESOURCE: &str = "ownership.boards.husk.dev";

@@ -11,6 +11,7 @@ use husk_core::PodRecord;
 use husk_mcu_wire::Board;
 use husk_mcu_wire::message::{self, NodeEvent, Subject, Summary};
 use husk_mcu_wire::node::{Hello, Refusal};
+use husk_util::internal::hex;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -18,7 +19,7 @@ use tokio::sync::Notify;
 use super::line::{Line, NoNode};
 use super::sockets::Poller;
 use super::transport::Transport;
-use super::{BoardNode, Firmware, hex, status};
+use super::{BoardNode, Firmware, status};
 use crate::messages::{self, containers, meta};
 
 /// Maximum interval between two passes if the board reports its changes, and if it does not.
@@ -91,7 +92,7 @@ async fn work(node: &mut BoardNode, line: &Line) -> Result<Infallible> {
         loop {
             tokio::select! {
                 // One pass covers all changes, so the watch starts again from here.
-                _ = changes.next() => {}
+                _ = changes.next_key() => {}
                 () = changed.notified() => {}
                 () = session.node.documents.progress() => {}
                 () = tokio::time::sleep(interval) => {}

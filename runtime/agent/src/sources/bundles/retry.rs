@@ -39,7 +39,7 @@ impl Retry {
             return Some(Self::Writable);
         }
 
-        let Some(shortage) = Shortage::from_message(&error.to_string()) else {
+        let Some(shortage) = Shortage::from_cause(error) else {
             let BundleError::Layout(StoreError::Io { source, .. }) = error else { return None };
             return source.raw_os_error().map(|_| Self::backoff(since));
         };

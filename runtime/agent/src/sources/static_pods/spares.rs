@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use husk_util::internal::spare;
 
 use super::names::is_manifest;
-use crate::state::protected_files::is_reserved_for_node;
+use crate::paths::is_reserved_for_node;
 
 /// Minimum interval between checks of unchanged manifests. A failed write triggers a scan, which must not repeat it.
 const MIN_INTERVAL: Duration = Duration::from_secs(15);

@@ -3,6 +3,8 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
+use husk_util::internal::Backoff;
+
 use crate::network::address::{Address, Route};
 
 /// Initial and maximum delay between unanswered attempts to get a lease.
@@ -132,7 +134,7 @@ impl Client {
             let phase = if now < times.rebind { times.rebind - now } else { left };
             return (phase / 2).max(MIN_RENEWAL_INTERVAL).min(phase);
         }
-        let backoff = INITIAL_BACKOFF.saturating_mul(2_u32.saturating_pow(self.failures)).min(MAX_BACKOFF);
+        let backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF).after(self.failures);
         self.failures = self.failures.saturating_add(1);
         backoff.max(minimum).min(left)
     }

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 
+use husk_util::internal::hex;
 use ring::pbkdf2;
 
 use crate::network::link::Link;
@@ -45,10 +46,6 @@ impl Wifi {
              key_mgmt=WPA-PSK WPA-PSK-SHA256\nscan_ssid=1\nieee80211w=1\n}}\n"
         ))
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@ use husk_core::Instant;
 use husk_mcu_wire::node::Refusal;
 use husk_mcu_wire::node::net::{Call, DENIED, Function, MAX_DATA, UNREACHABLE};
 
+use crate::agent::calls::CallResult;
+use crate::agent::pods::{Process, Role};
 use crate::agent::{Agent, millis};
-use crate::calls::CallResult;
-use crate::instance::{HostCall, Import};
+use crate::engine::instance::{HostCall, Import};
 use crate::memory::BadAddress;
-use crate::pods::{Process, Role};
 
 /// Time without a poll after which a call fails, in milliseconds.
 const GATEWAY_TIMEOUT_MS: u64 = 10_000;

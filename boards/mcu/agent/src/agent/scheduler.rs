@@ -13,10 +13,10 @@ use husk_mcu_wire::admission::Region;
 use husk_mcu_wire::manifest::Command;
 
 use crate::agent::Agent;
-use crate::calls::CallResult;
+use crate::agent::calls::CallResult;
+use crate::agent::pods::{Container, Process, Role};
 use crate::engine::Programs;
-use crate::instance::Instance;
-use crate::pods::{Container, Process, Role};
+use crate::engine::instance::Instance;
 
 /// Fuel per slice, after which the agent regains control: 50,000 to 130,000 instructions on a Cortex-M4.
 const SLICE_FUEL: u32 = 5000;

@@ -10,9 +10,9 @@ use husk_mcu_wire::Ring;
 use husk_mcu_wire::admission::Region;
 use husk_mcu_wire::manifest::{self, Command, Cpu};
 
+use crate::agent::node::Caller;
 use crate::engine::Programs;
-use crate::instance::Instance;
-use crate::node::Caller;
+use crate::engine::instance::Instance;
 
 /// An admitted pod.
 pub(crate) struct Pod {

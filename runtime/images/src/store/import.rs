@@ -9,6 +9,7 @@ use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
 use husk_engine::{Image, ImageError, Metering};
+use husk_util::internal::Shortage;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -21,7 +22,7 @@ use crate::message::one_line;
 use crate::names::NO_LINUX_IMAGES;
 use crate::oci::{CONFIG, Descriptor, MANIFEST, Manifest, TAR_LAYER, TITLE, WASM_CONFIG, WASM_LAYER};
 use crate::reference::Reference;
-use crate::staging::Staging;
+use crate::store::staging::Staging;
 use crate::store::{ImageStore, layer_limit};
 
 /// Result of importing an image.
@@ -389,6 +390,10 @@ fn with_source_path(error: StoreError, from: &Path) -> StoreError {
 }
 
 fn invalid_image_error(from: &Path, staging: &Staging, mut error: ImageError) -> StoreError {
+    if Shortage::from_cause(&error).is_some() {
+        return error.into();
+    }
+
     // No message may quote a blob. A `.wat` file is source code, so its author does get the parser's message.
     match &mut error {
         ImageError::NotWasm { found, .. } if found.starts_with("it begins with") => {

@@ -5,7 +5,7 @@
 use husk_mcu_wire::manifest::Manifest;
 use wasmtime::{Caller, Store};
 
-use crate::instance::RegionProvider;
+use crate::engine::instance::RegionProvider;
 
 /// Returns whether the engine requires code that consumes fuel. The benchmark selects that by the bundle's name.
 pub(crate) fn is_required(manifest: &Manifest<'_>) -> bool {

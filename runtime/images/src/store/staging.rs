@@ -5,11 +5,12 @@ use std::io::{self, Read, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use husk_util::internal::Shortage;
 use tempfile::TempDir;
 
 use crate::digest::{Digest, Hashing};
-use crate::error::{StoreError, io_error_at, is_full};
-use crate::layer::Content;
+use crate::error::{StoreError, io_error_at};
+use crate::oci::layer::Content;
 use crate::oci::{Descriptor, Manifest};
 use crate::store::ImageStore;
 use crate::unpack::Unpacker;
@@ -104,9 +105,13 @@ impl Staging {
             let mut file = files::open(&path).map_err(io_error_at(&path))?;
             let content = Content::detect(manifest, descriptor, &mut file);
             let added = content.and_then(|content| unpacker.add(file, content, &manifest.module_name(n)));
-            added.map_err(
-                |error| if is_full(&error) { io_error_at(&root)(error) } else { refused(error.to_string()) },
-            )?;
+            added.map_err(|error| {
+                if Shortage::from_error(&error).is_some() {
+                    io_error_at(&root)(error)
+                } else {
+                    refused(error.to_string())
+                }
+            })?;
         }
         working_dir.map_or(Ok(()), |path| unpacker.ensure_dir(path)).map_err(io_error_at(&root))?;
         tree::digest(&root).map_err(io_error_at(&root))

@@ -14,8 +14,8 @@ use sequential_storage::cache::{Cache, Uncached};
 use sequential_storage::map::{MapConfig, MapStorage, SerializationError, Value};
 
 use crate::agent::Agent;
-use crate::pods::Pod;
-use crate::slots::{Slots, UpdateState};
+use crate::agent::pods::Pod;
+use crate::agent::slots::{Slots, UpdateState};
 use crate::{Flash, FlashError, Watchdog};
 
 /// Log key of [`Slots`].

@@ -16,10 +16,10 @@ use husk_mcu_wire::bundle::{ALIGNMENT, Bundle, BundleError};
 use husk_mcu_wire::manifest::{self, Command, MAX_PODS};
 use husk_mcu_wire::node::{self, FIRST_PLACE, Problem, Resident, State};
 
+use crate::agent::slots::UpdateState;
 use crate::agent::{Agent, decode_spec};
 use crate::engine::{self, Program};
 use crate::heap::Heap;
-use crate::slots::UpdateState;
 
 /// Maximum number of modules of a pod.
 const MAX_MODULES: usize = 8;

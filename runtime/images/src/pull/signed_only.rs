@@ -6,8 +6,8 @@ use std::path::Path;
 
 use husk_core::reasons;
 
+use super::{ImageUnavailable, ResolvedImage, damaged, open, present};
 use crate::names::{ImageTable, Resolution};
-use crate::pull::{ImageUnavailable, ResolvedImage, damaged, open, present};
 use crate::reference::Reference;
 use crate::registry::Registries;
 use crate::store::ImageStore;

@@ -11,7 +11,7 @@ use husk_mcu_wire::node::{self, Area, Change, Identity, Order, Refusal};
 use super::Table;
 use super::places::{self, Place, Stage};
 use crate::agent::Agent;
-use crate::slots::UpdateState;
+use crate::agent::slots::UpdateState;
 
 impl Agent<'_> {
     /// Returns the range of an area, if nothing runs from it and no boot would.

@@ -2,12 +2,12 @@
 
 use core::convert::Infallible;
 
-use embedded_hal::digital::{InputPin, StatefulOutputPin};
-use embedded_hal::i2c::{Error as _, ErrorKind, I2c, NoAcknowledgeSource, Operation};
+use embedded_hal::i2c::{ErrorKind, NoAcknowledgeSource, Operation};
 use husk_mcu_wire::call::PeripheralCall;
 
 use crate::agent::Agent;
 use crate::memory::{BadAddress, Memory};
+use crate::{Bus, Peripheral};
 
 /// Maximum number of steps and bytes in a transaction. Nothing else runs during a transaction, which takes about 12 ms
 /// at 100 kHz, plus the time for which a device stretches the clock.
@@ -20,28 +20,6 @@ const WRONG_DIRECTION: i32 = -2;
 const INVALID: i32 = -3;
 const NO_EDGES: i32 = -4;
 const TOO_LONG: i32 = -7;
-
-/// A peripheral that a container can claim.
-pub enum Peripheral<'a> {
-    /// An output pin. It is driven low while no container holds it.
-    Output(&'a mut dyn StatefulOutputPin<Error = Infallible>),
-    /// An input pin.
-    Input(&'a mut dyn InputPin<Error = Infallible>),
-    /// An I2C bus.
-    I2c(&'a mut dyn Bus),
-}
-
-/// An [`I2c`] bus with its error type erased. It must fail instead of waiting indefinitely for a line that is held low.
-pub trait Bus {
-    /// Executes a transaction. See [`I2c::transaction`].
-    fn transact(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind>;
-}
-
-impl<T: I2c> Bus for T {
-    fn transact(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind> {
-        self.transaction(address, operations).map_err(|error| error.kind())
-    }
-}
 
 impl Agent<'_> {
     /// Puts the peripherals whose bits are set in `claims` into their safe state.

@@ -5,7 +5,7 @@
 use husk_mcu_wire::manifest::Manifest;
 use wasmtime::{Caller, Store};
 
-use crate::instance::RegionProvider;
+use crate::engine::instance::RegionProvider;
 
 /// Returns whether the engine requires code that consumes fuel. It rejects code of the other kind.
 pub(crate) fn is_required(_: &Manifest<'_>) -> bool {

@@ -18,10 +18,10 @@ use wasmtime::{
     Caller, LinearMemory, MemoryCreator, MemoryType, ResourceLimiter, StackCreator, StackMemory, Store, Val,
 };
 
-use crate::engine::Program;
+use crate::Processor;
+use crate::engine::{Program, fuel};
 use crate::heap::Heap;
 use crate::memory::Memory;
-use crate::{Processor, fuel};
 
 /// Fill pattern of the stack guard, for CPUs that cannot protect it in hardware.
 const CANARY: u32 = 0x6875_736b;

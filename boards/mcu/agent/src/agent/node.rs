@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use self::places::{Place, Stage};
 pub(crate) use self::sockets::Caller;
 use crate::agent::Agent;
+use crate::agent::state::write;
 use crate::heap::Heap;
-use crate::state::write;
 use crate::{FlashError, NodeHardware};
 
 /// Log key of the [`Table`].

@@ -8,9 +8,9 @@ use pulley_interpreter::encode::Encode as _;
 use pulley_interpreter::{Call, PushFrame, PushFrameSave, Trap};
 use wasmtime_environ::CompiledTrap;
 
+use super::{Node, Plan, Reason};
 use crate::Cpu;
 use crate::artifact::Artifact;
-use crate::flow::{Node, Plan, Reason};
 use crate::registers::Parts;
 use crate::semantics::{Cause, Flow};
 

@@ -11,7 +11,7 @@ use husk_mcu_wire::message::Cause;
 use husk_mcu_wire::node::{FIRMWARE, FirmwareAreas, Refusal};
 
 use crate::agent::Agent;
-use crate::slots::UpdateState;
+use crate::agent::slots::UpdateState;
 
 /// Time after the boot at which a firmware that is still on trial gives up, in milliseconds.
 const TRIAL_MS: u64 = 300_000;

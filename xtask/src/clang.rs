@@ -20,7 +20,7 @@ const PROBE: &str = "#include <stdio.h>\nint main(void) { return puts(\"\"); }\n
 /// A C compiler that produces core modules for WASI preview 1.
 pub(crate) struct Clang {
     pub(crate) program: PathBuf,
-    pub(super) target: &'static str,
+    pub(crate) target: &'static str,
 }
 
 impl Clang {
@@ -60,7 +60,7 @@ impl Clang {
 
     /// Returns the `llvm-ar` next to the compiler, or else the system's `ar`, which suffices because rustc repacks the
     /// archive.
-    pub(super) fn archiver(&self) -> PathBuf {
+    pub(crate) fn archiver(&self) -> PathBuf {
         Some(self.program.with_file_name("llvm-ar")).filter(|program| program.is_file()).unwrap_or_else(|| "ar".into())
     }
 

@@ -9,11 +9,11 @@ use husk_core::io::{Outcome, Trap};
 use husk_mcu_wire::call::Call;
 use husk_mcu_wire::message::Line;
 
+use crate::agent::devices;
+use crate::agent::pods::Role;
 use crate::agent::{Agent, millis};
-use crate::devices;
-use crate::instance::{HostCall, Import, Termination};
+use crate::engine::instance::{HostCall, Import, Termination};
 use crate::memory::{BadAddress, Memory};
-use crate::pods::Role;
 
 /// Maximum number of output bytes accepted per write.
 const MAX_WRITE_BYTES: usize = 96;

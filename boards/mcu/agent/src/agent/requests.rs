@@ -8,10 +8,10 @@ use husk_mcu_wire::frame::{self, Frame, MAX_FRAME, MAX_PART, Reader};
 use husk_mcu_wire::manifest::{MAX_PODS, Manifest};
 use husk_mcu_wire::message::{Cause, PodAdmissionState, Refusal, Request, Response, Running, Subject, Summary, Usage};
 
+use crate::agent::pods::{Pod, Role};
+use crate::agent::slots::UpdateState;
+use crate::agent::state::write;
 use crate::agent::{Agent, millis};
-use crate::pods::{Pod, Role};
-use crate::slots::UpdateState;
-use crate::state::write;
 
 impl Agent<'_> {
     /// Reads at most one frame's worth of bytes, so that line noise cannot starve the guests. Returns the milliseconds

@@ -12,8 +12,8 @@ use husk_mcu_wire::manifest::Command;
 use husk_mcu_wire::message::NodeEvent;
 
 use crate::agent::Agent;
-use crate::instance::Termination;
-use crate::pods::{Live, Process, Role, share};
+use crate::agent::pods::{Live, Process, Role, share};
+use crate::engine::instance::Termination;
 
 const KILL: i32 = 9;
 const TERM: i32 = 15;
