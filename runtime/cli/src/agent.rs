@@ -384,6 +384,7 @@ impl Agent {
         join.node_name = config.node.node_name.clone();
         let mut options = file.daemon_options();
         set_managed(&mut options, managed);
+        options.allowed_host_paths = self.confinement.allowed_host_paths(file);
         options.network.node_ip = settings.node_ip.first().copied();
         options.cluster = Some(husk_agent::ClusterConfig::new(join, settings));
         Ok(Daemon::start_with_options(config, options).await?)
@@ -397,6 +398,7 @@ impl Agent {
         }
         let mut options = file.daemon_options();
         set_managed(&mut options, managed);
+        options.allowed_host_paths = self.confinement.allowed_host_paths(file);
         Ok(Daemon::start_with_options(config, options).await?)
     }
 

@@ -22,7 +22,6 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time;
 
 use husk_api::{core_meta, core_spec};
 use husk_core::event::{Event, EventKind};
@@ -31,11 +30,10 @@ use husk_core::io::{Hook, InstanceRef, PodUid, Urgency};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
 use husk_engine::{Container, Engine, StartError};
 use husk_images::ResolvedImage;
-use husk_util::internal::idle;
+use husk_util::internal::{delayed_ticks, idle, ticks};
 use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Interval, MissedTickBehavior};
 
 use self::disk_usage::Measuring;
 use self::disks::Disks;
@@ -44,6 +42,7 @@ use self::restore::DeferredRecord;
 use self::saved_logs::SavedLogs;
 use crate::checkpoint::Checkpointer;
 use crate::config::KubeletConfig;
+use crate::container::histories::Histories;
 use crate::container::instance;
 use crate::container::logs::Logs;
 use crate::hooks::HookWarning;
@@ -56,7 +55,6 @@ use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::upkeep::Updating;
 use crate::pod::{LocalPod, SandboxOperation};
 use crate::probes::ProbeLimiter;
-use crate::stats::histories::Histories;
 use crate::stats::metrics::Metrics;
 use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
@@ -92,6 +90,8 @@ pub(crate) enum Command {
     Ping(oneshot::Sender<()>),
     /// Reply with the states of all pods.
     ListPods(oneshot::Sender<Vec<PodState>>),
+    /// Reply with the state of one pod.
+    GetPod(PodUid, oneshot::Sender<Option<PodState>>),
     /// Stop, as if the command channel had closed.
     End,
 }
@@ -183,7 +183,7 @@ pub(crate) struct Driver {
     /// Records that are restored when their pod is applied.
     deferred: HashMap<PodUid, DeferredRecord>,
     shutdown_reported: bool,
-    pods: HashMap<PodUid, LocalPod>,
+    pods: HashMap<PodUid, Box<LocalPod>>,
     instances: HashMap<InstanceRef, Slot>,
     hooks: HashMap<(InstanceRef, Hook), AbortHandle>,
     /// Image pulls in progress.
@@ -266,13 +266,13 @@ impl Driver {
     /// Runs until the command channel closes.
     pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut collection = self.deps.images.gc_interval();
-        let mut disk_checks = timer(disks::PERIOD);
-        let mut readmissions = readmission::timer();
-        let mut measurements = measuring::measurements();
-        let [mut memory, mut pressure] = [pressure::MEMORY_PERIOD, pressure::PERIOD].map(timer);
-        let mut storage = timer(disk_usage::PERIOD);
+        let mut disk_checks = ticks(disks::PERIOD);
+        let mut readmissions = delayed_ticks(readmission::PERIOD);
+        let mut measurements = delayed_ticks(crate::stats::usage::PERIOD);
+        let [mut memory, mut pressure] = [pressure::MEMORY_PERIOD, pressure::PERIOD].map(ticks);
+        let mut storage = ticks(disk_usage::PERIOD);
         let mut changes = self.deps.references.changes();
-        let mut listener_retries = timer(network::RETRY_INTERVAL);
+        let mut listener_retries = ticks(network::RETRY_INTERVAL);
         let monitor = AddressMonitor::new();
         let mut address_change = Box::pin(monitor.changed());
         self.refresh_addresses();
@@ -331,12 +331,12 @@ impl Driver {
     /// Passes the core the attributes of a pod that its record does not hold, or clears them if the pod is gone. Must
     /// precede the pod's admission.
     fn declare(&mut self, pod: &PodUid) {
-        let is_replica = self.pods.get(pod).is_some_and(LocalPod::is_replica);
+        let is_replica = self.pods.get(pod).is_some_and(|local| local.is_replica());
         self.node.set_bound(pod, is_replica);
 
         // The cluster's scheduler no longer counts a held pod, so a pod that does not fit waits for its end.
-        let has_started = self.pods.get(pod).and_then(|local| local.pod.status.as_ref()?.start_time.as_ref()).is_some();
-        if has_started || (is_replica && self.pods.values().any(LocalPod::is_held)) {
+        let has_started = self.pods.get(pod).and_then(|local| local.pod.status()?.start_time.as_ref()).is_some();
+        if has_started || (is_replica && self.pods.values().any(|local| local.is_held())) {
             self.node.set_resumed(pod);
         }
         self.declare_host_ports(pod);
@@ -346,29 +346,29 @@ impl Driver {
     fn command(&mut self, command: Command) {
         match command {
             Command::Apply(local) => {
-                let (meta, spec) = (core_meta(&local.pod), core_spec(&local.pod));
-                self.metrics.add_pod(&local.pod, self.deps.users.assigns_range(&local.pod));
-                self.deps.images.reserve(&PodUid::from(meta.uid.as_str()), local.image_names().collect());
-                match self.pods.entry(PodUid::from(meta.uid.as_str())) {
+                let object = local.pod.to_pod();
+                let (meta, spec) = (core_meta(&object), core_spec(&object));
+                let pod = PodUid::from(meta.uid.as_str());
+                self.metrics.add_pod(&object, self.deps.users.assigns_range(&object));
+                self.deps.images.reserve(&pod, local.image_names().collect());
+                match self.pods.entry(pod.clone()) {
                     Entry::Occupied(known) => {
                         let known = known.into_mut();
                         let file = local.file().filter(|file| known.file() != Some(file)).map(str::to_owned);
                         known.update(*local);
                         let volumes = known.refresh_target();
                         if let Some(file) = file {
-                            let pod = PodUid::from(meta.uid.as_str());
-                            self.notify(NodeUpdate::Moved { at: self.now(), pod, file });
+                            self.notify(NodeUpdate::Moved { at: self.now(), pod: pod.clone(), file });
                         }
                         // Downward API volumes may contain the labels and annotations.
                         self.update_volumes_of(volumes.into_iter().collect());
                     }
                     Entry::Vacant(unknown) => {
-                        unknown.insert(*local);
-                        self.declare(&PodUid::from(meta.uid.as_str()));
-                        self.restore_deferred(&PodUid::from(meta.uid.as_str()));
+                        unknown.insert(local);
+                        self.declare(&pod);
+                        self.restore_deferred(&pod);
                     }
                 }
-                let pod = PodUid::from(meta.uid.as_str());
                 self.handle_input(Input::Applied { meta, spec: Box::new(spec) });
                 self.update_endpoint(&pod);
             }
@@ -392,10 +392,8 @@ impl Driver {
             Command::DeferRecord(record) => self.defer_record(*record),
             // The caller may have stopped waiting.
             Command::Ping(reply) => drop(reply.send(())),
-            Command::ListPods(reply) => {
-                // The caller may have stopped waiting.
-                let _ = reply.send(self.states());
-            }
+            Command::ListPods(reply) => drop(reply.send(self.pods.keys().filter_map(|pod| self.state(pod)).collect())),
+            Command::GetPod(pod, reply) => drop(reply.send(self.state(&pod))),
             // Handled in `run`.
             Command::End => {}
         }
@@ -414,7 +412,7 @@ impl Driver {
                 {
                     local.operation = SandboxOperation::None;
                     // The pod may have held a `ReadWriteOncePod` claim.
-                    if crate::volumes::has_claims(&local.pod) {
+                    if crate::volumes::has_claims(local.pod.spec()) {
                         self.recheck_claims();
                     }
                 }
@@ -423,7 +421,7 @@ impl Driver {
             TaskResult::Image { instance, found } => {
                 let (image_id, pulled) = (found.id.clone(), found.pulled);
                 if let Some(local) = self.pods.get_mut(&instance.pod) {
-                    local.images.insert(instance.container.to_string(), Box::new(found));
+                    local.images.insert(instance.container.to_string(), found);
                 }
                 self.handle_input(Input::ImageReady { instance, image_id, pulled });
             }
@@ -555,6 +553,8 @@ impl Driver {
 
     fn spawn_task(&self, work: impl Future<Output = TaskResult> + Send + 'static) -> AbortHandle {
         let sender = self.result_sender.clone();
+        // The task would otherwise have room for two copies of the future.
+        let work = Box::pin(work);
         let task = husk_engine::task::spawn(async move {
             let _ = sender.send(work.await);
         });
@@ -567,11 +567,4 @@ impl Driver {
             let _ = sender.send(work());
         });
     }
-}
-
-/// Returns a timer that ticks at once, and after a late tick waits for a whole period.
-fn timer(period: time::Duration) -> Interval {
-    let mut timer = tokio::time::interval(period);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    timer
 }

@@ -30,9 +30,7 @@ pub(crate) struct HookWarning {
 pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Result<HookOutcome, String> {
     loop {
         match attempt(handler, &target).await {
-            Err(ExecFailure::NotRun(message)) if Shortage::from_message(&message) == Some(Shortage::Transient) => {
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
+            Err(ExecFailure::Transient(_)) => tokio::time::sleep(RETRY_DELAY).await,
             Err(ExecFailure::Failed(message) | ExecFailure::NotRun(message)) => return Err(message),
             Ok(outcome) => return Ok(outcome),
         }
@@ -47,7 +45,7 @@ async fn attempt(handler: &LifecycleHandler, target: &Target<'_>) -> Result<Hook
         }
         (None, Some(action)) => {
             let endpoint = target.endpoint(action.host.as_deref(), &action.port).map_err(ExecFailure::Failed)?;
-            get(action, &endpoint, &target.address_map()).await.map_err(ExecFailure::NotRun)
+            get(action, &endpoint, &target.address_map()).await
         }
         (None, None) => {
             Err(ExecFailure::Failed("this kind of hook is not supported yet: use exec, httpGet or sleep".into()))
@@ -60,13 +58,13 @@ async fn get(
     action: &HTTPGetAction,
     endpoint: &Endpoint,
     map_address: &impl AddressMap,
-) -> Result<HookOutcome, String> {
+) -> Result<HookOutcome, ExecFailure> {
     let error = match deliver(action, endpoint, map_address).await {
         Ok(()) => return Ok(None),
         Err(error) => error,
     };
     if !matches!(error, GetError::NoAnswer { error: ConnectionError::NotTls, .. }) {
-        return Err(error.to_string());
+        return Err(failure(&error));
     }
     // Fall back to HTTP, because older kubelets ignored a hook's scheme and some manifests rely on that.
     match deliver(&plain_http(action), endpoint, map_address).await {
@@ -75,7 +73,22 @@ async fn get(
                 format!("request to HTTPS lifecycle hook {endpoint} got HTTP response, retry with HTTP succeeded");
             Ok(Some(HookWarning { reason: "LifecycleHTTPFallback", message }))
         }
-        Err(_) => Err(error.to_string()),
+        Err(_) => Err(failure(&error)),
+    }
+}
+
+fn failure(error: &GetError) -> ExecFailure {
+    let shortage = match error {
+        GetError::NoAnswer {
+            error: ConnectionError::Dial { error, .. } | ConnectionError::Lookup { error, .. },
+            ..
+        } => Shortage::from_error(error),
+        GetError::NoAnswer { error, .. } => Shortage::from_cause(error),
+        GetError::Unsendable(_) => None,
+    };
+    match shortage {
+        Some(Shortage::Transient) => ExecFailure::Transient(error.to_string()),
+        _ => ExecFailure::NotRun(error.to_string()),
     }
 }
 
@@ -128,6 +141,17 @@ mod tests {
             () = server => unreachable!("the server never returns"),
         }
         sent.load(Ordering::Relaxed)
+    }
+
+    #[tokio::test]
+    async fn only_a_shortage_makes_an_http_hook_transient() {
+        let endpoint = Endpoint { host: "127.0.0.1".into(), port: 1 };
+        for (errno, is_transient) in [(rustix::io::Errno::MFILE, true), (rustix::io::Errno::CONNREFUSED, false)] {
+            // The error precedes the connection.
+            let map_address = |_: SocketAddr| std::io::Result::<SocketAddr>::Err(errno.into());
+            let result = get(&HTTPGetAction::default(), &endpoint, &map_address).await;
+            assert_eq!(matches!(result, Err(ExecFailure::Transient(_))), is_transient, "{result:?}");
+        }
     }
 
     #[tokio::test]

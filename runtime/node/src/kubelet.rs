@@ -20,8 +20,10 @@ use tokio::task::JoinHandle;
 
 use crate::checkpoint::RestoredState;
 use crate::config::{KubeletConfig, KubeletOptions};
+use crate::container::histories::Histories;
 use crate::container::log_store::LogStore;
 use crate::container::logs::Logs;
+use crate::container::stop_signals::PodStopSignals;
 use crate::driver::{Command, Driver, DriverDeps};
 use crate::host::clock::Clock;
 use crate::host::machine::ThisMachine;
@@ -33,7 +35,6 @@ use crate::pod::preflight::{self, PreflightError};
 use crate::pod::preparation::{self, Prepared};
 use crate::pod::sandbox::NodeDeps;
 use crate::security::users::Users;
-use crate::stats::histories::Histories;
 use crate::stats::metrics::Metrics;
 use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
@@ -103,6 +104,11 @@ pub fn engine(kubelet: &Kubelet) -> &Engine {
     &kubelet.engine
 }
 
+/// Returns the stop signals of the containers of a pod that this kubelet has started.
+pub fn stop_signals(kubelet: &Kubelet, pod: &PodUid) -> PodStopSignals {
+    kubelet.deps.stop_signals.of_pod(pod)
+}
+
 /// A handle to an applied pod.
 #[derive(Clone, Debug)]
 pub struct PodHandle {
@@ -133,7 +139,7 @@ impl Kubelet {
         restored: Option<RestoredState>,
         options: KubeletOptions,
     ) -> Result<Self, KubeletError> {
-        Self::start_trusting(config, network, restored, options, None, RegistryAccess::default())
+        Self::start_trusting(config, network, restored, options, None, RegistryAccess::default(), None)
     }
 
     fn start_trusting(
@@ -143,6 +149,7 @@ impl Kubelet {
         options: KubeletOptions,
         trusted_keys: Option<Vec<PathBuf>>,
         access: RegistryAccess,
+        allowed_host_paths: Option<Vec<PathBuf>>,
     ) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
@@ -187,6 +194,8 @@ impl Kubelet {
             drives: restored.as_ref().map(|_| Drives::new(path)).unwrap_or_default(),
             stop_signals: Default::default(),
             prepared: Default::default(),
+            specs: Default::default(),
+            allowed_host_paths: allowed_host_paths.map(Arc::from),
         };
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
@@ -305,8 +314,9 @@ impl Kubelet {
     pub fn apply_with(&self, pod: Pod, base: PathBuf, before_start: &mut dyn FnMut(&PodHandle)) -> PodHandle {
         let uid = PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default());
         let logs = self.logs.for_pod(&uid, &pod);
-        let local = LocalPod::new(pod, base, &self.node_name, logs.clone());
-        let handle = PodHandle { uid, logs };
+        let local = LocalPod::new(pod, base, &self.node_name, logs.clone(), &self.deps.specs);
+        let mut handle = PodHandle { uid, logs: BTreeMap::new() };
+        handle.logs.extend(logs);
         before_start(&handle);
 
         // If the driver is gone, subscribers see their channel close.
@@ -318,7 +328,8 @@ impl Kubelet {
     /// therefore does not run again.
     pub fn update(&self, pod: Pod, base: PathBuf) {
         let logs = self.logs.for_pod(&PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default()), &pod);
-        let _ = self.commands.send(Command::Update(Box::new(LocalPod::new(pod, base, &self.node_name, logs))));
+        let local = LocalPod::new(pod, base, &self.node_name, logs, &self.deps.specs);
+        let _ = self.commands.send(Command::Update(Box::new(local)));
     }
 
     /// Sets the disruption budgets that preemption tries not to violate.
@@ -358,6 +369,14 @@ impl Kubelet {
         let (reply, pods) = oneshot::channel();
         let _ = self.commands.send(Command::ListPods(reply));
         pods.await.ok()
+    }
+
+    /// Returns the current state of one pod, or `None` if it is unknown or the kubelet has stopped.
+    #[doc(hidden)]
+    pub async fn pod(&self, uid: &PodUid) -> Option<PodState> {
+        let (reply, pod) = oneshot::channel();
+        let _ = self.commands.send(Command::GetPod(uid.clone(), reply));
+        pod.await.ok()?
     }
 
     /// Checks that the kubelet's task responds. It replies between any two steps of its work, so no reply means that it
@@ -427,7 +446,8 @@ pub fn remote(
     })
 }
 
-/// Like [`Kubelet::start_with_options`], with the keys that are trusted to sign images.
+/// Like [`Kubelet::start_with_options`], with the keys that are trusted to sign images, and the directories to which
+/// host volumes are limited.
 pub fn start_trusting(
     config: KubeletConfig,
     network: NetworkConfig,
@@ -435,6 +455,7 @@ pub fn start_trusting(
     options: KubeletOptions,
     trusted_keys: Option<Vec<PathBuf>>,
     access: RegistryAccess,
+    allowed_host_paths: Option<Vec<PathBuf>>,
 ) -> Result<Kubelet, KubeletError> {
-    Kubelet::start_trusting(config, network, restored, options, trusted_keys, access)
+    Kubelet::start_trusting(config, network, restored, options, trusted_keys, access, allowed_host_paths)
 }

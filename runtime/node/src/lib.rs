@@ -24,11 +24,15 @@ cfg_if::cfg_if! {
         mod config;
         pub mod container;
         mod driver;
+        mod ephemeral;
         mod hooks;
         pub mod host;
+        mod job;
         mod kubelet;
+        mod memory_references;
         pub mod net;
         pub mod pod;
+        mod pod_object;
         mod probes;
         mod references;
         mod remote;
@@ -44,9 +48,9 @@ cfg_if::cfg_if! {
         pub use host::open_files::check_open_files;
         pub use host::peripherals::Peripherals;
         pub use kubelet::{Kubelet, KubeletError, PodHandle};
+        pub use memory_references::MemoryReferences;
         pub use pod::preflight::PreflightError;
-        pub use references::{MemoryReferences, References};
-        pub use service_accounts::ServiceAccounts;
+        pub use references::{References, ServiceAccounts};
         pub use stats::metrics::Metrics;
         pub use updates::NodeUpdate;
         pub use updates::pod_state::PodState;
@@ -59,13 +63,12 @@ cfg_if::cfg_if! {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::container::log_store::format::saved_raw_lines;
-    pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
-    pub use crate::kubelet::{engine, prepare, remote, start_trusting};
+    pub use crate::container::stop_signals::PodStopSignals;
+    pub use crate::job::JOB_NAME_LABEL;
+    pub use crate::kubelet::{engine, prepare, remote, start_trusting, stop_signals};
     pub use crate::pod::annotations::annotation_errors;
-    pub use crate::pod::job::JOB_NAME_LABEL;
     pub use crate::pod::preparation::Prepared;
     pub use crate::remote::{Remote, RemoteSockets};
-    pub use crate::volumes::allowed::limit_host_paths;
     pub use crate::volumes::memory::memory_volumes_dir;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
 }

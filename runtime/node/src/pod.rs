@@ -3,21 +3,20 @@
 pub(crate) mod annotations;
 pub mod directory;
 pub(crate) mod env_sources;
-pub(crate) mod job;
 pub(crate) mod preflight;
 pub(crate) mod preparation;
 pub(crate) mod sandbox;
 pub(crate) mod start;
 pub(crate) mod target_view;
+mod tls_volumes;
 pub(crate) mod upkeep;
 mod user_file;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use husk_api::containers;
-use husk_api::static_pod::file;
+use husk_api::static_pod::FILE_ANNOTATION;
 use husk_core::io::{Hook, InstanceRef};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, Resources};
@@ -25,32 +24,33 @@ use husk_engine::Log;
 use husk_engine::net::Published;
 use husk_images::ResolvedImage;
 use husk_images::internal::{MODULES_ANNOTATION, ModulePin};
-use k8s_openapi::api::core::v1::{Container, HostIP, LifecycleHandler, LinuxContainerUser, Pod, PodIP, Probe};
+use husk_util::internal::{Interner, SmallMap};
+use k8s_openapi::api::core::v1::{Container, HostIP, LifecycleHandler, LinuxContainerUser, Pod, PodIP, PodSpec, Probe};
 use tokio::sync::Notify;
 
-use crate::container::ephemeral::ephemeral_containers;
+use crate::ephemeral::ephemeral_containers;
 use crate::net::addresses::Address;
-use crate::net::pod_info::is_host_network;
 use crate::net::{NodeAddresses, PodNetwork};
 use crate::pod::sandbox::Sandbox;
 use crate::pod::start::{Start, Target};
 use crate::pod::upkeep::RefreshTarget;
+use crate::pod_object::PodObject;
 use crate::volumes::VolumeHistory;
 
 /// A pod on this node.
 pub(crate) struct LocalPod {
     /// The Pod object.
-    pub(crate) pod: Arc<Pod>,
+    pub(crate) pod: PodObject,
     /// The pod's ephemeral containers, converted to ordinary containers.
     ephemeral: Vec<Container>,
     /// The directory against which the pod's image paths are resolved.
     pub(crate) base: PathBuf,
     /// One log per container, shared by all its instances.
-    pub(crate) logs: BTreeMap<String, Log>,
-    /// The resolved images, by container. They are boxed because a map allocates room for eleven values at once.
-    pub(crate) images: BTreeMap<String, Box<ResolvedImage>>,
+    pub(crate) logs: SmallMap<String, Log>,
+    /// The resolved images, by container.
+    pub(crate) images: SmallMap<String, ResolvedImage>,
     /// The user of each container that this run of the agent has started.
-    pub(crate) users: BTreeMap<String, LinuxContainerUser>,
+    pub(crate) users: SmallMap<String, LinuxContainerUser>,
     /// The address that the pod had in the agent's previous run, or in a failed sandbox.
     pub(crate) reserved: Option<Arc<Address>>,
     /// The state of the volumes between setups.
@@ -92,18 +92,24 @@ pub(crate) enum SandboxOperation {
 
 impl LocalPod {
     /// Creates the state of a pod that has no resources yet.
-    pub(crate) fn new(mut pod: Pod, base: PathBuf, node_name: &str, logs: BTreeMap<String, Log>) -> Self {
+    pub(crate) fn new(
+        mut pod: Pod,
+        base: PathBuf,
+        node_name: &str,
+        logs: SmallMap<String, Log>,
+        specs: &Interner<PodSpec>,
+    ) -> Self {
         if let Some(spec) = &mut pod.spec {
             spec.node_name.get_or_insert_with(|| node_name.to_owned());
         }
         let ephemeral = ephemeral_containers(pod.spec.as_ref()).collect();
         Self {
-            pod: Arc::new(pod),
+            pod: PodObject::new(pod, specs),
             ephemeral,
             base,
             logs,
-            images: BTreeMap::new(),
-            users: BTreeMap::new(),
+            images: SmallMap::default(),
+            users: SmallMap::default(),
             reserved: None,
             volume_history: VolumeHistory::default(),
             sandbox: None,
@@ -116,14 +122,13 @@ impl LocalPod {
 
     /// Replaces the object, keeping the pod's resources.
     pub(crate) fn update(&mut self, new: Self) {
-        let mut pod = new.pod;
-        Arc::make_mut(&mut pod).status.clone_from(&self.pod.status);
-        (self.pod, self.ephemeral, self.base, self.logs) = (pod, new.ephemeral, new.base, new.logs);
+        self.pod.update(new.pod);
+        (self.ephemeral, self.base, self.logs) = (new.ephemeral, new.base, new.logs);
     }
 
     /// Returns the manifest file of a static pod.
     pub(crate) fn file(&self) -> Option<&str> {
-        file(&self.pod)
+        self.pod.metadata.annotations.as_ref()?.get(FILE_ANNOTATION).map(String::as_str)
     }
 
     /// Returns whether the pod belongs to a cluster that the node has joined.
@@ -140,23 +145,24 @@ impl LocalPod {
     pub(crate) fn set_addresses(&mut self, node: &NodeAddresses) -> Vec<String> {
         let host_ips: Vec<String> = node.internal().iter().map(ToString::to_string).collect();
         let pod_ips = match &self.attached {
-            Some(_) if is_host_network(&self.pod) => host_ips.clone(),
+            Some(_) if self.pod.spec().is_some_and(|spec| spec.host_network == Some(true)) => host_ips.clone(),
             attached => attached.iter().map(|attached| attached.network.ip.to_string()).collect(),
         };
-        let status = Arc::make_mut(&mut self.pod).status.get_or_insert_default();
+        let mut status = self.pod.status().cloned().unwrap_or_default();
         (status.pod_ip, status.host_ip) = (pod_ips.first().cloned(), host_ips.first().cloned());
         status.pod_ips = Some(pod_ips.iter().map(|ip| PodIP { ip: ip.clone() }).collect());
         status.host_ips = Some(host_ips.into_iter().map(|ip| HostIP { ip }).collect());
+        self.pod.set_status(status);
         pod_ips
     }
 
     /// Returns the image references of the pod's containers and volumes, as written in the spec.
     pub(crate) fn image_names(&self) -> impl Iterator<Item = String> {
-        let spec = self.pod.spec.as_ref();
-        let all = containers(spec).cloned().chain(ephemeral_containers(spec));
+        let spec = self.pod.spec();
+        let all = containers(spec).chain(&self.ephemeral);
         let volumes = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten());
         let mounted = volumes.filter_map(|volume| volume.image.as_ref()?.reference.clone());
-        all.filter_map(|container| container.image).chain(mounted)
+        all.filter_map(|container| container.image.clone()).chain(mounted)
     }
 
     /// Returns the copy that `husk apply` has stored for an image that is a path.
@@ -180,12 +186,12 @@ impl LocalPod {
 
     /// Returns the container with the given name.
     pub(crate) fn container(&self, name: &str) -> Option<&Container> {
-        containers(self.pod.spec.as_ref()).chain(&self.ephemeral).find(|container| container.name == name)
+        containers(self.pod.spec()).chain(&self.ephemeral).find(|container| container.name == name)
     }
 
     /// Returns the target of an ephemeral container.
     pub(crate) fn target_of(&self, name: &str) -> Option<&Container> {
-        let mut ephemeral = self.pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+        let mut ephemeral = self.pod.spec().into_iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
         self.container(ephemeral.find(|container| container.name == name)?.target_container_name.as_deref()?)
     }
 
@@ -219,7 +225,7 @@ impl LocalPod {
     ) -> Result<Start, &'static str> {
         let name = &*instance.container;
         Ok(Start {
-            pod: self.pod.clone(),
+            pod: self.pod.to_pod(),
             container: self.container(name).ok_or("the pod has no such container")?.clone(),
             image: self.images.get(name).ok_or("the container's image is not present")?.image.clone(),
             sandbox: self.sandbox.clone().ok_or("the pod has no address yet")?,

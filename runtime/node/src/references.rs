@@ -1,19 +1,17 @@
 //! The objects that pods refer to: ConfigMaps, Secrets, claims, Services and NetworkPolicies.
 
+pub(crate) mod bound;
+
 use std::collections::BTreeMap;
-use std::fmt;
-use std::path::Path;
-use std::sync::{Arc, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
 use husk_api::NetworkObjects;
 use husk_api::replica::is_replica_metadata;
 use husk_core::selector::Labels;
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccountTokenProjection};
 use tokio::sync::watch;
 
-use crate::service_accounts::ServiceAccounts;
-use crate::volumes::{BoundClaim, ClaimError, Claims, bind_standalone};
+use self::bound::{BoundClaim, ClaimError};
 
 /// A source of the objects that pods refer to. Its methods are called on the kubelet's main task and must not block.
 pub trait References: Send + Sync + 'static {
@@ -79,135 +77,24 @@ pub(crate) fn references_for<'a>(pod: &Pod, references: &'a dyn References) -> &
     references.cluster().filter(|_| is_replica_metadata(&pod.metadata)).unwrap_or(references)
 }
 
-/// An in-memory set of objects, initially empty.
-pub struct MemoryReferences {
-    objects: RwLock<Objects>,
-    changes: watch::Sender<u64>,
+/// A source of ServiceAccounts and their tokens. Its methods must not block.
+///
+/// [`References::changes`] must be notified when an account changes or a token needs to be replaced.
+pub trait ServiceAccounts: Send + Sync + 'static {
+    /// Returns a counter that increases whenever a ServiceAccount may have changed.
+    fn version(&self) -> u64;
+    /// Returns the PEM certificate with which pods verify the API.
+    fn ca_certificate(&self) -> &str;
+    /// Returns whether the pod's account has `automountServiceAccountToken: false`.
+    fn disables_automount(&self, pod: &Pod) -> bool;
+    /// Returns the names in the `imagePullSecrets` of the pod's account.
+    fn pull_secrets(&self, pod: &Pod) -> Vec<String>;
+    /// Returns the token for a projection or, without one, a token that is valid for as long as the pod exists. Returns
+    /// `None` if the pod's account does not exist.
+    fn token(&self, pod: &Pod, projection: Option<&ServiceAccountTokenProjection>) -> Option<String>;
 }
 
-/// Objects by namespace and name.
-type ByName<T> = BTreeMap<(String, String), Arc<T>>;
-
-#[derive(Default)]
-struct Objects {
-    config_maps: ByName<ConfigMap>,
-    secrets: ByName<Secret>,
-    claims: Claims,
-    network: NetworkObjects,
-}
-
-impl MemoryReferences {
-    /// Adds a ConfigMap, or replaces the one with the same name.
-    pub fn put_config_map(&self, object: ConfigMap) {
-        self.change(|objects| objects.config_maps.insert(key_of(&object.metadata), Arc::new(object)));
-    }
-
-    /// Adds a Secret, or replaces the one with the same name.
-    pub fn put_secret(&self, object: Secret) {
-        self.change(|objects| objects.secrets.insert(key_of(&object.metadata), Arc::new(object)));
-    }
-
-    /// Removes a ConfigMap.
-    pub fn remove_config_map(&self, namespace: &str, name: &str) {
-        self.change(|objects| objects.config_maps.remove(&(namespace.to_owned(), name.to_owned())));
-    }
-
-    /// Removes a Secret.
-    pub fn remove_secret(&self, namespace: &str, name: &str) {
-        self.change(|objects| objects.secrets.remove(&(namespace.to_owned(), name.to_owned())));
-    }
-
-    /// Replaces all PersistentVolumeClaims with those among `objects`, which must be valid. Each is bound to a matching
-    /// PersistentVolume among them, or else to the directory `claims/NAMESPACE/NAME` in `data_dir`, which is created
-    /// and never removed. Objects of other kinds are ignored.
-    pub fn set_claims(&self, objects: &[serde_json::Value], data_dir: &Path) {
-        let claims = bind_standalone(objects, data_dir);
-        self.change(|objects| objects.claims = claims);
-    }
-
-    /// Replaces all Services.
-    pub fn set_services(&self, services: Vec<Service>) {
-        self.change(|objects| objects.network.services = services);
-    }
-
-    /// Replaces all Services, NetworkPolicies and listed endpoints.
-    pub fn set_network_objects(&self, network: NetworkObjects) {
-        self.change(|objects| objects.network = network);
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, Objects> {
-        self.objects.read().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
-    fn change<T>(&self, change: impl FnOnce(&mut Objects) -> T) {
-        change(&mut self.objects.write().unwrap_or_else(std::sync::PoisonError::into_inner));
-        self.changes.send_modify(|version| *version += 1);
-    }
-}
-
-impl Default for MemoryReferences {
-    fn default() -> Self {
-        Self { objects: RwLock::default(), changes: watch::channel(0).0 }
-    }
-}
-
-/// Omits the objects, so that Secrets are never printed.
-impl fmt::Debug for MemoryReferences {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemoryReferences").field("version", &*self.changes.borrow()).finish_non_exhaustive()
-    }
-}
-
-impl References for MemoryReferences {
-    fn config_map(&self, namespace: &str, name: &str) -> Option<Arc<ConfigMap>> {
-        self.read().config_maps.get(&(namespace.to_owned(), name.to_owned())).cloned()
-    }
-
-    fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>> {
-        self.read().secrets.get(&(namespace.to_owned(), name.to_owned())).cloned()
-    }
-
-    fn services(&self) -> Arc<[Service]> {
-        self.read().network.services.as_slice().into()
-    }
-
-    fn claim(&self, namespace: &str, name: &str) -> Result<BoundClaim, ClaimError> {
-        self.read().claims.get(&(namespace.to_owned(), name.to_owned())).cloned().unwrap_or(Err(ClaimError::NotFound))
-    }
-
-    fn network_objects(&self) -> NetworkObjects {
-        self.read().network.clone()
-    }
-
-    fn changes(&self) -> watch::Receiver<u64> {
-        self.changes.subscribe()
-    }
-}
-
-fn key_of(metadata: &ObjectMeta) -> (String, String) {
-    let namespace = metadata.namespace.clone().filter(|namespace| !namespace.is_empty());
-    let namespace = namespace.unwrap_or_else(|| husk_api::DEFAULT_NAMESPACE.into());
-    (namespace, metadata.name.clone().unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn objects_are_namespaced_and_changes_notify() {
-        let known = MemoryReferences::default();
-        let mut changes = known.changes();
-        let metadata = ObjectMeta { name: Some("m".into()), ..ObjectMeta::default() };
-        known.put_config_map(ConfigMap { metadata: metadata.clone(), ..ConfigMap::default() });
-        assert!(changes.has_changed().expect("open"));
-        changes.mark_unchanged();
-        assert!(known.config_map("default", "m").is_some());
-        assert!(known.config_map("other", "m").is_none() && known.secret("default", "m").is_none());
-        known.remove_config_map("default", "m");
-        assert!(changes.has_changed().expect("open") && known.config_map("default", "m").is_none());
-        known.put_secret(Secret { metadata, ..Secret::default() });
-        assert!(known.secret("default", "m").is_some());
-        assert!(!format!("{known:?}").contains("Secret"));
-    }
+/// Returns the source of accounts for a pod, or `None` for a static pod and on a node without an API.
+pub(crate) fn accounts_for(pod: &Pod, references: &dyn References) -> Option<Arc<dyn ServiceAccounts>> {
+    references.service_accounts().filter(|_| husk_api::static_pod::file(pod).is_none())
 }

@@ -1,17 +1,19 @@
-//! The ServiceAccounts of pods, and the directory with the token that containers use to call the API.
+//! The directory with the token that containers use to call the API.
 
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use husk_engine::Mount;
+use husk_engine::internal::{DEFERRED_DIR, MemoryDir};
 use husk_util::internal::{Durability, FileMode, Replacement};
-use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
+use k8s_openapi::api::core::v1::Pod;
 
-use crate::references::References;
+use crate::pod_object::PodObject;
+use crate::references::ServiceAccounts;
 use crate::volumes::MemoryVolumes;
 
 /// Path of the directory in containers.
@@ -19,28 +21,6 @@ const MOUNT_PATH: &str = Mount::SERVICE_ACCOUNT_DIR;
 /// Name of the directory among the pod's volumes. It is not a valid volume name.
 const DIR_NAME: &str = ".serviceaccount";
 const FILES: [&str; 3] = ["ca.crt", "namespace", "token"];
-
-/// A source of ServiceAccounts and their tokens. Its methods must not block.
-///
-/// [`References::changes`] must be notified when an account changes or a token needs to be replaced.
-pub trait ServiceAccounts: Send + Sync + 'static {
-    /// Returns a counter that increases whenever a ServiceAccount may have changed.
-    fn version(&self) -> u64;
-    /// Returns the PEM certificate with which pods verify the API.
-    fn ca_certificate(&self) -> &str;
-    /// Returns whether the pod's account has `automountServiceAccountToken: false`.
-    fn disables_automount(&self, pod: &Pod) -> bool;
-    /// Returns the names in the `imagePullSecrets` of the pod's account.
-    fn pull_secrets(&self, pod: &Pod) -> Vec<String>;
-    /// Returns the token for a projection or, without one, a token that is valid for as long as the pod exists. Returns
-    /// `None` if the pod's account does not exist.
-    fn token(&self, pod: &Pod, projection: Option<&ServiceAccountTokenProjection>) -> Option<String>;
-}
-
-/// Returns the source of accounts for a pod, or `None` for a static pod and on a node without an API.
-pub(crate) fn accounts_for(pod: &Pod, references: &dyn References) -> Option<Arc<dyn ServiceAccounts>> {
-    references.service_accounts().filter(|_| husk_api::static_pod::file(pod).is_none())
-}
 
 /// Returns whether a pod wants the directory. Its own setting takes precedence over its account's.
 pub(crate) fn is_automounted(pod: &Pod, accounts: Option<&dyn ServiceAccounts>) -> bool {
@@ -50,53 +30,87 @@ pub(crate) fn is_automounted(pod: &Pod, accounts: Option<&dyn ServiceAccounts>) 
 
 /// A pod's directory with `token`, `ca.crt` and `namespace`.
 ///
-/// It is on a tmpfs if the node has one. The token does not expire, so the files change only with the account.
+/// It is created when a container first uses it, on a tmpfs if the node has one. The token does not expire, so the files
+/// change only with the account.
 pub(crate) struct AccountDir {
-    path: PathBuf,
+    pod: PodObject,
     accounts: Arc<dyn ServiceAccounts>,
+    memory: MemoryVolumes,
+    /// The path for a node that has no room in memory.
+    on_disk: Box<Path>,
+    /// The path, once the directory exists.
+    path: OnceLock<PathBuf>,
     /// The version of the accounts that the files reflect.
     version: AtomicU64,
-    /// Serializes updates.
-    writing: Mutex<()>,
+    /// Whether the pod is being torn down. The lock also serializes writes.
+    is_closed: Mutex<bool>,
+}
+
+impl MemoryDir for AccountDir {
+    fn create(&self) -> io::Result<PathBuf> {
+        let writing = self.lock()?;
+        if let Some(path) = self.path.get() {
+            return Ok(path.clone());
+        }
+
+        let pod = self.pod.to_pod();
+        let fill = |dir: PathBuf| {
+            fs::create_dir_all(&dir)?;
+            fs::set_permissions(&dir, Permissions::from_mode(0o755))?;
+            self.write(&pod, &dir).map(|()| dir)
+        };
+        let in_memory = self.memory.create_for_secrets(pod.metadata.uid.as_deref().unwrap_or_default());
+        let path = in_memory.and_then(|dir| fill(dir.join(DIR_NAME))).or_else(|_| fill(self.on_disk.to_path_buf()))?;
+        self.path.get_or_init(|| path.clone());
+        drop(writing);
+
+        // The kubelet has skipped this directory if the account changed during the write.
+        self.update(&pod);
+        Ok(path)
+    }
 }
 
 impl AccountDir {
-    /// Creates the directory in memory, or else in `pod_dir`.
-    pub(crate) fn create(
-        pod: &Pod,
+    /// Describes the directory of a pod, without creating it or issuing a token.
+    pub(crate) fn new(
+        pod: &PodObject,
         accounts: Arc<dyn ServiceAccounts>,
         memory: &MemoryVolumes,
         pod_dir: &Path,
-    ) -> io::Result<Self> {
-        let in_memory = memory.create_for_secrets(pod.metadata.uid.as_deref().unwrap_or_default());
-        let on_disk = pod_dir.join("node");
-        let mut dir = Self { path: PathBuf::new(), accounts, version: AtomicU64::new(0), writing: Mutex::new(()) };
-        let mut result = Ok(());
-        for parent in in_memory.into_iter().chain([on_disk.clone()]) {
-            dir.path = parent.join(DIR_NAME);
-            result = fs::create_dir_all(&dir.path)
-                .and_then(|()| fs::set_permissions(&dir.path, Permissions::from_mode(0o755)))
-                .and_then(|()| dir.write(pod));
-            if result.is_ok() {
-                break;
-            }
-        }
-        if !dir.path.starts_with(&on_disk) {
-            // An earlier run may have left the token on the disk. Usually there is nothing to remove.
-            let _ = husk_engine::remove_tree(&on_disk.join(DIR_NAME));
-        }
-        result.map(|()| dir)
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            pod: pod.without_status(),
+            accounts,
+            memory: memory.clone(),
+            on_disk: pod_dir.join("node").join(DIR_NAME).into(),
+            path: OnceLock::new(),
+            version: AtomicU64::new(0),
+            is_closed: Mutex::new(false),
+        })
     }
 
-    /// Returns whether a ServiceAccount has changed since the files were written.
+    /// Removes the token that an earlier run of the agent may have left on the disk.
+    pub(crate) fn remove_from_disk(&self) {
+        // What remains is removed with the pod.
+        let _ = husk_engine::remove_tree(&self.on_disk);
+    }
+
+    /// Prevents further writes. The call of a killed guest could otherwise create the directory after its removal.
+    pub(crate) fn close(&self) {
+        if let Ok(mut is_closed) = self.lock() {
+            *is_closed = true;
+        }
+    }
+
+    /// Returns whether the files exist, and a ServiceAccount has changed since they were written.
     pub(crate) fn is_stale(&self) -> bool {
-        self.version.load(Ordering::Relaxed) != self.accounts.version()
+        self.path.get().is_some() && self.version.load(Ordering::Relaxed) != self.accounts.version()
     }
 
     /// Rewrites the files if they are stale. After a failure they stay stale, so the next call retries.
     pub(crate) fn update(&self, pod: &Pod) {
-        if self.is_stale()
-            && let Err(error) = self.write(pod)
+        if let Some(dir) = self.path.get().filter(|_| self.is_stale())
+            && let Err(error) = self.lock().and_then(|_writing| self.write(pod, dir))
         {
             tracing::debug!(pod = pod.metadata.name, %error, "service account token not updated");
         }
@@ -105,27 +119,38 @@ impl AccountDir {
     /// Returns the mounts for a container that has the mounts `volumes`.
     pub(crate) fn mounts(&self, volumes: &[Mount]) -> Vec<Mount> {
         if !volumes.iter().any(|volume| Path::new(&volume.guest).starts_with(MOUNT_PATH)) {
-            return vec![Mount::new(&self.path, MOUNT_PATH, true)];
+            return vec![Mount::new(DEFERRED_DIR, MOUNT_PATH, true)];
         }
         // The files that no volume covers are mounted singly, so that they do not hide a volume's files.
         let is_covered = |guest: &str| volumes.iter().any(|volume| Path::new(guest).starts_with(&volume.guest));
-        let files = FILES.iter().map(|name| Mount::new(self.path.join(name), format!("{MOUNT_PATH}/{name}"), true));
-        files.filter(|file| !is_covered(&file.guest) && file.host.exists()).collect()
+        let mount = |name: &str| {
+            let guest = Some(format!("{MOUNT_PATH}/{name}")).filter(|guest| !is_covered(guest))?;
+            // A full disk must not keep a pod from being restored, so it then runs without a token.
+            let dir = self.create().inspect_err(|error| {
+                tracing::warn!(pod = self.pod.metadata.name, %error, "cannot write the pod's token");
+            });
+            Some(Mount::new(dir.ok()?.join(name), guest, true))
+        };
+        FILES.into_iter().filter_map(mount).filter(|file| file.host.exists()).collect()
     }
 
-    fn write(&self, pod: &Pod) -> io::Result<()> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+    fn lock(&self) -> io::Result<MutexGuard<'_, bool>> {
+        let is_closed = self.is_closed.lock().unwrap_or_else(PoisonError::into_inner);
+        if *is_closed { Err(io::ErrorKind::NotFound.into()) } else { Ok(is_closed) }
+    }
+
+    fn write(&self, pod: &Pod, dir: &Path) -> io::Result<()> {
         let version = self.accounts.version();
         let token = self.accounts.token(pod, None).filter(|_| is_automounted(pod, Some(&*self.accounts)));
         let contents = [Some(self.accounts.ca_certificate()), pod.metadata.namespace.as_deref(), token.as_deref()];
         for (name, content) in FILES.into_iter().zip(contents) {
-            let path = self.path.join(name);
+            let path = dir.join(name);
             match content {
                 _ if fs::read(&path).ok().as_deref() == content.map(str::as_bytes) => {}
                 None => fs::remove_file(path)?,
                 Some(content) => {
                     let replacement = Replacement::new(&path, FileMode::Exact(0o644), Durability::Volatile);
-                    replacement.via(self.path.join("..new")).write(content.as_bytes())?;
+                    replacement.via(dir.join("..new")).write(content.as_bytes())?;
                 }
             }
         }
@@ -137,5 +162,68 @@ impl AccountDir {
 impl std::fmt::Debug for AccountDir {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AccountDir").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::ServiceAccountTokenProjection;
+
+    use super::*;
+
+    /// Accounts whose tokens are numbered from 1.
+    #[derive(Default)]
+    struct Accounts {
+        version: AtomicU64,
+        issued: AtomicU64,
+    }
+
+    impl ServiceAccounts for Accounts {
+        fn version(&self) -> u64 {
+            self.version.load(Ordering::Relaxed)
+        }
+
+        fn ca_certificate(&self) -> &str {
+            "ca"
+        }
+
+        fn disables_automount(&self, _: &Pod) -> bool {
+            false
+        }
+
+        fn pull_secrets(&self, _: &Pod) -> Vec<String> {
+            Vec::new()
+        }
+
+        fn token(&self, _: &Pod, _: Option<&ServiceAccountTokenProjection>) -> Option<String> {
+            Some((self.issued.fetch_add(1, Ordering::Relaxed) + 1).to_string())
+        }
+    }
+
+    #[test]
+    fn token_is_issued_at_first_use_and_never_after_teardown() {
+        let temp = tempfile::tempdir().expect("a directory");
+        let accounts = Arc::new(Accounts::default());
+        let mut pod = Pod::default();
+        pod.metadata.uid = Some("u-1".into());
+        let object = PodObject::new(pod.clone(), &Default::default());
+        let dir = AccountDir::new(&object, accounts.clone(), &MemoryVolumes::none(), temp.path());
+        let token = || fs::read_to_string(dir.create().expect("created").join("token")).expect("a token");
+        let change_account = || {
+            accounts.version.fetch_add(1, Ordering::Relaxed);
+            dir.update(&pod);
+            accounts.issued.load(Ordering::Relaxed)
+        };
+
+        assert_eq!(dir.mounts(&[]).len(), 1);
+        assert!(dir.mounts(&[Mount::new(temp.path(), MOUNT_PATH, true)]).is_empty());
+        assert_eq!((change_account(), dir.path.get()), (0, None));
+
+        assert_eq!([token(), token()], ["1", "1"]);
+        assert_eq!((change_account(), token()), (2, "2".into()));
+
+        dir.close();
+        assert_eq!(change_account(), 2);
+        assert!(dir.create().is_err());
     }
 }

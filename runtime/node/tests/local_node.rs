@@ -23,7 +23,7 @@ spec:
 
 const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;
 
-fn node(dir: &Path) -> Kubelet {
+pub(crate) fn node(dir: &Path) -> Kubelet {
     std::fs::write(dir.join("endless.wat"), GUEST).expect("written");
     let config = KubeletConfig {
         data_dir: dir.join("data"),
@@ -47,7 +47,7 @@ fn pod() -> Pod {
 }
 
 /// Waits for a matching update, and panics on timeout.
-async fn until(updates: &mut Receiver<NodeUpdate>, wanted: impl Fn(&NodeUpdate) -> bool) {
+pub(crate) async fn until(updates: &mut Receiver<NodeUpdate>, wanted: impl Fn(&NodeUpdate) -> bool) {
     let wait = async { while !wanted(&updates.recv().await.expect("the agent is running")) {} };
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time");
 }

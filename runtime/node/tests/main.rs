@@ -1,5 +1,6 @@
 //! The integration tests of `husk-node`.
 
+mod cost;
 mod devices;
 mod images;
 mod local_node;

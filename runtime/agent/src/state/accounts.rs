@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use husk_api::internal::view;
 use husk_apiserver::{Authority, NODES, Objects, PODS, SERVICE_ACCOUNTS, TokenClaims};
 use husk_node::ServiceAccounts;
 use husk_store::{ObjectKey, Store};
 use husk_util::internal::{idle, supervise};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
-use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
 /// Lifetime of a projected token that specifies none.
@@ -63,7 +63,7 @@ impl StoredAccounts {
             let watch = objects.watch_from_now(SERVICE_ACCOUNTS.scope(None));
             notify();
             if let Ok(mut watch) = watch {
-                while idle(watch.next()).await.is_ok() {
+                while idle(watch.next_key()).await.is_ok() {
                     notify();
                 }
             }
@@ -93,12 +93,12 @@ impl StoredAccounts {
         self.projected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the pod's account, or null if it does not exist.
-    fn account(&self, pod: &Pod) -> Value {
+    /// Returns the pod's account, which is unset if it does not exist.
+    fn account(&self, pod: &Pod) -> view::Encoded<'static> {
         let name = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
         let name = name.filter(|name| !name.is_empty()).unwrap_or("default");
         let key = ObjectKey::new(SERVICE_ACCOUNTS.plural, pod.metadata.namespace.as_deref().unwrap_or_default(), name);
-        self.store.object(&key).and_then(|object| serde_json::from_slice(&object.body).ok()).unwrap_or_default()
+        view::Encoded::shared(self.store.object(&key).map(|object| object.body.clone()).unwrap_or_default())
     }
 }
 
@@ -112,20 +112,21 @@ impl ServiceAccounts for StoredAccounts {
     }
 
     fn disables_automount(&self, pod: &Pod) -> bool {
-        self.account(pod)["automountServiceAccountToken"] == false
+        self.account(pod).view::<view::ServiceAccount>().automount_service_account_token() == Some(false)
     }
 
     fn pull_secrets(&self, pod: &Pod) -> Vec<String> {
         let account = self.account(pod);
-        let secrets = account["imagePullSecrets"].as_array().into_iter().flatten();
-        secrets.filter_map(|secret| secret["name"].as_str().map(str::to_owned)).collect()
+        let secrets = account.view::<view::ServiceAccount>().image_pull_secrets();
+        secrets.map(|secret| secret.name().to_owned()).filter(|name| !name.is_empty()).collect()
     }
 
     fn token(&self, pod: &Pod, projection: Option<&ServiceAccountTokenProjection>) -> Option<String> {
         let account = self.account(pod);
-        let field = |name: &str| account["metadata"][name].as_str();
-        let (uid, pod_uid) = (field("uid")?, pod.metadata.uid.as_deref()?);
-        let claims = TokenClaims::new(field("namespace")?, field("name")?, uid);
+        let meta = account.view::<view::ServiceAccount>().meta();
+        let uid = Some(meta.uid()).filter(|uid| !uid.is_empty())?;
+        let pod_uid = pod.metadata.uid.as_deref()?;
+        let claims = TokenClaims::new(meta.namespace(), meta.name(), uid);
         let claims = claims.bound_to(&PODS, pod.metadata.name.as_deref()?, pod_uid);
         let node = self.store.object(&ObjectKey::new(NODES.plural, "", &self.node_name));
         let claims = claims.on_node(&self.node_name, node.as_ref().map(|node| &*node.uid));

@@ -22,17 +22,19 @@ pub(super) struct Confinement {
 }
 
 impl Confinement {
+    /// Returns the directories to which host volumes are limited, if any.
+    pub(super) fn allowed_host_paths(&self, file: &Configuration) -> Option<Vec<PathBuf>> {
+        let allowed = file.husk.allowed_host_paths.clone().or_else(|| Some(vec![self.default_host_path.clone()?]));
+        allowed.filter(|dirs| !dirs.iter().any(|dir| dir == Path::new("/")))
+    }
+
     /// Applies the limits. `files` are further files that the agent writes. No other thread may exist yet.
     pub(super) fn apply(&self, file: &Configuration, config: &DaemonConfig, files: &[PathBuf]) {
-        let allowed = file.husk.allowed_host_paths.clone().or_else(|| Some(vec![self.default_host_path.clone()?]));
-        let allowed = allowed.filter(|dirs| !dirs.iter().any(|dir| dir == Path::new("/")));
-        if let Some(dirs) = &allowed {
-            husk_node::internal::limit_host_paths(dirs.clone());
-        }
         if !self.confine {
             return;
         }
 
+        let allowed = self.allowed_host_paths(file);
         let writable = allowed.map_or(Writable::Everything, |dirs| Writable::Only(own_dirs(config, files, dirs)));
         let own = std::env::current_exe().ok();
         // A rule cannot name a file in a slot that is not mounted yet.

@@ -109,6 +109,8 @@ pub(crate) enum ExecFailure {
     Failed(String),
     /// The command could not be run.
     NotRun(String),
+    /// The node lacked descriptors, memory or threads to run the command.
+    Transient(String),
 }
 
 /// Runs a command in the container's context. Dropping the future kills the command.
@@ -119,7 +121,10 @@ pub(crate) async fn exec(container: &Container, command: &[String]) -> Result<()
         return is_ready.then_some(()).ok_or_else(|| ExecFailure::Failed("guest has not reported ready".into()));
     }
 
-    let mut exec = container.exec(command).await.map_err(|error| ExecFailure::NotRun(error.to_string()))?;
+    let mut exec = container.try_exec(command).await.map_err(|error| match error.is_transient() {
+        true => ExecFailure::Transient(error.message),
+        false => ExecFailure::NotRun(error.message),
+    })?;
     let done = exec.wait().await;
     if done.outcome == Outcome::Code(0) {
         return Ok(());

@@ -1,12 +1,13 @@
 //! The logs of all pods. Each container has one log across all its instances (each restart is a new instance) and pod
 //! updates, with the position at which each instance started.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_api::container_names;
 use husk_core::io::{InstanceRef, PodUid};
 use husk_engine::{Container, Log, LogConfig};
+use husk_util::internal::SmallMap;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::watch;
 
@@ -17,7 +18,7 @@ use super::log_store::LogStore;
 pub struct Logs {
     config: LogConfig,
     store: Option<LogStore>,
-    outputs: Arc<Mutex<HashMap<PodUid, BTreeMap<String, Output>>>>,
+    outputs: Arc<Mutex<HashMap<PodUid, SmallMap<String, Output>>>>,
 }
 
 /// The output of a container. Clones share the same state.
@@ -101,7 +102,7 @@ impl Logs {
     }
 
     /// Returns the logs of a pod's containers, creating the missing ones.
-    pub(crate) fn for_pod(&self, uid: &PodUid, pod: &Pod) -> BTreeMap<String, Log> {
+    pub(crate) fn for_pod(&self, uid: &PodUid, pod: &Pod) -> SmallMap<String, Log> {
         let mut all = self.lock();
         let outputs = all.entry(uid.clone()).or_default();
         for name in container_names(pod.spec.as_ref()) {
@@ -146,7 +147,7 @@ impl Logs {
         self.lock().remove(uid);
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<PodUid, BTreeMap<String, Output>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<PodUid, SmallMap<String, Output>>> {
         // The map is consistent between any two changes, so poisoning can be ignored.
         self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
     }

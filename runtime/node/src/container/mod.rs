@@ -1,6 +1,6 @@
-//! Running containers: their output, their processes, and ephemeral containers.
+//! Running containers: their output, their processes, and the timelines of their pods.
 
-pub(crate) mod ephemeral;
+pub(crate) mod histories;
 pub mod instance;
 pub mod log_store;
 pub mod logs;

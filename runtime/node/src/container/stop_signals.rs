@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_core::io::{InstanceRef, PodUid};
+use husk_util::internal::SmallMap;
 use k8s_openapi::api::core::v1::PodStatus;
 
 /// The stop signals of one pod's containers that have started, by container name.
@@ -22,28 +23,29 @@ impl PodStopSignals {
     }
 }
 
-/// Returns the stop signals of the containers of a pod that this kubelet has started.
-pub fn stop_signals(kubelet: &crate::Kubelet, pod: &PodUid) -> PodStopSignals {
-    kubelet.deps.stop_signals.pods().get(pod).cloned().unwrap_or_default()
-}
-
 /// The stop signals of all pods. Clones share the table.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StopSignals(Arc<Mutex<HashMap<PodUid, PodStopSignals>>>);
+pub(crate) struct StopSignals(Arc<Mutex<HashMap<PodUid, SmallMap<String, String>>>>);
 
 impl StopSignals {
     /// Records the signal of a new instance: the container's own, or else its image's, or else SIGTERM.
     pub(crate) fn record(&self, instance: &InstanceRef, own: Option<&str>, of_image: Option<&str>) {
         let of_image = of_image.and_then(husk_core::signal::number).and_then(name);
         let signal = own.map(String::from).or(of_image).unwrap_or_else(|| "SIGTERM".into());
-        self.pods().entry(instance.pod.clone()).or_default().0.insert(instance.container.to_string(), signal);
+        self.pods().entry(instance.pod.clone()).or_default().insert(instance.container.to_string(), signal);
+    }
+
+    pub(crate) fn of_pod(&self, pod: &PodUid) -> PodStopSignals {
+        let mut signals = PodStopSignals::default();
+        signals.0.extend(self.pods().get(pod).cloned().unwrap_or_default());
+        signals
     }
 
     pub(crate) fn forget(&self, pod: &PodUid) {
         self.pods().remove(pod);
     }
 
-    fn pods(&self) -> MutexGuard<'_, HashMap<PodUid, PodStopSignals>> {
+    fn pods(&self) -> MutexGuard<'_, HashMap<PodUid, SmallMap<String, String>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -88,7 +88,7 @@ impl Driver {
 
     /// Returns the credentials for a pull, and a callback that turns its progress into events.
     fn pull_context(&self, instance: &InstanceRef, image: &str, local: &LocalPod) -> PullContext {
-        let (keys, missing) = self.deps.pull_secrets(&local.pod);
+        let (keys, missing) = self.deps.pull_secrets(&local.pod.to_pod());
         let (sender, instance, image) = (self.result_sender.clone(), instance.clone(), image.to_owned());
         let send = move |input| drop(sender.send(TaskResult::Input(input)));
         let event_input = |instance: &InstanceRef, reason: &'static str, message| Input::Remark {
@@ -134,7 +134,7 @@ impl Driver {
             return;
         }
 
-        let needed_images = self.pods.values().flat_map(LocalPod::image_names).collect();
+        let needed_images = self.pods.values().flat_map(|local| local.image_names()).collect();
         let images = self.deps.images.clone();
         let collection = async move { TaskResult::Collected(images.collect_and_report(needed_images).await) };
         self.spawn_task(inherit(monitor("image-gc", collection)));
@@ -175,7 +175,10 @@ impl Driver {
             }
 
             let version = deps.references_version();
-            let config = husk_engine::task::spawn_blocking(move || start.config(&deps)).await;
+            let config = match start.may_block() {
+                true => husk_engine::task::spawn_blocking(move || start.config(&deps)).await,
+                false => Ok(start.config(&deps)),
+            };
             let config = config
                 .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
             let result = match config {
@@ -239,13 +242,15 @@ impl Driver {
         let id = container.id().to_owned();
         if let Some(local) = self.pods.get_mut(&instance.pod) {
             local.users.insert(instance.container.to_string(), user);
+            local.pod.compact();
         }
         let spec = self.node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));
         let own_signal = spec.and_then(|(_, container)| container.stop_signal.as_deref());
         self.deps.stop_signals.record(&instance, own_signal, container.image_stop_signal());
         self.handle_input(Input::Started { instance: instance.clone(), id });
         self.report_warnings(&instance, &container);
-        let checkpoint = self.checkpoint_before_start(&instance);
+        // The task lasts as long as the instance, and would keep room for two copies of an unboxed future.
+        let checkpoint = Box::pin(self.checkpoint_before_start(&instance));
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
         let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
         let sender = self.result_sender.clone();

@@ -1,21 +1,14 @@
 //! Periodic sampling of the resource usage of running pods.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use husk_core::Input;
-use husk_core::io::{InstanceRef, PodUid};
+use husk_core::io::InstanceRef;
 use husk_engine::Container;
-use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::{Driver, Slot, TaskResult};
-use crate::stats::usage::{ContainerUsage, PERIOD, PodResourceUsage};
-
-/// Returns the timer for sampling.
-pub(super) fn measurements() -> Interval {
-    let mut measurements = tokio::time::interval_at(Instant::now() + PERIOD, PERIOD);
-    measurements.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    measurements
-}
+use crate::stats::usage::{ContainerUsage, PodResourceUsage};
 
 impl Driver {
     /// Returns the running containers.
@@ -27,13 +20,20 @@ impl Driver {
     }
 
     /// Samples the current resource usage of all pods.
-    pub(super) fn measure(&self) {
-        let set_up_pods = self.pods.iter().filter_map(|(uid, local)| Some((uid, local, local.share.as_ref()?)));
-        let mut pods: HashMap<PodUid, PodResourceUsage> = set_up_pods
-            .map(|(uid, local, share)| {
-                (uid.clone(), PodResourceUsage { pod: local.pod.clone(), cpu: share.cpu(), containers: Vec::new() })
-            })
-            .collect();
+    pub(super) fn measure(&mut self) {
+        let placeholder = Arc::default();
+        let mut pods = HashMap::with_capacity(self.pods.len());
+        let mut objects = Vec::with_capacity(self.pods.len());
+        for (uid, local) in &mut self.pods {
+            // This covers the pods that start no container.
+            local.pod.compact();
+
+            let Some(share) = &local.share else { continue };
+            let containers = Vec::with_capacity(local.users.len());
+            pods.insert(uid.clone(), PodResourceUsage { pod: Arc::clone(&placeholder), cpu: share.cpu(), containers });
+            objects.push((uid.clone(), local.pod.clone()));
+        }
+
         for (instance, container) in self.running() {
             let Some(pod) = pods.get_mut(&instance.pod) else { continue };
             pod.containers.push(ContainerUsage {
@@ -53,7 +53,6 @@ impl Driver {
             }
         }
         pods.values_mut().for_each(|pod| pod.containers.sort_unstable_by(|one, other| one.name.cmp(&other.name)));
-        self.measures.record(self.now(), pods);
-        self.update_memory_limit();
+        self.measures.record_deferred(self.now(), pods, objects);
     }
 }

@@ -19,7 +19,7 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 impl Driver {
     /// Passes a pod's host ports to the scheduler. Must precede the pod's admission.
     pub(super) fn declare_host_ports(&mut self, pod: &PodUid) {
-        let ports = self.pods.get(pod).map(|local| pod_info::host_ports(&local.pod));
+        let ports = self.pods.get(pod).map(|local| pod_info::host_ports(local.pod.spec()));
         self.node.set_host_ports(pod, ports.unwrap_or_default());
     }
 
@@ -27,7 +27,7 @@ impl Driver {
     pub(super) fn attach(&mut self, pod: &PodUid, sandbox: &Sandbox) -> Result<(), String> {
         self.detach(pod);
         let Some(local) = self.pods.get_mut(pod) else { return Ok(()) };
-        let network = self.network.add_pod(pod.clone(), &local.pod, sandbox.address.ip());
+        let network = self.network.add_pod(pod.clone(), &local.pod.to_pod(), sandbox.address.ip());
         let host_ports = self.publisher.open_host_ports(&network).inspect_err(|_| self.network.remove_pod(&network))?;
         local.attached = Some(Attached { network, _host_ports: host_ports });
         self.publisher.reconcile();
@@ -58,7 +58,9 @@ impl Driver {
         let mut conditions = status.into_iter().flat_map(|status| &status.conditions);
         let is_ready = conditions.any(|each| each.kind == reasons::READY && each.status == ConditionStatus::True);
         let is_terminating = self.node.is_terminating(pod);
-        if self.network.update_pod(PodInfo::new(&local.pod, attached.network.ip, is_ready, is_terminating)) {
+        let info =
+            PodInfo::from_parts(&local.pod.metadata, local.pod.spec(), attached.network.ip, is_ready, is_terminating);
+        if self.network.update_pod(info) {
             self.publisher.reconcile();
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::event::EventKind;
-use husk_core::eviction::{EvictionConfig, EvictionManager, Observations, PodUsage, Pressure, Verdict};
+use husk_core::eviction::{EvictionConfig, EvictionManager, Observation, Observations, PodUsage, Pressure, Verdict};
 use husk_core::io::PodUid;
 use husk_core::quantity::{Notation, Quantity};
 
@@ -109,7 +109,7 @@ impl Driver {
 
     pub(super) fn check_memory(&mut self) {
         let (now, observations) = (self.now(), machine::observe_memory());
-        self.update_memory_limit();
+        self.update_memory_limit(observations.values().find_map(|memory| *memory));
         for verdict in self.evaluate(now, &observations) {
             // Stop a running compilation before evicting a pod. The next check sees the freed memory.
             let must_evict = verdict.is_urgent() && !self.engine.stop_compiling();
@@ -121,8 +121,8 @@ impl Driver {
     /// Limits the guests' total memory to the allocatable amount and to what the machine has available. A guest that
     /// grows faster than the checks then hits this limit instead of the kernel's OOM killer, which would kill all
     /// guests.
-    pub(super) fn update_memory_limit(&self) {
-        let available = machine::memory().map(|memory| self.engine.memory_used().saturating_add(memory.available));
+    fn update_memory_limit(&self, memory: Option<Observation>) {
+        let available = memory.map(|memory| self.engine.memory_used().saturating_add(memory.available));
         let limits = [self.deps.machine.memory_for_pods(), available];
         self.engine.set_memory_limit(limits.into_iter().flatten().min());
     }
@@ -157,7 +157,7 @@ impl Driver {
 
     /// Removes unused images and compiled code, so that eviction may be avoided.
     fn reclaim_disk_space(&self, permit: Arc<DiskCheckPermit>) {
-        let needed_images = self.pods.values().flat_map(LocalPod::image_names).collect();
+        let needed_images = self.pods.values().flat_map(|local| local.image_names()).collect();
         let (images, engine) = (self.deps.images.clone(), self.engine.clone());
         let (clock, data_dir) = (self.clock, self.config.data_dir.clone());
         self.spawn_blocking_task(move || {
@@ -240,13 +240,13 @@ impl Driver {
     /// Returns each pod's memory usage: its containers as counted by the engine, plus its memory-backed volumes. Pods
     /// that have not started are included with zero.
     fn memory_by_pod(&self) -> Vec<PodUsage> {
-        let usage_of = |(uid, local): (&PodUid, &LocalPod)| {
+        let usage_of = |uid: &PodUid, local: &LocalPod| {
             let guests = local.share.as_ref().map_or(0, |share| share.memory().used);
             let volumes = local.sandbox.as_ref().map_or(0, |sandbox| sandbox.volumes.memory());
             let total = bytes(guests.saturating_add(volumes));
             (uid.clone(), PodUsage { pod: uid.clone(), total, containers: Vec::new() })
         };
-        let mut pods: HashMap<PodUid, PodUsage> = self.pods.iter().map(usage_of).collect();
+        let mut pods: HashMap<PodUid, PodUsage> = self.pods.iter().map(|(uid, local)| usage_of(uid, local)).collect();
         for (instance, container) in self.running() {
             if let Some(pod) = pods.get_mut(&instance.pod) {
                 pod.containers.push((instance.container.to_string(), bytes(container.memory().used)));

@@ -4,19 +4,12 @@ use std::time::Duration;
 
 use husk_api::replica::RESTART_IF_EVICTED;
 use husk_core::internal::readmit_evicted;
-use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::Driver;
 
-/// Interval at which evicted pods are reconsidered.
-const PERIOD: Duration = Duration::from_secs(5);
-
-/// Returns the timer. Its first tick leaves a restarted agent time to measure the node's capacity and pressure.
-pub(super) fn timer() -> Interval {
-    let mut timer = tokio::time::interval_at(Instant::now() + PERIOD, PERIOD);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    timer
-}
+/// Interval at which evicted pods are reconsidered. The first one leaves a restarted agent time to measure the node's
+/// capacity and pressure.
+pub(super) const PERIOD: Duration = Duration::from_secs(5);
 
 impl Driver {
     /// Starts the evicted pods that the cluster still counts as active, if the cause of their eviction is gone.

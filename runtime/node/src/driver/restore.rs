@@ -39,10 +39,11 @@ impl Driver {
         for Restored { record, pod, deletion, base } in pods {
             let uid = record.uid().clone();
             let logs = self.logs.for_pod(&uid, &pod);
-            let local = LocalPod::new(pod, base, &self.config.node_name, logs);
+            let local = Box::new(LocalPod::new(pod, base, &self.config.node_name, logs, &self.deps.specs));
+            let object = local.pod.to_pod();
             self.deps.images.reserve(&uid, local.image_names().collect());
-            self.metrics.add_pod(&local.pod, self.deps.users.assigns_range(&local.pod));
-            let (meta, spec) = (core_meta(&local.pod), Box::new(core_spec(&local.pod)));
+            self.metrics.add_pod(&object, self.deps.users.assigns_range(&object));
+            let (meta, spec) = (core_meta(&object), Box::new(core_spec(&object)));
             let is_ending = record.is_ending() || deletion.is_some();
             self.pods.insert(uid.clone(), local);
             self.declare(&uid);

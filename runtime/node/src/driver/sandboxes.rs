@@ -13,11 +13,11 @@ use husk_images::PullContext;
 use tokio::sync::Notify;
 
 use super::{Driver, TaskResult};
+use crate::job::job_name;
+use crate::pod::SandboxOperation;
 use crate::pod::directory::{pod_dir, remove};
-use crate::pod::job::job_name;
 use crate::pod::sandbox::Sandbox;
 use crate::pod::upkeep::{self, RefreshTarget, Updating};
-use crate::pod::{LocalPod, SandboxOperation};
 use crate::shares;
 use crate::volumes::{Limits, MountedImages, VolumeHistory};
 use crate::write_budget::{DIRECTORY_BYTES, WriteSource};
@@ -42,12 +42,14 @@ impl Driver {
         let network = self.network.clone();
         self.spawn_task(async move {
             let version = deps.references_version();
-            let pull_context = PullContext::with(deps.pull_secrets(&object).0);
             let images = async {
-                match &object.spec {
-                    Some(spec) => MountedImages::ensure_pulled(spec, &base, &deps.images, &pull_context).await,
-                    None => MountedImages::default(),
-                }
+                let Some(spec) =
+                    object.spec().filter(|spec| spec.volumes.iter().flatten().any(|it| it.image.is_some()))
+                else {
+                    return MountedImages::default();
+                };
+                let pull_context = PullContext::with(deps.pull_secrets(&object.to_pod()).0);
+                Box::pin(MountedImages::ensure_pulled(spec, &base, &deps.images, &pull_context)).await
             };
             let images = tokio::select! {
                 images = images => images,
@@ -56,11 +58,11 @@ impl Driver {
             };
             let make = move || {
                 if let Some(failed) = failed {
-                    failed.volumes.close();
+                    failed.close();
                 }
 
                 let address = || reserved.map_or_else(|| addresses.allocate().map(Arc::new), Ok);
-                let resolv_conf = network.resolv_conf(&object);
+                let resolv_conf = network.resolv_conf(&object.to_pod());
                 (
                     Sandbox::create(&object, images, &deps, address, &resolv_conf, &dir, &mut history).map(Arc::new),
                     history,
@@ -99,7 +101,7 @@ impl Driver {
         let (dir, memory) = (pod_dir(&self.config.data_dir, &pod), self.deps.memory.clone());
         self.spawn_blocking_task(move || {
             if let Some(sandbox) = &sandbox {
-                sandbox.volumes.close();
+                sandbox.close();
             }
             memory.remove(&pod);
             remove(&dir);
@@ -159,7 +161,7 @@ impl Driver {
     /// Charges new directories of a pod or of its containers to the write budget.
     pub(super) fn charge_directories(&self, pod: &PodUid, count: u32) {
         let Some(checkpointer) = &self.checkpointer else { return };
-        let source = match self.pods.get(pod).and_then(|local| job_name(&local.pod)) {
+        let source = match self.pods.get(pod).and_then(|local| job_name(&local.pod.metadata)) {
             Some(_) => WriteSource::JobDirectories,
             None => WriteSource::PodDirectories,
         };
@@ -170,7 +172,7 @@ impl Driver {
     fn watch_limits(&self, pod: &PodUid) {
         let Some(local) = self.pods.get(pod) else { return };
         let Some(sandbox) = &local.sandbox else { return };
-        let spec = local.pod.spec.as_ref();
+        let spec = local.pod.spec();
         // Use separate tasks, because memory fills quickly and counting many files on disk is slow.
         for limits in [Limits::on_disk(spec), Limits::in_memory(spec, self.max_memory(pod).as_ref())] {
             if limits.is_empty() {
@@ -219,7 +221,7 @@ impl Driver {
             self.updating = Updating::RunningAndStale;
             return;
         }
-        self.update_volumes_of(self.pods.values().filter_map(LocalPod::refresh_target).collect());
+        self.update_volumes_of(self.pods.values().filter_map(|local| local.refresh_target()).collect());
     }
 
     /// Updates the volumes of some pods. If an update is running, one of all pods follows it instead.

@@ -10,8 +10,8 @@ use husk_engine::Container;
 use tokio::task::JoinHandle;
 
 use super::Driver;
+use crate::container::histories::Histories;
 use crate::container::log_store::{LogStore, SavedExit};
-use crate::stats::histories::Histories;
 
 /// Maximum time for the pending writes when the kubelet stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,7 +58,7 @@ impl Driver {
     pub(super) fn save_exits(&mut self) {
         let Some(saved) = &mut self.saved_logs else { return };
         for (instance, exit, has_failed) in std::mem::take(&mut saved.exits) {
-            let cron_job = self.pods.get(&instance.pod).and_then(|local| crate::pod::job::cron_job(&local.pod));
+            let cron_job = self.pods.get(&instance.pod).and_then(|local| crate::job::cron_job(&local.pod.metadata));
             saved.store.exited(&instance, exit, has_failed, cron_job);
         }
     }

@@ -11,18 +11,15 @@ use crate::updates::pod_state::PodState;
 use crate::updates::view::{self, ContainerView};
 
 impl Driver {
-    /// Returns the current state of all pods.
-    pub(super) fn states(&self) -> Vec<PodState> {
-        let state = |uid: &PodUid| {
-            Some(PodState {
-                uid: uid.clone(),
-                pod: self.pods.get(uid)?.pod.clone(),
-                status: self.node.status(uid).cloned().map(Arc::new),
-                views: self.views(uid),
-                deletion: self.node.deletion(uid),
-            })
-        };
-        self.pods.keys().filter_map(state).collect()
+    /// Returns the current state of a pod.
+    pub(super) fn state(&self, uid: &PodUid) -> Option<PodState> {
+        Some(PodState {
+            uid: uid.clone(),
+            pod: self.pods.get(uid)?.pod.to_pod(),
+            status: self.node.status(uid).cloned().map(Arc::new),
+            views: self.views(uid),
+            deletion: self.node.deletion(uid),
+        })
     }
 
     /// Returns a status update with a pod's current state.
@@ -42,7 +39,7 @@ impl Driver {
         // For a container that a previous run of the agent started, derive the user from the manifest.
         let user = local.and_then(|(local, container)| {
             let started = local.users.get(name).cloned();
-            started.or_else(|| self.deps.users.user_from_manifest(&local.pod, container))
+            started.or_else(|| self.deps.users.user_from_manifest(&local.pod.to_pod(), container))
         });
         let kinds = ProbeKind::ALL.into_iter().filter(|kind| container.probe(*kind).is_some());
         ContainerView {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use husk_api::Hostname;
 use husk_engine::Mount;
@@ -59,6 +59,29 @@ pub(super) fn host_entries(text: &str) -> Vec<(String, IpAddr)> {
         Some(fields.map(move |name| (name.trim_end_matches('.').to_ascii_lowercase(), ip.to_canonical())))
     });
     lines.flatten().collect()
+}
+
+/// The entries of a pod's hosts file, with names in lower case. All pods share those of the header.
+#[derive(Debug)]
+pub(super) struct HostEntries {
+    header: &'static [(String, IpAddr)],
+    own: Box<[(String, IpAddr)]>,
+}
+
+impl HostEntries {
+    pub(super) fn new(pod: &Pod, ip: Ipv4Addr) -> Self {
+        static HEADER: LazyLock<Vec<(String, IpAddr)>> = LazyLock::new(|| host_entries(HOSTS));
+
+        let text = hosts(pod, ip);
+        match text.strip_prefix(HOSTS) {
+            Some(own) => Self { header: HEADER.as_slice(), own: host_entries(own).into() },
+            None => Self { header: &[], own: host_entries(&text).into() },
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(String, IpAddr)> {
+        self.header.iter().chain(&self.own)
+    }
 }
 
 impl NodeFiles {

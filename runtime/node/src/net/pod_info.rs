@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use husk_api::static_pod::FILE_ANNOTATION;
 use husk_core::host_ports::HostPort;
 use husk_core::selector::Labels;
 use husk_engine::net::Protocol;
-use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+use k8s_openapi::api::core::v1::{ContainerPort, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -40,7 +41,16 @@ pub(super) struct PodPort {
 
 impl PodInfo {
     pub(crate) fn new(pod: &Pod, ip: Ipv4Addr, is_ready: bool, is_terminating: bool) -> Self {
-        let spec = pod.spec.as_ref();
+        Self::from_parts(&pod.metadata, pod.spec.as_ref(), ip, is_ready, is_terminating)
+    }
+
+    pub(crate) fn from_parts(
+        metadata: &ObjectMeta,
+        spec: Option<&PodSpec>,
+        ip: Ipv4Addr,
+        is_ready: bool,
+        is_terminating: bool,
+    ) -> Self {
         let port = |port: &ContainerPort| {
             Some(PodPort {
                 name: port.name.clone(),
@@ -50,14 +60,14 @@ impl PodInfo {
             })
         };
         Self {
-            namespace: namespace(&pod.metadata),
-            name: pod.metadata.name.clone().unwrap_or_default(),
-            labels: pod.metadata.labels.clone().into_iter().flatten().collect(),
+            namespace: namespace(metadata),
+            name: metadata.name.clone().unwrap_or_default(),
+            labels: metadata.labels.clone().unwrap_or_default(),
             ip,
-            is_host_network: is_host_network(pod),
-            is_replica: husk_api::replica::is_replica_metadata(&pod.metadata),
-            is_static: husk_api::static_pod::file(pod).is_some(),
-            ports: declared_ports(pod).filter_map(port).collect(),
+            is_host_network: spec.is_some_and(|spec| spec.host_network == Some(true)),
+            is_replica: husk_api::replica::is_replica_metadata(metadata),
+            is_static: metadata.annotations.as_ref().is_some_and(|all| all.contains_key(FILE_ANNOTATION)),
+            ports: declared_ports(spec).filter_map(port).collect(),
             dns_name: spec.and_then(|spec| spec.hostname.clone().zip(spec.subdomain.clone())),
             is_ready,
             is_terminating,
@@ -77,12 +87,12 @@ impl PodInfo {
 }
 
 /// Returns the host ports that a pod needs, for the scheduler.
-pub(crate) fn host_ports(pod: &Pod) -> Vec<HostPort> {
+pub(crate) fn host_ports(spec: Option<&PodSpec>) -> Vec<HostPort> {
     let host_port = |port: &ContainerPort| {
         let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".into());
         Some(HostPort { protocol, ip: host_ip(port), port: port_number(port.host_port?)? })
     };
-    declared_ports(pod).filter_map(host_port).collect()
+    declared_ports(spec).filter_map(host_port).collect()
 }
 
 pub(crate) fn is_host_network(pod: &Pod) -> bool {
@@ -90,8 +100,8 @@ pub(crate) fn is_host_network(pod: &Pod) -> bool {
 }
 
 /// Returns the ports of the app containers and sidecars. As upstream, those of other init containers do not count.
-fn declared_ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
-    pod.spec.iter().flat_map(|spec| {
+fn declared_ports(spec: Option<&PodSpec>) -> impl Iterator<Item = &ContainerPort> {
+    spec.into_iter().flat_map(|spec| {
         let init = spec.init_containers.iter().flatten();
         let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));
         spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten())

@@ -2,17 +2,14 @@
 //!
 //! It names volumes instead of Secrets, because a cluster lets a node read only the Secrets in its pods' specs.
 
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use husk_engine::internal::{TlsCredentials, TlsDestination, TlsVolume};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 use tokio_rustls::rustls::pki_types::ServerName;
-
-use crate::pod::sandbox::Sandbox;
 
 pub(crate) const ANNOTATION: &str = "husk.dev/tls";
 /// The environment variable in which a guest finds the destinations, so that it can refuse to run without TLS.
@@ -60,11 +57,6 @@ enum Ca {
     #[default]
     Volume,
     Node,
-}
-
-/// Returns a pod's destinations, which read their credentials from the volumes of `sandbox`.
-pub(crate) fn destinations(pod: &Pod, sandbox: &Weak<Sandbox>) -> Result<Vec<TlsDestination>, DeclarationError> {
-    destinations_with(pod, &|name| Arc::new(PodVolume { name, sandbox: sandbox.clone() }))
 }
 
 /// Returns a pod's destinations. `volume` opens a volume by its name.
@@ -126,24 +118,5 @@ impl Declaration {
             Ca::Node => TlsCredentials::NodeRoots(volume),
         };
         Ok(TlsDestination { host, port: self.port.get(), plain_ports: self.plain_ports, credentials })
-    }
-}
-
-#[derive(Debug)]
-struct PodVolume {
-    name: String,
-    /// A connection that is still closing must not keep the pod's address allocated.
-    sandbox: Weak<Sandbox>,
-}
-
-impl TlsVolume for PodVolume {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn read(&self, file: &str) -> io::Result<String> {
-        let sandbox = self.sandbox.upgrade().ok_or_else(|| io::Error::other("the pod has terminated"))?;
-        let bytes = sandbox.volumes.read(&self.name, file)?;
-        Ok(husk_util::internal::pem::normalize(&bytes))
     }
 }

@@ -6,6 +6,7 @@ use husk_engine::internal::Conventions;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::preflight::PreflightError;
+use super::tls_volumes;
 use crate::net::{server, tls, udp};
 
 /// Returns the errors in a pod's annotations that would keep a container from starting on any node.
@@ -19,7 +20,7 @@ pub fn annotation_errors(pod: &Pod) -> Vec<PreflightError> {
         }
     };
 
-    if let Err(error) = tls::destinations(pod, &Weak::new()) {
+    if let Err(error) = tls_volumes::destinations(pod, &Weak::new()) {
         add(format!("metadata.annotations[{}]", tls::ANNOTATION), error.to_string());
     }
     if let Err(error) = udp::grants(pod) {

@@ -1,15 +1,13 @@
 //! The directory of a pod in the data directory.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use husk_core::io::PodUid;
 
 use crate::security::users::PODS_DIR;
-use crate::volumes::markers;
+use crate::volumes::markers::{self, stale};
 
-/// The directories of terminated pods that could not be removed, as on a read-only disk.
-static STALE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 /// Held while stale directories are removed.
 static REMOVING: Mutex<()> = Mutex::new(());
 
@@ -25,11 +23,6 @@ pub fn remove(folder: &Path) {
         stale().push(folder.to_owned());
         tracing::warn!(folder = %folder.display(), %error, "can't remove the pod's directory");
     }
-}
-
-/// Returns whether a directory is that of a terminated pod.
-pub(crate) fn is_stale(dir: &Path) -> bool {
-    stale().iter().any(|stale| stale.file_name() == dir.file_name())
 }
 
 /// Retries the failed removals in the background.
@@ -63,8 +56,4 @@ fn try_remove(dir: &Path) -> std::io::Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
-}
-
-fn stale() -> MutexGuard<'static, Vec<PathBuf>> {
-    STALE.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -68,8 +68,8 @@ mod tests {
 
     use super::*;
     use crate::host::machine::ThisMachine;
+    use crate::memory_references::MemoryReferences;
     use crate::process::Process;
-    use crate::references::MemoryReferences;
     use husk_images::{ImageTable, Images, ImagesConfig};
 
     fn process(pod: &Pod, container: &Container) -> Result<Process, String> {
@@ -84,6 +84,8 @@ mod tests {
             memory: crate::volumes::MemoryVolumes::none(),
             drives: Default::default(),
             claims: Default::default(),
+            specs: Default::default(),
+            allowed_host_paths: None,
         };
         Process::new(pod, container, &Sources::new(pod, &deps, None)).map_err(|error| error.to_string())
     }

@@ -7,7 +7,7 @@ use husk_engine::Engine;
 use husk_images::{Images, PullContext};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
-use crate::container::ephemeral::ephemeral_containers;
+use crate::ephemeral::ephemeral_containers;
 use crate::pod::annotations::annotation_errors;
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::NodeDeps;

@@ -2,22 +2,24 @@
 //! Also defines the node-wide dependencies from which it is created.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use husk_engine::Quota;
 use husk_engine::internal::MemoryDir;
 use husk_images::{Images, Keyring};
-use k8s_openapi::api::core::v1::Pod;
+use husk_util::internal::Interner;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
 use crate::container::stop_signals::StopSignals;
 use crate::host::machine::ThisMachine;
 use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Address;
 use crate::net::node_files::NodeFiles;
-use crate::references::{References, references_for};
+use crate::pod_object::PodObject;
+use crate::references::{References, accounts_for, references_for};
 use crate::security::users::{UserRange, Users, VolumeOwner};
-use crate::service_accounts::{AccountDir, accounts_for, is_automounted};
+use crate::service_accounts::{AccountDir, is_automounted};
 use crate::volumes::{
     Drives, MemoryVolumes, MountedClaims, MountedImages, VolumeContext, VolumeError, VolumeHistory, Volumes,
     quota_usage,
@@ -42,7 +44,7 @@ pub(crate) struct Sandbox {
     /// The size limit of those files, if they are in memory.
     files_quota: Option<Arc<Quota>>,
     /// The directory with the token of the pod's ServiceAccount.
-    pub(crate) account: Option<AccountDir>,
+    pub(crate) account: Option<Arc<AccountDir>>,
     /// The place for the initial roots of containers while the disk accepts no files.
     pub(crate) roots: Arc<dyn MemoryDir>,
     /// Whether the pod has a directory on the disk.
@@ -74,6 +76,10 @@ pub(crate) struct NodeDeps {
     pub(crate) drives: Drives,
     /// The effective stop signals of the containers.
     pub(crate) stop_signals: StopSignals,
+    /// The specs of recent pods, which replicas share.
+    pub(crate) specs: Arc<Interner<PodSpec>>,
+    /// `husk.allowedHostPaths`, or `None` if host volumes are not limited.
+    pub(crate) allowed_host_paths: Option<Arc<[PathBuf]>>,
 }
 
 impl NodeDeps {
@@ -92,6 +98,7 @@ impl NodeDeps {
             memory: &self.memory,
             claims: &self.claims,
             drives: &self.drives,
+            allowed_host_paths: self.allowed_host_paths.as_deref(),
         }
     }
 
@@ -123,7 +130,7 @@ impl NodeDeps {
 impl Sandbox {
     /// Creates the sandbox in the pod's directory. An error holds the reason and the message for an event.
     pub(crate) fn create(
-        pod: &Pod,
+        object: &PodObject,
         images: MountedImages,
         deps: &NodeDeps,
         address: impl FnOnce() -> io::Result<Arc<Address>>,
@@ -131,6 +138,7 @@ impl Sandbox {
         dir: &Path,
         history: &mut VolumeHistory,
     ) -> Result<Self, (&'static str, String)> {
+        let pod = &*object.to_pod();
         let failed = |message: String| ("FailedCreatePodSandBox", message);
         // The steps below would fall back to the disk, or omit a file, for the rest of the pod's life.
         husk_engine::internal::check_descriptors()
@@ -145,13 +153,13 @@ impl Sandbox {
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
         let accounts = accounts_for(pod, deps.references_for(pod));
         let is_automounted = is_automounted(pod, accounts.as_deref());
-        // A full disk must not keep a pod from being restored, so it then runs without a token.
-        let account = accounts.filter(|_| is_automounted).and_then(|accounts| {
-            let created = AccountDir::create(pod, accounts, &deps.memory, dir);
-            created
-                .inspect_err(|error| tracing::warn!(pod = pod.metadata.name, %error, "cannot write the pod's token"))
-                .ok()
-        });
+        let account = accounts.filter(|_| is_automounted);
+        let account = account.map(|accounts| AccountDir::new(object, accounts, &deps.memory, dir));
+        let is_on_disk = dir.exists();
+        if let Some(account) = account.as_ref().filter(|_| is_on_disk) {
+            account.remove_from_disk();
+        }
+
         let on_disk = dir.join("node");
         let in_memory = deps.memory.create_for_job(pod, &on_disk, ".node");
         let files_quota = in_memory.clone().map(|dir| Arc::new(Quota::new(dir, MAX_FILES_IN_MEMORY, quota_usage)));
@@ -167,8 +175,14 @@ impl Sandbox {
             account,
             roots: deps.memory.roots(pod),
             mailboxes: Default::default(),
-            is_on_disk: dir.exists(),
+            is_on_disk,
         })
+    }
+
+    /// Ends all writes to the pod's directories, so that they can be removed.
+    pub(crate) fn close(&self) {
+        self.volumes.close();
+        self.account.iter().for_each(|account| account.close());
     }
 
     /// Returns the size limits that apply to the pod's containers.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use husk_core::memory::Throttle;
 use husk_core::spec::Resources;
-use husk_engine::internal::{ContainerOptions, Conventions, FilePrivileges, Mailboxes, originate_tls};
+use husk_engine::internal::{ContainerOptions, Conventions, FilePrivileges, Mailboxes, MemoryDir, originate_tls};
 use husk_engine::net::Attachment;
 use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
@@ -15,7 +15,7 @@ use crate::net::{PodNetwork, node_files, own_hosts, server, tls, udp};
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
-use crate::pod::user_file;
+use crate::pod::{tls_volumes, user_file};
 use crate::process::Process;
 use crate::{security, shares, volumes};
 
@@ -61,7 +61,17 @@ pub(crate) struct Target {
 }
 
 impl Start {
-    /// Resolves the configuration. This accesses the disk.
+    /// Returns whether [`config`](Self::config) may wait for a disk, and is therefore worth a change of thread.
+    pub(crate) fn may_block(&self) -> bool {
+        let Container { volume_mounts, env_from, env, .. } = &self.container;
+        volume_mounts.is_some()
+            || env_from.is_some()
+            || env.iter().flatten().any(|variable| variable.value_from.is_some())
+            || self.target.is_some()
+            || self.sandbox.account.as_ref().is_some_and(|account| account.is_stale())
+    }
+
+    /// Resolves the configuration.
     pub(crate) fn config(self, deps: &NodeDeps) -> Result<Prepared, StartError> {
         self.resolve(deps).map_err(|message| StartError { reason: "CreateContainerConfigError", message })
     }
@@ -72,7 +82,7 @@ impl Start {
         let (nodename, _) = node_files::identity(&pod)?;
         let grants = udp::grants(&pod).map_err(|error| format!("annotation {}: {error}", udp::ANNOTATION))?;
         let mut attachment = network.attachment(server::config(&pod, &container)?, grants);
-        let destinations = tls::destinations(&pod, &Arc::downgrade(&sandbox));
+        let destinations = tls_volumes::destinations(&pod, &Arc::downgrade(&sandbox));
         let destinations = destinations.map_err(|error| format!("annotation {}: {error}", tls::ANNOTATION))?;
         let annotations = pod.metadata.annotations.as_ref();
         let conventions = annotations.map(|all| Conventions::from_annotations(all, &container.name)).transpose();
@@ -133,8 +143,16 @@ impl Start {
         let memory_dir = starts_without_disk.then(|| sandbox.roots.clone());
 
         let deferred_files = sandbox.files.deferred();
-        let options =
-            ContainerOptions { conventions, privileges, command_source: None, mailbox, deferred_files, memory_dir };
+        let deferred_dir = sandbox.account.clone().map(|account| account as Arc<dyn MemoryDir>);
+        let options = ContainerOptions {
+            conventions,
+            privileges,
+            command_source: None,
+            mailbox,
+            deferred_files,
+            deferred_dir,
+            memory_dir,
+        };
         Ok(Prepared { config, attachment, options, view, user: run_as.shown })
     }
 }

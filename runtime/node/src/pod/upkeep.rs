@@ -4,9 +4,8 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::Pod;
-
 use crate::pod::sandbox::{NodeDeps, Sandbox};
+use crate::pod_object::PodObject;
 use crate::volumes::{Limits, MountedImages};
 
 /// Minimum interval between measurements of a pod's volumes.
@@ -17,7 +16,7 @@ const PAUSE_FACTOR: u32 = 50;
 const MEMORY_PERIOD: Duration = Duration::from_secs(5);
 
 /// A pod whose volumes exist: its object and its sandbox.
-pub(crate) type RefreshTarget = (Arc<Pod>, Arc<Sandbox>);
+pub(crate) type RefreshTarget = (PodObject, Arc<Sandbox>);
 
 /// The state of the volume update task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,6 +35,7 @@ pub(crate) fn update(deps: &NodeDeps, pods: &[RefreshTarget]) {
     // Image volumes never change.
     let images = MountedImages::default();
     for (pod, sandbox) in pods {
+        let pod = &pod.to_pod();
         sandbox.volumes.update(deps.volume_context(pod, &images));
         sandbox.account.iter().for_each(|account| account.update(pod));
     }

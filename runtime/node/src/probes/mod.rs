@@ -130,7 +130,7 @@ async fn by_exec(command: &[String], target: Target<'_>, limit: Duration) -> Res
     match timeout(limit, exec(target.running, &command)).await {
         Ok(Ok(())) => Ok(String::new()),
         Ok(Err(ExecFailure::Failed(message))) => Err(ProbeFailure::Failed(message)),
-        Ok(Err(ExecFailure::NotRun(message))) => Err(ProbeFailure::NotRun(message)),
+        Ok(Err(ExecFailure::NotRun(message) | ExecFailure::Transient(message))) => Err(ProbeFailure::NotRun(message)),
         Err(_) => Err(ProbeFailure::Failed(format!("timed out after {}", GoDuration(limit)))),
     }
 }

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::usage_history::UsageHistory;
 use crate::host::machine;
+use crate::pod_object::PodObject;
 
 /// The sampling interval, the same as cAdvisor's.
 pub const PERIOD: Duration = Duration::from_secs(10);
@@ -27,8 +28,15 @@ const SAMPLES_PER_POD_POINT: u8 = 6;
 pub struct UsageSampler {
     /// Node time at which the agent started. The node's clock may have started in an earlier run.
     started: Instant,
-    last: Arc<Mutex<Option<Arc<UsageSample>>>>,
+    last: Arc<Mutex<Latest>>,
     histories: Arc<Mutex<UsageHistories>>,
+}
+
+#[derive(Debug, Default)]
+struct Latest {
+    sample: Option<Arc<UsageSample>>,
+    /// The objects that the sample still lacks. Each takes kilobytes there, and most samples are never read.
+    objects: Vec<(PodUid, PodObject)>,
 }
 
 #[derive(Debug)]
@@ -115,12 +123,31 @@ impl UsageSampler {
 
     /// Returns the latest sample, or `None` before the first.
     pub fn last(&self) -> Option<Arc<UsageSample>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        let mut latest = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        for (uid, object) in std::mem::take(&mut latest.objects) {
+            // This is the sample's first reader, so it is not shared yet.
+            let sample = latest.sample.as_mut().and_then(Arc::get_mut);
+            if let Some(usage) = sample.and_then(|sample| sample.pods.get_mut(&uid)) {
+                usage.pod = object.to_pod();
+            }
+        }
+        latest.sample.clone()
     }
 
     /// Stores a new sample and computes the CPU rates since the previous one.
-    pub fn record(&self, at: Instant, mut pods: HashMap<PodUid, PodResourceUsage>) {
-        let before = self.last();
+    pub fn record(&self, at: Instant, pods: HashMap<PodUid, PodResourceUsage>) {
+        self.record_deferred(at, pods, Vec::new());
+    }
+
+    /// Like [`record`](Self::record). `objects` replace the Pods in the sample when it is first read.
+    pub(crate) fn record_deferred(
+        &self,
+        at: Instant,
+        mut pods: HashMap<PodUid, PodResourceUsage>,
+        objects: Vec<(PodUid, PodObject)>,
+    ) {
+        let mut latest = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = latest.sample.take();
         let window = at.saturating_since(before.as_ref().map_or(self.started, |before| before.at));
         let cores = |now: Duration, before: Duration| {
             if window.is_zero() { 0.0 } else { now.saturating_sub(before).as_secs_f64() / window.as_secs_f64() }
@@ -151,7 +178,7 @@ impl UsageSampler {
         drop(histories);
         let number = before.map_or(0, |before| before.number) + 1;
         let sample = UsageSample { at, time: SystemTime::now(), window, number, machine, pods };
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(sample));
+        *latest = Latest { sample: Some(Arc::new(sample)), objects };
     }
 }
 

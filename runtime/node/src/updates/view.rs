@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
     Container, ContainerStatus, ContainerUser, LinuxContainerUser, PodSpec, PodStatus, VolumeMount, VolumeMountStatus,
 };
 
-use crate::container::ephemeral::ephemeral_containers;
+use crate::ephemeral::ephemeral_containers;
 
 /// Details about a container in addition to its status.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -3,30 +3,22 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions};
 
 use super::{FieldError, confined};
 
-static ALLOWED: OnceLock<Vec<PathBuf>> = OnceLock::new();
-
-/// Limits the host volumes of this process to these directories. Like the agent's confinement, that cannot be undone.
-pub fn limit_host_paths(dirs: Vec<PathBuf>) {
-    ALLOWED.get_or_init(|| dirs);
-}
-
 /// A path inside an allowed directory. Pods can put symlinks there, so it is resolved without leaving that directory.
 pub(super) struct Beneath<'a> {
-    root: &'static Path,
+    root: &'a Path,
     rest: &'a Path,
 }
 
 impl<'a> Beneath<'a> {
     /// Returns `None` if there is no limit.
-    pub(super) fn find(path: &'a Path) -> Result<Option<Self>, FieldError> {
-        let Some(allowed) = ALLOWED.get() else { return Ok(None) };
+    pub(super) fn find(path: &'a Path, allowed: Option<&'a [PathBuf]>) -> Result<Option<Self>, FieldError> {
+        let Some(allowed) = allowed else { return Ok(None) };
         // Only the outermost directory cannot be replaced by a pod.
         let inside = allowed.iter().filter_map(|root| Some(Self { root, rest: path.strip_prefix(root).ok()? }));
 

@@ -9,17 +9,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use husk_api::storage;
 use husk_engine::Quota;
-use k8s_openapi::api::core::v1::{Pod, Volume};
+use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 
-use super::bound::{BoundClaim, ClaimError};
 use super::fs_group::{self, ChangePolicy};
-use super::host_path::{HostPath, Origin};
-use super::{FieldError, VolumeContext, VolumeHistory, create_private_dir, empty_dir, host_path, lost, markers, usage};
+use super::host_path::HostPath;
+use super::{
+    FieldError, Problem, VolumeContext, VolumeHistory, create_private_dir, empty_dir, host_path, lost, markers, usage,
+};
 use crate::references::References;
+use crate::references::bound::{BoundClaim, ClaimError, Origin};
 use crate::security::users::VolumeOwner;
-
-/// Start of the messages about a pod that upstream's scheduler would not schedule.
-pub(super) const UNSCHEDULABLE: &str = "0/1 nodes are available: ";
 
 /// The quotas of the claims that pods have mounted, by the namespace and the name of the claim.
 #[derive(Clone, Debug, Default)]
@@ -71,11 +70,16 @@ fn is_pod_owned(volume: &Volume, references: &dyn References) -> bool {
     volume.ephemeral.is_some() && !references.creates_ephemeral_claims()
 }
 
-fn unschedulable(why: &str) -> FieldError {
-    ("", format!("{UNSCHEDULABLE}{why}."))
+fn unschedulable(why: &str) -> Problem {
+    Problem::Unschedulable(why.to_owned())
 }
 
-fn resolve(volume: &Volume, pod: &Pod, references: &dyn References) -> Result<BoundClaim, FieldError> {
+/// Returns the message with which upstream's scheduler reports a reason.
+pub(super) fn scheduler_message(why: &str) -> String {
+    format!("0/1 nodes are available: {why}.")
+}
+
+fn resolve(volume: &Volume, pod: &Pod, references: &dyn References) -> Result<BoundClaim, Problem> {
     let (namespace, name) = claim_of(volume, pod);
     let claim = references.claim(&namespace, &name).map_err(|error| match error {
         ClaimError::NotFound if volume.ephemeral.is_some() => unschedulable(&format!(
@@ -84,7 +88,7 @@ fn resolve(volume: &Volume, pod: &Pod, references: &dyn References) -> Result<Bo
         ClaimError::NotFound => unschedulable(&format!("persistentvolumeclaim {name:?} not found")),
         ClaimError::Unbound => unschedulable("pod has unbound immediate PersistentVolumeClaims"),
         ClaimError::Unschedulable(why) => unschedulable(&why),
-        ClaimError::Unmountable(why) => ("", why),
+        ClaimError::Unmountable(why) => Problem::Unmountable(("", why)),
     })?;
     if volume.ephemeral.is_some() && claim.controller_uid != pod.metadata.uid {
         let pod = pod.metadata.name.as_deref().unwrap_or_default();
@@ -95,8 +99,8 @@ fn resolve(volume: &Volume, pod: &Pod, references: &dyn References) -> Result<Bo
 }
 
 /// Returns whether a pod has a volume that refers to a claim.
-pub(crate) fn has_claims(pod: &Pod) -> bool {
-    super::volumes(pod.spec.as_ref()).any(is_claim)
+pub(crate) fn has_claims(spec: Option<&PodSpec>) -> bool {
+    super::volumes(spec).any(is_claim)
 }
 
 /// Returns the message of upstream's scheduler if a claim keeps the pod from being admitted. [`mount`] repeats these
@@ -107,10 +111,12 @@ pub(crate) fn claim_problem(pod: &Pod, references: &dyn References, pod_dir: &Pa
         let is_acquired = markers::exists(pod_dir, &claim.uid);
         if is_acquired { Ok(()) } else { check_available(&claim, volume, pod, pod_dir) }
     };
-    super::volumes(pod.spec.as_ref())
-        .filter(|volume| is_claim(volume) && !is_pod_owned(volume, references))
-        .filter_map(|volume| Some(check(volume).err()?.1))
-        .find(|message| message.starts_with(UNSCHEDULABLE))
+    super::volumes(pod.spec.as_ref()).filter(|volume| is_claim(volume) && !is_pod_owned(volume, references)).find_map(
+        |volume| match check(volume) {
+            Err(Problem::Unschedulable(why)) => Some(scheduler_message(&why)),
+            _ => None,
+        },
+    )
 }
 
 /// Returns the error that [`mount`] would report for a missing claim or directory.
@@ -118,13 +124,11 @@ pub(super) fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), F
     if is_pod_owned(volume, context.references) {
         return Ok(());
     }
-    let claim = resolve(volume, context.pod, context.references).map_err(|(_, why)| {
-        (
-            "persistentVolumeClaim.claimName",
-            why.strip_prefix(UNSCHEDULABLE).unwrap_or(&why).trim_end_matches('.').into(),
-        )
+    let claim = resolve(volume, context.pod, context.references).map_err(|problem| {
+        let (Problem::Unschedulable(why) | Problem::Unmountable((_, why))) = problem;
+        ("persistentVolumeClaim.claimName", why.trim_end_matches('.').to_owned())
     })?;
-    host_path::check(&claim.source, claim.origin).map(drop).map_err(|(_, why)| ("", why))
+    host_path::check(&claim.source, claim.origin, context).map(drop).map_err(|(_, why)| ("", why))
 }
 
 /// Mounts the claim of a volume. `volumes_dir` holds the volumes that the pod owns.
@@ -134,7 +138,7 @@ pub(super) fn mount(
     volumes_dir: &Path,
     owner: VolumeOwner,
     history: &mut VolumeHistory,
-) -> Result<MountedClaim, FieldError> {
+) -> Result<MountedClaim, Problem> {
     let failed = |path: &Path, error: io::Error| ("", format!("cannot prepare {}: {error}", path.display()));
     let (source, HostPath { path, held }, size) = if is_pod_owned(volume, context.references) {
         let path = volumes_dir.join(&volume.name);
@@ -156,7 +160,8 @@ pub(super) fn mount(
             history.warnings.extend(lost::replace_if_missing(&source).map_err(|error| failed(&source, error))?);
         }
 
-        let HostPath { path, held } = host_path::create(&claim.source, claim.origin).map_err(|(_, why)| ("", why))?;
+        let HostPath { path, held } =
+            host_path::create(&claim.source, claim.origin, context).map_err(|(_, why)| ("", why))?;
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
         if let Some(group) = owner.host_group().filter(|_| claim.applies_fs_group && !is_read_only) {
             fs_group::apply(&path, group, policy)
@@ -184,7 +189,7 @@ fn template_bytes(volume: &Volume) -> u64 {
 }
 
 /// Checks that the pod may use the claim, and writes its marker.
-fn acquire(claim: &BoundClaim, volume: &Volume, context: VolumeContext<'_>, pod_dir: &Path) -> Result<(), FieldError> {
+fn acquire(claim: &BoundClaim, volume: &Volume, context: VolumeContext<'_>, pod_dir: &Path) -> Result<(), Problem> {
     // The lock keeps two pods from acquiring an exclusive claim at the same time.
     let guard = context.claims.lock();
     if markers::exists(pod_dir, &claim.uid) {
@@ -200,7 +205,7 @@ fn acquire(claim: &BoundClaim, volume: &Volume, context: VolumeContext<'_>, pod_
 }
 
 /// Checks that a pod which has no marker for the claim may start to use it.
-fn check_available(claim: &BoundClaim, volume: &Volume, pod: &Pod, pod_dir: &Path) -> Result<(), FieldError> {
+fn check_available(claim: &BoundClaim, volume: &Volume, pod: &Pod, pod_dir: &Path) -> Result<(), Problem> {
     let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
     if claim.deleted_at.is_some_and(|deleted| created.is_none_or(|created| created >= deleted)) {
         let (_, name) = claim_of(volume, pod);

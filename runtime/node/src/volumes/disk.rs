@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Pod, Volume};
 use rustix::fs::{AtFlags, CWD, StatVfsMountFlags, StatxFlags};
 
 use super::drives::{is_mount_point, mount_point, nearest_dir};
-use crate::container::ephemeral::ephemeral_containers;
+use crate::ephemeral::ephemeral_containers;
 
 /// The device number of a disk, which is stable for as long as it is mounted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

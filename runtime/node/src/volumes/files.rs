@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::VolumeContext;
-use crate::service_accounts::accounts_for;
+use crate::references::accounts_for;
 
 /// Default mode of the files.
 const DEFAULT_MODE: i32 = 0o644;

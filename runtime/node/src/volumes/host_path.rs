@@ -12,15 +12,7 @@ use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
 use super::allowed::Beneath;
 use super::{FieldError, VolumeContext, drives};
-
-/// Who has chosen a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
-    /// A pod or a PersistentVolume, which `husk.allowedHostPaths` limits.
-    User,
-    /// The node's provisioner.
-    Node,
-}
+use crate::references::bound::Origin;
 
 /// A directory or file on the host.
 pub(super) struct HostPath {
@@ -29,8 +21,8 @@ pub(super) struct HostPath {
     pub(super) held: Option<Arc<OwnedFd>>,
 }
 
-fn limit(path: &Path, origin: Origin) -> Result<Option<Beneath<'_>>, FieldError> {
-    if origin == Origin::User { Beneath::find(path) } else { Ok(None) }
+fn limit<'a>(path: &'a Path, origin: Origin, context: VolumeContext<'a>) -> Result<Option<Beneath<'a>>, FieldError> {
+    if origin == Origin::User { Beneath::find(path, context.allowed_host_paths) } else { Ok(None) }
 }
 
 /// Fails if a path without a type must wait for its drive. Returns the warning for one that may yet get a drive.
@@ -42,7 +34,7 @@ pub(super) fn check_drive(
     let path = Path::new(&source.path);
     // A pod that mounts the mount point itself has always run without the drive.
     let Some(parent) = path.parent().filter(|_| kind(source).is_empty()) else { return Ok(None) };
-    limit(path, Origin::User)?;
+    limit(path, Origin::User, context)?;
     context.drives.check_mounted(path, parent, context.pod, waited).map_err(|why| ("hostPath.path", why))?;
 
     Ok(drives::vacant_mount_point(path).map(|dir| Warning {
@@ -57,9 +49,13 @@ pub(super) fn check_drive(
 }
 
 /// Creates the path if its `type` requires that, then checks and returns it.
-pub(super) fn create(source: &HostPathVolumeSource, origin: Origin) -> Result<HostPath, FieldError> {
+pub(super) fn create(
+    source: &HostPathVolumeSource,
+    origin: Origin,
+    context: VolumeContext<'_>,
+) -> Result<HostPath, FieldError> {
     let path = Path::new(&source.path);
-    let beneath = limit(path, origin)?;
+    let beneath = limit(path, origin, context)?;
 
     let made = match (kind(source), &beneath) {
         _ if path.exists() => Ok(()),
@@ -76,7 +72,7 @@ pub(super) fn create(source: &HostPathVolumeSource, origin: Origin) -> Result<Ho
         Err(error) => return Err(("hostPath.path", format!("can't make {}: {error}", path.display()))),
     }
 
-    let path = check(source, origin)?;
+    let path = check(source, origin, context)?;
     let Some(beneath) = beneath else { return Ok(HostPath { path, held: None }) };
     let held = beneath.open().map_err(|error| {
         let rule = "a symlink must be relative, and stay inside its directory of husk.allowedHostPaths";
@@ -88,9 +84,13 @@ pub(super) fn create(source: &HostPathVolumeSource, origin: Origin) -> Result<Ho
 }
 
 /// Returns the path if it matches its `type` or can be created.
-pub(super) fn check(source: &HostPathVolumeSource, origin: Origin) -> Result<PathBuf, FieldError> {
+pub(super) fn check(
+    source: &HostPathVolumeSource,
+    origin: Origin,
+    context: VolumeContext<'_>,
+) -> Result<PathBuf, FieldError> {
     let path = PathBuf::from(&source.path);
-    limit(&path, origin)?;
+    limit(&path, origin, context)?;
 
     let metadata = fs::metadata(&path);
     let failed =

@@ -9,7 +9,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::pod::directory::is_stale;
 use crate::security::users::PODS_DIR;
 
 /// Subdirectory of a pod's directory that holds the markers of its claims.
@@ -19,6 +18,17 @@ const MARKERS_DIR: &str = "claims";
 fn unwritten() -> MutexGuard<'static, Vec<PathBuf>> {
     static UNWRITTEN: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
     UNWRITTEN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the directories of terminated pods that could not be removed, as on a read-only disk. Their markers are void.
+pub(crate) fn stale() -> MutexGuard<'static, Vec<PathBuf>> {
+    static STALE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+    STALE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns whether a directory is that of a terminated pod.
+fn is_stale(dir: &Path) -> bool {
+    stale().iter().any(|stale| stale.file_name() == dir.file_name())
 }
 
 fn path(pod_dir: &Path, claim_uid: &str) -> PathBuf {

@@ -28,7 +28,7 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use self::shared::SharedDir;
-use crate::pod::job::job_name;
+use crate::job::job_name;
 
 /// The `statfs` magic number of tmpfs.
 const TMPFS: u32 = 0x0102_1994;
@@ -105,7 +105,7 @@ impl MemoryVolumes {
 
     /// Returns a path in memory for files of a Job's pod that can be written again, unless they exist at `on_disk`.
     pub(crate) fn create_for_job(&self, pod: &Pod, on_disk: &Path, name: &str) -> Option<PathBuf> {
-        job_name(pod).filter(|_| !on_disk.exists())?;
+        job_name(&pod.metadata).filter(|_| !on_disk.exists())?;
         self.create_if_spare(pod, name)
     }
 

@@ -8,9 +8,8 @@
 //! | `configMap`, `secret`, `downwardAPI`, `projected` | files from objects, kept up to date | no |
 //! | `image` | the files of an image | no |
 
-pub(crate) mod allowed;
+mod allowed;
 mod atomic;
-mod bound;
 mod claims;
 mod confined;
 mod disk;
@@ -24,9 +23,10 @@ mod lost;
 pub(crate) mod markers;
 pub(crate) mod memory;
 mod secrets;
+mod standalone;
 mod usage;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -39,18 +39,18 @@ use std::time::{Duration, Instant};
 use husk_core::expansion::{ByteBudget, expand};
 use husk_engine::internal::Warning;
 use husk_engine::{Mount, Quota};
+use husk_util::internal::SmallMap;
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, HostPathVolumeSource, Pod, PodSpec, Volume, VolumeMount,
 };
 
 use self::files::Files;
-use self::host_path::{HostPath, Origin};
+use self::host_path::HostPath;
 use crate::host::machine::ThisMachine;
 use crate::references::References;
+use crate::references::bound::Origin;
 use crate::security::users::VolumeOwner;
 
-pub use self::bound::{BoundClaim, ClaimError};
-pub(crate) use self::bound::{Claims, bind_standalone};
 pub(crate) use self::claims::{MountedClaims, claim_problem, has_claims};
 pub use self::disk::is_read_only;
 pub(crate) use self::disk::{Disk, DiskNumber};
@@ -59,12 +59,14 @@ pub(crate) use self::empty_dir::Limits;
 pub(crate) use self::image::MountedImages;
 pub use self::markers::is_claim_mounted;
 pub use self::memory::MemoryVolumes;
+pub(crate) use self::standalone::{Claims, bind_standalone};
 pub(crate) use self::usage::{DiskUsage, quota_usage};
+pub use crate::references::bound::{BoundClaim, ClaimError};
 
 /// The volumes that were created for one pod.
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
-    created: BTreeMap<String, CreatedVolume>,
+    created: SmallMap<String, CreatedVolume>,
     /// Whether the volumes are closed to updates. The lock also serialises updates, so that a later one sees newer
     /// objects.
     closed: Mutex<bool>,
@@ -74,7 +76,7 @@ pub(crate) struct Volumes {
     is_outdated: AtomicBool,
     owner: VolumeOwner,
     /// The size limits of the claims and the memory-backed volumes, by volume name.
-    quotas: BTreeMap<String, Arc<Quota>>,
+    quotas: SmallMap<String, Arc<Quota>>,
 }
 
 #[derive(Debug)]
@@ -107,6 +109,8 @@ pub(crate) struct VolumeContext<'a> {
     pub(crate) claims: &'a MountedClaims,
     /// The drives that the node expects.
     pub(crate) drives: &'a Drives,
+    /// The directories to which host volumes are limited, if any.
+    pub(crate) allowed_host_paths: Option<&'a [PathBuf]>,
 }
 
 /// The state of a pod's volumes that outlives a failed sandbox or setup.
@@ -135,10 +139,24 @@ pub(crate) struct VolumeError {
     pub(crate) volume: String,
     /// Message that describes the problem and the remedy.
     pub(crate) message: String,
+    is_unschedulable: bool,
 }
 
 /// A field path relative to the volume, and an error message.
 type FieldError = (&'static str, String);
+
+/// The reason why a volume cannot be created.
+enum Problem {
+    Unmountable(FieldError),
+    /// Upstream's scheduler would not schedule the pod, for this reason.
+    Unschedulable(String),
+}
+
+impl From<FieldError> for Problem {
+    fn from(error: FieldError) -> Self {
+        Self::Unmountable(error)
+    }
+}
 
 enum Kind<'a> {
     EmptyDir(&'a EmptyDirVolumeSource),
@@ -159,9 +177,9 @@ impl Volumes {
     ) -> Result<Self, VolumeError> {
         let mut all = Self { owner, ..Self::default() };
         for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
-            let failed = |field_error| VolumeError::new(n, volume, field_error);
+            let failed = |problem| VolumeError::new(n, volume, problem);
             if let Some(disk) = history.disks.iter().find(|disk| disk.volume == volume.name) {
-                disk.check_recovered().map_err(|why| failed(("", why)))?;
+                disk.check_recovered().map_err(|why| failed(Problem::Unmountable(("", why))))?;
             }
 
             let one = make(volume, context, dir, &mut all, history).map_err(failed)?;
@@ -176,8 +194,9 @@ impl Volumes {
 
     /// Returns all the errors that `make` would report, without creating anything.
     pub(crate) fn check(context: VolumeContext<'_>) -> Vec<VolumeError> {
-        let check =
-            |(n, volume)| check(volume, context).err().map(|field_error| VolumeError::new(n, volume, field_error));
+        let check = |(n, volume)| {
+            check(volume, context).err().map(|field_error| VolumeError::new(n, volume, field_error.into()))
+        };
         volumes(context.pod.spec.as_ref()).enumerate().filter_map(check).collect()
     }
 
@@ -295,14 +314,20 @@ impl Volumes {
 }
 
 impl VolumeError {
-    fn new(n: usize, volume: &Volume, (field, message): FieldError) -> Self {
+    fn new(n: usize, volume: &Volume, problem: Problem) -> Self {
+        let is_unschedulable = matches!(problem, Problem::Unschedulable(_));
+        let (field, message) = match problem {
+            Problem::Unmountable(error) => error,
+            Problem::Unschedulable(why) => ("", claims::scheduler_message(&why)),
+        };
+
         let field = format!("spec.volumes[{n}]{}{field}", if field.is_empty() { "" } else { "." });
-        Self { field, volume: volume.name.clone(), message }
+        Self { field, volume: volume.name.clone(), message, is_unschedulable }
     }
 
     /// Returns upstream's reason and message for the event. Upstream does not schedule a pod that waits for a claim.
     pub(crate) fn into_event(self) -> (&'static str, String) {
-        if self.message.starts_with(claims::UNSCHEDULABLE) {
+        if self.is_unschedulable {
             return ("FailedScheduling", self.message);
         }
         ("FailedMount", format!("MountVolume.SetUp failed for volume {:?} : {}", self.volume, self.message))
@@ -344,7 +369,7 @@ fn make(
     dir: &Path,
     all: &mut Volumes,
     history: &mut VolumeHistory,
-) -> Result<CreatedVolume, FieldError> {
+) -> Result<CreatedVolume, Problem> {
     let owner = all.owner;
     let quotas = &mut all.quotas;
     let kind = kind(volume)?;
@@ -381,7 +406,7 @@ fn make(
         }
         Kind::HostPath(source) => {
             let warning = host_path::check_drive(source, context, history.waited())?;
-            let HostPath { path, held } = host_path::create(source, Origin::User)?;
+            let HostPath { path, held } = host_path::create(source, Origin::User, context)?;
             history.warnings.extend(warning);
             let disk = disk_of(Path::new(&source.path)).map_err(|field_error| ("hostPath.path", field_error))?;
             Ok(CreatedVolume { path, held, disk: Some(disk), read_only: false, tracks_objects: false })
@@ -418,7 +443,7 @@ fn make(
                         let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
                         tracing::warn!(pod, volume = volume.name, why, "volume keeps its previous files");
                     }
-                    None => return Err(("", why)),
+                    None => return Err(("", why).into()),
                 }
             }
             Ok(CreatedVolume { path: own_dir, held: None, disk: None, read_only: true, tracks_objects: true })
@@ -429,7 +454,7 @@ fn make(
 fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> {
     match kind(volume)? {
         Kind::EmptyDir(_) => Ok(()),
-        Kind::HostPath(source) => host_path::check(source, Origin::User).map(|_| ()),
+        Kind::HostPath(source) => host_path::check(source, Origin::User, context).map(|_| ()),
         Kind::Claim => claims::check(volume, context),
         Kind::Image => context.images.dir(volume).map(|_| ()),
         Kind::Files(files) => files.collect(context).map(|_| ()).map_err(|why| ("", why)),

@@ -93,6 +93,11 @@ impl Sink for ContainerOutput {
     }
 
     fn buffered_bytes(&self) -> usize {
+        // This is called every few host calls, and the locks below are shared by all instances.
+        if self.written.load(Ordering::Relaxed) == 0 {
+            return 0;
+        }
+
         let for_readers: usize = self.readers().iter().flatten().map(|reader| reader.channel.buffered_bytes()).sum();
         // Earlier containers' output in a shared log is not charged to this one.
         self.log.bytes(self.stream).min(self.written.load(Ordering::Relaxed).try_into().unwrap_or(usize::MAX))

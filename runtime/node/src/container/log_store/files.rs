@@ -26,7 +26,7 @@ use husk_util::internal::is_disk_fault;
 use super::format::{self, SavedLog};
 use super::policy::{LogPersistence, LogPolicy};
 use super::queue::Chunk;
-use crate::stats::histories::MAX_REMOVED_PODS;
+use crate::container::histories::MAX_REMOVED_PODS;
 
 const TIMELINE: &str = "timeline";
 const NEW_TIMELINE: &str = "timeline.new";

@@ -29,8 +29,8 @@ use self::files::Directory;
 pub use self::format::{SavedExit, SavedLog};
 pub use self::policy::{LogPersistence, LogPolicy};
 use self::queue::{Chunk, Queue, Step};
+use crate::container::histories::Histories;
 use crate::host::clock::Clock;
-use crate::stats::histories::Histories;
 use crate::write_budget::WriteBudget;
 
 /// Name of the directory in the data directory.

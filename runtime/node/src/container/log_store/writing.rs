@@ -10,7 +10,7 @@ use super::LogStore;
 use super::budget::Priority;
 use super::files::Writer;
 use super::queue::{Batch, Step};
-use crate::stats::histories::Histories;
+use crate::container::histories::Histories;
 
 /// The state of the task. It moves to a blocking thread for each write.
 struct Task {

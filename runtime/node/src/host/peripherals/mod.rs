@@ -124,7 +124,8 @@ impl Peripherals {
             return idle(std::future::pending()).await;
         }
         loop {
-            self.recheck_until(Instant::now() + CHECK_INTERVAL).await;
+            let deadline = husk_util::internal::next_tick(CHECK_INTERVAL).deadline();
+            self.recheck_until(deadline).await;
             self.check().await;
         }
     }

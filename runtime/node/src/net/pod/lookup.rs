@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use crate::net::dns::{DNS_PORT, DnsSettings, PodDns};
 use crate::net::names::{Record, in_cluster_domain};
 use crate::net::node::NodeNetwork;
-use crate::net::node_files;
+use crate::net::node_files::HostEntries;
 use crate::net::resolver::{QueryError, Upstream};
 
 /// Time after which a timeout ends the search path, which leaves only the name itself.
@@ -31,8 +31,7 @@ pub(super) struct Names {
     ip: Ipv4Addr,
     /// Whether the pod belongs to a cluster that the node has joined.
     is_replica: bool,
-    /// The entries of the pod's hosts file, with names in lower case.
-    hosts: Vec<(String, IpAddr)>,
+    hosts: HostEntries,
     dns: PodDns,
     active: Semaphore,
     pending: Arc<Semaphore>,
@@ -48,7 +47,7 @@ enum Step {
 
 impl Names {
     pub(super) fn new(node: NodeNetwork, pod: &Pod, ip: Ipv4Addr) -> Self {
-        let hosts = node_files::host_entries(&node_files::hosts(pod, ip));
+        let hosts = HostEntries::new(pod, ip);
         let (active, pending) = (Semaphore::new(MAX_ACTIVE), Arc::new(Semaphore::new(MAX_PENDING)));
         let is_replica = husk_api::replica::is_replica_metadata(&pod.metadata);
         Self { node, ip, is_replica, hosts, dns: PodDns::new(pod), active, pending }

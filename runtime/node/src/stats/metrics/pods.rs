@@ -329,6 +329,7 @@ impl Pods {
                     let time = (self.epoch + started_at.since_epoch()).duration_since(UNIX_EPOCH).unwrap_or_default();
                     self.start_times.get_or_create(&labels).set(time.as_secs_f64());
                     if !known.containers.contains(&labels) {
+                        known.containers.reserve_exact(1);
                         known.containers.push(labels);
                     }
                 }
@@ -353,7 +354,7 @@ impl Pods {
 
     fn forget(&mut self, pod: &PodUid) {
         let Some(known) = self.known.remove(pod) else { return };
-        self.restarts.forget(pod);
+        self.restarts.forget(pod, &known.namespace, &known.name);
         // Series without a UID label may now belong to a new pod with the same name.
         let has_successor =
             self.known.values().any(|other| other.name == known.name && other.namespace == known.namespace);

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use husk_core::io::PodUid;
 use husk_core::status::PodStatus;
+use husk_util::internal::SmallMap;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -17,13 +18,19 @@ struct Labels {
     container: String,
 }
 
+impl Labels {
+    fn new(uid: &PodUid, namespace: &str, pod: &str, container: &str) -> Self {
+        Self { namespace: namespace.into(), pod: pod.into(), uid: uid.to_string(), container: container.into() }
+    }
+}
+
 /// The restart counters of all pods.
 #[derive(Default)]
 pub(super) struct Restarts {
     containers: Family<Labels, Counter>,
     init_containers: Family<Labels, Counter>,
-    /// The series of each pod.
-    series: HashMap<PodUid, Vec<Labels>>,
+    /// The series of each pod, by container.
+    series: HashMap<PodUid, SmallMap<String, Counter>>,
 }
 
 impl Restarts {
@@ -43,20 +50,18 @@ impl Restarts {
             [(&self.containers, &status.container_statuses), (&self.init_containers, &status.init_container_statuses)];
         for (family, containers) in lists {
             for container in containers {
-                let (namespace, pod) = (namespace.to_owned(), pod.to_owned());
-                let labels = Labels { namespace, pod, uid: uid.to_string(), container: container.name.clone() };
-                let counter = family.get_or_create(&labels).clone();
+                let counter = series.get_or_insert_with(container.name.clone(), || {
+                    family.get_or_create(&Labels::new(uid, namespace, pod, &container.name)).clone()
+                });
                 counter.inc_by(u64::from(container.restart_count).saturating_sub(counter.get()));
-                if !series.contains(&labels) {
-                    series.push(labels);
-                }
             }
         }
     }
 
     /// Removes the series of a pod.
-    pub(super) fn forget(&mut self, uid: &PodUid) {
-        for labels in self.series.remove(uid).unwrap_or_default() {
+    pub(super) fn forget(&mut self, uid: &PodUid, namespace: &str, pod: &str) {
+        for container in self.series.remove(uid).unwrap_or_default().keys() {
+            let labels = Labels::new(uid, namespace, pod, container);
             self.containers.remove(&labels);
             self.init_containers.remove(&labels);
         }

@@ -1,6 +1,6 @@
 //! Recognition of the pods of Jobs. They are numerous and short-lived, so their bookkeeping dominates the flash wear.
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 /// The label that names a pod's Job.
 pub const JOB_NAME_LABEL: &str = "batch.kubernetes.io/job-name";
@@ -8,13 +8,13 @@ pub const JOB_NAME_LABEL: &str = "batch.kubernetes.io/job-name";
 const TIME_DIGITS: usize = 8;
 
 /// Returns the name of a pod's Job.
-pub(crate) fn job_name(pod: &Pod) -> Option<&str> {
-    pod.metadata.labels.as_ref()?.get(JOB_NAME_LABEL).map(String::as_str)
+pub(crate) fn job_name(pod: &ObjectMeta) -> Option<&str> {
+    pod.labels.as_ref()?.get(JOB_NAME_LABEL).map(String::as_str)
 }
 
 /// Returns `namespace/name` of a pod's CronJob. A node of a cluster has no Job objects, so the name decides.
-pub(crate) fn cron_job(pod: &Pod) -> Option<String> {
+pub(crate) fn cron_job(pod: &ObjectMeta) -> Option<String> {
     let (name, time) = job_name(pod)?.rsplit_once('-')?;
     let is_scheduled = time.len() >= TIME_DIGITS && time.bytes().all(|byte| byte.is_ascii_digit());
-    is_scheduled.then(|| format!("{}/{name}", pod.metadata.namespace.as_deref().unwrap_or_default()))
+    is_scheduled.then(|| format!("{}/{name}", pod.namespace.as_deref().unwrap_or_default()))
 }
