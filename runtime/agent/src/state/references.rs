@@ -44,7 +44,7 @@ pub(crate) struct StoredReferences {
     changes: watch::Sender<u64>,
     network_changes: watch::Sender<u64>,
     /// Notified when a body could not be read from the disk.
-    read_failed: Notify,
+    read_failed: Arc<Notify>,
     /// The decoded Services, and the versions of the objects that they were decoded from. Each container start needs
     /// them.
     services: Mutex<(Vec<u64>, Arc<[Service]>)>,
@@ -56,14 +56,15 @@ pub(crate) struct StoredReferences {
 impl StoredReferences {
     pub(crate) fn new(store: Arc<Store>, data_dir: &Path) -> Self {
         let (changes, network_changes) = (watch::Sender::new(0), watch::Sender::new(0));
+        let read_failed = Arc::new(Notify::new());
         Self {
             #[cfg(feature = "cluster")]
-            cluster: ClusterReferences::new(store.clone(), data_dir, changes.clone()),
+            cluster: ClusterReferences::new(store.clone(), read_failed.clone(), data_dir, changes.clone()),
             store,
             data_dir: data_dir.to_owned(),
             changes,
             network_changes,
-            read_failed: Notify::new(),
+            read_failed,
             services: Mutex::default(),
             accounts: OnceLock::new(),
         }
@@ -108,18 +109,8 @@ impl StoredReferences {
         }
     }
 
-    /// Returns a whole object. A large one is read from the disk.
-    fn load(&self, key: &ObjectKey) -> Option<Arc<Object>> {
-        let loaded = self.store.load(&self.store.object(key)?);
-        if let Err(error) = &loaded {
-            tracing::warn!(%error, "failed to read an object that a pod refers to");
-            self.read_failed.notify_one();
-        }
-        loaded.ok()
-    }
-
     fn object<T: DeserializeOwned>(&self, resource: &str, namespace: &str, name: &str) -> Option<Arc<T>> {
-        let object = self.load(&ObjectKey::new(resource, namespace, name))?;
+        let object = load(&self.store, &self.read_failed, &ObjectKey::new(resource, namespace, name))?;
         decode(&object, &parse(&object).filter(|json| !is_replica(json))?).map(Arc::new)
     }
 
@@ -165,11 +156,28 @@ async fn forward_changes(objects: Objects, scope: husk_apiserver::Scope, subscri
     }
 }
 
-pub(crate) fn parse(object: &Object) -> Option<Value> {
+/// Returns a whole object. A large one is read from the disk.
+fn load(store: &Store, read_failed: &Notify, key: &ObjectKey) -> Option<Arc<Object>> {
+    let loaded = store.load(&store.object(key)?);
+    if let Err(error) = &loaded {
+        tracing::warn!(%error, "failed to read an object that a pod refers to");
+        read_failed.notify_one();
+    }
+    loaded.ok()
+}
+
+/// Returns the message for an object that could not be loaded, if its body is on the disk and `is_wanted` selects it.
+fn read_error(store: &Store, key: &ObjectKey, is_wanted: fn(&Value) -> bool) -> Option<String> {
+    let object = store.object(key)?;
+    let summary: Value = serde_json::from_slice(object.summary()?).ok()?;
+    is_wanted(&summary).then(|| format!("{key} could not be read from the disk; the read is retried"))
+}
+
+fn parse(object: &Object) -> Option<Value> {
     serde_json::from_slice(&object.body).inspect_err(|error| log_corrupt(object, error)).ok()
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(object: &Object, json: &Value) -> Option<T> {
+fn decode<T: DeserializeOwned>(object: &Object, json: &Value) -> Option<T> {
     from_json(json).inspect_err(|error| log_corrupt(object, error)).ok()
 }
 
@@ -187,10 +195,7 @@ impl References for StoredReferences {
     }
 
     fn read_error(&self, resource: &str, namespace: &str, name: &str) -> Option<String> {
-        let object = self.store.object(&ObjectKey::new(resource, namespace, name))?;
-        let summary: Value = serde_json::from_slice(object.summary()?).ok()?;
-        let message = format!("{} could not be read from the disk; the read is retried", object.key);
-        (!is_replica(&summary)).then_some(message)
+        read_error(&self.store, &ObjectKey::new(resource, namespace, name), |summary| !is_replica(summary))
     }
 
     fn services(&self) -> Arc<[Service]> {

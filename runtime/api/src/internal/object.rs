@@ -163,8 +163,7 @@ impl Object {
 
     /// Returns whether the object is a [replica](crate::replica).
     pub fn is_replica(&self) -> bool {
-        let annotations = self.meta().annotations();
-        annotations.contains_key(crate::replica::ANNOTATION) && !annotations.contains_key(crate::replica::CONFIG_SOURCE)
+        crate::replica::has_replica_mark(self.meta())
     }
 
     /// Returns whether the object is a [placeholder](super::placeholder).

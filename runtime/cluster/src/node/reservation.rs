@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use husk_api::k8s::Pod;
-use husk_api::replica::has_replica_mark;
 use husk_apiserver::internal::Object;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
@@ -15,7 +14,7 @@ use crate::json::{is_terminal, pick};
 
 /// Returns the requests of an admitted pod that is not a replica.
 pub(crate) fn requests_of(pod: &Object) -> Option<ResourceList> {
-    if has_replica_mark(pod.meta()) || is_terminal(pod.phase()) || pod.pod_status().start_time().is_none() {
+    if pod.is_replica() || is_terminal(pod.phase()) || pod.pod_status().start_time().is_none() {
         return None;
     }
     let pod: Pod = husk_api::from_json(&pick(&pod.without_managed_fields(), &["metadata", "spec"])).ok()?;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use husk_api::replica::{ANNOTATION, has_replica_mark};
+use husk_api::replica::ANNOTATION;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{Expected, Key, Objects, Scope, StorageError, set_revision};
 use husk_util::internal::progress;
@@ -85,13 +85,14 @@ pub(crate) fn empty_copy((namespace, name): &Name) -> Value {
     copy_of(&json!({"metadata": {"namespace": namespace, "name": name, "uid": name}}))
 }
 
-/// Returns the stored copy and its key.
+/// Returns the stored copy and its key. A large ConfigMap or Secret may lack its data.
 pub(crate) async fn get(objects: &Objects, kind: CopyKind, name: &Name) -> Result<Option<(Key, Object)>, StorageError> {
     for resource in kind.resources() {
         let key = Key::new(resource, &name.0, &name.1);
         // A damaged copy has lost its mark, but the hidden resource holds only copies.
         let is_hidden = resource == kind.hidden_resource();
-        if let Some(copy) = objects.read(&key).await?.filter(|object| is_hidden || has_replica_mark(object.meta())) {
+        let stored = objects.storage(resource).read_summary(&key).await?;
+        if let Some(copy) = stored.filter(|object| is_hidden || object.is_replica()) {
             return Ok(Some((key, copy)));
         }
     }
@@ -104,7 +105,7 @@ pub(crate) async fn names(objects: &Objects, kind: CopyKind) -> Result<BTreeSet<
     for resource in kind.resources() {
         for object in objects.snapshot(&Scope { resource: resource.into(), namespace: None }).await?.summaries() {
             let object = object?;
-            if has_replica_mark(object.meta()) {
+            if object.is_replica() {
                 names.insert(name_in(object.meta()));
             }
         }
@@ -127,7 +128,10 @@ pub(crate) async fn set(
         (Some((key, stored)), Some(copy)) => {
             let (mut copy, revision) = (copy.clone(), stored.revision());
             set_revision(&mut copy, revision);
-            if copy != stored.to_value() {
+
+            // The cluster has the original, so a copy that the disk does not return is written again.
+            let whole = if stored.is_summary() { objects.read(&key).await.ok().flatten() } else { Some(stored) };
+            if whole.is_none_or(|whole| copy != whole.to_value()) {
                 objects.storage(&key.resource).write(&key, Expected::Revision(revision), copy).await?;
             }
             Ok(())

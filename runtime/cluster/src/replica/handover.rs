@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use husk_api::internal::view;
-use husk_api::replica::{HELD, has_replica_mark};
+use husk_api::replica::HELD;
 use husk_apiserver::PODS;
 use husk_apiserver::internal::Object;
 use serde_json::Value;
@@ -152,7 +152,7 @@ impl PodLoop {
     /// Returns the unfinished replicas that `is_wanted` selects. Only these are parsed.
     async fn replicas(&self, is_wanted: fn(&Object) -> bool) -> Result<Vec<Value>, Error> {
         let mut pods = self.context.objects().read_all(&PODS.scope(None)).await.map_err(store_error)?;
-        pods.retain(|pod| is_wanted(pod) && has_replica_mark(pod.meta()) && !is_terminal(pod.phase()));
+        pods.retain(|pod| is_wanted(pod) && pod.is_replica() && !is_terminal(pod.phase()));
         Ok(pods.iter().map(Object::to_value).collect())
     }
 

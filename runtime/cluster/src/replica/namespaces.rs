@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use husk_api::RawObject;
-use husk_api::replica::has_replica_mark;
 use husk_apiserver::{DeleteOptions, NAMESPACES, ObjectRef, RESOURCES, Registry, StorageError, WriteOptions};
 use serde_json::json;
 
@@ -49,7 +48,7 @@ async fn is_empty(registry: &Registry, namespace: &str) -> Result<bool, StorageE
                 (resource.kind, object.name()),
                 ("ServiceAccount", "default") | ("ConfigMap", "kube-root-ca.crt")
             );
-            if resource.kind == "Pod" || !(is_default || has_replica_mark(object.meta())) {
+            if resource.kind == "Pod" || !(is_default || object.is_replica()) {
                 return Ok(false);
             }
         }

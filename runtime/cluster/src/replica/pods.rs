@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::internal::view;
-use husk_api::replica::has_replica_mark;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{PODS, StorageError};
 use husk_core::spec::ResourceList;
@@ -195,9 +194,7 @@ impl PodLoop {
         if !pod.is_some_and(|pod| mirror::is_static(pod.meta())) {
             self.withhold(&name, pod);
         }
-        if pod.is_some_and(|pod| has_replica_mark(pod.meta()) || mirror::is_static(pod.meta()))
-            || self.remote.contains_key(&name)
-        {
+        if pod.is_some_and(|pod| pod.is_replica() || mirror::is_static(pod.meta())) || self.remote.contains_key(&name) {
             self.queue.add(name);
         }
     }
@@ -254,7 +251,7 @@ impl PodLoop {
         }
 
         let mut replicas = objects.read_all(&PODS.scope(None)).await?;
-        replicas.retain(|pod| has_replica_mark(pod.meta()));
+        replicas.retain(|pod| pod.is_replica());
         let is_reported = |pod: &&Object| {
             let remote = self.remote.get(&name_in(pod.meta())).filter(|remote| uid_of(remote) == pod.uid());
             is_terminal(pod.phase()) && !pod.is_terminating() && remote.is_some_and(has_finished)

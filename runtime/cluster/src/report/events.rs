@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::internal::view;
-use husk_api::replica::has_replica_mark;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{PODS, Scope, StorageError};
 use husk_util::internal::idle;
@@ -73,7 +72,7 @@ async fn offer(context: &Context, event: &Object) -> Result<(), StorageError> {
         "Node" => true,
         "Pod" => {
             let pod = context.objects().read(&PODS.key(about.namespace(), about.name())).await?;
-            pod.is_some_and(|pod| has_replica_mark(pod.meta()) || mirror::is_static(pod.meta()))
+            pod.is_some_and(|pod| pod.is_replica() || mirror::is_static(pod.meta()))
         }
         _ => false,
     };

@@ -12,9 +12,9 @@ use husk_store::{Object, ObjectKey, Scope, Store};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccountTokenProjection};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
-use super::{decode, parse};
+use super::{decode, load, parse, read_error};
 
 /// The copies whose changes affect the volumes and the environment of pods.
 pub(crate) const FILE_KINDS: [CopyKind; 4] = [CopyKind::ConfigMap, CopyKind::Secret, CopyKind::Claim, CopyKind::Token];
@@ -30,25 +30,38 @@ pub(crate) struct ClusterReferences {
     services: Mutex<(Vec<u64>, Arc<[Service]>)>,
 }
 
-struct Copies(Arc<Store>);
+struct Copies {
+    store: Arc<Store>,
+    read_failed: Arc<Notify>,
+}
 
 impl ClusterReferences {
-    pub(crate) fn new(store: Arc<Store>, data_dir: &Path, changes: watch::Sender<u64>) -> Self {
-        Self { copies: Arc::new(Copies(store)), data_dir: data_dir.to_owned(), changes, services: Mutex::default() }
+    pub(crate) fn new(
+        store: Arc<Store>,
+        read_failed: Arc<Notify>,
+        data_dir: &Path,
+        changes: watch::Sender<u64>,
+    ) -> Self {
+        Self {
+            copies: Arc::new(Copies { store, read_failed }),
+            data_dir: data_dir.to_owned(),
+            changes,
+            services: Mutex::default(),
+        }
     }
 }
 
 impl Copies {
     fn get(&self, kind: CopyKind, namespace: &str, name: &str) -> Option<(Arc<Object>, Value)> {
         kind.resources().find_map(|resource| {
-            let object = self.0.object(&ObjectKey::new(resource, namespace, name))?;
+            let object = load(&self.store, &self.read_failed, &ObjectKey::new(resource, namespace, name))?;
             parse(&object).filter(is_replica).map(|json| (object, json))
         })
     }
 
     /// Returns the objects of the resources that may hold copies.
     fn candidates(&self, kind: CopyKind) -> Vec<Arc<Object>> {
-        kind.resources().flat_map(|resource| self.0.list(Scope { resource, namespace: None }).objects).collect()
+        kind.resources().flat_map(|resource| self.store.list(Scope { resource, namespace: None }).objects).collect()
     }
 }
 
@@ -65,6 +78,10 @@ impl References for ClusterReferences {
     fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>> {
         let (object, json) = self.copies.get(CopyKind::Secret, namespace, name)?;
         decode(&object, &json).map(Arc::new)
+    }
+
+    fn read_error(&self, resource: &str, namespace: &str, name: &str) -> Option<String> {
+        read_error(&self.copies.store, &ObjectKey::new(resource, namespace, name), is_replica)
     }
 
     fn services(&self) -> Arc<[Service]> {
