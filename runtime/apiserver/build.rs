@@ -1,8 +1,5 @@
-//! Generates the tables of the Kubernetes types, and assembles the status page from the files in `ui`: one compressed
-//! HTML document, and the Content-Security-Policy that allows only its own script and style sheet.
-
-#[path = "build/fields.rs"]
-mod fields;
+//! Assembles the status page from the files in `ui`: one compressed HTML document, and the Content-Security-Policy
+//! that allows only its own script and style sheet.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -24,7 +21,6 @@ const OMITTED: &[&str] = &["//", "/**", "* ", "*/", "import "];
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=ui");
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?);
-    fs::write(out.join("fields.rs"), fields::tables()?)?;
 
     let style = read("style.css", &[])?;
     let script = MODULES.iter().map(|name| read(&format!("{name}.js"), OMITTED)).collect::<io::Result<String>>()?;

@@ -5,6 +5,8 @@ use husk_core::spec::ResourceList;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 use std::collections::BTreeMap;
 
+use crate::view::{Json, Map};
+
 /// Parses a quantity. Returns `None` if `text` is not valid.
 pub(crate) fn parse(text: &str) -> Option<Quantity> {
     Quantity::parse(text).ok()
@@ -18,6 +20,13 @@ pub(crate) fn parse_or_zero(written: &Written) -> Quantity {
 /// Parses all quantities of a `limits` or `requests` map.
 pub(crate) fn list(written: Option<&BTreeMap<String, Written>>) -> ResourceList {
     written.into_iter().flatten().map(|(name, amount)| (name.clone(), parse_or_zero(amount))).collect()
+}
+
+/// Like [`list`], for a view.
+pub(crate) fn from_view<'a>(written: Map<'a, Json<'a>>) -> ResourceList {
+    let mut list = ResourceList::new();
+    list.extend(written.iter().map(|(name, amount)| (name.to_owned(), amount.quantity().unwrap_or_default())));
+    list
 }
 
 /// Rewrites the quantity in upstream's canonical form. An invalid quantity is left unchanged.

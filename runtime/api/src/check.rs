@@ -41,18 +41,19 @@ pub fn check_with_others(text: &str, file: &str) -> Decoded {
 }
 
 fn read_and_validate(text: &str, file: &str, reader: Reader, gates: &Gates) -> (Decoded, NetworkObjects) {
-    validate(decode::read(text, file, reader), file, gates)
+    validate(decode::read(text, file, reader), file, gates, &|_| true)
 }
 
-/// Decodes and validates one object of a kind that has a schema.
+/// Decodes and validates one object of a kind that has a schema. `is_reported` selects the validation errors.
 pub(crate) fn check_object(
     written: &Written,
     kind: &Kind,
     file: &str,
     runner: Runner,
     gates: &Gates,
+    is_reported: &dyn Fn(&&FieldError) -> bool,
 ) -> (Decoded, NetworkObjects) {
-    validate(decode::read_object(written, kind, file, runner), file, gates)
+    validate(decode::read_object(written, kind, file, runner), file, gates, is_reported)
 }
 
 /// Locates a validation error in the text of an object.
@@ -60,12 +61,19 @@ pub(crate) fn field_problem(written: &Written, kind: &'static str, file: &str, e
     Source { file, index: written.index, prefix: &written.prefix, node: &written.node, kind }.problem(error)
 }
 
-fn validate(read: (Decoded, Vec<NetworkDocument>), file: &str, gates: &Gates) -> (Decoded, NetworkObjects) {
+fn validate(
+    read: (Decoded, Vec<NetworkDocument>),
+    file: &str,
+    gates: &Gates,
+    is_reported: &dyn Fn(&&FieldError) -> bool,
+) -> (Decoded, NetworkObjects) {
     let (mut decoded, network_documents) = read;
     let mut names = Names::new();
     for Document { index, prefix, node, object, .. } in &decoded.documents {
         let source = Source { file, index: *index, prefix, node, kind: object.kind() };
-        decoded.errors.extend(object_errors(object, gates).iter().map(|error| source.problem(error)));
+        decoded
+            .errors
+            .extend(object_errors(object, gates).iter().filter(is_reported).map(|error| source.problem(error)));
         decoded.errors.extend(source.duplicate_name(object.metadata(), &mut names));
     }
     let mut network = NetworkObjects::default();
@@ -74,7 +82,9 @@ fn validate(read: (Decoded, Vec<NetworkDocument>), file: &str, gates: &Gates) ->
         let metadata = object.metadata_mut();
         source.complete_identity(metadata);
         let duplicate = source.duplicate_name(metadata, &mut names);
-        decoded.errors.extend(object.add_to(&mut network).iter().map(|error| source.problem(error)));
+        decoded
+            .errors
+            .extend(object.add_to(&mut network).iter().filter(is_reported).map(|error| source.problem(error)));
         decoded.errors.extend(duplicate);
     }
     decoded.errors.sort_by_key(|problem| (problem.document, problem.line));

@@ -117,7 +117,7 @@ fn pull_policy(written: Option<&str>, image: &str) -> PullPolicy {
     match written.unwrap_or_default() {
         "Always" => PullPolicy::Always,
         "Never" => PullPolicy::Never,
-        "" if crate::defaults::has_latest_tag(image) => PullPolicy::Always,
+        "" if crate::image_tag::has_latest_tag(image) => PullPolicy::Always,
         _ => PullPolicy::IfNotPresent,
     }
 }

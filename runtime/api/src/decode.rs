@@ -2,7 +2,6 @@
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
 use crate::network::document::{NetworkDocument, NetworkObject};
@@ -11,7 +10,7 @@ use crate::schema::{KINDS, Kind, NETWORK_KINDS, Runner, all_kinds};
 use crate::strict::{self, Finding, Findings};
 use crate::suggest;
 use crate::tree::{Node, Value};
-use crate::typed::{DecodeError, from_json_and_unknown};
+use crate::typed::typed;
 use crate::{Object, Written, yaml};
 
 /// The error message for a file without any document.
@@ -121,7 +120,7 @@ impl Decoder<'_> {
     fn document(&mut self, index: usize, node: Node, prefix: &str) {
         let line = Some(node.line);
         if !matches!(node.value, Value::Map(_)) {
-            let message = format!("expected an object with apiVersion and kind, found {}", node.describe());
+            let message = format!("expected an object with apiVersion and kind, found {}", strict::describe(&node));
             return self.error(index, line, prefix, message);
         }
         let (version, kind) = (node.text("apiVersion").unwrap_or(""), node.text("kind").unwrap_or(""));
@@ -176,21 +175,20 @@ impl Decoder<'_> {
             self.decoded.warnings.push(warning);
         }
         for Finding { line, path, message, .. } in errors {
-            let message = if kind.kind == "Secret" { without_value(message) } else { message };
             self.error(index, Some(line), &path, message);
         }
         if is_broken {
             return;
         }
         if is_network_kind(kind) {
-            return match NetworkObject::from_json(kind.kind, json) {
+            return match NetworkObject::from_json(kind.kind, &json) {
                 Ok(object) => {
                     self.network.push(NetworkDocument { index, prefix: prefix.into(), node, kind: kind.kind, object });
                 }
                 Err((path, message)) => self.error(index, Some(node.line_of(&path)), &path, message),
             };
         }
-        match typed_object(kind.kind, json) {
+        match typed_object(kind.kind, &json) {
             Ok(object) => {
                 let (line, prefix) = (node.line, prefix.into());
                 self.decoded.documents.push(Document { index, line, object, prefix, node });
@@ -228,7 +226,7 @@ fn known_kind(version: &str, kind: &str) -> Result<&'static Kind, (&'static str,
     Ok(known)
 }
 
-fn typed_object(kind: &str, json: Json) -> Result<Object, (String, String)> {
+fn typed_object(kind: &str, json: &Json) -> Result<Object, (String, String)> {
     Ok(match kind {
         "Job" => Object::Job(Box::new(typed(json)?)),
         "Deployment" => Object::Deployment(Box::new(typed(json)?)),
@@ -241,56 +239,10 @@ fn typed_object(kind: &str, json: Json) -> Result<Object, (String, String)> {
     })
 }
 
-/// Removes the offending value from an error message, so that the contents of a Secret are not disclosed.
-fn without_value(message: String) -> String {
-    match message.split_once(", found ") {
-        Some((expected, _)) => format!("{expected}; put numbers and booleans in quotes"),
-        None => message,
-    }
-}
-
 /// Merges the write-only `stringData` into `data`. `stringData` takes precedence.
 fn with_string_data(mut secret: Secret) -> Secret {
     let written = secret.string_data.take().into_iter().flatten();
     let written = written.map(|(key, value)| (key, ByteString(value.into_bytes())));
     secret.data.get_or_insert_default().extend(written);
     secret
-}
-
-/// Deserializes the typed object. On failure, returns the path of the offending field and a message.
-///
-/// This is a second check after the schema walk. Any field that the typed objects reject or skip is an error, so that a
-/// field accepted by the schema cannot be lost silently.
-pub(crate) fn typed<T: DeserializeOwned>(json: Json) -> Result<T, (String, String)> {
-    match from_json_and_unknown(&json) {
-        Ok((object, unknown)) => match unknown.into_iter().next() {
-            None => Ok(object),
-            Some(path) => Err((path, "unknown field; remove it".into())),
-        },
-        Err(DecodeError { path, message }) => Err((path, message)),
-    }
-}
-
-/// Reads a pod from JSON leniently: unknown fields are dropped, and a pod may lack what a valid one needs.
-///
-/// # Errors
-///
-/// A value of the wrong type, with its path.
-pub fn pod_from_json(json: &Json) -> Result<k8s_openapi::api::core::v1::Pod, Problem> {
-    let node = Node::from_json(json);
-    let mut findings = Findings::default();
-    let strict = strict::read(&node, KINDS[0].object, Runner::Standalone, "", &mut findings);
-    let problem = |path, message| Problem { file: String::new(), document: 1, line: None, path, message };
-    if findings.has_type_errors {
-        let wrong = findings.errors.into_iter().find(|found| !found.message.starts_with("unknown field"));
-        let (path, message) = wrong.map(|found| (found.path, found.message)).unwrap_or_default();
-        return Err(problem(path, message));
-    }
-    typed_leniently(strict)
-}
-
-/// Deserializes a pod from the JSON produced by the schema walk.
-pub(crate) fn typed_leniently(json: Json) -> Result<k8s_openapi::api::core::v1::Pod, Problem> {
-    let problem = |(path, message)| Problem { file: String::new(), document: 1, line: None, path, message };
-    typed(json).map_err(problem)
 }

@@ -1,7 +1,7 @@
 //! Generates `docs/reference/manifest-fields.md` from the schema that the decoder uses.
 
 use crate::gate_table_markdown;
-use crate::schema::{Field, Object, Support, all_kinds};
+use crate::schema::{Exceptions, Item, Struct, Support, all_kinds};
 use crate::version::KUBERNETES_MINOR;
 
 /// The way in which a field differs from Kubernetes. Each has a section of the page.
@@ -80,11 +80,12 @@ They also apply to the pod template of a CronJob, ReplicationController or PodTe
 fn rows() -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
     for object in objects() {
-        for (difference, name, explanation) in object.fields.iter().filter_map(describe) {
-            let key = (difference, object.name, explanation);
+        for (difference, name, explanation) in object.fields().iter().filter_map(|field| describe(object, field.name()))
+        {
+            let key = (difference, object.name(), explanation);
             match rows.iter_mut().find(|row| (row.difference, row.object, row.explanation) == key) {
                 Some(row) => row.fields.push(name),
-                None => rows.push(Row { difference, object: object.name, fields: vec![name], explanation }),
+                None => rows.push(Row { difference, object: object.name(), fields: vec![name], explanation }),
             }
         }
     }
@@ -92,16 +93,19 @@ fn rows() -> Vec<Row> {
 }
 
 /// Returns the objects of all kinds, except for those that occur only in ignored or rejected fields.
-fn objects() -> Vec<&'static Object> {
-    let mut objects: Vec<&Object> = all_kinds().map(|kind| kind.object).collect();
+fn objects() -> Vec<Struct> {
+    let mut objects: Vec<Struct> = all_kinds().map(|kind| kind.object).collect();
     let mut next = 0;
 
     while let Some(object) = objects.get(next).copied() {
         next += 1;
-        let used =
-            object.fields.iter().filter(|field| !matches!(field.support, Support::Warned(_) | Support::Rejected(_)));
-        for nested in used.filter_map(|field| field.ty.nested()) {
-            if !objects.iter().any(|known| core::ptr::eq(*known, nested)) {
+        for field in object.fields() {
+            let exception = Exceptions::new(object).get(field.name());
+            // Endpoints and EndpointSlices have distinct port types with the same name, which share their rows.
+            if let Item::Struct(nested) = exception.item(field)
+                && !matches!(exception.support, Support::Warned(_) | Support::Rejected(_))
+                && objects.iter().all(|known| known.name() != nested.name())
+            {
                 objects.push(nested);
             }
         }
@@ -110,13 +114,14 @@ fn objects() -> Vec<&'static Object> {
 }
 
 /// Returns a field's difference from Kubernetes, its name on the page and the explanation, or `None` if it is supported.
-fn describe(field: &Field) -> Option<(Difference, String, &'static str)> {
+fn describe(object: Struct, name: &str) -> Option<(Difference, String, &'static str)> {
+    let field = Exceptions::new(object).get(name);
     let (name, support) = match field.only {
         Some((supported, others)) => {
             let values: Vec<&str> = supported.iter().copied().filter(|value| !value.is_empty()).collect();
-            (format!("`{}` other than `{}`", field.name, values.join("`, `")), others)
+            (format!("`{name}` other than `{}`", values.join("`, `")), others)
         }
-        None => (format!("`{}`", field.name), field.support),
+        None => (format!("`{name}`"), field.support),
     };
 
     match support {

@@ -4,8 +4,7 @@
 
 use serde::de::DeserializeOwned;
 
-use crate::tree::{Entry, Node, Value};
-use crate::yaml::{MAX_DEPTH, MAX_VALUES};
+use crate::tree::{Entry, MAX_DEPTH, MAX_VALUES, Node, Value};
 
 /// Parses concatenated JSON values. Returns `None` if the text is not JSON, for example flow-style YAML.
 pub(crate) fn documents(text: &str) -> Option<Vec<(usize, Node)>> {

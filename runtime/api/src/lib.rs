@@ -19,9 +19,11 @@ mod env;
 mod field_table;
 mod gates;
 mod hostname;
+mod image_tag;
 #[doc(hidden)]
 pub mod internal;
 mod json;
+mod lenient;
 pub mod manifest;
 mod network;
 mod object;
@@ -35,6 +37,7 @@ mod scalar;
 pub mod schedule;
 pub mod scheduling;
 mod schema;
+mod service_type;
 mod settings;
 pub mod static_pod;
 mod status_object;
@@ -45,8 +48,10 @@ pub mod system_update;
 mod text;
 mod tree;
 mod typed;
+mod untyped;
 mod validate;
 mod version;
+mod view;
 mod written;
 mod yaml;
 
@@ -54,7 +59,7 @@ pub use age::age;
 pub use check::{check, check_for_agent, check_manifest, check_with_others};
 pub use containers::{container_names, containers};
 pub use core_spec::{as_container, core_meta, core_spec};
-pub use decode::{Decoded, Document, decode, pod_from_json};
+pub use decode::{Decoded, Document, decode};
 pub use defaults::WorkloadDefaults;
 pub use defaults::{
     default_endpoint_slice, default_endpoints, default_json, default_network_policy, default_object, default_pod,
@@ -67,6 +72,7 @@ pub use env::{
 pub use field_table::field_table_markdown;
 pub use gates::{Gate, Gates, UnknownGate, drop_disabled_fields, gate_table_markdown, gates_with_used};
 pub use hostname::{Hostname, HostnameError, pod_hostname};
+pub use lenient::pod_from_json;
 pub use network::{
     AllocationError, DEFAULT_SERVICE_RANGE, KUBERNETES_SERVICE, NODE_PORT_RANGE, NetworkObjects, ServiceAllocator,
     kubernetes_service, network_warnings, prepare_service,

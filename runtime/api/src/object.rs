@@ -125,3 +125,15 @@ fn add_claim_volumes(pod: &mut Pod, set: &StatefulSet) {
         }
     }
 }
+
+/// Returns the field path of a kind's pod template, or `None` if the kind has none.
+pub fn template_path(kind: &str) -> Option<&'static str> {
+    match kind {
+        "DaemonSet" | "Deployment" | "Job" | "ReplicaSet" | "ReplicationController" | "StatefulSet" => {
+            Some("spec.template")
+        }
+        "CronJob" => Some("spec.jobTemplate.spec.template"),
+        "PodTemplate" => Some("template"),
+        _ => None,
+    }
+}

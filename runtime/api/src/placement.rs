@@ -29,6 +29,11 @@ pub fn label_selector(written: Option<&LabelSelector>) -> Result<Selector, Selec
     exactly.chain(expressions).collect::<Result<_, _>>().map(Selector::new)
 }
 
+/// Like [`label_selector`], for a view. A selector with a value of the wrong type matches nothing.
+pub fn selector(written: crate::view::LabelSelector<'_>) -> Result<Selector, SelectorError> {
+    label_selector(crate::from_json(&written.json().tree()).ok().as_ref())
+}
+
 /// Converts a taint.
 pub fn taint(written: &k8s::Taint) -> Taint {
     Taint { key: written.key.clone(), value: written.value.clone().unwrap_or_default(), effect: written.effect.clone() }

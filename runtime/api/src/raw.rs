@@ -1,27 +1,19 @@
 //! Decoding of request bodies for the API server: one object at a time, without line numbers, and tolerating unknown
 //! fields.
 
-use std::fmt::Write as _;
-
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value as Json;
 
-use crate::decode::typed_leniently;
 use crate::json;
+use crate::lenient::typed_leniently;
 use crate::problem::Problem;
 use crate::scalar::replace_invalid_bytes;
-use crate::schema::{KINDS, Runner};
-use crate::strict::{self, Finding, FindingKind, Findings, NOT_SUPPORTED};
+use crate::schema::{Runner, Struct};
+use crate::strict::{self, Finding, FindingKind};
 use crate::text::decode_text;
-use crate::tree::{Node, Value};
+use crate::tree::{Node, repeated_keys};
 use crate::validate::{ErrorKind, FieldError};
 use crate::yaml::{self, MAX_DEPTH, MAX_VALUES, Parsed, WarningKind};
-
-/// Maximum number of duplicate keys to report.
-const MAX_REPEATED_KEYS: usize = 32;
-
-/// Maximum number of characters of one key in a reported path. The longest valid key, that of a label, has 317.
-const MAX_KEY_LENGTH: usize = 320;
 
 /// A document as JSON.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -87,9 +79,16 @@ pub enum JsonError {
 /// Parses one JSON value without a schema. As in Go, each byte of a string that is not UTF-8 becomes U+FFFD.
 pub fn parse_json(bytes: &[u8]) -> Result<RawObject, JsonError> {
     let text = &*replace_invalid_bytes(bytes);
-    if let Some([(_, node)]) = json::documents(text).as_deref() {
-        return Ok(RawObject::from_node(node));
+    let parse = || json::documents(text).filter(|documents| documents.len() == 1)?.pop().map(|(_, node)| node);
+    let object = parse().and_then(|node| match node.into_unique_json() {
+        Some(value) => Some(RawObject { value, repeated: Vec::new() }),
+        // Only a document with duplicate keys pays for their paths.
+        None => parse().map(|node| RawObject::from_node(&node)),
+    });
+    if let Some(object) = object {
+        return Ok(object);
     }
+
     // Use `serde_json` to produce the error message.
     serde_json::from_str::<serde::de::IgnoredAny>(text)?;
     Err(JsonError::TooLarge)
@@ -100,38 +99,6 @@ impl RawObject {
         let mut repeated = Vec::new();
         repeated_keys(node, "", &mut repeated);
         Self { value: node.to_json(), repeated }
-    }
-}
-
-/// Collects the paths of duplicate keys in `found`, up to a limit.
-pub(crate) fn repeated_keys(node: &Node, path: &str, found: &mut Vec<String>) {
-    find_repeated_keys(node, &mut path.to_owned(), found);
-}
-
-/// Extends `path` in place for each child, because a copy would cost the length of the path for each value.
-fn find_repeated_keys(node: &Node, path: &mut String, found: &mut Vec<String>) {
-    let length = path.len();
-    match &node.value {
-        Value::List(items) => {
-            for (index, item) in items.iter().enumerate() {
-                let _ = write!(path, "[{index}]");
-                find_repeated_keys(item, path, found);
-                path.truncate(length);
-            }
-        }
-        Value::Map(entries) => {
-            let separator = if length == 0 { "" } else { "." };
-            let mut keys = std::collections::BTreeSet::new();
-            for entry in entries {
-                let _ = write!(path, "{separator}{:.MAX_KEY_LENGTH$}", entry.key);
-                find_repeated_keys(&entry.value, path, found);
-                if !keys.insert(&entry.key) && found.len() < MAX_REPEATED_KEYS {
-                    found.push(path.clone());
-                }
-                path.truncate(length);
-            }
-        }
-        _ => {}
     }
 }
 
@@ -153,22 +120,20 @@ pub struct PodReading {
 /// # Errors
 /// Returns the path of a value that has the wrong type.
 pub fn read_pod(json: &Json) -> Result<PodReading, Problem> {
-    let mut findings = Findings::default();
-    let known = strict::read(&Node::from_json(json), KINDS[0].object, Runner::Agent, "", &mut findings);
+    let (known, findings) = strict::read_json(json, Struct::POD, Runner::Agent);
     let mut reading = PodReading::default();
     for Finding { path, kind: what, message, .. } in findings.errors {
         match what {
             FindingKind::Unknown => reading.unknown.push(path),
-            FindingKind::Unsupported => {
-                let detail = message.strip_prefix(NOT_SUPPORTED).unwrap_or(&message).to_owned();
-                reading.unsupported.push(FieldError { field: path, kind: ErrorKind::Forbidden, detail });
+            FindingKind::Unsupported(reason) => {
+                reading.unsupported.push(FieldError { field: path, kind: ErrorKind::Forbidden, detail: reason.into() });
             }
             FindingKind::Other => return Err(Problem { file: String::new(), document: 1, line: None, path, message }),
         }
     }
     reading.without_effect =
         findings.warnings.into_iter().map(|Finding { path, message, .. }| (path, message)).collect();
-    reading.pod = typed_leniently(known)?;
+    reading.pod = typed_leniently(&known)?;
     Ok(reading)
 }
 

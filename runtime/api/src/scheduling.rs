@@ -8,27 +8,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Value, json};
 
 use crate::amount;
-use crate::schema::{Runner, scheduling as schema};
-use crate::strict::{self, FindingKind, Findings};
-use crate::tree::Node;
-pub use crate::validate::scheduling::{validate, validate_update};
-
-/// The name, value and description of each PriorityClass that always exists.
-pub const SYSTEM_PRIORITY_CLASSES: [(&str, i32, &str); 2] = [
-    (
-        "system-cluster-critical",
-        2_000_000_000,
-        "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
-    ),
-    (
-        "system-node-critical",
-        2_000_001_000,
-        "Used for system critical pods that must not be moved from their current node.",
-    ),
-];
-
-/// The default `preemptionPolicy`.
-pub const PREEMPT_LOWER_PRIORITY: &str = "PreemptLowerPriority";
+use crate::schema::{Runner, Struct};
+use crate::strict::{self, FindingKind};
+pub use crate::validate::scheduling::{PREEMPT_LOWER_PRIORITY, SYSTEM_PRIORITY_CLASSES, validate, validate_update};
 
 /// The runtimes whose handlers Husk's engine stands in for.
 const RUNTIMES: [&str; 14] = [
@@ -54,19 +36,18 @@ pub struct Reading {
 /// Returns a message if the object is of another kind or a value has the wrong type.
 pub fn read(json: &Value) -> Result<Reading, String> {
     let schema = match json["kind"].as_str().unwrap_or_default() {
-        "PriorityClass" => &schema::PRIORITY_CLASS,
-        "RuntimeClass" => &schema::RUNTIME_CLASS,
-        "PodGroup" => &schema::POD_GROUP,
-        "CompositePodGroup" => &schema::COMPOSITE_POD_GROUP,
+        "PriorityClass" => Struct::PRIORITY_CLASS,
+        "RuntimeClass" => Struct::RUNTIME_CLASS,
+        "PodGroup" => Struct::POD_GROUP,
+        "CompositePodGroup" => Struct::COMPOSITE_POD_GROUP,
         other => return Err(format!("{other:?} is not a scheduling kind")),
     };
-    let mut findings = Findings::default();
-    let object = strict::read(&Node::from_json(json), schema, Runner::Agent, "", &mut findings);
-    let mut reading = Reading { object, ..Reading::default() };
+    let (object, findings) = strict::read_json(json, schema, Runner::Agent);
+    let mut reading = Reading { object: object.into_owned(), ..Reading::default() };
     for finding in findings.errors {
         match finding.kind {
             FindingKind::Unknown => reading.unknown.push(finding.path),
-            FindingKind::Unsupported | FindingKind::Other => {
+            FindingKind::Unsupported(_) | FindingKind::Other => {
                 return Err(format!("{}: {}", finding.path, finding.message));
             }
         }

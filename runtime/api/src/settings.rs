@@ -4,9 +4,8 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::raw::repeated_keys;
 use crate::scalar::Dialect;
-use crate::tree::Node;
+use crate::tree::{Node, repeated_keys};
 use crate::typed::{DecodeError, from_json_loosely};
 use crate::yaml;
 

@@ -1,5 +1,17 @@
 //! A parsed document tree with line numbers.
 
+use std::fmt::Write as _;
+
+/// Maximum nesting depth. The deepest field of a pod is at depth 15.
+pub const MAX_DEPTH: usize = 64;
+/// Maximum number of values in one document after alias expansion, and in all aliases of one input.
+pub const MAX_VALUES: usize = 100_000;
+/// Maximum number of duplicate keys to report.
+const MAX_REPEATED_KEYS: usize = 32;
+
+/// Maximum number of characters of one key in a reported path. The longest valid key, that of a label, has 317.
+const MAX_KEY_LENGTH: usize = 320;
+
 /// A value and its line.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
@@ -106,42 +118,33 @@ impl Node {
         }
     }
 
-    /// Builds a tree from JSON. All line numbers are 1.
-    pub(crate) fn from_json(json: &serde_json::Value) -> Self {
-        use serde_json::Value as Json;
-        let value = match json {
-            Json::Null => Value::Null,
-            Json::Bool(value) => Value::Bool(*value),
-            Json::Number(number) => {
-                number.as_i64().map_or_else(|| Value::Float(number.as_f64().unwrap_or(f64::MAX)), Value::Int)
+    /// Moves the tree into JSON. Returns `None` if a key is repeated.
+    pub(crate) fn into_unique_json(self) -> Option<serde_json::Value> {
+        Some(match self.value {
+            Value::Str(text) => text.into(),
+            Value::List(items) => {
+                let mut json = Vec::with_capacity(items.len());
+                for item in items {
+                    json.push(item.into_unique_json()?);
+                }
+                serde_json::Value::Array(json)
             }
-            Json::String(text) => Value::Str(text.clone()),
-            Json::Array(items) => Value::List(items.iter().map(Self::from_json).collect()),
-            Json::Object(entries) => {
-                let entry =
-                    |(key, value): (&String, _)| Entry { key: key.clone(), line: 1, value: Self::from_json(value) };
-                Value::Map(entries.iter().map(entry).collect())
+            Value::Map(entries) => {
+                let mut json = serde_json::Map::new();
+                for entry in entries {
+                    if json.insert(entry.key, entry.value.into_unique_json()?).is_some() {
+                        return None;
+                    }
+                }
+                json.into()
             }
-        };
-        Self { line: 1, value }
-    }
-
-    /// Describes the value for an error message.
-    pub(crate) fn describe(&self) -> String {
-        match &self.value {
-            Value::Null => "nothing".into(),
-            Value::Bool(value) => value.to_string(),
-            Value::Int(value) => format!("the number {value}"),
-            Value::Float(value) => format!("the number {value}"),
-            Value::Str(value) => format!("the string {:?}", truncated(value)),
-            Value::List(_) => "a list".into(),
-            Value::Map(_) => "a map".into(),
-        }
+            _ => self.to_json(),
+        })
     }
 }
 
 /// Truncates a long value so that a message fits on one line.
-fn truncated(text: &str) -> String {
+pub(crate) fn truncated(text: &str) -> String {
     const MAX: usize = 40;
     if text.chars().count() <= MAX { text.into() } else { text.chars().take(MAX).chain(['…']).collect() }
 }
@@ -164,4 +167,36 @@ fn segments(path: &str) -> impl Iterator<Item = &str> {
         rest = after;
         Some(segment)
     })
+}
+
+/// Collects the paths of duplicate keys in `found`, up to a limit.
+pub(crate) fn repeated_keys(node: &Node, path: &str, found: &mut Vec<String>) {
+    find_repeated_keys(node, &mut path.to_owned(), found);
+}
+
+/// Extends `path` in place for each child, because a copy would cost the length of the path for each value.
+fn find_repeated_keys(node: &Node, path: &mut String, found: &mut Vec<String>) {
+    let length = path.len();
+    match &node.value {
+        Value::List(items) => {
+            for (index, item) in items.iter().enumerate() {
+                let _ = write!(path, "[{index}]");
+                find_repeated_keys(item, path, found);
+                path.truncate(length);
+            }
+        }
+        Value::Map(entries) => {
+            let separator = if length == 0 { "" } else { "." };
+            let mut keys = std::collections::BTreeSet::new();
+            for entry in entries {
+                let _ = write!(path, "{separator}{:.MAX_KEY_LENGTH$}", entry.key);
+                find_repeated_keys(&entry.value, path, found);
+                if !keys.insert(&entry.key) && found.len() < MAX_REPEATED_KEYS {
+                    found.push(path.clone());
+                }
+                path.truncate(length);
+            }
+        }
+        _ => {}
+    }
 }

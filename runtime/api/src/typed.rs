@@ -4,6 +4,7 @@
 //! To limit code size this is the only one, and it reports error paths and unknown fields itself instead of relying on
 //! wrapper deserializers.
 
+mod normalize;
 mod variant;
 
 use std::any::type_name;
@@ -18,9 +19,10 @@ use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::{Number, Value};
 
-use crate::internal::json::ZERO_TIME;
+pub use self::normalize::normalize;
 use crate::scalar::{self, Dialect};
 use crate::tree;
+use crate::untyped::ZERO_TIME;
 
 /// Maximum memory for the list items of an incoming object. The three bytes `{},` can decode to several kilobytes.
 const MAX_ITEM_BYTES: usize = 32 << 20;
@@ -63,6 +65,20 @@ pub fn from_json_and_unknown<'de, T: Deserialize<'de>>(json: &'de Value) -> Resu
     read(json, Context { item_budget: Some(MAX_ITEM_BYTES), ..Context::default() })
 }
 
+/// Deserializes the typed object. On failure, returns the path of the offending field and a message.
+///
+/// This is a second check after the schema walk. Any field that the typed objects reject or skip is an error, so that a
+/// field accepted by the schema cannot be lost silently.
+pub(crate) fn typed<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, (String, String)> {
+    match from_json_and_unknown(json) {
+        Ok((object, unknown)) => match unknown.into_iter().next() {
+            None => Ok(object),
+            Some(path) => Err((path, "unknown field; remove it".into())),
+        },
+        Err(DecodeError { path, message }) => Err((path, message)),
+    }
+}
+
 /// Like [`from_json`], but accepts a number for a string, as in `cpu: 1`, a word such as `yes` for a boolean, and null
 /// for an empty list or map. In [`Dialect::Untyped`], it also accepts a string for a number.
 pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(
@@ -76,11 +92,7 @@ pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(
 fn read<'de, T: Deserialize<'de>>(json: &'de Value, context: Context) -> Result<(T, Vec<String>), DecodeError> {
     let context = RefCell::new(context);
     let result = T::deserialize(&ValueDeserializer { json, path: ValuePath::Object, context: &context });
-    let Context { error_path, unknown, .. } = context.into_inner();
-    match result {
-        Ok(object) => Ok((object, unknown)),
-        Err(ErrorMessage(message)) => Err(DecodeError { path: error_path.unwrap_or_default(), message: *message }),
-    }
+    context.into_inner().finish(result)
 }
 
 /// Options and collected results of one deserialization.
@@ -98,12 +110,24 @@ struct Context {
     item_budget: Option<usize>,
 }
 
+impl Context {
+    fn finish<T>(self, result: Result<T, ErrorMessage>) -> Result<(T, Vec<String>), DecodeError> {
+        match result {
+            Ok(object) => Ok((object, self.unknown)),
+            Err(ErrorMessage(message)) => {
+                Err(DecodeError { path: self.error_path.unwrap_or_default(), message: *message })
+            }
+        }
+    }
+}
+
 /// Path of a value, as a linked list of segments.
 #[derive(Clone, Copy)]
-enum ValuePath<'p> {
+pub(crate) enum ValuePath<'p> {
     Object,
     Field(&'p ValuePath<'p>, &'p str),
     Item(&'p ValuePath<'p>, usize),
+    Key(&'p ValuePath<'p>, &'p str),
 }
 
 impl Display for ValuePath<'_> {
@@ -113,6 +137,7 @@ impl Display for ValuePath<'_> {
             Self::Field(Self::Object, name) => f.write_str(name),
             Self::Field(outer, name) => write!(f, "{outer}.{name}"),
             Self::Item(outer, index) => write!(f, "{outer}[{index}]"),
+            Self::Key(outer, key) => write!(f, "{outer}[{key}]"),
         }
     }
 }

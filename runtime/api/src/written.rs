@@ -66,7 +66,8 @@ impl Collector<'_> {
             self.errors.push(Problem { file: self.file.into(), document: index, line: Some(line), path, message });
         };
         if !matches!(node.value, Value::Map(_)) {
-            let message = format!("expected an object with apiVersion and kind, found {}", node.describe());
+            let message =
+                format!("expected an object with apiVersion and kind, found {}", crate::strict::describe(&node));
             return error(node.line, prefix, message);
         }
         let known = all_kinds().find(|known| Some(known.kind) == node.text("kind"));

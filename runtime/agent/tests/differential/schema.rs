@@ -1,4 +1,4 @@
-//! Compares `schema/fields.txt` with the OpenAPI documents of the real server.
+//! Compares `runtime/api/schema/schema.txt` with the OpenAPI documents of the real server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::differential::servers::Connection;
 
-const TABLE: &str = include_str!("../../../apiserver/schema/fields.txt");
+const TABLE: &str = include_str!("../../../api/schema/schema.txt");
 
 /// Returns the fields whose merge rules differ. Fields that only one side knows belong to another Kubernetes version.
 pub(crate) fn differences(upstream: &mut Connection) -> Vec<String> {

@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::has_latest_tag;
 use crate::amount;
+use crate::image_tag::has_latest_tag;
 
 /// Fields common to init, app and ephemeral containers.
 pub(super) struct Fields<'a> {

@@ -53,11 +53,21 @@ pub fn default_json(json: &Json) -> Option<Json> {
         "ReplicaSet" => apply_typed(json, replica_set),
         "DaemonSet" => apply_typed(json, daemon_set),
         "StatefulSet" => apply_typed(json, stateful_set).map(|object| without_added_types(object, json)),
-        "Service" => apply_typed(json, service),
-        "PersistentVolumeClaim" => apply_typed(json, claim),
+        "Service" => default_service_json(json),
+        "PersistentVolumeClaim" => default_claim_json(json),
         "Secret" => apply_typed(json, secret),
         _ => Some(json.clone()),
     }
+}
+
+/// Like [`default_json`] for a Service, without linking the code for other kinds.
+pub fn default_service_json(json: &Json) -> Option<Json> {
+    apply_typed(json, service)
+}
+
+/// Like [`default_json`] for a PersistentVolumeClaim, without linking the code for other kinds.
+pub fn default_claim_json(json: &Json) -> Option<Json> {
+    apply_typed(json, claim)
 }
 
 fn apply_typed<T: DeserializeOwned + Serialize>(json: &Json, apply: impl FnOnce(&mut T)) -> Option<Json> {

@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1 as k8s;
 
 use super::container::{default_string, divisor};
-use super::has_latest_tag;
 use crate::amount;
+use crate::image_tag::has_latest_tag;
 
 /// Default mode of files projected from API objects: rw-r--r--.
 const FILE_MODE: i32 = 0o644;

@@ -3,12 +3,24 @@
 mod board;
 pub mod deep_json;
 pub mod go_json;
-pub mod json;
 pub mod object;
 pub mod placeholder;
 
 pub use self::board::parse_board_settings;
-pub use crate::validate::warnings;
+pub use crate::defaults::{default_claim_json, default_service_json};
+pub use crate::placement::selector;
+pub use crate::typed::normalize;
+
+/// Accessors for objects in JSON form.
+pub mod json {
+    pub use crate::untyped::*;
+}
+
+/// The warnings that kube-apiserver returns for valid objects.
+pub mod warnings {
+    pub use crate::manifest::warnings::for_manifest;
+    pub use crate::validate::warnings::for_write;
+}
 
 /// The generated description of the Kubernetes types.
 pub mod schema {

@@ -4,6 +4,7 @@ use serde_json::Value as Json;
 use sha2::{Digest as _, Sha256};
 
 use crate::k8s::Pod;
+use crate::object::template_path;
 use crate::{Document, Object, Written};
 
 /// Maximum number of characters of `generateName` that a generated name keeps, as upstream.
@@ -75,18 +76,6 @@ impl Entry {
                 }
             }
         }
-    }
-}
-
-/// Returns the field path of a kind's pod template, or `None` if the kind has none.
-pub fn template_path(kind: &str) -> Option<&'static str> {
-    match kind {
-        "DaemonSet" | "Deployment" | "Job" | "ReplicaSet" | "ReplicationController" | "StatefulSet" => {
-            Some("spec.template")
-        }
-        "CronJob" => Some("spec.jobTemplate.spec.template"),
-        "PodTemplate" => Some("template"),
-        _ => None,
     }
 }
 

@@ -7,6 +7,7 @@ mod classes;
 mod entry;
 mod kinds;
 mod saved;
+pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
 
@@ -14,15 +15,16 @@ use serde_json::Value as Json;
 
 use crate::check::{check_object, field_problem};
 use crate::k8s::{Pod, PodTemplateSpec};
-use crate::schema::{POD_TEMPLATE_SPEC, Runner, all_kinds};
+use crate::schema::{Runner, Struct, all_kinds};
 use crate::strict::{self, Finding, Findings};
 use crate::written::collect;
-use crate::{DEFAULT_NAMESPACE, ErrorKind, Gates, NetworkObjects, Problem, Written};
+use crate::{DEFAULT_NAMESPACE, ErrorKind, FieldError, Gates, NetworkObjects, Problem, Written};
 
 pub use self::classes::Classes;
-pub use self::entry::{Entry, content_digest, template_path};
+pub use self::entry::{Entry, content_digest};
 use self::kinds::Verdict;
 pub use self::kinds::{Catalog, Review, ServedKind};
+pub use crate::object::template_path;
 
 /// Kinds that a client must always specify completely.
 const COMPLETE_KINDS: [&str; 3] = ["Pod", "ConfigMap", "Secret"];
@@ -165,9 +167,13 @@ impl<'a> Reader<'a> {
         let runner = if self.audience == Audience::Standalone { Runner::Standalone } else { Runner::Agent };
         let (template, findings) = read_template(&mut entry.written, runner);
         let schema = all_kinds().find(|known| known.kind == kind.kind);
+        let is_workload = template_path(kind.kind).is_some();
+        let may_be_partial = self.audience == Audience::Client && !is_workload && !COMPLETE_KINDS.contains(&kind.kind);
+        let is_reported = |error: &&FieldError| !may_be_partial || error.kind != ErrorKind::Required;
+
         let (mut errors, mut warnings);
         if let Some(schema) = schema {
-            let (mut decoded, network) = check_object(&entry.written, schema, file, runner, &self.gates);
+            let (mut decoded, network) = check_object(&entry.written, schema, file, runner, &self.gates, &is_reported);
             manifest.network.extend(network);
             entry.document = decoded.documents.pop();
             entry.pod = entry.document.as_ref().and_then(|document| crate::pod_of(&document.object));
@@ -182,19 +188,17 @@ impl<'a> Reader<'a> {
             entry.pod = template.and_then(|template| pod_of_template(&entry, template));
         }
         // The schema has all rules of its kinds, except for those of workloads.
-        let is_workload = template_path(kind.kind).is_some();
         if let Some(catalog) = self.catalog.filter(|_| errors.is_empty() && (schema.is_none() || is_workload)) {
             let review = catalog.review(&entry.named_json(), &self.gates);
             let written = &entry.written;
             errors.extend(review.malformed.into_iter().map(|(path, message)| written.problem(file, &path, message)));
-            errors.extend(review.errors.iter().map(|error| field_problem(written, kind.kind, file, error)));
+            errors.extend(
+                review.errors.iter().filter(is_reported).map(|error| field_problem(written, kind.kind, file, error)),
+            );
             for (path, message) in review.warnings {
                 let warning = written.problem(file, &path, message);
                 warnings.extend(warnings.iter().all(|known| known.path != warning.path).then_some(warning));
             }
-        }
-        if self.audience == Audience::Client && !is_workload && !COMPLETE_KINDS.contains(&kind.kind) {
-            errors.retain(|error| !error.message.starts_with(ErrorKind::Required.label()));
         }
         manifest.errors.append(&mut errors);
         manifest.warnings.append(&mut warnings);
@@ -214,7 +218,7 @@ fn read_template(written: &mut Written, runner: Runner) -> (Option<Json>, Findin
     let mut read = || {
         let path = template_path(written.json["kind"].as_str()?)?;
         let node = path.split('.').try_fold(&written.node, |node, key| Some(&node.entry(key)?.value))?;
-        let mut template = strict::read(node, &POD_TEMPLATE_SPEC, runner, path, &mut findings);
+        let mut template = strict::read(node, Struct::POD_TEMPLATE_SPEC, runner, path, &mut findings);
         let current = written.json.pointer_mut(&entry::pointer(path)).filter(|_| !findings.has_type_errors)?;
         // The labels of a saved Job have already been removed from `current`.
         if let Some(labels) = template.pointer_mut("/metadata/labels").and_then(Json::as_object_mut) {

@@ -9,9 +9,9 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::service::{
-    allocates_node_ports, allows_node_ports, is_headless, is_kubernetes_service, needs_cluster_ip, needs_health_check,
-    node_ports,
+use super::service::is_kubernetes_service;
+use crate::service_type::{
+    allocates_node_ports, allows_node_ports, is_headless, needs_cluster_ip, needs_health_check, node_ports,
 };
 use crate::{ErrorKind, FieldError};
 

@@ -7,11 +7,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value as Json;
 
 use super::{NetworkObjects, prepare_service};
-use crate::decode::typed;
 use crate::defaults::{default_endpoint_slice, default_endpoints, default_network_policy};
 use crate::schema::{NETWORK_KINDS, Runner};
-use crate::strict::{self, Findings};
+use crate::strict;
 use crate::tree::Node;
+use crate::typed::typed;
 use crate::{FieldError, ObjectRules as _};
 
 /// A decoded network object and its position in the file.
@@ -36,7 +36,7 @@ pub(crate) enum NetworkObject {
 
 impl NetworkObject {
     /// Deserializes the result of the schema walk. On failure, returns the path of a field and a message.
-    pub(crate) fn from_json(kind: &str, json: Json) -> Result<Self, (String, String)> {
+    pub(crate) fn from_json(kind: &str, json: &Json) -> Result<Self, (String, String)> {
         Ok(match kind {
             "Service" => Self::Service(Box::new(typed(json)?)),
             "Endpoints" => Self::Endpoints(Box::new(typed(json)?)),
@@ -89,8 +89,7 @@ impl NetworkObject {
 /// `metadata` and `status` cause no warnings, because an API server maintains them.
 pub fn network_warnings(json: &Json) -> Vec<String> {
     let Some(kind) = NETWORK_KINDS.iter().find(|known| json["kind"] == known.kind) else { return Vec::new() };
-    let mut findings = Findings::default();
-    strict::read(&Node::from_json(json), kind.object, Runner::Agent, "", &mut findings);
+    let (_, mut findings) = strict::read_json(json, kind.object, Runner::Agent);
     findings.warnings.retain(|warning| !warning.path.starts_with("metadata.") && warning.path != "status");
     findings.warnings.iter().map(|warning| format!("{}: {}", warning.path, warning.message)).collect()
 }

@@ -4,7 +4,7 @@
 mod allocator;
 pub(crate) mod document;
 mod objects;
-pub(crate) mod service;
+mod service;
 
 pub use allocator::{AllocationError, DEFAULT_SERVICE_RANGE, NODE_PORT_RANGE, ServiceAllocator};
 pub use document::network_warnings;

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::value::{Error, StrDeserializer};
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::{Object, Type, all_kinds};
+use super::{Exceptions, Item, Struct, all_kinds};
 
 /// Field names by type name.
 type FieldsByType = BTreeMap<String, BTreeSet<String>>;
@@ -157,18 +157,16 @@ fn trace<'de, T: Deserialize<'de>>(visited: &mut FieldsByType) {
     }
 }
 
-fn collect_object(object: &Object, visited: &mut FieldsByType) {
-    let fields = object.fields.iter().map(|field| field.name.into()).collect();
-    if visited.insert(object.name.into(), fields).is_none() {
-        object.fields.iter().for_each(|field| collect_type(&field.ty, visited));
+fn collect_object(object: Struct, visited: &mut FieldsByType) {
+    let fields = object.fields().iter().map(|field| field.name().into()).collect();
+    if visited.insert(object.name().into(), fields).is_some() {
+        return;
     }
-}
 
-fn collect_type(ty: &Type, visited: &mut FieldsByType) {
-    match ty {
-        Type::Object(object) => collect_object(object, visited),
-        Type::List(item) | Type::Map(item) => collect_type(item, visited),
-        _ => {}
+    for field in object.fields() {
+        if let Item::Struct(nested) = Exceptions::new(object).get(field.name()).item(field) {
+            collect_object(nested, visited);
+        }
     }
 }
 

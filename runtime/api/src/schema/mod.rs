@@ -1,202 +1,202 @@
-//! The manifest schema: every field, its type, and Husk's support for it.
+//! The one description of the Kubernetes types, for decoding, protobuf, patches and server-side apply.
 //!
-//! Both strict decoding ([`crate::decode`]) and the page of supported fields ([`crate::field_table_markdown`]) use this
-//! schema, so the page cannot diverge from the decoder.
+//! The build script generates the tables from `schema/schema.txt`. Only [`support`] and [`kinds`] are written by hand.
 
 #[cfg(test)]
 mod completeness;
-mod configuration;
-mod container;
-mod meta;
-mod network;
-mod pod;
-pub(crate) mod scheduling;
-mod security;
-mod volumes;
-mod workloads;
+mod kinds;
+mod support;
+#[cfg(test)]
+mod tests;
 
-pub(crate) use workloads::POD_TEMPLATE_SPEC;
+pub(crate) use self::kinds::{KINDS, Kind, NETWORK_KINDS, all_kinds};
+pub(crate) use self::support::{Exception, Exceptions, Runner, Support};
 
-/// An object kind supported in a manifest.
-pub(crate) struct Kind {
-    /// `apiVersion`.
-    pub(crate) api_version: &'static str,
-    /// `kind`.
-    pub(crate) kind: &'static str,
-    /// Schema of the kind.
-    pub(crate) object: &'static Object,
-}
+include!(concat!(env!("OUT_DIR"), "/tables.rs"));
 
-/// The kinds that decode to a [`crate::Object`].
-pub(crate) static KINDS: [Kind; 8] = [
-    Kind { api_version: "v1", kind: "Pod", object: &pod::POD },
-    Kind { api_version: "batch/v1", kind: "Job", object: &workloads::JOB },
-    Kind { api_version: "apps/v1", kind: "Deployment", object: &workloads::DEPLOYMENT },
-    Kind { api_version: "apps/v1", kind: "ReplicaSet", object: &workloads::REPLICA_SET },
-    Kind { api_version: "apps/v1", kind: "DaemonSet", object: &workloads::DAEMON_SET },
-    Kind { api_version: "apps/v1", kind: "StatefulSet", object: &workloads::STATEFUL_SET },
-    Kind { api_version: "v1", kind: "ConfigMap", object: &configuration::CONFIG_MAP },
-    Kind { api_version: "v1", kind: "Secret", object: &configuration::SECRET },
-];
-
-/// The kinds that decode to [`crate::NetworkObjects`].
-pub(crate) static NETWORK_KINDS: [Kind; 4] = [
-    Kind { api_version: "v1", kind: "Service", object: &network::SERVICE },
-    Kind { api_version: "v1", kind: "Endpoints", object: &network::ENDPOINTS },
-    Kind { api_version: "discovery.k8s.io/v1", kind: "EndpointSlice", object: &network::ENDPOINT_SLICE },
-    Kind { api_version: "networking.k8s.io/v1", kind: "NetworkPolicy", object: &network::NETWORK_POLICY },
-];
-
-/// Returns all supported kinds.
-pub(crate) fn all_kinds() -> impl Iterator<Item = &'static Kind> {
-    KINDS.iter().chain(&NETWORK_KINDS)
-}
-
-/// An object with named fields.
-pub(crate) struct Object {
-    /// Type name, as in the Kubernetes API reference.
-    pub(crate) name: &'static str,
-    /// Fields of the object.
-    pub(crate) fields: &'static [Field],
-}
-
-impl Object {
-    /// Returns the field with the given name.
-    pub(crate) fn field(&self, name: &str) -> Option<&'static Field> {
-        self.fields.iter().find(|field| field.name == name)
-    }
-}
-
-/// A field of an object.
-pub(crate) struct Field {
-    /// Field name, as written in the manifest.
-    pub(crate) name: &'static str,
-    /// Type of the value.
-    pub(crate) ty: Type,
-    /// Husk's support for the field.
-    pub(crate) support: Support,
-    /// Values that match Husk's behaviour and therefore cause no warning or error.
-    pub(crate) except: &'static [&'static str],
-    /// For maps and strings: the supported keys or values, and the handling of all others. `None` if there is no
-    /// restriction.
-    pub(crate) only: Option<(&'static [&'static str], Support)>,
-}
-
-/// Level of support for a field.
+/// A struct of the Kubernetes API. Each one has a constant, such as [`Struct::POD_SPEC`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Support {
-    /// The field is supported.
-    Honoured,
-    /// The field is accepted without a warning, but has only the effect that the text describes.
-    Partial(&'static str),
-    /// The field is accepted but has no effect. The text describes the actual behaviour.
-    Warned(&'static str),
-    /// The field has an effect only under the condition in the text, which one document does not settle. It causes the same
-    /// warning as [`Warned`](Self::Warned).
-    Conditional(&'static str),
-    /// The field is supported by an agent, but has no effect on a pod that runs without one.
-    WarnedStandalone(&'static str),
-    /// A manifest that uses the field is rejected. The text suggests an alternative.
-    Rejected(&'static str),
+pub struct Struct(u16);
+
+/// An offset and a length in `NAMES`.
+#[derive(Clone, Copy, Debug)]
+#[repr(Rust, packed)]
+struct Name(u16, u8);
+
+/// A field of a struct.
+#[derive(Debug)]
+pub struct Field {
+    name: Name,
+    /// The encoding of an unset or zero value.
+    pub presence: Presence,
+    /// The type of the value, or of its items.
+    pub item: Item,
+    /// The position in a protobuf message.
+    pub tag: Tag,
+    pub(crate) usage: Usage,
+    /// Index in `RULES`.
+    rule: u8,
 }
 
-/// The component that will run the pod.
+/// The protobuf numbers of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Runner {
-    /// A standalone command such as `husk run`, which has no node to schedule pods on.
-    Standalone,
-    /// An agent.
-    Agent,
+pub struct Tag {
+    /// The number of the embedded message that contains the field and that JSON inlines, or 0.
+    pub parent: u8,
+    /// The field's own number, or 0 if protobuf does not encode it.
+    pub number: u8,
 }
 
-/// Type of a field's value.
-pub(crate) enum Type {
+/// The status of a field in the served version of Kubernetes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Usage {
+    Optional,
+    /// Decoding supplies the zero value if the field is missing.
+    Required,
+    /// Only older clients send the field. It is unknown to decoding.
+    Removed,
+}
+
+/// The way in which Go encodes a field that is unset or zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// The zero value is omitted.
+    NonZero,
+    /// A pointer that is omitted if it is unset. The zero value is kept.
+    Optional,
+    /// A pointer that is null if it is unset.
+    Nullable,
+    /// An unset field is encoded as the zero value.
+    Always,
+}
+
+/// The type of a field, or of its items if it is a list or a map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Item {
+    /// A string.
+    String,
+    /// Bytes, which are base64 in JSON.
+    Bytes,
     /// `true` or `false`.
     Bool,
     /// A 32-bit integer.
     Int32,
     /// A 64-bit integer.
     Int64,
-    /// A string.
-    Str,
-    /// A quantity: a string such as `100m` or `1Gi`, or a number.
-    Quantity,
-    /// A number or a string, as in a port.
-    IntOrString,
-    /// Bytes in base64. As in Go, a list of numbers is accepted too.
-    Bytes,
-    /// An RFC 3339 time.
+    /// An RFC 3339 time in seconds.
     Time,
-    /// Any value.
-    Any,
-    /// A list.
-    List(&'static Type),
-    /// A map with arbitrary keys.
-    Map(&'static Type),
-    /// A nested object.
-    Object(&'static Object),
+    /// An RFC 3339 time in microseconds.
+    MicroTime,
+    /// A string such as `100m` or `1Gi`, or a number.
+    Quantity,
+    /// A 32-bit integer or a string, as in a port.
+    IntOrString,
+    /// A list of strings as the value of a map. Protobuf wraps it in a message.
+    Strings,
+    /// Any JSON, which is treated as one value.
+    Raw,
+    /// A nested struct.
+    Struct(Struct),
 }
 
-impl Type {
-    /// Returns the name of the type for error messages.
-    pub(crate) fn noun(&self) -> &'static str {
-        match self {
-            Self::Bool => "true or false",
-            Self::Int32 => "an integer that fits in 32 bits",
-            Self::Int64 => "an integer",
-            Self::Str | Self::Bytes => "a string",
-            Self::Quantity => "a quantity",
-            Self::IntOrString => "an integer or a string",
-            Self::Time => "an RFC 3339 time",
-            Self::Any => "anything",
-            Self::List(_) => "a list",
-            Self::Map(_) => "a map",
-            Self::Object(_) => "an object",
-        }
+/// The collection that a field holds, and how server-side apply identifies its elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Container {
+    /// The field holds a single item.
+    None,
+    /// A map whose entries have their own owners.
+    Map,
+    /// A map that is owned and replaced as a whole.
+    AtomicMap,
+    /// A list that is owned and replaced as a whole.
+    AtomicList,
+    /// A list of scalars that are identified by their values.
+    Set,
+    /// A list of structs that are identified by keys: sorted, separated by commas, and each with an optional default,
+    /// as in `port=0,protocol="TCP"`.
+    Keyed(&'static str),
+}
+
+/// The way in which a strategic merge patch treats a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PatchStrategy {
+    /// A struct or a map is merged, and a list is replaced.
+    Default,
+    /// A struct is replaced.
+    Replace,
+    /// A list of scalars is merged by value.
+    Set,
+    /// A list of structs is merged by one key.
+    MergeBy(&'static str),
+}
+
+/// The merge rules of a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// The collection that the field holds.
+    pub container: Container,
+    /// Whether the struct in the field, or each one in its collection, is owned and replaced as a whole.
+    pub has_atomic_item: bool,
+    /// The treatment in a strategic merge patch.
+    pub patch: PatchStrategy,
+}
+
+impl Name {
+    fn as_str(self) -> &'static str {
+        let start = usize::from(self.0);
+        &NAMES[start..start + usize::from(self.1)]
     }
 }
 
-impl Type {
-    /// Returns the object type of this type or, for a list, of its items.
-    pub(crate) fn nested(&self) -> Option<&'static Object> {
-        match self {
-            Self::Object(object) => Some(object),
-            Self::List(item) => item.nested(),
-            _ => None,
-        }
+impl Struct {
+    /// Returns the struct of a kind.
+    pub fn from_kind(api_version: &str, kind: &str) -> Option<Self> {
+        let (group, version) = api_version.split_once('/').filter(|it| !it.0.is_empty()).unwrap_or(("", api_version));
+        Self::from_group(group, version, kind)
     }
-}
 
-const fn object(name: &'static str, fields: &'static [Field]) -> Object {
-    Object { name, fields }
-}
+    /// Returns the struct of a kind in an API group, which is empty for the core group.
+    pub fn from_group(group: &str, version: &str, kind: &str) -> Option<Self> {
+        let is_served = |known: &str| known.split_once('/').unwrap_or(("", known)) == (group, version);
+        API_VERSIONS.iter().find(|(known, own)| own.name() == kind && is_served(known.as_str())).map(|(_, own)| *own)
+    }
 
-const fn field(name: &'static str, ty: Type) -> Field {
-    Field { name, ty, support: Support::Honoured, except: &[], only: None }
+    /// Returns the name of the type, as in the Kubernetes API reference.
+    pub fn name(self) -> &'static str {
+        STRUCTS[usize::from(self.0)].0.as_str()
+    }
+
+    /// Returns the `apiVersion` if the struct is a kind.
+    pub fn api_version(self) -> Option<&'static str> {
+        API_VERSIONS.iter().find(|(_, own)| *own == self).map(|(version, _)| version.as_str())
+    }
+
+    /// Returns the fields, sorted by name.
+    pub fn fields(self) -> &'static [Field] {
+        let (_, start, end) = STRUCTS[usize::from(self.0)];
+        &FIELDS[usize::from(start)..usize::from(end)]
+    }
+
+    /// Returns the field with a name.
+    pub fn field(self, name: &str) -> Option<&'static Field> {
+        let fields = self.fields();
+        fields.binary_search_by(|field| field.name().cmp(name)).ok().map(|index| &fields[index])
+    }
+
+    /// Returns the field with a name, unless the served version has removed it.
+    pub(crate) fn served_field(self, name: &str) -> Option<&'static Field> {
+        self.field(name).filter(|field| field.usage != Usage::Removed)
+    }
 }
 
 impl Field {
-    const fn with(self, support: Support) -> Self {
-        Self { name: self.name, ty: self.ty, support, except: self.except, only: self.only }
+    /// Returns the name in JSON.
+    pub fn name(&self) -> &'static str {
+        self.name.as_str()
     }
 
-    const fn warned(self, explanation: &'static str) -> Self {
-        self.with(Support::Warned(explanation))
-    }
-
-    const fn warned_standalone(self, explanation: &'static str) -> Self {
-        self.with(Support::WarnedStandalone(explanation))
-    }
-
-    const fn rejected(self, explanation: &'static str) -> Self {
-        self.with(Support::Rejected(explanation))
-    }
-
-    const fn except(self, values: &'static [&'static str]) -> Self {
-        Self { name: self.name, ty: self.ty, support: self.support, except: values, only: self.only }
-    }
-
-    const fn only(self, these: &'static [&'static str], others: Support) -> Self {
-        Self { name: self.name, ty: self.ty, support: self.support, except: self.except, only: Some((these, others)) }
+    /// Returns the field's collection and its merge rules.
+    pub fn rule(&self) -> Rule {
+        RULES[usize::from(self.rule)]
     }
 }

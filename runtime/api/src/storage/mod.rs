@@ -9,6 +9,7 @@ use serde_json::Value;
 
 pub use self::matching::{admits_node, mismatch};
 pub use self::volume::{PersistentVolume, unsupported_source};
+use crate::view;
 
 /// Name of the provisioner that creates directories under the data directory.
 pub const PROVISIONER: &str = "husk.dev/local";
@@ -55,18 +56,18 @@ pub fn is_local_provisioner(name: &str) -> bool {
 
 /// Returns the class of a claim or a volume, or `None` if it is not set. An empty name requests no class.
 pub fn class_name(object: &Value) -> Option<&str> {
-    object["metadata"]["annotations"][BETA_CLASS].as_str().or(object["spec"]["storageClassName"].as_str())
+    let object = view::PersistentVolumeClaim::new(object);
+    object.meta().annotations().get(BETA_CLASS).or(object.spec().storage_class_name_opt())
 }
 
 /// Returns the name of the default class. If several classes are marked as the default, the newest one wins.
 pub fn default_class<'a>(classes: impl IntoIterator<Item = &'a Value>) -> Option<&'a str> {
-    let metadata = classes.into_iter().map(|class| &class["metadata"]);
+    let metadata = classes.into_iter().map(view::meta);
     let defaults = metadata.filter(|metadata| {
-        [IS_DEFAULT_CLASS, BETA_IS_DEFAULT_CLASS].iter().any(|key| metadata["annotations"][key] == "true")
+        [IS_DEFAULT_CLASS, BETA_IS_DEFAULT_CLASS].iter().any(|key| metadata.annotations().get(key) == Some("true"))
     });
-    let newest = defaults
-        .min_by_key(|metadata| (std::cmp::Reverse(metadata["creationTimestamp"].as_str()), metadata["name"].as_str()));
-    newest?["name"].as_str()
+    let newest = defaults.min_by_key(|metadata| (std::cmp::Reverse(metadata.creation_timestamp()), metadata.name()));
+    newest.map(view::ObjectMeta::name)
 }
 
 /// Returns the number of bytes that a claim requests.

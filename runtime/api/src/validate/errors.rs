@@ -76,28 +76,28 @@ impl ErrorKind {
     }
 }
 
-/// The path of a field.
+/// The path of a field. It has no text during the first pass of [`Errors::check_lazily`].
 #[derive(Clone, Debug)]
-pub(super) struct Path(String);
+pub(super) struct Path(Option<String>);
 
 impl Path {
     pub(super) fn new(root: &str) -> Self {
-        Self(root.into())
+        Self(Some(root.into()))
     }
 
     /// Returns the path of a child field.
     pub(super) fn child(&self, name: &str) -> Self {
-        Self(format!("{}.{name}", self.0))
+        Self(self.0.as_ref().map(|path| format!("{path}.{name}")))
     }
 
     /// Returns the path of a list item.
     pub(super) fn index(&self, index: usize) -> Self {
-        Self(format!("{}[{index}]", self.0))
+        Self(self.0.as_ref().map(|path| format!("{path}[{index}]")))
     }
 
     /// Returns the path of a map entry.
     pub(super) fn key(&self, key: &str) -> Self {
-        Self(format!("{}[{key}]", self.0))
+        Self(self.0.as_ref().map(|path| format!("{path}[{key}]")))
     }
 }
 
@@ -110,10 +110,21 @@ pub(super) struct Errors {
 }
 
 impl Errors {
+    /// Runs `check` without building any path, and again with the paths below `root` only if it finds an error.
+    pub(super) fn check_lazily(&mut self, root: &Path, check: &dyn Fn(&Path, &mut Self)) {
+        let mut trial = Self::default();
+        check(&Path(None), &mut trial);
+
+        if trial.count > 0 {
+            drop(trial);
+            check(root, self);
+        }
+    }
+
     pub(super) fn push(&mut self, kind: ErrorKind, path: &Path, detail: impl Into<String>) {
         self.count += 1;
         if self.count <= MAX_ERRORS {
-            self.list.push(FieldError { kind, field: path.0.clone(), detail: detail.into() });
+            self.list.push(FieldError { kind, field: path.0.clone().unwrap_or_default(), detail: detail.into() });
         }
     }
 
@@ -217,5 +228,19 @@ impl Errors {
     pub(super) fn into_sorted(mut self) -> Vec<FieldError> {
         self.list.sort();
         self.list
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_are_built_only_for_errors() {
+        let mut errors = Errors::default();
+        errors.check_lazily(&Path::new("spec"), &|path, _| assert_eq!(path.child("a").index(0).key("b").0, None));
+        errors.check_lazily(&Path::new("spec"), &|path, errors| errors.duplicate(&path.child("a").index(0)));
+
+        assert_eq!(Vec::from_iter(errors.into_sorted().into_iter().map(|error| error.field)), ["spec.a[0]"]);
     }
 }

@@ -2,16 +2,11 @@
 
 use core::net::IpAddr;
 
-use k8s_openapi::api::networking::v1::{
-    HTTPIngressPath, Ingress, IngressBackend, IngressClass, IngressClassParametersReference, IngressRule,
-    IngressServiceBackend, IngressStatus,
-};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
 
 use super::errors::{Errors, Path};
-use super::objects::{ObjectRules, Report};
-use super::pod::text;
-use super::{addresses, names};
+use super::names;
+use crate::view;
 
 const NOT_AN_ADDRESS: &str = "must be a DNS name, not an IP address";
 const WILDCARD: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which \
@@ -22,51 +17,45 @@ const HTTP_PATH: &str = "Invalid path (regex used for validation is '[A-Za-z0-9/
 /// Maximum length of an IngressClass's `controller`.
 const MAX_CONTROLLER_BYTES: usize = 250;
 
-impl ObjectRules for Ingress {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
+pub(super) fn validate(object: &Value, errors: &mut Errors) {
+    let ingress = view::Ingress::new(object);
+    let path = Path::new("spec");
+    let spec = ingress.spec();
+    let rules = spec.rules();
+
+    match spec.default_backend().if_set() {
+        Some(default) => backend(default, &path.child("defaultBackend"), errors),
+        None => errors.invalid_if(rules.is_empty(), &path, "either `defaultBackend` or `rules` must be specified"),
+    }
+    for (index, item) in rules.enumerate() {
+        rule(item, &path.child("rules").index(index), errors);
     }
 
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        let path = Path::new("spec");
-        let empty = Default::default();
-        let spec = self.spec.as_ref().unwrap_or(&empty);
-        let rules = spec.rules.as_deref().unwrap_or_default();
-
-        match &spec.default_backend {
-            Some(default) => backend(default, &path.child("defaultBackend"), errors),
-            None => errors.invalid_if(rules.is_empty(), &path, "either `defaultBackend` or `rules` must be specified"),
+    for (index, tls) in spec.tls().enumerate() {
+        let path = path.child("tls").index(index);
+        for (index, name) in tls.hosts().enumerate() {
+            host(name, &path.child("hosts").index(index), errors);
         }
-        for (index, item) in rules.iter().enumerate() {
-            rule(item, &path.child("rules").index(index), errors);
+        if !tls.secret_name().is_empty() {
+            errors.invalid_all(&path.child("secretName"), names::subdomain(tls.secret_name()));
         }
-
-        for (index, tls) in spec.tls.iter().flatten().enumerate() {
-            let path = path.child("tls").index(index);
-            for (index, name) in tls.hosts.iter().flatten().enumerate() {
-                host(name, &path.child("hosts").index(index), errors);
-            }
-            if !text(&tls.secret_name).is_empty() {
-                errors.invalid_all(&path.child("secretName"), names::subdomain(text(&tls.secret_name)));
-            }
-        }
-
-        if let Some(class) = &spec.ingress_class_name {
-            errors.invalid_all(&path.child("ingressClassName"), names::subdomain(class));
-        }
-        self.status.iter().for_each(|value| status(value, errors));
     }
+
+    if let Some(class) = spec.ingress_class_name_opt() {
+        errors.invalid_all(&path.child("ingressClassName"), names::subdomain(class));
+    }
+    status(ingress.status(), errors);
 }
 
-fn status(status: &IngressStatus, errors: &mut Errors) {
-    let points = status.load_balancer.iter().flat_map(|balancer| balancer.ingress.iter().flatten());
+fn status(status: view::IngressStatus<'_>, errors: &mut Errors) {
+    let points = status.load_balancer().ingress();
     for (index, point) in points.enumerate() {
         let path = Path::new("status.loadBalancer.ingress").index(index);
-        if !text(&point.ip).is_empty() {
-            errors.invalid_all(&path.child("ip"), names::ip(text(&point.ip)));
+        if !point.ip().is_empty() {
+            errors.invalid_all(&path.child("ip"), names::ip(point.ip()));
         }
 
-        let name = text(&point.hostname);
+        let name = point.hostname();
         if !name.is_empty() {
             errors.invalid_all(&path.child("hostname"), names::subdomain(name));
             errors.invalid_if(name.parse::<IpAddr>().is_ok(), &path.child("hostname"), NOT_AN_ADDRESS);
@@ -83,29 +72,29 @@ fn host(name: &str, path: &Path, errors: &mut Errors) {
     }
 }
 
-fn rule(rule: &IngressRule, path: &Path, errors: &mut Errors) {
-    let name = text(&rule.host);
+fn rule(rule: view::IngressRule<'_>, path: &Path, errors: &mut Errors) {
+    let name = rule.host();
     if !name.is_empty() {
         errors.invalid_if(name.parse::<IpAddr>().is_ok(), &path.child("host"), NOT_AN_ADDRESS);
         host(name, &path.child("host"), errors);
     }
 
-    let Some(http) = &rule.http else { return };
+    let Some(http) = rule.http().if_set() else { return };
     let path = path.child("http.paths");
-    if http.paths.is_empty() {
+    if http.paths().is_empty() {
         errors.required(&path, "");
     }
-    for (index, item) in http.paths.iter().enumerate() {
+    for (index, item) in http.paths().enumerate() {
         http_path(item, &path.index(index), errors);
     }
 }
 
-fn http_path(item: &HTTPIngressPath, path: &Path, errors: &mut Errors) {
+fn http_path(item: view::HTTPIngressPath<'_>, path: &Path, errors: &mut Errors) {
     const ABSOLUTE: &str = "must be an absolute path";
 
-    let value = text(&item.path);
+    let value = item.path();
     let field = path.child("path");
-    match item.path_type.as_str() {
+    match item.path_type() {
         "" => return errors.required(&path.child("pathType"), "pathType must be specified"),
         "Exact" | "Prefix" => {
             errors.invalid_if(!value.starts_with('/'), &field, ABSOLUTE);
@@ -120,27 +109,27 @@ fn http_path(item: &HTTPIngressPath, path: &Path, errors: &mut Errors) {
         _ => errors.not_supported(&path.child("pathType"), &["Exact", "ImplementationSpecific", "Prefix"]),
     }
 
-    backend(&item.backend, &path.child("backend"), errors);
+    backend(item.backend(), &path.child("backend"), errors);
 }
 
-fn backend(backend: &IngressBackend, path: &Path, errors: &mut Errors) {
-    match (&backend.resource, &backend.service) {
+fn backend(backend: view::IngressBackend<'_>, path: &Path, errors: &mut Errors) {
+    match (backend.resource().if_set(), backend.service().if_set()) {
         (Some(_), Some(_)) => errors.invalid(path, "cannot set both resource and service backends"),
-        (Some(it), None) => reference(it.api_group.as_deref(), &it.kind, &it.name, &path.child("resource"), errors),
+        (Some(it), None) => reference(it.api_group_opt(), it.kind(), it.name(), &path.child("resource"), errors),
         (None, Some(service)) => service_backend(service, path, errors),
         (None, None) => errors.invalid(path, "resource or service backend is required"),
     }
 }
 
-fn service_backend(service: &IngressServiceBackend, path: &Path, errors: &mut Errors) {
-    match service.name.as_str() {
+fn service_backend(service: view::IngressServiceBackend<'_>, path: &Path, errors: &mut Errors) {
+    match service.name() {
         "" => errors.required(&path.child("service.name"), ""),
         name => errors.invalid_all(&path.child("service.name"), names::label(name)),
     }
 
-    match service.port.as_ref().map_or(("", 0), |port| (text(&port.name), port.number.unwrap_or(0))) {
+    match (service.port().name(), service.port().number().unwrap_or(0)) {
         ("", 0) => errors.required(path, "port name or number is required"),
-        ("", number) => addresses::port_number(number, &path.child("service.port.number"), errors),
+        ("", number) => errors.in_range(number, 1, 65535, &path.child("service.port.number")),
         (name, 0) => errors.invalid_all(&path.child("service.port.name"), names::port(name)),
         _ => errors.invalid(path, "cannot set both port name & port number"),
     }
@@ -165,25 +154,17 @@ pub(super) fn path_segment(name: &str, path: &Path, required: &str, errors: &mut
     }
 }
 
-impl ObjectRules for IngressClass {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        controller_name(controller(self), &Path::new("spec.controller"), errors);
-        if let Some(value) = self.spec.as_ref().and_then(|spec| spec.parameters.as_ref()) {
-            parameters(value, &Path::new("spec.parameters"), errors);
-        }
-    }
-
-    fn update_rules(&self, old: &Self, Report(errors): &mut Report<'_>) {
-        errors.invalid_if(controller(self) != controller(old), &Path::new("spec.controller"), "field is immutable");
+pub(super) fn class(object: &Value, errors: &mut Errors) {
+    let class = view::IngressClass::new(object);
+    controller_name(class.spec().controller(), &Path::new("spec.controller"), errors);
+    if let Some(value) = class.spec().parameters().if_set() {
+        parameters(value, &Path::new("spec.parameters"), errors);
     }
 }
 
-fn controller(class: &IngressClass) -> &str {
-    class.spec.as_ref().map_or("", |spec| text(&spec.controller))
+pub(super) fn same_controller(new: &Value, old: &Value, errors: &mut Errors) {
+    let [new, old] = [new, old].map(|class| view::IngressClass::new(class).spec().controller());
+    errors.invalid_if(new != old, &Path::new("spec.controller"), "field is immutable");
 }
 
 fn controller_name(name: &str, path: &Path, errors: &mut Errors) {
@@ -203,11 +184,11 @@ fn controller_name(name: &str, path: &Path, errors: &mut Errors) {
     errors.invalid_if(!rest.bytes().all(is_allowed), path, HTTP_PATH);
 }
 
-fn parameters(value: &IngressClassParametersReference, path: &Path, errors: &mut Errors) {
-    reference(value.api_group.as_deref(), &value.kind, &value.name, path, errors);
+fn parameters(value: view::IngressClassParametersReference<'_>, path: &Path, errors: &mut Errors) {
+    reference(value.api_group_opt(), value.kind(), value.name(), path, errors);
 
     let field = path.child("namespace");
-    match (text(&value.scope), &value.namespace) {
+    match (value.scope(), value.namespace_opt()) {
         ("Namespace", None) => errors.required(&field, "`parameters.scope` is set to 'Namespace'"),
         ("Namespace", Some(namespace)) => errors.invalid_all(&field, names::label(namespace)),
         ("Cluster", Some(_)) => errors.forbidden(&field, "`parameters.scope` is set to 'Cluster'"),

@@ -3,32 +3,25 @@
 use std::collections::BTreeSet;
 
 use husk_core::quantity::Quantity;
-use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
 
 use super::errors::{Errors, Path};
 use super::names;
-use super::objects::{ObjectRules, Report};
 use super::resources::{NameRules, container_resource_name, may_overcommit, resource_name};
-use crate::amount;
+use crate::{amount, view};
 
-impl ObjectRules for LimitRange {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        let mut types = BTreeSet::new();
-        for (index, item) in self.spec.iter().flat_map(|spec| &spec.limits).enumerate() {
-            let path = Path::new("spec.limits").index(index);
-            type_name(&item.type_, &path.child("type"), errors);
-            if !types.insert(&item.type_) {
-                errors.duplicate(&path.child("type"));
-            }
-
-            resource_names(item, &path, errors);
-            amounts(item, &path, errors);
+pub(super) fn validate(object: &Value, errors: &mut Errors) {
+    let range = view::LimitRange::new(object);
+    let mut types = BTreeSet::new();
+    for (index, item) in range.spec().limits().enumerate() {
+        let path = Path::new("spec.limits").index(index);
+        type_name(item.type_(), &path.child("type"), errors);
+        if !types.insert(item.type_()) {
+            errors.duplicate(&path.child("type"));
         }
+
+        resource_names(item, &path, errors);
+        amounts(item, &path, errors);
     }
 }
 
@@ -41,40 +34,39 @@ fn type_name(name: &str, path: &Path, errors: &mut Errors) {
     errors.invalid_if(is_unknown, path, "must be a standard limit type or fully qualified");
 }
 
-fn resource_names(item: &LimitRangeItem, path: &Path, errors: &mut Errors) {
+fn resource_names(item: view::LimitRangeItem<'_>, path: &Path, errors: &mut Errors) {
     let name_rules: NameRules =
-        if matches!(&*item.type_, "Pod" | "Container") { container_resource_name } else { resource_name };
+        if matches!(item.type_(), "Pod" | "Container") { container_resource_name } else { resource_name };
     let lists = [
-        ("max", &item.max),
-        ("min", &item.min),
-        ("default", &item.default),
-        ("defaultRequest", &item.default_request),
-        ("maxLimitRequestRatio", &item.max_limit_request_ratio),
+        ("max", item.max()),
+        ("min", item.min()),
+        ("default", item.default()),
+        ("defaultRequest", item.default_request()),
+        ("maxLimitRequestRatio", item.max_limit_request_ratio()),
     ];
-    for (field, list) in lists {
-        let Some(list) = list.as_ref().filter(|list| !list.is_empty()) else { continue };
+    for (field, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
         let path = path.child(field);
-        if item.type_ == "Pod" && field.starts_with("default") {
+        if item.type_() == "Pod" && field.starts_with("default") {
             errors.forbidden(&path, "may not be specified when `type` is 'Pod'");
         } else {
             list.keys().for_each(|name| name_rules(name, &path.key(name), errors));
         }
     }
 
-    let limits_storage = [&item.min, &item.max].into_iter().flatten().any(|list| list.contains_key("storage"));
-    if item.type_ == "PersistentVolumeClaim" && !limits_storage {
+    let limits_storage = [item.min(), item.max()].into_iter().any(|list| list.contains_key("storage"));
+    if item.type_() == "PersistentVolumeClaim" && !limits_storage {
         let rule = "either minimum or maximum storage value is required, but neither was provided";
         errors.required(&path.child("limits"), rule);
     }
 }
 
 /// Checks that `min <= defaultRequest <= default <= max`, and that the ratio can be met.
-fn amounts(item: &LimitRangeItem, path: &Path, errors: &mut Errors) {
-    let has_defaults = item.type_ != "Pod";
-    let min = amount::list(item.min.as_ref());
-    let max = amount::list(item.max.as_ref());
-    let limits = amount::list(item.default.as_ref().filter(|_| has_defaults));
-    let requests = amount::list(item.default_request.as_ref().filter(|_| has_defaults));
+fn amounts(item: view::LimitRangeItem<'_>, path: &Path, errors: &mut Errors) {
+    let has_defaults = item.type_() != "Pod";
+    let min = amount::from_view(item.min());
+    let max = amount::from_view(item.max());
+    let limits = amount::from_view(if has_defaults { item.default() } else { view::Map::default() });
+    let requests = amount::from_view(if has_defaults { item.default_request() } else { view::Map::default() });
 
     let orders = [
         ("min", ("min", &min), ("max", &max)),
@@ -93,7 +85,7 @@ fn amounts(item: &LimitRangeItem, path: &Path, errors: &mut Errors) {
         }
     }
 
-    for (name, ratio) in amount::list(item.max_limit_request_ratio.as_ref()) {
+    for (name, ratio) in amount::from_view(item.max_limit_request_ratio()) {
         let path = path.child("maxLimitRequestRatio").key(&name);
         if ratio < Quantity::from_milli(1000) {
             errors.invalid(&path, format!("ratio {ratio} is less than 1"));

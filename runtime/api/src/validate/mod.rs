@@ -43,8 +43,9 @@ mod service;
 mod sources;
 mod storage;
 mod update;
+mod viewed;
 mod volumes;
-pub mod warnings;
+pub(crate) mod warnings;
 mod workloads;
 
 pub use errors::{ErrorKind, FieldError};

@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::ByteString;
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1 as k8s;
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::errors::{Errors, FieldError, Path};
 use super::{metadata, names, resources, update};
-use crate::{amount, label_selector};
+use crate::placement::selector;
+use crate::typed::{DecodeError, from_json};
+use crate::view;
 
 /// Maximum total size of the data in a ConfigMap or Secret.
 const MAX_DATA_BYTES: usize = 1 << 20;
@@ -37,6 +38,20 @@ pub trait ObjectRules: Sized {
         errors.into_sorted()
     }
 
+    /// Validates the JSON of a new object, or of one that replaces `old`.
+    #[doc(hidden)]
+    fn validate_json(new: &Value, old: Option<&Value>) -> Result<Vec<FieldError>, DecodeError>
+    where
+        Self: DeserializeOwned,
+    {
+        let old = old.map(from_json::<Self>).transpose()?;
+        let new = from_json::<Self>(new)?;
+        Ok(match &old {
+            Some(old) => new.validate_update(old),
+            None => new.validate(),
+        })
+    }
+
     /// Returns the object's metadata.
     fn object_meta(&self) -> &ObjectMeta;
 
@@ -51,66 +66,54 @@ pub trait ObjectRules: Sized {
 pub struct Report<'a>(pub(super) &'a mut Errors);
 
 /// Validates metadata without requiring a namespace. The caller, which knows the resource's scope, checks that.
-fn validate_metadata(metadata: &ObjectMeta, errors: &mut Errors) {
+pub(super) fn validate_metadata(metadata: &ObjectMeta, errors: &mut Errors) {
     let mut metadata = metadata.clone();
     metadata.namespace.get_or_insert_with(|| crate::DEFAULT_NAMESPACE.into());
     metadata::validate(&metadata, &Path::new("metadata"), errors);
 }
 
 /// Checks that `metadata.name` is an RFC 1123 label.
-pub(super) fn name_is_label(metadata: &ObjectMeta, errors: &mut Errors) {
-    let name = metadata.name.as_deref().unwrap_or_default();
+pub(super) fn name_is_label(name: &str, errors: &mut Errors) {
     // A name that is not even a valid subdomain has already been reported.
     if !name.is_empty() && names::subdomain(name).is_empty() {
         errors.invalid_all(&Path::new("metadata.name"), names::label(name));
     }
 }
 
-impl ObjectRules for k8s::Namespace {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
+pub(super) fn namespace(object: &Value, errors: &mut Errors) {
+    let namespace = view::Namespace::new(object);
+    name_is_label(namespace.meta().name(), errors);
 
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        name_is_label(&self.metadata, errors);
-
-        let finalizers = self.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten());
-        for (index, name) in finalizers.enumerate() {
-            let path = Path::new("spec.finalizers").index(index);
-            errors.invalid_all(&path, names::qualified(name));
-            let is_known = name.contains('/') || matches!(&**name, "kubernetes" | "orphan" | "foregroundDeletion");
-            errors.invalid_if(!is_known, &path, "name is neither a standard finalizer name nor is it fully qualified");
-        }
+    for (index, name) in namespace.spec().finalizers().enumerate() {
+        let path = Path::new("spec.finalizers").index(index);
+        errors.invalid_all(&path, names::qualified(name));
+        let is_known = name.contains('/') || matches!(name, "kubernetes" | "orphan" | "foregroundDeletion");
+        errors.invalid_if(!is_known, &path, "name is neither a standard finalizer name nor is it fully qualified");
     }
 }
 
-impl ObjectRules for k8s::Node {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
+pub(super) fn node(object: &Value, errors: &mut Errors) {
+    let node = view::Node::new(object);
+    let taints = node.spec().taints();
+    let mut known = BTreeSet::new();
+    for (index, taint) in taints.enumerate() {
+        let path = Path::new("spec.taints").index(index);
+        errors.invalid_all(&path.child("key"), names::qualified(taint.key()));
+        errors.invalid_all(&path.child("value"), names::label_value(taint.value()));
+        let effects = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
+        errors.required_one_of(Some(taint.effect()), &path.child("effect"), &effects);
+        if !known.insert((taint.key(), taint.effect())) {
+            errors.duplicate(&path);
+        }
     }
 
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        let taints = self.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-        let mut known = BTreeSet::new();
-        for (index, taint) in taints.enumerate() {
-            let path = Path::new("spec.taints").index(index);
-            errors.invalid_all(&path.child("key"), names::qualified(&taint.key));
-            errors.invalid_all(&path.child("value"), names::label_value(taint.value.as_deref().unwrap_or_default()));
-            let effects = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
-            errors.required_one_of(Some(&taint.effect), &path.child("effect"), &effects);
-            if !known.insert((&taint.key, &taint.effect)) {
-                errors.duplicate(&path);
-            }
-        }
-
-        let Some(status) = &self.status else { return };
-        for (field, list) in [("status.capacity", &status.capacity), ("status.allocatable", &status.allocatable)] {
-            for (name, written) in list.iter().flatten() {
-                let path = Path::new(field).child(name);
-                match amount::parse(&written.0) {
-                    Some(amount) => resources::quantity_value(name, &amount, &path, errors),
-                    None => errors.invalid(&path, "must be a quantity, such as 4 or 500Mi"),
-                }
+    let status = node.status();
+    for (field, list) in [("status.capacity", status.capacity()), ("status.allocatable", status.allocatable())] {
+        for (name, written) in list.iter() {
+            let path = Path::new(field).child(name);
+            match written.quantity() {
+                Some(amount) => resources::quantity_value(name, &amount, &path, errors),
+                None => errors.invalid(&path, "must be a quantity, such as 4 or 500Mi"),
             }
         }
     }
@@ -190,61 +193,45 @@ impl ObjectRules for k8s::Secret {
     }
 }
 
-impl ObjectRules for k8s::Event {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
+pub(super) fn event(object: &Value, errors: &mut Errors) {
+    let event = view::Event::new(object);
+    let object_namespace = Some(event.involved_object().namespace()).filter(|namespace| !namespace.is_empty());
+    // Events about cluster-scoped objects belong to the default namespace.
+    let namespace = object_namespace.unwrap_or(crate::DEFAULT_NAMESPACE);
+    let differs = event.meta().json().get("namespace").as_str().is_some_and(|own| own != namespace);
+    errors.invalid_if(differs, &Path::new("involvedObject.namespace"), "does not match event.namespace");
+}
 
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        let object_namespace = self.involved_object.namespace.as_deref().filter(|namespace| !namespace.is_empty());
-        // Events about cluster-scoped objects belong to the default namespace.
-        let namespace = object_namespace.unwrap_or(crate::DEFAULT_NAMESPACE);
-        let differs = self.metadata.namespace.as_deref().is_some_and(|own| own != namespace);
-        errors.invalid_if(differs, &Path::new("involvedObject.namespace"), "does not match event.namespace");
+pub(super) fn lease(object: &Value, errors: &mut Errors) {
+    let lease = view::Lease::new(object);
+    let spec = lease.spec();
+    let path = Path::new("spec");
+    let seconds = spec.lease_duration_seconds().unwrap_or(1);
+    errors.invalid_if(seconds <= 0, &path.child("leaseDurationSeconds"), "must be greater than 0");
+    errors.not_negative(spec.lease_transitions().unwrap_or(0), &path.child("leaseTransitions"));
+}
+
+pub(super) fn budget(object: &Value, errors: &mut Errors) {
+    let budget = view::PodDisruptionBudget::new(object);
+    let spec = budget.spec();
+    let path = Path::new("spec");
+    let both = spec.min_available().is_set() && spec.max_unavailable().is_set();
+    errors.invalid_if(both, &path, "minAvailable and maxUnavailable cannot be both set");
+    for (share, field) in [(spec.min_available(), "minAvailable"), (spec.max_unavailable(), "maxUnavailable")] {
+        validate_int_or_percent(share, &path.child(field), errors);
+    }
+    if let Err(error) = selector(spec.selector()) {
+        errors.invalid(&path.child("selector"), error.to_string());
+    }
+    if let Some(policy) = spec.unhealthy_pod_eviction_policy_opt() {
+        errors.one_of(policy, &path.child("unhealthyPodEvictionPolicy"), &["AlwaysAllow", "IfHealthyBudget"]);
     }
 }
 
-impl ObjectRules for Lease {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        let Some(spec) = &self.spec else { return };
-        let path = Path::new("spec");
-        let seconds = spec.lease_duration_seconds.unwrap_or(1);
-        errors.invalid_if(seconds <= 0, &path.child("leaseDurationSeconds"), "must be greater than 0");
-        errors.not_negative(i64::from(spec.lease_transitions.unwrap_or(0)), &path.child("leaseTransitions"));
-    }
-}
-
-impl ObjectRules for PodDisruptionBudget {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        let Some(spec) = &self.spec else { return };
-        let path = Path::new("spec");
-        let both = spec.min_available.is_some() && spec.max_unavailable.is_some();
-        errors.invalid_if(both, &path, "minAvailable and maxUnavailable cannot be both set");
-        for (share, field) in [(&spec.min_available, "minAvailable"), (&spec.max_unavailable, "maxUnavailable")] {
-            validate_int_or_percent(share.as_ref(), &path.child(field), errors);
-        }
-        if let Err(error) = label_selector(spec.selector.as_ref()) {
-            errors.invalid(&path.child("selector"), error.to_string());
-        }
-        if let Some(policy) = &spec.unhealthy_pod_eviction_policy {
-            errors.one_of(policy, &path.child("unhealthyPodEvictionPolicy"), &["AlwaysAllow", "IfHealthyBudget"]);
-        }
-    }
-}
-
-fn validate_int_or_percent(share: Option<&IntOrString>, path: &Path, errors: &mut Errors) {
-    match share {
-        None => {}
-        Some(IntOrString::Int(count)) => errors.not_negative(i64::from(*count), path),
-        Some(IntOrString::String(text)) => match text.strip_suffix('%').map(str::parse::<u32>) {
+fn validate_int_or_percent(share: view::Json<'_>, path: &Path, errors: &mut Errors) {
+    match share.as_str() {
+        None => errors.not_negative(share.as_i64().unwrap_or(0), path),
+        Some(text) => match text.strip_suffix('%').map(str::parse::<u32>) {
             Some(Ok(percent)) => errors.invalid_if(percent > 100, path, "must not be greater than 100%"),
             _ => {
                 let rule = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or \
@@ -263,6 +250,8 @@ fn same<T: PartialEq>(a: &Option<BTreeMap<String, T>>, b: &Option<BTreeMap<Strin
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+
     use super::*;
 
     fn read<T: serde::de::DeserializeOwned>(kind: &str, version: &str, rest: serde_json::Value) -> T {

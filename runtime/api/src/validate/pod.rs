@@ -41,12 +41,12 @@ pub(super) fn metadata_and_spec(pod: &k8s::Pod, gates: &Gates, errors: &mut Erro
     let empty = k8s::PodSpec::default();
     let spec = pod.spec.as_ref().unwrap_or(&empty);
     let metadata_path = Path::new("metadata");
-    metadata::validate(&pod.metadata, &metadata_path, errors);
+    errors.check_lazily(&metadata_path, &|path, errors| metadata::validate(&pod.metadata, path, errors));
     if let Some(written) = &pod.metadata.annotations {
         annotations::validate(written, spec, gates, &metadata_path.child("annotations"), errors);
     }
     let path = Path::new("spec");
-    validate_spec(spec, &pod.metadata, gates, &path, errors);
+    errors.check_lazily(&path, &|path, errors| validate_spec(spec, &pod.metadata, gates, path, errors));
     // The following two rules apply to pods but not to templates.
     service_account_tokens(spec, &path, errors);
     trimmed_images(&spec.containers, &path.child("containers"), errors);

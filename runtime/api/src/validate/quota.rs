@@ -1,15 +1,12 @@
 //! Validation of ResourceQuotas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec, ScopedResourceSelectorRequirement};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
 
 use super::errors::{Errors, Path};
-use super::objects::{ObjectRules, Report};
 use super::resources::{is_standard, quantity_value, resource_name};
-use crate::amount;
+use crate::{amount, view};
 
 /// The scopes that have no value, so that only the operator `Exists` applies to them.
 const PLAIN_SCOPES: [&str; 5] =
@@ -19,44 +16,39 @@ const OPPOSITE_SCOPES: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Term
 const POD_RESOURCES: [&str; 7] =
     ["pods", "cpu", "memory", "limits.cpu", "limits.memory", "requests.cpu", "requests.memory"];
 
-impl ObjectRules for ResourceQuota {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
+pub(super) fn validate(object: &Value, errors: &mut Errors) {
+    let quota = view::ResourceQuota::new(object);
+    let status = quota.status();
+    resources(status.hard(), &Path::new("status.hard"), errors);
+    resources(status.used(), &Path::new("status.used"), errors);
 
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        if let Some(status) = &self.status {
-            resources(status.hard.as_ref(), &Path::new("status.hard"), errors);
-            resources(status.used.as_ref(), &Path::new("status.used"), errors);
-        }
+    let spec = quota.spec();
+    resources(spec.hard(), &Path::new("spec.hard"), errors);
+    let path = Path::new("spec.scopes");
+    scopes(spec, &plain_scopes(quota), [&path, &path], errors);
 
-        let Some(spec) = &self.spec else { return };
-        resources(spec.hard.as_ref(), &Path::new("spec.hard"), errors);
-        let path = Path::new("spec.scopes");
-        scopes(spec, &plain_scopes(self), [&path, &path], errors);
-
-        let path = Path::new("spec.scopeSelector.matchExpressions");
-        let expressions = spec.scope_selector.iter().flat_map(|selector| selector.match_expressions.iter().flatten());
-        let selected = expressions.clone().map(|expression| expression.scope_name.as_str()).collect();
-        scopes(spec, &selected, [&path.child("scopeName"), &path], errors);
-        expressions.for_each(|expression| operator(expression, &path, errors));
-    }
-
-    fn update_rules(&self, old: &Self, Report(errors): &mut Report<'_>) {
-        errors.invalid_if(plain_scopes(self) != plain_scopes(old), &Path::new("spec.scopes"), "field is immutable");
-    }
+    let path = Path::new("spec.scopeSelector.matchExpressions");
+    let expressions = spec.scope_selector().match_expressions();
+    let selected = expressions.clone().map(|expression| expression.scope_name()).collect();
+    scopes(spec, &selected, [&path.child("scopeName"), &path], errors);
+    expressions.for_each(|expression| operator(expression, &path, errors));
 }
 
-fn plain_scopes(quota: &ResourceQuota) -> BTreeSet<&str> {
-    quota.spec.iter().flat_map(|spec| spec.scopes.iter().flatten()).map(String::as_str).collect()
+pub(super) fn same_scopes(new: &Value, old: &Value, errors: &mut Errors) {
+    let [new, old] = [new, old].map(view::ResourceQuota::new);
+    errors.invalid_if(plain_scopes(new) != plain_scopes(old), &Path::new("spec.scopes"), "field is immutable");
+}
+
+fn plain_scopes(quota: view::ResourceQuota<'_>) -> BTreeSet<&str> {
+    quota.spec().scopes().collect()
 }
 
 fn is_standard_for_quota(name: &str) -> bool {
     is_standard(name) && name != "storage"
 }
 
-fn resources(list: Option<&BTreeMap<String, Quantity>>, path: &Path, errors: &mut Errors) {
-    for (name, amount) in amount::list(list) {
+fn resources<'a>(list: view::Map<'a, view::Json<'a>>, path: &Path, errors: &mut Errors) {
+    for (name, amount) in amount::from_view(list) {
         let path = path.key(&name);
         resource_name(&name, &path, errors);
         let is_unknown = !name.contains('/') && !is_standard_for_quota(&name);
@@ -66,7 +58,12 @@ fn resources(list: Option<&BTreeMap<String, Quantity>>, path: &Path, errors: &mu
 }
 
 /// Checks that the scopes exist, apply to the limited resources and do not exclude each other.
-fn scopes(spec: &ResourceQuotaSpec, scopes: &BTreeSet<&str>, [name_path, path]: [&Path; 2], errors: &mut Errors) {
+fn scopes(
+    spec: view::ResourceQuotaSpec<'_>,
+    scopes: &BTreeSet<&str>,
+    [name_path, path]: [&Path; 2],
+    errors: &mut Errors,
+) {
     for scope in scopes {
         let allowed: &[&str] = match *scope {
             "BestEffort" => &["pods"],
@@ -77,8 +74,8 @@ fn scopes(spec: &ResourceQuotaSpec, scopes: &BTreeSet<&str>, [name_path, path]: 
                 continue;
             }
         };
-        let mut limited = spec.hard.iter().flat_map(BTreeMap::keys);
-        let is_misapplied = limited.any(|name| is_standard_for_quota(name) && !allowed.contains(&name.as_str()));
+        let mut limited = spec.hard().keys();
+        let is_misapplied = limited.any(|name| is_standard_for_quota(name) && !allowed.contains(&name));
         errors.invalid_if(is_misapplied, path, "unsupported scope applied to resource");
     }
 
@@ -86,14 +83,14 @@ fn scopes(spec: &ResourceQuotaSpec, scopes: &BTreeSet<&str>, [name_path, path]: 
     errors.invalid_if(is_conflict, path, "conflicting scopes");
 }
 
-fn operator(expression: &ScopedResourceSelectorRequirement, path: &Path, errors: &mut Errors) {
+fn operator(expression: view::ScopedResourceSelectorRequirement<'_>, path: &Path, errors: &mut Errors) {
     let rule = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, \
         ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity";
-    let is_plain = PLAIN_SCOPES.contains(&expression.scope_name.as_str());
-    errors.invalid_if(is_plain && expression.operator != "Exists", &path.child("operator"), rule);
+    let is_plain = PLAIN_SCOPES.contains(&expression.scope_name());
+    errors.invalid_if(is_plain && expression.operator() != "Exists", &path.child("operator"), rule);
 
-    let has_values = expression.values.as_ref().is_some_and(|values| !values.is_empty());
-    match expression.operator.as_str() {
+    let has_values = !expression.values().is_empty();
+    match expression.operator() {
         "In" | "NotIn" if !has_values => errors.required(
             &path.child("values"),
             "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector",

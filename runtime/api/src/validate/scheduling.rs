@@ -9,9 +9,25 @@ use serde_json::Value;
 use super::errors::{Errors, FieldError, Path};
 use super::objects::{ObjectRules, Report};
 use super::{metadata, names, placement, resources};
-use crate::internal::json::text;
-use crate::scheduling::{PREEMPT_LOWER_PRIORITY, SYSTEM_PRIORITY_CLASSES};
-use crate::{Gates, from_json};
+use crate::untyped::text;
+use crate::{Gates, from_json, view};
+
+/// The name, value and description of each PriorityClass that always exists.
+pub const SYSTEM_PRIORITY_CLASSES: [(&str, i32, &str); 2] = [
+    (
+        "system-cluster-critical",
+        2_000_000_000,
+        "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
+    ),
+    (
+        "system-node-critical",
+        2_000_001_000,
+        "Used for system critical pods that must not be moved from their current node.",
+    ),
+];
+
+/// The default `preemptionPolicy`.
+pub const PREEMPT_LOWER_PRIORITY: &str = "PreemptLowerPriority";
 
 const MAX_USER_PRIORITY: i64 = 1_000_000_000;
 const IMMUTABLE: &str = "field is immutable";
@@ -77,14 +93,17 @@ impl ObjectRules for Object<'_> {
 }
 
 fn priority_class(class: &Value, errors: &mut Errors) {
-    let (name, value) = (text(&class["metadata"]["name"]), class["value"].as_i64().unwrap_or(0));
+    let class = view::PriorityClass::new(class);
+    let name = class.meta().name();
+    let value = class.value().unwrap_or(0);
+
     if name.starts_with("system-") {
         let cause = match SYSTEM_PRIORITY_CLASSES.iter().find(|(known, ..)| *known == name) {
             None => Some(format!("{name} is not a known system priority class")),
             Some((_, fixed, _)) if i64::from(*fixed) != value => {
                 Some(format!("value of {name} PriorityClass must be {fixed}"))
             }
-            Some(_) if class["globalDefault"] == true => {
+            Some(_) if class.global_default() == Some(true) => {
                 Some(format!("globalDefault of {name} PriorityClass must be false"))
             }
             Some(_) => None,
@@ -97,11 +116,11 @@ fn priority_class(class: &Value, errors: &mut Errors) {
         let rule = format!("maximum allowed value of a user defined priority is {MAX_USER_PRIORITY}");
         errors.forbidden(&Path::new("value"), rule);
     }
-    preemption_policy(&class["preemptionPolicy"], &Path::new("preemptionPolicy"), errors);
+    preemption_policy(class.preemption_policy_opt(), &Path::new("preemptionPolicy"), errors);
 }
 
-fn preemption_policy(policy: &Value, path: &Path, errors: &mut Errors) {
-    if let Some(policy) = policy.as_str() {
+fn preemption_policy(policy: Option<&str>, path: &Path, errors: &mut Errors) {
+    if let Some(policy) = policy {
         errors.required_one_of(Some(policy), path, &[PREEMPT_LOWER_PRIORITY, "Never"]);
     }
 }
@@ -146,23 +165,26 @@ fn group(group: &Value, is_composite: bool, errors: &mut Errors) {
             errors.invalid_all(&path.child(field), names::subdomain(name));
         }
     }
-    preemption_policy(&spec["preemptionPolicy"], &path.child("preemptionPolicy"), errors);
+
+    let group = view::PodGroup::new(group);
+    let spec = group.spec();
+    preemption_policy(spec.preemption_policy_opt(), &path.child("preemptionPolicy"), errors);
     let path = path.child("workloadRef");
-    match spec.get("workloadRef") {
+    match spec.workload_ref().if_set() {
         Some(workload) => {
-            errors.invalid_all(&path.child("workloadName"), names::subdomain(text(&workload["workloadName"])));
-            errors.invalid_all(&path.child("templateName"), names::label(text(&workload["templateName"])));
+            errors.invalid_all(&path.child("workloadName"), names::subdomain(workload.workload_name()));
+            errors.invalid_all(&path.child("templateName"), names::label(workload.template_name()));
         }
         None if is_composite => errors.required(&path, ""),
-        None if spec["parentCompositePodGroupName"].is_string() => {
+        None if spec.parent_composite_pod_group_name_opt().is_some() => {
             errors.required(&path, "must be set when parentCompositePodGroupName is set");
         }
         None => {}
     }
-    for (index, condition) in group["status"]["conditions"].as_array().into_iter().flatten().enumerate() {
+    for (index, condition) in group.status().conditions().enumerate() {
         let path = Path::new("status.conditions").index(index);
-        errors.invalid_all(&path.child("type"), names::qualified(text(&condition["type"])));
-        errors.one_of(text(&condition["status"]), &path.child("status"), &["False", "True", "Unknown"]);
+        errors.invalid_all(&path.child("type"), names::qualified(condition.type_()));
+        errors.one_of(condition.status(), &path.child("status"), &["False", "True", "Unknown"]);
     }
 }
 

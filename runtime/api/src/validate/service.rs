@@ -11,7 +11,7 @@ use super::errors::{Errors, Path};
 use super::objects::{ObjectRules, Report, name_is_label};
 use super::pod::text;
 use super::{addresses, metadata, names};
-use crate::network::service::{
+use crate::service_type::{
     is_externally_accessible, is_headless, is_load_balancer, needs_cluster_ip, needs_health_check, service_type,
 };
 
@@ -31,7 +31,7 @@ impl ObjectRules for Service {
     }
 
     fn rules(&self, Report(errors): &mut Report<'_>) {
-        name_is_label(&self.metadata, errors);
+        name_is_label(self.metadata.name.as_deref().unwrap_or_default(), errors);
         let path = Path::new("spec");
         let Some(spec) = &self.spec else { return errors.required(&path.child("ports"), "") };
         let types = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];

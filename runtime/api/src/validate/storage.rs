@@ -1,15 +1,15 @@
 //! Validation of PersistentVolumeClaims, PersistentVolumes and StorageClasses.
 
 use k8s_openapi::api::core::v1 as k8s;
-use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
 
 use super::errors::{Errors, Path};
 use super::objects::{ObjectRules, Report};
 use super::pod::text;
 use super::{affinity, claims, names, paths};
-use crate::amount;
 use crate::storage::PersistentVolume;
+use crate::{amount, view};
 
 const IMMUTABLE: &str = "field is immutable";
 /// Maximum number of parameters of a StorageClass.
@@ -148,48 +148,44 @@ fn sources(volume: &PersistentVolume, path: &Path, errors: &mut Errors) {
     }
 }
 
-impl ObjectRules for StorageClass {
-    fn object_meta(&self) -> &ObjectMeta {
-        &self.metadata
+pub(super) fn class(object: &Value, errors: &mut Errors) {
+    let class = view::StorageClass::new(object);
+    match class.provisioner() {
+        "" => errors.required(&Path::new("provisioner"), ""),
+        name => errors.invalid_all(&Path::new("provisioner"), names::qualified(&name.to_lowercase())),
     }
-
-    fn rules(&self, Report(errors): &mut Report<'_>) {
-        match self.provisioner.as_str() {
-            "" => errors.required(&Path::new("provisioner"), ""),
-            name => errors.invalid_all(&Path::new("provisioner"), names::qualified(&name.to_lowercase())),
-        }
-        let (parameters, path) = (|| self.parameters.iter().flatten(), Path::new("parameters"));
-        if parameters().count() > MAX_PARAMETERS {
-            errors.too_long(&path, MAX_PARAMETERS);
-        } else if parameters().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_PARAMETER_BYTES {
-            errors.too_long(&path, MAX_PARAMETER_BYTES);
-        }
-        errors.invalid_if(parameters().any(|(key, _)| key.is_empty()), &path, "field can not be empty.");
-        if !text(&self.reclaim_policy).is_empty() {
-            errors.one_of(text(&self.reclaim_policy), &Path::new("reclaimPolicy"), &["Delete", "Retain"]);
-        }
-        let modes = ["Immediate", "WaitForFirstConsumer"];
-        errors.one_of(text(&self.volume_binding_mode), &Path::new("volumeBindingMode"), &modes);
-        for (index, term) in self.allowed_topologies.iter().flatten().enumerate() {
-            for (n, requirement) in term.match_label_expressions.iter().flatten().enumerate() {
-                let path = Path::new("allowedTopologies").index(index).child("matchLabelExpressions").index(n);
-                errors.invalid_all(&path.child("key"), names::qualified(&requirement.key));
-                if requirement.values.is_empty() {
-                    errors.required(&path.child("values"), "");
-                }
+    let (parameters, path) = (|| class.parameters().iter(), Path::new("parameters"));
+    if parameters().count() > MAX_PARAMETERS {
+        errors.too_long(&path, MAX_PARAMETERS);
+    } else if parameters().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_PARAMETER_BYTES {
+        errors.too_long(&path, MAX_PARAMETER_BYTES);
+    }
+    errors.invalid_if(parameters().any(|(key, _)| key.is_empty()), &path, "field can not be empty.");
+    if !class.reclaim_policy().is_empty() {
+        errors.one_of(class.reclaim_policy(), &Path::new("reclaimPolicy"), &["Delete", "Retain"]);
+    }
+    let modes = ["Immediate", "WaitForFirstConsumer"];
+    errors.one_of(class.volume_binding_mode(), &Path::new("volumeBindingMode"), &modes);
+    for (index, term) in class.allowed_topologies().enumerate() {
+        for (n, requirement) in term.match_label_expressions().enumerate() {
+            let path = Path::new("allowedTopologies").index(index).child("matchLabelExpressions").index(n);
+            errors.invalid_all(&path.child("key"), names::qualified(requirement.key()));
+            if requirement.values().is_empty() {
+                errors.required(&path.child("values"), "");
             }
         }
     }
+}
 
-    fn update_rules(&self, old: &Self, Report(errors): &mut Report<'_>) {
-        for (is_changed, field) in [
-            (!self.parameters.iter().flatten().eq(old.parameters.iter().flatten()), "parameters"),
-            (self.provisioner != old.provisioner, "provisioner"),
-            (self.reclaim_policy != old.reclaim_policy, "reclaimPolicy"),
-        ] {
-            errors.forbidden_if(is_changed, &Path::new(field), &format!("updates to {field} are forbidden."));
-        }
-        let is_changed = self.volume_binding_mode != old.volume_binding_mode;
-        errors.invalid_if(is_changed, &Path::new("volumeBindingMode"), IMMUTABLE);
+pub(super) fn class_update(new: &Value, old: &Value, errors: &mut Errors) {
+    let [new, old] = [new, old].map(view::StorageClass::new);
+    for (is_changed, field) in [
+        (!new.parameters().iter().eq(old.parameters().iter()), "parameters"),
+        (new.provisioner() != old.provisioner(), "provisioner"),
+        (new.reclaim_policy_opt() != old.reclaim_policy_opt(), "reclaimPolicy"),
+    ] {
+        errors.forbidden_if(is_changed, &Path::new(field), &format!("updates to {field} are forbidden."));
     }
+    let is_changed = new.volume_binding_mode_opt() != old.volume_binding_mode_opt();
+    errors.invalid_if(is_changed, &Path::new("volumeBindingMode"), IMMUTABLE);
 }

@@ -1,13 +1,10 @@
 //! Limits on the size of a document. Manifests are untrusted, and aliases can expand exponentially.
 
 use crate::tree::{Entry, Node, Value};
+pub use crate::tree::{MAX_DEPTH, MAX_VALUES};
 
 /// Maximum input size in bytes. It equals the API server's request body limit.
 pub const MAX_BYTES: usize = 3 << 20;
-/// Maximum nesting depth. The deepest field of a pod is at depth 15.
-pub const MAX_DEPTH: usize = 64;
-/// Maximum number of values in one document after alias expansion, and in all aliases of one input.
-pub const MAX_VALUES: usize = 100_000;
 /// Maximum number of bytes of text in one document after alias expansion, and in all aliases of one input.
 pub const MAX_UNFOLDED_BYTES: usize = 2 * MAX_BYTES;
 

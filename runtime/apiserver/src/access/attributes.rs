@@ -1,7 +1,8 @@
 //! The description of an action that RBAC allows or denies.
 
+use husk_api::internal::view::PolicyRule;
+
 use crate::access::user::User;
-use crate::access::view::{List, PolicyRule};
 use crate::status::ApiError;
 
 /// An action on a resource or on a non-resource URL.
@@ -36,7 +37,7 @@ impl Attributes<'_> {
         let mut names = rule.resource_names();
         includes(rule.api_groups(), |group| group == self.group)
             && includes(rule.resources(), is_resource)
-            && (names.len() == 0 || !self.name.is_empty() && names.any(|name| name == self.name))
+            && (names.is_empty() || !self.name.is_empty() && names.any(|name| name == self.name))
     }
 
     /// Returns upstream's 403 error for the action. `reason` is appended unless it is empty.

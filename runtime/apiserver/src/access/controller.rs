@@ -7,7 +7,6 @@ use husk_util::internal::{idle, supervise};
 
 use crate::access::namespace_defaults::{DEFAULT_ACCOUNT, ROOT_CA, ensure_account, ensure_root_ca};
 use crate::access::roles;
-use crate::access::view::Object;
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::access::{CLUSTER_ROLES, SERVICE_ACCOUNTS};
@@ -45,8 +44,8 @@ async fn reconcile(objects: &Objects, certificate: &str, is_installed: &mut bool
     let watch = |resource: &Resource| objects.watch_from_now(resource.scope(None));
     let (mut namespaces, mut accounts) = (watch(&NAMESPACES)?, watch(&SERVICE_ACCOUNTS)?);
     let mut config_maps = watch(&CONFIG_MAPS)?;
-    for namespace in objects.list(&NAMESPACES.scope(None)).await?.items {
-        ensure_defaults(objects, Object(&namespace).metadata().name(), certificate).await?;
+    for namespace in objects.read_all(&NAMESPACES.scope(None)).await? {
+        ensure_defaults(objects, namespace.name(), certificate).await?;
     }
     if !*is_installed {
         roles::install(objects).await?;
@@ -56,14 +55,10 @@ async fn reconcile(objects: &Objects, certificate: &str, is_installed: &mut bool
     roles::aggregate(objects).await?;
     loop {
         let namespace = tokio::select! {
-            change = idle(namespaces.next()) => Some(change?.key.name.clone()),
-            change = accounts.next() => {
-                Some(change?).filter(|change| change.key.name == DEFAULT_ACCOUNT).map(|change| change.key.namespace.clone())
-            }
-            change = config_maps.next() => {
-                Some(change?).filter(|change| change.key.name == ROOT_CA).map(|change| change.key.namespace.clone())
-            }
-            change = cluster_roles.next() => {
+            key = idle(namespaces.next_key()) => Some(key?.name),
+            key = accounts.next_key() => Some(key?).filter(|key| key.name == DEFAULT_ACCOUNT).map(|key| key.namespace),
+            key = config_maps.next_key() => Some(key?).filter(|key| key.name == ROOT_CA).map(|key| key.namespace),
+            change = cluster_roles.next_key() => {
                 change?;
                 // One pass covers all changes so far.
                 cluster_roles = watch(&CLUSTER_ROLES)?;

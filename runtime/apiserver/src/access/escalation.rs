@@ -1,11 +1,11 @@
 //! Prevents privilege escalation: users can grant only the permissions that they hold.
 
+use husk_api::internal::view::{self, ClusterRole, PolicyRule};
 use serde_json::{Value, json};
 
 use crate::access::attributes::Attributes;
 use crate::access::rbac::{Grants, decide, referenced_role};
 use crate::access::user::User;
-use crate::access::view::{Object, PolicyRule, Role};
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::access::RBAC_GROUP;
@@ -27,11 +27,14 @@ pub(crate) async fn check(
     if resource.group != RBAC_GROUP {
         return Ok(());
     }
-    let namespace = Object(object).metadata().namespace();
-    let name = Object(object).metadata().name();
+    let namespace = view::meta(object).namespace();
+    let name = view::meta(object).name();
     let is_binding = resource.kind.ends_with("Binding");
-    let (verb, (roles, role_name)) =
-        if is_binding { ("bind", referenced_role(object)) } else { ("escalate", (resource, name)) };
+    let (verb, (roles, role_name)) = if is_binding {
+        ("bind", referenced_role(view::RoleBinding::new(object).role_ref()))
+    } else {
+        ("escalate", (resource, name))
+    };
     let exemption =
         Attributes { verb, path: None, group: RBAC_GROUP, resource: roles.plural, namespace, name: role_name };
     if decide(objects, user, &exemption).await?.is_allowed {
@@ -40,32 +43,37 @@ pub(crate) async fn check(
     let grants = Grants::load(objects, user, namespace).await?;
     let forbidden = |why: String| ApiError::forbidden(resource, name, &why);
     if is_binding {
-        let role = objects.get(&roles.key(namespace, role_name)).await;
+        let role = objects.read(&roles.key(namespace, role_name)).await;
         let role = role.map_err(|error| api_error(error, roles, role_name))?;
         let role = role.ok_or_else(|| ApiError::not_found(roles, role_name))?;
-        return confirm_held(&grants, user, Role(&role)).map_err(forbidden);
+        return confirm_held(&grants, user, ClusterRole::new(&role.to_value())).map_err(forbidden);
     }
-    confirm_held(&grants, user, Role(object)).map_err(forbidden)?;
+    confirm_held(&grants, user, ClusterRole::new(object)).map_err(forbidden)?;
     // A selector can collect any rule, including those of roles that are created later.
-    if old.into_iter().chain([object]).any(|role| Role(role).is_aggregate()) {
+    if old.into_iter().chain([object]).any(|role| ClusterRole::new(role).aggregation_rule().is_set()) {
         let everything = json!({"rules": [
             {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
             {"verbs": ["*"], "nonResourceURLs": ["*"]},
         ]});
-        confirm_held(&grants, user, Role(&everything))
+        confirm_held(&grants, user, ClusterRole::new(&everything))
             .map_err(|_| forbidden("must have cluster-admin privileges to use the aggregationRule".into()))?;
     }
     Ok(())
 }
 
 /// Checks that the grants cover all rules of a role. The error is upstream's message, which lists the missing permissions.
-fn confirm_held(grants: &Grants, user: &User, role: Role<'_>) -> Result<(), String> {
+fn confirm_held(grants: &Grants, user: &User, role: ClusterRole<'_>) -> Result<(), String> {
     if role.rules().map(permission_count).fold(0, usize::saturating_add) > MAX_PERMISSIONS {
         return Err(format!(
             "the role has more than {MAX_PERMISSIONS} permissions to check; split it, or ask for the verb \
              \"escalate\" or \"bind\""
         ));
     }
+
+    // Each held rule is read once per permission, which is faster in a tree than in bytes.
+    let held: Vec<Value> = grants.rules().map(PolicyRule::to_value).collect();
+    let is_held = |action: Attributes<'_>| held.iter().any(|rule| action.is_allowed_by(PolicyRule::new(rule)));
+
     let mut missing = Vec::new();
     let mut bytes = 0;
     for rule in role.rules() {
@@ -77,7 +85,7 @@ fn confirm_held(grants: &Grants, user: &User, role: Role<'_>) -> Result<(), Stri
             if bytes > MAX_MESSAGE_BYTES {
                 return;
             }
-            let is_missing = |verb: &&str| grants.allowing(&Attributes { verb, ..target }).is_none();
+            let is_missing = |verb: &&str| !is_held(Attributes { verb, ..target });
             let lacking: Vec<&str> = verbs.iter().copied().filter(is_missing).collect();
             if !lacking.is_empty() {
                 let line = describe(&target, &lacking);
@@ -85,7 +93,7 @@ fn confirm_held(grants: &Grants, user: &User, role: Role<'_>) -> Result<(), Stri
                 missing.push(line);
             }
         };
-        let names = if rule.resource_names().len() == 0 { vec![""] } else { rule.resource_names().collect() };
+        let names = if rule.resource_names().is_empty() { vec![""] } else { rule.resource_names().collect() };
         for group in rule.api_groups() {
             for resource in rule.resources() {
                 names.iter().for_each(|name| check(Attributes { group, resource, name, ..Attributes::default() }));

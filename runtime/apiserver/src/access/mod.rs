@@ -14,6 +14,5 @@ mod roles;
 pub(crate) mod token_file;
 pub(crate) mod tokens;
 pub(crate) mod user;
-pub(crate) mod view;
 
 pub(crate) use husk_api::internal::json::{items as list, text, texts};

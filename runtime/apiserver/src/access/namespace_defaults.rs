@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-use crate::access::view::Object;
 use crate::metadata::set_identity;
 use crate::objects::Objects;
 use crate::resource::Resource;
@@ -17,7 +16,7 @@ pub(super) const ROOT_CA: &str = "kube-root-ca.crt";
 
 /// Creates the ServiceAccount `default` unless it exists.
 pub(crate) async fn ensure_account(objects: &Objects, namespace: &str) -> Result<(), StorageError> {
-    if objects.get(&SERVICE_ACCOUNTS.key(namespace, DEFAULT_ACCOUNT)).await?.is_some() {
+    if objects.read(&SERVICE_ACCOUNTS.key(namespace, DEFAULT_ACCOUNT)).await?.is_some() {
         return Ok(());
     }
     create(objects, &SERVICE_ACCOUNTS, namespace, DEFAULT_ACCOUNT, json!({})).await
@@ -26,8 +25,8 @@ pub(crate) async fn ensure_account(objects: &Objects, namespace: &str) -> Result
 /// Creates the ConfigMap `kube-root-ca.crt`, or restores its data.
 pub(super) async fn ensure_root_ca(objects: &Objects, namespace: &str, certificate: &str) -> Result<(), StorageError> {
     let data = json!({"ca.crt": certificate});
-    let restore = |stored: &mut Value| std::mem::replace(&mut stored["data"], data.clone()) != data;
-    if objects.update(&CONFIG_MAPS.key(namespace, ROOT_CA), restore).await?.is_some() {
+    let mut restore = |stored: &mut Value| std::mem::replace(&mut stored["data"], data.clone()) != data;
+    if objects.modify(&CONFIG_MAPS.key(namespace, ROOT_CA), &mut restore).await?.is_some() {
         return Ok(());
     }
     create(objects, &CONFIG_MAPS, namespace, ROOT_CA, json!({"data": data})).await
@@ -48,18 +47,18 @@ async fn create(
     object["metadata"] = json!({"name": name, "namespace": namespace});
     set_identity(&mut object);
     let key = resource.key(namespace, name);
-    let created = match objects.create(&key, object).await {
+    let created = match objects.insert(&key, object).await {
         Err(StorageError::Conflict) => return Ok(()),
         created => created?,
     };
     // The namespace may have been emptied during the write.
     if !is_active(objects, namespace).await? {
-        objects.remove(&key, Object(&created).metadata().uid()).await?;
+        objects.remove(&key, created.uid()).await?;
     }
     Ok(())
 }
 
 async fn is_active(objects: &Objects, namespace: &str) -> Result<bool, StorageError> {
-    let found = objects.get(&NAMESPACES.key("", namespace)).await?;
-    Ok(found.is_some_and(|namespace| Object(&namespace).metadata().deletion_timestamp().is_none()))
+    let found = objects.read(&NAMESPACES.key("", namespace)).await?;
+    Ok(found.is_some_and(|namespace| !namespace.is_terminating()))
 }

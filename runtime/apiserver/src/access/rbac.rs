@@ -1,21 +1,20 @@
 //! The RBAC authorizer. It reads the stored bindings for each request, so a change takes effect at once.
 
-use serde_json::Value;
+use husk_api::internal::view::{List, PolicyRule, RoleRef, Subject};
 
 use crate::access::attributes::Attributes;
 use crate::access::user::{MASTERS, ROLE_GROUP_PREFIX, User, service_account_user};
-use crate::access::view::{Binding, Object, PolicyRule, Reference, Role};
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::access::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES};
 use crate::status::{ApiError, api_error};
-use crate::storage::Shared;
+use crate::storage::Object;
 
 /// The roles that are bound to a user, in one namespace and at the cluster scope.
 #[derive(Default)]
 pub(crate) struct Grants {
     /// Each role, and a description of the binding that grants it.
-    roles: Vec<(Shared, String)>,
+    roles: Vec<(Object, String)>,
     /// One message for each bound role that does not exist.
     errors: Vec<String>,
 }
@@ -35,16 +34,16 @@ impl Grants {
             if resource.namespaced && namespace.is_empty() {
                 continue;
             }
-            let bindings = objects.list(&resource.scope(Some(namespace))).await;
-            for binding in bindings.map_err(|error| api_error(error, resource, ""))?.items {
-                let mut subjects = Binding(&binding).subjects();
+            let bindings = objects.read_all(&resource.scope(Some(namespace))).await;
+            for binding in bindings.map_err(|error| api_error(error, resource, ""))? {
+                let mut subjects: List<'_, Subject<'_>> = binding.field("subjects").view();
                 let Some(subject) = subjects.find_map(|subject| describe_match(subject, namespace, user)) else {
                     continue;
                 };
-                let (roles, name) = referenced_role(&binding);
-                match objects.get(&roles.key(namespace, name)).await.map_err(|error| api_error(error, roles, name))? {
+                let (roles, name) = referenced_role(binding.field("roleRef").view());
+                match objects.read(&roles.key(namespace, name)).await.map_err(|error| api_error(error, roles, name))? {
                     Some(role) => {
-                        let binding = qualified(Object(&binding).metadata().name(), namespace);
+                        let binding = qualified(binding.name(), namespace);
                         let source = format!("{} {binding:?} of {} {name:?} to {subject}", resource.kind, roles.kind);
                         grants.roles.push((role, source));
                     }
@@ -55,7 +54,7 @@ impl Grants {
         for group in &user.groups {
             let Some(name) = group.strip_prefix(ROLE_GROUP_PREFIX) else { continue };
             let roles = &CLUSTER_ROLES;
-            match objects.get(&roles.key("", name)).await.map_err(|error| api_error(error, roles, name))? {
+            match objects.read(&roles.key("", name)).await.map_err(|error| api_error(error, roles, name))? {
                 Some(role) => grants.roles.push((role, format!("the token's {} {name:?}", roles.kind))),
                 None => grants.errors.push(format!("{}.{} {name:?} not found", roles.singular, roles.group)),
             }
@@ -65,12 +64,12 @@ impl Grants {
 
     /// Returns all `PolicyRule`s of the roles.
     pub(crate) fn rules(&self) -> impl Iterator<Item = PolicyRule<'_>> {
-        self.roles.iter().flat_map(|(role, _)| Role(role).rules())
+        self.roles.iter().flat_map(|(role, _)| rules(role))
     }
 
     /// Returns the description of a binding that allows an action.
-    pub(crate) fn allowing(&self, action: &Attributes<'_>) -> Option<&str> {
-        let allows = |role: &Value| Role(role).rules().any(|rule| action.is_allowed_by(rule));
+    fn allowing(&self, action: &Attributes<'_>) -> Option<&str> {
+        let allows = |role: &Object| rules(role).any(|rule| action.is_allowed_by(rule));
         self.roles.iter().find(|(role, _)| allows(role)).map(|(_, source)| source.as_str())
     }
 
@@ -103,13 +102,12 @@ pub(crate) async fn authorize(objects: &Objects, user: &User, action: &Attribute
 }
 
 /// Returns the resource and the name of the role that a binding refers to.
-pub(crate) fn referenced_role(binding: &Value) -> (&'static Resource, &str) {
-    let reference = Binding(binding).role_ref();
+pub(crate) fn referenced_role(reference: RoleRef<'_>) -> (&'static Resource, &str) {
     (if reference.kind() == ROLES.kind { &ROLES } else { &CLUSTER_ROLES }, reference.name())
 }
 
 /// Describes a subject of a binding in `namespace`, if the subject includes the user.
-fn describe_match(subject: Reference<'_>, namespace: &str, user: &User) -> Option<String> {
+fn describe_match(subject: Subject<'_>, namespace: &str, user: &User) -> Option<String> {
     let kind = subject.kind();
     let name = subject.name();
     let own_namespace = Some(subject.namespace()).filter(|own| !own.is_empty()).unwrap_or(namespace);
@@ -120,6 +118,10 @@ fn describe_match(subject: Reference<'_>, namespace: &str, user: &User) -> Optio
         _ => return None,
     };
     is_match.then(|| format!("{kind} {:?}", qualified(name, namespace)))
+}
+
+fn rules(role: &Object) -> List<'_, PolicyRule<'_>> {
+    role.field("rules").view()
 }
 
 fn qualified(name: &str, namespace: &str) -> String {

@@ -2,18 +2,17 @@
 
 use std::collections::HashSet;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use husk_api::internal::view::{self, ClusterRole, RoleBinding};
 use serde_json::Value;
 
 use crate::access::builtin::{self, AUTOUPDATE};
 use crate::access::list;
-use crate::access::view::{Binding, Object, Role};
 use crate::metadata::{labels, set_identity};
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::access::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES};
 use crate::resources::put;
-use crate::storage::StorageError;
+use crate::storage::{Object, StorageError};
 
 /// Creates the built-in roles and bindings that are missing, and restores missing rules and subjects. Nothing is
 /// written if they are complete.
@@ -42,11 +41,11 @@ async fn install_one(
     field: &str,
 ) -> Result<(), StorageError> {
     let key = resource.key("", name(&desired));
-    let complete = |stored: &mut Value| {
+    let mut complete = |stored: &mut Value| {
         // Subjects must not be added to a binding that a user has created for another role.
-        let is_exempt = Object(stored).metadata().annotations()[AUTOUPDATE] == "false"
-            || Role(stored).is_aggregate()
-            || Binding(stored).role_ref().0 != Binding(&desired).role_ref().0;
+        let is_exempt = view::meta(stored).annotations().get(AUTOUPDATE) == Some("false")
+            || ClusterRole::new(stored).aggregation_rule().is_set()
+            || RoleBinding::new(stored).role_ref() != RoleBinding::new(&desired).role_ref();
         let present = list(&stored[field]);
         let missing: Vec<Value> =
             list(&desired[field]).iter().filter(|item| !present.contains(item)).cloned().collect();
@@ -56,26 +55,27 @@ async fn install_one(
         }
         needs_update
     };
-    if objects.update(&key, complete).await?.is_none() {
+    if objects.modify(&key, &mut complete).await?.is_none() {
         set_identity(&mut desired);
-        objects.create(&key, desired).await?;
+        objects.insert(&key, desired).await?;
     }
     Ok(())
 }
 
 /// Updates the rules of all ClusterRoles that aggregate others.
 pub(super) async fn aggregate(objects: &Objects) -> Result<(), StorageError> {
-    let roles = objects.list(&CLUSTER_ROLES.scope(None)).await?.items;
-    let all: Vec<&Value> = roles.iter().map(|role| &**role).collect();
+    let roles = objects.read_all(&CLUSTER_ROLES.scope(None)).await?;
+    let roles: Vec<Value> = roles.iter().map(Object::without_managed_fields).collect();
+    let all: Vec<&Value> = roles.iter().collect();
     for role in &all {
-        let differs = |rules: &Value| !Role(role).rules().map(|rule| rule.0).eq(list(rules));
+        let differs = |rules: &Value| list(&role["rules"]) != list(rules);
         let Some(rules) = aggregated_rules(role, &all).filter(differs) else { continue };
-        let set_rules = |stored: &mut Value| {
-            let is_current = Role(stored).aggregation_rule().0 == Role(role).aggregation_rule().0;
+        let mut set_rules = |stored: &mut Value| {
+            let is_current = ClusterRole::new(stored).aggregation_rule() == ClusterRole::new(role).aggregation_rule();
             put(stored, "rules", if list(&rules).is_empty() { Value::Null } else { rules.clone() });
             is_current
         };
-        objects.update(&CLUSTER_ROLES.key("", name(role)), set_rules).await?;
+        objects.modify(&CLUSTER_ROLES.key("", name(role)), &mut set_rules).await?;
     }
     Ok(())
 }
@@ -90,9 +90,8 @@ fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
     let (mut reached, mut next) = (vec![role], 0);
     while let Some(&aggregate) = reached.get(next) {
         next += 1;
-        for selector in Role(aggregate).aggregation_rule().selectors() {
-            let selector = husk_api::from_json::<LabelSelector>(selector).ok();
-            let Ok(selector) = husk_api::label_selector(selector.as_ref()) else { continue };
+        for selector in ClusterRole::new(aggregate).aggregation_rule().cluster_role_selectors() {
+            let Ok(selector) = husk_api::internal::selector(selector) else { continue };
             for (other, _) in all.iter().zip(&all_labels).filter(|(_, labels)| selector.matches(labels)) {
                 if !reached.iter().any(|known| name(known) == name(other)) {
                     reached.push(other);
@@ -100,13 +99,13 @@ fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
             }
         }
     }
-    reached.retain(|role| !Role(role).is_aggregate());
+    reached.retain(|role| !ClusterRole::new(role).aggregation_rule().is_set());
     reached.sort_unstable_by_key(|role| name(role));
     let mut seen = HashSet::new();
-    let rules = reached.iter().flat_map(|role| Role(role).rules()).map(|rule| rule.0);
+    let rules = reached.iter().flat_map(|role| list(&role["rules"]));
     Some(rules.filter(|rule| seen.insert(*rule)).cloned().collect())
 }
 
 fn name(role: &Value) -> &str {
-    Object(role).metadata().name()
+    view::meta(role).name()
 }

@@ -13,13 +13,13 @@ use sha2::{Digest as _, Sha256};
 
 use crate::access::authority::Authority;
 use crate::access::user::{User, service_account_user};
-use crate::access::view::{Metadata, Object};
 use crate::access::{text, texts};
 use crate::metadata::now;
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::access::SERVICE_ACCOUNTS;
 use crate::resources::{NODES, PODS, SECRETS};
+use crate::storage::Object;
 
 /// The issuer of all tokens, and the audience that the API accepts.
 pub(crate) const API_AUDIENCE: &str = "https://kubernetes.default.svc.cluster.local";
@@ -168,13 +168,13 @@ fn check_time(claims: &Value, boot: &str, uptime: Duration, now: i64) -> Result<
 
 /// Checks that the object that a token is bound to still exists, with the same uid.
 async fn check_exists(objects: &Objects, resource: &Resource, namespace: &str, bound: &Value) -> Result<(), String> {
-    let found = objects.get(&resource.key(namespace, text(&bound["name"]))).await.map_err(|error| error.to_string())?;
+    let found =
+        objects.read(&resource.key(namespace, text(&bound["name"]))).await.map_err(|error| error.to_string())?;
     // A pod needs its token while it terminates. After that, a finalizer must not keep the token valid.
-    let is_live = |metadata: Metadata<'_>| {
-        metadata.deletion_timestamp().is_none() || metadata.deletion_grace_period_seconds().unwrap_or(0) > 0
-    };
-    match found.as_ref().map(|object| Object(object).metadata()) {
-        Some(metadata) if metadata.uid() == text(&bound["uid"]) && is_live(metadata) => Ok(()),
+    let is_live =
+        |object: &Object| !object.is_terminating() || object.meta().deletion_grace_period_seconds().unwrap_or(0) > 0;
+    match found {
+        Some(object) if object.uid() == text(&bound["uid"]) && is_live(&object) => Ok(()),
         _ => Err("service account token has been invalidated".into()),
     }
 }

@@ -5,6 +5,7 @@
 mod scopes;
 pub(crate) mod usage;
 
+use husk_api::internal::view;
 use husk_api::replica::is_replica;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
@@ -36,11 +37,11 @@ impl Quota {
     }
 
     pub(crate) fn name(&self) -> &str {
-        self.object["metadata"]["name"].as_str().unwrap_or_default()
+        view::meta(&self.object).name()
     }
 
     pub(crate) fn namespace(&self) -> &str {
-        self.object["metadata"]["namespace"].as_str().unwrap_or_default()
+        view::meta(&self.object).namespace()
     }
 
     /// Returns the limited names that the objects of a resource use.
@@ -50,7 +51,7 @@ impl Quota {
 
     /// Returns whether an object is within the scopes of the quota.
     pub(crate) fn selects(&self, object: &Value) -> bool {
-        scopes::matches(&self.object["spec"], object)
+        scopes::matches(view::ResourceQuota::new(&self.object).spec(), object)
     }
 
     /// Adds the limited names of `amounts` to the use.
@@ -63,7 +64,7 @@ impl Quota {
     /// Writes the limits and the counted use to the status. The use of other names stays as it is.
     pub(crate) async fn publish(&self, objects: &Objects) -> Result<(), StorageError> {
         let key = RESOURCE_QUOTAS.key(self.namespace(), self.name());
-        let update = |quota: &mut Value| {
+        let mut update = |quota: &mut Value| {
             let mut used = resource_list(&quota["status"]["used"]);
             used.retain(|name, _| self.hard.contains_key(name) && resource_of(name).is_some());
             used.extend(self.used.clone());
@@ -76,7 +77,7 @@ impl Quota {
             quota["status"] = status;
             needs_write
         };
-        objects.update(&key, update).await.map(drop)
+        objects.modify(&key, &mut update).await.map(drop)
     }
 }
 
@@ -101,8 +102,10 @@ pub(crate) async fn count(objects: &Objects, resource: &Resource, quotas: &mut [
         quota.used.extend(zeros);
     }
 
-    for (index, object) in objects.storage(&scope.resource).scan(&scope, None).await?.enumerate() {
+    for (index, object) in objects.snapshot(&scope).await?.summaries().enumerate() {
+        // Objects without a spec, such as Secrets, are only counted, so their data is not parsed.
         let object = object?;
+        let object = if object.spec().is_set() { object } else { object.metadata_only() }.without_managed_fields();
         if !is_replica(&object) {
             let amounts = usage(resource, &object);
             quotas.iter_mut().filter(|quota| quota.selects(&object)).for_each(|quota| quota.add(&amounts));

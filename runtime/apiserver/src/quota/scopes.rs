@@ -1,39 +1,39 @@
 //! The scopes that restrict a ResourceQuota to some pods or claims.
 
+use husk_api::internal::view::{self, List};
+use husk_core::qos::QosClass;
 use serde_json::Value;
 
-use crate::resources::items;
+use crate::resources::pods::qos_class;
 
 /// Returns whether an object matches all `scopes` and the `scopeSelector` of a quota's spec.
-pub(super) fn matches(spec: &Value, object: &Value) -> bool {
-    let text = |value: &'_ Value| value.as_str().unwrap_or_default().to_owned();
-    let is_selected = |term: &Value| {
-        matches_term(object, &text(&term["scopeName"]), &text(&term["operator"]), items(&term["values"]))
-    };
-
-    items(&spec["scopes"]).iter().all(|scope| matches_term(object, &text(scope), "Exists", &[]))
-        && items(&spec["scopeSelector"]["matchExpressions"]).iter().all(is_selected)
+pub(super) fn matches(spec: view::ResourceQuotaSpec<'_>, object: &Value) -> bool {
+    let mut terms = spec.scope_selector().match_expressions();
+    spec.scopes().all(|scope| matches_term(object, scope, "Exists", &List::default()))
+        && terms.all(|term| matches_term(object, term.scope_name(), term.operator(), &term.values()))
 }
 
-fn matches_term(object: &Value, scope: &str, operator: &str, values: &[Value]) -> bool {
-    let spec = &object["spec"];
-    let status = &object["status"];
-    let has_deadline = spec["activeDeadlineSeconds"].is_i64();
-    let is_best_effort =
-        || status["qosClass"].as_str().or_else(|| super::usage::qos_class(object)) == Some("BestEffort");
+fn matches_term<'a>(object: &Value, scope: &str, operator: &str, values: &List<'a, &'a str>) -> bool {
+    let pod = view::Pod::new(object);
+    let has_deadline = pod.spec().active_deadline_seconds().is_some();
+    let is_best_effort = || match pod.status().qos_class() {
+        "" => qos_class(pod.spec()) == QosClass::BestEffort,
+        class => class == "BestEffort",
+    };
 
-    match (object["kind"].as_str().unwrap_or_default(), scope) {
+    match (pod.kind(), scope) {
         ("Pod", "Terminating") => has_deadline,
         ("Pod", "NotTerminating") => !has_deadline,
         ("Pod", "BestEffort") => is_best_effort(),
         ("Pod", "NotBestEffort") => !is_best_effort(),
-        ("Pod", "CrossNamespacePodAffinity") => has_cross_namespace_affinity(&spec["affinity"]),
-        ("Pod", "PriorityClass") => matches_classes(&[&spec["priorityClassName"]], operator, values),
+        ("Pod", "CrossNamespacePodAffinity") => has_cross_namespace_affinity(pod.spec().affinity()),
+        ("Pod", "PriorityClass") => matches_classes(&[pod.spec().priority_class_name()], operator, values),
         ("PersistentVolumeClaim", "VolumeAttributesClass") => {
+            let claim = view::PersistentVolumeClaim::new(object);
             let classes = [
-                &spec["volumeAttributesClassName"],
-                &status["currentVolumeAttributesClassName"],
-                &status["modifyVolumeStatus"]["targetVolumeAttributesClassName"],
+                claim.spec().volume_attributes_class_name(),
+                claim.status().current_volume_attributes_class_name(),
+                claim.status().modify_volume_status().target_volume_attributes_class_name(),
             ];
             matches_classes(&classes, operator, values)
         }
@@ -41,9 +41,9 @@ fn matches_term(object: &Value, scope: &str, operator: &str, values: &[Value]) -
     }
 }
 
-/// Evaluates a selector's term for the classes of an object. Unset classes are null or empty.
-fn matches_classes(classes: &[&Value], operator: &str, values: &[Value]) -> bool {
-    let mut named = classes.iter().filter(|class| class.as_str().is_some_and(|name| !name.is_empty())).peekable();
+/// Evaluates a selector's term for the classes of an object. Unset classes are empty.
+fn matches_classes<'a>(classes: &[&str], operator: &str, values: &List<'a, &'a str>) -> bool {
+    let mut named = classes.iter().filter(|class| !class.is_empty()).peekable();
     let has_none = named.peek().is_none();
 
     match operator {
@@ -54,11 +54,11 @@ fn matches_classes(classes: &[&Value], operator: &str, values: &[Value]) -> bool
     }
 }
 
-fn has_cross_namespace_affinity(affinity: &Value) -> bool {
-    let crosses = |term: &Value| !items(&term["namespaces"]).is_empty() || term["namespaceSelector"].is_object();
-    [&affinity["podAffinity"], &affinity["podAntiAffinity"]].into_iter().any(|rules| {
-        let preferred = items(&rules["preferredDuringSchedulingIgnoredDuringExecution"]);
-        items(&rules["requiredDuringSchedulingIgnoredDuringExecution"]).iter().any(crosses)
-            || preferred.iter().any(|weighted| crosses(&weighted["podAffinityTerm"]))
+fn has_cross_namespace_affinity(affinity: view::Affinity<'_>) -> bool {
+    let crosses = |term: view::PodAffinityTerm<'_>| !term.namespaces().is_empty() || term.namespace_selector().is_set();
+    [affinity.pod_affinity(), affinity.pod_anti_affinity().json().view()].into_iter().any(|rules| {
+        let mut preferred = rules.preferred_during_scheduling_ignored_during_execution();
+        rules.required_during_scheduling_ignored_during_execution().any(crosses)
+            || preferred.any(|weighted| crosses(weighted.pod_affinity_term()))
     })
 }

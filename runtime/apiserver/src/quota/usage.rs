@@ -1,5 +1,6 @@
 //! The amounts that one object is charged, by the names that a quota uses for them.
 
+use husk_api::internal::view;
 use husk_api::{core_spec, from_json, k8s, storage};
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::resources::{pod_limits, pod_requests};
@@ -11,7 +12,7 @@ use crate::objects::extended_resources::is_extended;
 use crate::resource::Resource;
 use crate::resources::quantities::resource_list;
 use crate::resources::versions::is_alias;
-use crate::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, RESOURCES, SERVICES, items};
+use crate::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, RESOURCES, SERVICES};
 
 /// The resources of containers that a quota limits by their requests and by their limits.
 const COMPUTE: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
@@ -63,7 +64,7 @@ pub(crate) fn usage(resource: &Resource, object: &Value) -> ResourceList {
 
     match resource.kind {
         "Pod" if is_charged(object) => add_pod(&mut list, object),
-        "Service" => add_service(&mut list, &object["spec"]),
+        "Service" => add_service(&mut list, view::Service::new(object).spec()),
         "PersistentVolumeClaim" => add_claim(&mut list, object),
         _ => {}
     }
@@ -72,13 +73,13 @@ pub(crate) fn usage(resource: &Resource, object: &Value) -> ResourceList {
 
 /// Returns whether a pod is charged for more than its object: it has neither finished nor outlived its grace period.
 fn is_charged(pod: &Value) -> bool {
-    let metadata = &pod["metadata"];
-    let deleted = metadata["deletionTimestamp"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
-    let deadline = deleted.zip(metadata["deletionGracePeriodSeconds"].as_i64());
+    let metadata = view::meta(pod);
+    let deleted = metadata.deletion_timestamp().and_then(|time| time.parse::<Timestamp>().ok());
+    let deadline = deleted.zip(metadata.deletion_grace_period_seconds());
     let is_stuck =
         deadline.is_some_and(|(time, grace)| time.as_second().saturating_add(grace) < Timestamp::now().as_second());
 
-    !is_stuck && !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
+    !is_stuck && !view::Pod::new(pod).has_finished()
 }
 
 /// Returns the spec of a pod in the form of the core, or `None` if the object is malformed.
@@ -87,15 +88,10 @@ pub(crate) fn pod_spec(pod: &Value) -> Option<PodSpec> {
     Some(core_spec(&k8s::Pod { spec: Some(spec), ..k8s::Pod::default() }))
 }
 
-/// Returns the QoS class that follows from a pod's spec.
-pub(crate) fn qos_class(pod: &Value) -> Option<&'static str> {
-    pod_spec(pod).map(|spec| husk_core::qos::qos_class(&spec).as_str())
-}
-
 fn add_pod(list: &mut ResourceList, pod: &Value) {
     list.insert("pods".into(), number(1));
     let Some(mut spec) = pod_spec(pod) else { return };
-    include_pending_resize(&mut spec, &pod["status"]);
+    include_pending_resize(&mut spec, view::Pod::new(pod).status());
 
     for (name, amount) in pod_requests(&spec) {
         let is_standard = COMPUTE.contains(&name.as_str()) || is_huge_page(&name);
@@ -112,13 +108,14 @@ fn add_pod(list: &mut ResourceList, pod: &Value) {
 }
 
 /// Raises each container's resources to those that it still has, so that a resize frees quota only once it is done.
-fn include_pending_resize(spec: &mut PodSpec, status: &Value) {
-    let statuses = || items(&status["containerStatuses"]).iter().chain(items(&status["initContainerStatuses"]));
+fn include_pending_resize(spec: &mut PodSpec, status: view::PodStatus<'_>) {
+    let statuses = || status.container_statuses().chain(status.init_container_statuses());
     for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
-        let Some(status) = statuses().find(|status| status["name"] == container.name.as_str()) else { continue };
+        let Some(status) = statuses().find(|status| status.name() == container.name.as_str()) else { continue };
         let resources = &mut container.resources;
-        for (field, desired) in [("requests", &mut resources.requests), ("limits", &mut resources.limits)] {
-            for (name, actual) in resource_list(&status["resources"][field]) {
+        let held = status.resources();
+        for (held, desired) in [(held.requests(), &mut resources.requests), (held.limits(), &mut resources.limits)] {
+            for (name, actual) in resource_list(&held.json().tree()) {
                 if let Some(amount) = desired.get_mut(&name).filter(|amount| **amount < actual) {
                     *amount = actual;
                 }
@@ -127,19 +124,21 @@ fn include_pending_resize(spec: &mut PodSpec, status: &Value) {
     }
 }
 
-fn add_service(list: &mut ResourceList, spec: &Value) {
-    let is_load_balancer = spec["type"] == "LoadBalancer";
+fn add_service(list: &mut ResourceList, spec: view::ServiceSpec<'_>) {
+    let is_load_balancer = spec.type_() == "LoadBalancer";
     let allocates_all =
-        spec["type"] == "NodePort" || is_load_balancer && spec["allocateLoadBalancerNodePorts"] != false;
-    let has_node_port = |port: &&Value| allocates_all || port["nodePort"].as_i64().is_some_and(|number| number != 0);
+        spec.type_() == "NodePort" || is_load_balancer && spec.allocate_load_balancer_node_ports() != Some(false);
+    let has_node_port =
+        |port: &view::ServicePort<'_>| allocates_all || port.node_port().is_some_and(|number| number != 0);
 
     list.insert("services.loadbalancers".into(), number(is_load_balancer.into()));
-    list.insert("services.nodeports".into(), number(items(&spec["ports"]).iter().filter(has_node_port).count()));
+    list.insert("services.nodeports".into(), number(spec.ports().filter(has_node_port).count()));
 }
 
 fn add_claim(list: &mut ResourceList, claim: &Value) {
-    let sizes = [&claim["spec"]["resources"]["requests"], &claim["status"]["allocatedResources"]];
-    let size = sizes.into_iter().filter_map(|sizes| resource_list(sizes).remove("storage")).max();
+    let fields = view::PersistentVolumeClaim::new(claim);
+    let sizes = [fields.spec().resources().requests(), fields.status().allocated_resources()];
+    let size = sizes.into_iter().filter_map(|sizes| sizes.get("storage")?.quantity()).max();
     list.extend(size.clone().map(|size| ("requests.storage".into(), size)));
 
     if let Some(class) = storage::class_name(claim).filter(|class| !class.is_empty()) {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use husk_api::{default_endpoint_slice, default_json};
+use husk_api::default_endpoint_slice;
+use husk_api::internal::{default_claim_json, default_service_json};
 use serde_json::Value;
 
 use super::autoscalers::v1;
@@ -15,7 +16,8 @@ use crate::types::{Stage, Type, canonicalize};
 pub(crate) fn as_decoded(resource: &Resource, object: &Value) -> Value {
     let mut decoded = object.clone();
     match resource.kind {
-        "PersistentVolumeClaim" | "Service" => decoded = default_json(object).unwrap_or(decoded),
+        "PersistentVolumeClaim" => decoded = default_claim_json(object).unwrap_or(decoded),
+        "Service" => decoded = default_service_json(object).unwrap_or(decoded),
         "EndpointSlice" => network::modify(&mut decoded, default_endpoint_slice),
         "DaemonSet" => workloads::default_template_generation(&mut decoded),
         "Job" => workloads::inherit_labels(&mut decoded),

@@ -11,7 +11,7 @@ use super::typed;
 use crate::resource::DecodedObject;
 
 /// Decodes a network object, with warnings about its fields that have no effect.
-pub(super) fn read<T: DeserializeOwned + Serialize>(json: &Value) -> Result<DecodedObject, String> {
+pub(super) fn read<T: k8s_openapi::Resource>(json: &Value) -> Result<DecodedObject, String> {
     let decoded = typed::read::<T>(json)?;
     Ok(DecodedObject { remarks: network_warnings(&decoded.object), ..decoded })
 }

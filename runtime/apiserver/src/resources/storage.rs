@@ -118,7 +118,7 @@ fn read_claim(json: &Value) -> Result<DecodedObject, String> {
 }
 
 fn default_claim(claim: &mut Value) {
-    let Some(defaulted) = husk_api::default_json(claim) else { return };
+    let Some(defaulted) = husk_api::internal::default_claim_json(claim) else { return };
     *claim = defaulted;
     let spec = &mut claim["spec"];
     if spec["volumeName"] == "" {

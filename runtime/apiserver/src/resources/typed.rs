@@ -1,13 +1,13 @@
 //! Building blocks for resource definitions.
 //!
 //! A `Strategy` is the set of functions that the registry calls to create or update an object of one kind. This module
-//! has generic ones that decode and validate through the kind's `k8s_openapi` type, no-ops for the steps that a kind
+//! has generic ones that decode by the schema and validate by the kind's rules, no-ops for the steps that a kind
 //! does not need, and JSON helpers for strategies and table rows.
 
-use husk_api::internal::view;
-use husk_api::{ErrorKind, FieldError, ObjectRules, from_json, from_json_and_unknown};
+use husk_api::internal::schema::Struct;
+use husk_api::internal::{normalize, view};
+use husk_api::{DecodeError, ErrorKind, FieldError, ObjectRules};
 use jiff::Timestamp;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -61,23 +61,25 @@ pub(super) const fn resource<T: k8s_openapi::Resource<Scope: Scope>>(singular: &
 }
 
 /// Returns the strategy for a kind without special behaviour.
-pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> Strategy {
+pub(super) const fn plain<T: DeserializeOwned + k8s_openapi::Resource + ObjectRules>() -> Strategy {
     Strategy { read: read::<T>, validate: validate::<T>, validate_update: validate_update::<T>, ..READ_ONLY }
 }
 
-/// Decodes an object through its `k8s_openapi` type.
-pub(super) fn read<T: DeserializeOwned + Serialize>(json: &Value) -> Result<DecodedObject, String> {
-    let (object, unknown) = from_json_and_unknown::<T>(json).map_err(|error| error.to_string())?;
-    let object = serde_json::to_value(object).map_err(|error| error.to_string())?;
+/// Decodes an object by the schema of its kind.
+pub(super) fn read<T: k8s_openapi::Resource>(json: &Value) -> Result<DecodedObject, String> {
+    read_kind(T::API_VERSION, T::KIND, json)
+}
+
+fn read_kind(api_version: &str, kind: &str, json: &Value) -> Result<DecodedObject, String> {
+    let schema =
+        Struct::from_kind(api_version, kind).ok_or_else(|| format!("{kind} of {api_version} has no schema"))?;
+    let (object, unknown) = normalize(schema, json).map_err(|error| error.to_string())?;
     Ok(DecodedObject { object, unknown, ..DecodedObject::default() })
 }
 
 /// Validates a new object.
 pub(super) fn validate<T: DeserializeOwned + ObjectRules>(object: &Value, _: &NodeInfo) -> Vec<FieldError> {
-    match from_json::<T>(object) {
-        Ok(object) => object.validate(),
-        Err(error) => vec![malformed(&error)],
-    }
+    or_malformed(T::validate_json(object, None))
 }
 
 /// Validates an update.
@@ -87,10 +89,11 @@ pub(super) fn validate_update<T: DeserializeOwned + ObjectRules>(
     _: Endpoint,
     _: &NodeInfo,
 ) -> Vec<FieldError> {
-    match (from_json::<T>(old), from_json::<T>(new)) {
-        (Ok(old), Ok(new)) => new.validate_update(&old),
-        (Err(error), _) | (_, Err(error)) => vec![malformed(&error)],
-    }
+    or_malformed(T::validate_json(new, Some(old)))
+}
+
+fn or_malformed(result: Result<Vec<FieldError>, DecodeError>) -> Vec<FieldError> {
+    result.unwrap_or_else(|error| vec![malformed(&error)])
 }
 
 /// Wraps a decoding error. This is not expected to occur, because objects are decoded before they are validated.

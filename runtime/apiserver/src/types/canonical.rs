@@ -45,7 +45,7 @@ fn canonicalize_struct(struct_type: Type, values: &mut Map<String, Value>, stage
             continue;
         }
 
-        let field_type = field.value_type();
+        let field_type = Type::from_field(field);
         let is_unset = |value: &Value| match field.presence {
             Presence::NonZero => is_zero(field_type, value),
             Presence::Always if stage == Stage::Stored && field_type.container() != Container::None => {
@@ -79,7 +79,7 @@ impl Type {
         match (self.container(), self.item) {
             (Container::None, Item::String) => "".into(),
             (Container::None, Item::Bool) => false.into(),
-            (Container::None, Item::Number | Item::IntOrString) => 0.into(),
+            (Container::None, Item::Int32 | Item::Int64 | Item::IntOrString) => 0.into(),
             (Container::None, Item::Quantity) => "0".into(),
             (Container::None, Item::Struct(_)) => {
                 let mut fields = Map::new();

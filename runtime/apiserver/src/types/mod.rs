@@ -1,95 +1,17 @@
 //! The structure of the Kubernetes types, for merging objects and for tracking the owners of their fields.
 //!
-//! The build script generates the tables from `schema/fields.txt`.
+//! It adds the kinds that Kubernetes does not define to the schema of `husk_api`.
 
 mod canonical;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use husk_api::internal::schema::{Container, Item, PatchStrategy};
+use husk_api::internal::schema::{Field, Presence, Rule, Struct};
+
 use crate::resource::{ListMerge, Resource};
 
 pub(crate) use self::canonical::{Stage, canonicalize, restore_spelling};
-
-include!(concat!(env!("OUT_DIR"), "/fields.rs"));
-
-/// A field of a struct. The fields of each struct are adjacent in `FIELDS`, and sorted by name.
-#[derive(Debug)]
-struct Field {
-    /// Offset and length in `NAMES`.
-    name: (u16, u8),
-    presence: Presence,
-    item: Item,
-    /// Index in `RULES`.
-    rule: u8,
-}
-
-/// The way in which Go encodes a field that is unset or zero.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Presence {
-    /// The zero value is omitted.
-    NonZero,
-    /// A pointer that is omitted if it is unset. The zero value is kept.
-    Optional,
-    /// A pointer that is null if it is unset.
-    Nullable,
-    /// An unset field is encoded as the zero value.
-    Always,
-}
-
-/// The type of a field, or of its items if it is a list or a map.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Item {
-    String,
-    Bytes,
-    Bool,
-    Number,
-    Time,
-    Quantity,
-    IntOrString,
-    /// Any JSON, which is treated as one value.
-    Raw,
-    /// Index in `STRUCTS`.
-    Struct(u16),
-}
-
-/// The collection that a field holds, and how server-side apply identifies its elements.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Container {
-    /// The field holds a single item.
-    None,
-    Map,
-    /// A map that is owned and replaced as a whole.
-    AtomicMap,
-    /// A list that is owned and replaced as a whole.
-    AtomicList,
-    /// A list of scalars that are identified by their values.
-    Set,
-    /// A list of structs that are identified by keys: sorted, separated by commas, and each with an optional default,
-    /// as in `port=0,protocol="TCP"`.
-    Keyed(&'static str),
-}
-
-/// The way in which a strategic merge patch treats a field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PatchStrategy {
-    /// A struct or a map is merged, and a list is replaced.
-    Default,
-    /// A struct is replaced.
-    Replace,
-    /// A list of scalars is merged by value.
-    Set,
-    /// A list of structs is merged by one key.
-    MergeBy(&'static str),
-}
-
-/// The merge rules of a field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Rule {
-    container: Container,
-    /// Whether the struct in the field, or each one in its collection, is owned and replaced as a whole.
-    has_atomic_item: bool,
-    patch: PatchStrategy,
-}
 
 const PLAIN: Rule = Rule { container: Container::None, has_atomic_item: false, patch: PatchStrategy::Default };
 
@@ -121,17 +43,6 @@ pub(crate) enum Shape {
     Items,
 }
 
-impl Field {
-    fn name(&self) -> &'static str {
-        let start = usize::from(self.name.0);
-        &NAMES[start..start + usize::from(self.name.1)]
-    }
-
-    fn value_type(&self) -> Type {
-        Type { item: self.item, rule: RULES[usize::from(self.rule)], custom: None }
-    }
-}
-
 impl Type {
     /// The type of an unknown field.
     pub(crate) const RAW: Self = Self { item: Item::Raw, rule: PLAIN, custom: None };
@@ -139,12 +50,21 @@ impl Type {
     /// Returns the type of a resource's objects.
     pub(crate) fn from_resource(resource: &Resource) -> Self {
         let custom = Some(Custom { lists: resource.lists, path: Some("") });
-        Self::from_kind(&resource.api_version(), resource.kind).unwrap_or(Self { custom, ..Self::RAW })
+        let schema = Struct::from_group(resource.group, resource.version, resource.kind);
+        schema.map_or(Self { custom, ..Self::RAW }, Self::from_struct)
     }
 
-    fn from_kind(api_version: &str, kind: &str) -> Option<Self> {
-        let (.., index) = KINDS.iter().find(|known| known.1 == kind && known.0 == api_version)?;
-        Some(Self { item: Item::Struct(*index), ..Self::RAW })
+    fn from_struct(schema: Struct) -> Self {
+        Self { item: Item::Struct(schema), ..Self::RAW }
+    }
+
+    fn from_field(field: &Field) -> Self {
+        let item = match field.item {
+            Item::MicroTime => Item::Time,
+            Item::Strings | Item::Struct(Struct::MANAGED_FIELDS_ENTRY) => Item::Raw,
+            item => item,
+        };
+        Self { item, rule: field.rule(), custom: None }
     }
 
     pub(crate) fn item(self) -> Item {
@@ -184,7 +104,7 @@ impl Type {
             return Some(self.element());
         }
         let fields = self.fields();
-        fields.binary_search_by(|field| field.name().cmp(name)).ok().map(|index| fields[index].value_type())
+        fields.binary_search_by(|field| field.name().cmp(name)).ok().map(|index| Self::from_field(&fields[index]))
     }
 
     /// Returns the type of a list's items or of a map's entries.
@@ -201,10 +121,7 @@ impl Type {
 
     fn fields(self) -> &'static [Field] {
         match (self.rule.container, self.item) {
-            (Container::None, Item::Struct(index)) => {
-                let (start, end) = STRUCTS[usize::from(index)];
-                &FIELDS[usize::from(start)..usize::from(end)]
-            }
+            (Container::None, Item::Struct(schema)) => schema.fields(),
             _ => &[],
         }
     }
@@ -213,7 +130,7 @@ impl Type {
 impl Custom {
     fn field(self, name: &str) -> Option<Type> {
         if self.path == Some("") && name == "metadata" {
-            return Type::from_kind("v1", "ConfigMap")?.field(name);
+            return Some(Type::from_struct(Struct::OBJECT_META));
         }
         let is_here = |list: &str| self.path.and_then(|path| list.strip_prefix(path)) == Some(name);
         let rule = match self.lists.iter().find(|(list, _)| is_here(list)) {

@@ -6,7 +6,7 @@ use crate::resources::{CONFIG_MAPS, PODS, RESOURCES};
 #[test]
 fn every_writable_kind_has_a_schema() {
     for resource in RESOURCES.iter().filter(|resource| resource.verbs.contains(&"patch")) {
-        assert!(Type::from_resource(resource).is_struct(), "add {} to schema/kinds.txt", resource.kind);
+        assert!(Type::from_resource(resource).is_struct(), "add {} to api/schema/kinds.txt", resource.kind);
     }
 }
 

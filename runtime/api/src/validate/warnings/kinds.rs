@@ -3,23 +3,23 @@
 use serde_json::Value;
 
 use super::{Field, Warnings, pod, volumes};
-use crate::internal::json::text;
-use crate::manifest::template_path;
+use crate::object::template_path;
+use crate::untyped::text;
 use crate::validate::names;
+use crate::view;
 
 const MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 
 /// Returns the warnings about a create, or about an update of `old`.
-pub(super) fn check(value: &Value, old: Option<&Value>) -> Warnings {
+pub(super) fn check(object: Field<'_>, old: Option<&Value>) -> Warnings {
     let mut warnings = Warnings::default();
-    let object = Field { path: String::new(), value };
     let kind = object.text("kind");
     if old.is_none() {
         name(&object, &mut warnings);
     }
 
-    let is_new_generation = old.is_none_or(|old| old["metadata"]["generation"] != value["metadata"]["generation"]);
+    let is_new_generation = old.is_none_or(|old| view::meta(old).generation() != view::meta(object.value).generation());
     if let Some(path) = template_path(kind).filter(|_| is_new_generation) {
         pod::check(&object.get(path), &mut warnings);
     }

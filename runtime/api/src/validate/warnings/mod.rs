@@ -12,9 +12,8 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::internal::json::{items, text};
-use crate::manifest::Manifest;
-use crate::{Problem, amount, default_pod};
+use crate::amount;
+use crate::untyped::{items, text};
 
 /// Maximum number of warnings about one object.
 const MAX_WARNINGS: usize = 100;
@@ -25,57 +24,46 @@ const MAX_QUOTED: usize = 253;
 
 /// Returns the warnings about a create, or about an update of `old`. The object must have its defaults.
 pub fn for_write(object: &Value, old: Option<&Value>) -> Vec<String> {
-    kinds::check(object, old).texts
+    check(object, old).texts
 }
 
-/// Returns the warnings that the creation of a manifest's objects would cause. A manifest with errors has none.
-pub fn for_manifest(manifest: &Manifest, file: &str) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    if !manifest.errors.is_empty() {
-        return problems;
-    }
-
-    for entry in &manifest.entries {
-        let mut object = entry.named_json();
-        // Only the defaults of a Pod affect the result: its requests and host ports.
-        if let ("Pod", Some(pod)) = (entry.kind, &entry.pod) {
-            let mut pod = pod.clone();
-            default_pod(&mut pod);
-            object["spec"] = serde_json::to_value(pod).unwrap_or_default()["spec"].take();
-        }
-
-        let Warnings { fields, texts } = kinds::check(&object, None);
-        for (field, text) in fields.iter().zip(&texts) {
-            let message = text.strip_prefix(&format!("{field}: ")).unwrap_or(text);
-            problems.push(entry.written.problem(file, field, message.into()));
-        }
-    }
-    problems
+/// Like [`for_write`], with the path of each warning. Most objects have none, so the first pass builds no paths.
+pub(crate) fn check(value: &Value, old: Option<&Value>) -> Warnings {
+    let trial = kinds::check(Field { path: None, value }, old);
+    if trial.texts.is_empty() { trial } else { kinds::check(Field { path: Some(String::new()), value }, old) }
 }
 
 /// A part of an object and its path. The value is null if the object lacks the part.
 struct Field<'a> {
-    path: String,
+    path: Option<String>,
     value: &'a Value,
 }
 
 impl<'a> Field<'a> {
+    fn path(&self) -> &str {
+        self.path.as_deref().unwrap_or_default()
+    }
+
+    fn child(&self, suffix: fmt::Arguments<'_>, value: &'a Value) -> Self {
+        Self { path: self.path.as_ref().map(|path| format!("{path}{suffix}")), value }
+    }
+
     /// Returns the field at a relative path, such as `resources.limits`.
     fn get(&self, path: &str) -> Self {
-        let separator = if self.path.is_empty() { "" } else { "." };
+        let separator = if self.path().is_empty() { "" } else { "." };
         let value = path.split('.').fold(self.value, |value, name| &value[name]);
-        Self { path: format!("{}{separator}{path}", self.path), value }
+        self.child(format_args!("{separator}{path}"), value)
     }
 
     /// Returns an entry of a map.
     fn entry(&self, key: &str) -> Self {
-        Self { path: format!("{}[{key}]", self.path), value: &self.value[key] }
+        self.child(format_args!("[{key}]"), &self.value[key])
     }
 
     /// Returns the items of the list at a relative path.
     fn list(&self, path: &str) -> Vec<Self> {
-        let Self { path, value } = self.get(path);
-        items(value).iter().enumerate().map(|(index, value)| Self { path: format!("{path}[{index}]"), value }).collect()
+        let list = self.get(path);
+        items(list.value).iter().enumerate().map(|(index, item)| list.child(format_args!("[{index}]"), item)).collect()
     }
 
     /// Returns the string in a field of this object, or `""`.
@@ -96,23 +84,23 @@ impl<'a> Field<'a> {
 
 /// The warnings about one object.
 #[derive(Default)]
-struct Warnings {
-    texts: Vec<String>,
+pub(crate) struct Warnings {
+    pub(crate) texts: Vec<String>,
     /// The path of the field that each text is about.
-    fields: Vec<String>,
+    pub(crate) fields: Vec<String>,
 }
 
 impl Warnings {
     /// Adds a warning of the form `path: message`.
     fn add(&mut self, field: &Field<'_>, message: fmt::Arguments<'_>) {
-        self.add_text(field, format_args!("{}: {message}", field.path));
+        self.add_text(field, format_args!("{}: {message}", field.path()));
     }
 
     /// Adds a warning whose text does not start with the path.
     fn add_text(&mut self, field: &Field<'_>, text: fmt::Arguments<'_>) {
         if self.texts.len() < MAX_WARNINGS {
             self.texts.push(fmt::format(text));
-            self.fields.push(field.path.clone());
+            self.fields.push(field.path().into());
         }
     }
 

@@ -1,7 +1,7 @@
 //! Warnings about node selectors, affinities and spread constraints.
 
 use super::{Field, Warnings};
-use crate::internal::json::text;
+use crate::untyped::text;
 use crate::validate::names;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";

@@ -15,12 +15,13 @@ pub(super) fn check(containers: &[Field<'_>], warnings: &mut Warnings) {
 
         for other in earlier {
             if let Some(adjective) = collision(port, other) {
-                warnings.add(port, format_args!("{adjective} port definition with {}", other.path));
+                warnings.add(port, format_args!("{adjective} port definition with {}", other.path()));
             }
         }
 
         let name = port.text("name");
-        if let Some(Field { path, .. }) = earlier.iter().find(|other| !name.is_empty() && other.text("name") == name) {
+        if let Some(path) = earlier.iter().find(|other| !name.is_empty() && other.text("name") == name).map(Field::path)
+        {
             let effect = "services and probes that select ports by name will use";
             warnings.add(port, format_args!("duplicate port name {} with {path}, {effect} {path}", Quoted(name)));
         }

@@ -39,7 +39,7 @@ pub(super) fn stateful_set(new: &StatefulSet, old: Option<&StatefulSet>, gates: 
         immutable(&spec.service_name, &old.service_name, "serviceName", errors);
         return immutable(&spec.pod_management_policy, &old.pod_management_policy, "podManagementPolicy", errors);
     }
-    name_is_label(&new.metadata, errors);
+    name_is_label(new.metadata.name.as_deref().unwrap_or_default(), errors);
     if !text(&spec.service_name).is_empty() {
         errors.invalid_all(&path.child("serviceName"), names::label(text(&spec.service_name)));
     }

@@ -1,9 +1,9 @@
 //! The checks of the level `baseline`.
 
+use husk_api::internal::view::{Container, SecurityContext, Sysctl};
+
 use super::rule::{Rule, Violation};
-use super::subject::{Scope, Subject, containers, counted, except, plural, quoted};
-use crate::access::text;
-use crate::access::view::{SecurityContext, Sysctl};
+use super::subject::{Scope, Subject, counted, except, plural, quoted};
 
 /// The rules, in the order of upstream's messages.
 pub(super) const RULES: &[Rule] = &[
@@ -44,12 +44,12 @@ const SYSCTLS: [(u32, &str); 4] = [
 /// Forbids AppArmor profiles other than the default and local ones, in fields and in annotations.
 fn app_armor(subject: &Subject<'_>) -> Option<Violation> {
     let is_allowed = |value: &str| matches!(value, "" | "runtime/default") || value.starts_with("localhost/");
-    let annotations = subject.pod.metadata().annotations().as_object().into_iter().flatten().filter(|(key, value)| {
-        key.starts_with("container.apparmor.security.beta.kubernetes.io/") && !is_allowed(text(value))
+    let annotations = subject.pod.meta().annotations().json().entries().iter().filter(|(key, value)| {
+        key.starts_with("container.apparmor.security.beta.kubernetes.io/") && !is_allowed(value.view())
     });
-    let annotations: Vec<String> = annotations.map(|(key, value)| format!("{key}={value}")).collect();
+    let annotations: Vec<String> = annotations.map(|(key, value)| format!("{key}={}", value.tree())).collect();
 
-    let found = subject.find_profiles(SecurityContext::app_armor_profile);
+    let found = subject.find_profiles(|context| context.app_armor_profile().json());
     let mut setters = Vec::from_iter(found.names());
     if !annotations.is_empty() {
         setters.push(plural("annotation", annotations.len()));
@@ -71,7 +71,7 @@ fn capabilities(pod: &Subject<'_>) -> Option<Violation> {
 
 /// Describes the containers that add capabilities other than the space-separated `allowed` ones.
 pub(super) fn added_capabilities(pod: &Subject<'_>, allowed: &str) -> Option<String> {
-    let found = pod.find_in_contexts(Scope::Containers, &|context| except(context.capabilities().added(), allowed));
+    let found = pod.find_in_contexts(Scope::Containers, &|context| except(context.capabilities().add(), allowed));
     Some(format!("{} must not include {} in securityContext.capabilities.add", found.names()?, quoted(&found.values())))
 }
 
@@ -86,7 +86,7 @@ fn host_namespaces(pod: &Subject<'_>) -> Option<Violation> {
 
 /// Forbids `hostPath` volumes.
 fn host_paths(pod: &Subject<'_>) -> Option<Violation> {
-    let volumes = pod.spec().volumes().filter(|volume| !volume.host_path().is_null());
+    let volumes = pod.spec().volumes().filter(|volume| volume.host_path().is_set());
     let names: Vec<String> = volumes.map(|volume| volume.name().to_owned()).collect();
     (!names.is_empty()).then(|| ("hostPath volumes", counted("volume", &names)))
 }
@@ -108,8 +108,9 @@ fn probe_hosts(pod: &Subject<'_>) -> Option<Violation> {
     let found = pod.find_in_containers(&|container| {
         let probes = [container.liveness_probe(), container.readiness_probe(), container.startup_probe()];
         let hooks = [container.lifecycle().post_start(), container.lifecycle().pre_stop()];
-        let actions = probes.into_iter().chain(hooks).flat_map(|handler| [handler.http_get(), handler.tcp_socket()]);
-        actions.map(|action| action.host().to_owned()).filter(|host| !host.is_empty()).collect()
+        let probes = probes.map(|probe| [probe.http_get().host(), probe.tcp_socket().host()]);
+        let hooks = hooks.map(|hook| [hook.http_get().host(), hook.tcp_socket().host()]);
+        probes.into_iter().chain(hooks).flatten().filter(|host| !host.is_empty()).map(str::to_owned).collect()
     });
     Some((REASON, format!("{} {}", found.names_use()?, counted(REASON, &found.values()))))
 }
@@ -122,7 +123,7 @@ fn privileged(pod: &Subject<'_>) -> Option<Violation> {
 
 /// Forbids an unmasked `/proc`.
 pub(super) fn proc_mount(pod: &Subject<'_>) -> Option<Violation> {
-    let found = pod.find_in_contexts(Scope::Containers, &|context| except(context.proc_mount(), "Default"));
+    let found = pod.find_in_contexts(Scope::Containers, &|context| except(context.proc_mount_opt(), "Default"));
     let values = quoted(&found.values());
     Some(("procMount", format!("{} must not set securityContext.procMount to {values}", found.names()?)))
 }
@@ -137,10 +138,10 @@ fn se_linux(pod: &Subject<'_>) -> Option<Violation> {
     let sets_user = |context: SecurityContext<'_>| !context.se_linux_options().user().is_empty();
     let sets_role = |context: SecurityContext<'_>| !context.se_linux_options().role().is_empty();
     let setters = pod.names_where(Scope::PodAndContainers, &|context| {
-        !is_allowed_type(context.se_linux_options().kind()) || sets_user(context) || sets_role(context)
+        !is_allowed_type(context.se_linux_options().type_()) || sets_user(context) || sets_role(context)
     })?;
 
-    let types = pod.find_in_contexts(Scope::PodAndContainers, &|context| match context.se_linux_options().kind() {
+    let types = pod.find_in_contexts(Scope::PodAndContainers, &|context| match context.se_linux_options().type_() {
         kind if is_allowed_type(kind) => Vec::new(),
         kind => vec![kind.to_owned()],
     });
@@ -155,7 +156,7 @@ fn se_linux(pod: &Subject<'_>) -> Option<Violation> {
 
 /// Forbids disabling seccomp.
 pub(super) fn seccomp(pod: &Subject<'_>) -> Option<Violation> {
-    let found = pod.find_profiles(SecurityContext::seccomp_profile);
+    let found = pod.find_profiles(|context| context.seccomp_profile().json());
     let values = quoted(&found.values());
     Some(("seccompProfile", format!("{} must not set securityContext.seccompProfile.type to {values}", found.names()?)))
 }
@@ -183,7 +184,7 @@ fn image_paths(pod: &Subject<'_>) -> Option<Violation> {
     };
 
     let of_volumes = pod.spec().volumes().map(|volume| volume.image().reference());
-    let names = containers(pod.spec()).map(|container| container.image()).chain(of_volumes);
+    let names = pod.spec().all_containers().map(Container::image).chain(of_volumes);
     let paths: Vec<String> = names.filter(|name| is_path(name)).map(str::to_owned).collect();
     (!paths.is_empty()).then(|| ("image paths", counted("image", &paths)))
 }

@@ -8,13 +8,13 @@ mod subject;
 
 use std::collections::BTreeMap;
 
+use husk_api::internal::view::{self, Container, Pod};
 use husk_api::manifest::template_path;
 use serde_json::Value;
 
 use self::policy::{Level, Policy, Standard};
 use self::rule::{Rule, Violation};
-use self::subject::{Subject, containers};
-use crate::access::view::{Container, Object, Pod};
+use self::subject::Subject;
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::{NAMESPACES, PODS};
@@ -38,23 +38,23 @@ pub(crate) async fn admit(
     if pod.is_null() {
         return Ok(Vec::new());
     }
-    let name = Object(object).metadata().namespace();
-    let namespace = objects.get(&NAMESPACES.key("", name)).await;
+    let name = view::meta(object).namespace();
+    let namespace = objects.read(&NAMESPACES.key("", name)).await;
     let Some(namespace) = namespace.map_err(|error| api_error(error, &NAMESPACES, name))? else {
         return Ok(Vec::new());
     };
-    let Policy { enforce, warn, .. } = Policy::from_namespace(&namespace);
+    let Policy { enforce, warn, .. } = Policy::from_labels(namespace.labels());
     if let Some(found) = is_pod.then(|| describe(enforce, pod)).flatten() {
-        return Err(ApiError::forbidden(resource, Object(object).metadata().name(), &format!("violates {found}")));
+        return Err(ApiError::forbidden(resource, view::meta(object).name(), &format!("violates {found}")));
     }
     Ok(describe(warn, pod).map(|found| format!("would violate {found}")).into_iter().collect())
 }
 
 /// Validates the labels of a namespace, and warns about the pods that violate a new enforced level.
 async fn admit_namespace(objects: &Objects, namespace: &Value, old: Option<&Value>) -> Result<Vec<String>, ApiError> {
-    let name = Object(namespace).metadata().name();
-    let new = Policy::from_namespace(namespace);
-    let old = old.map(Policy::from_namespace);
+    let name = view::meta(namespace).name();
+    let new = Policy::from_labels(view::meta(namespace).labels());
+    let old = old.map(|old| Policy::from_labels(view::meta(old).labels()));
     if !new.errors.is_empty() && old.as_ref().is_none_or(|old| old.errors != new.errors) {
         return Err(ApiError::invalid(&NAMESPACES, name, &new.errors));
     }
@@ -63,13 +63,14 @@ async fn admit_namespace(objects: &Objects, namespace: &Value, old: Option<&Valu
     if standard.level == Level::Privileged || !old.is_some_and(is_tightened) {
         return Ok(Vec::new());
     }
-    let pods = objects.list(&PODS.scope(Some(name))).await.map_err(|error| api_error(error, &PODS, ""))?.items;
+    let pods = objects.read_all(&PODS.scope(Some(name))).await.map_err(|error| api_error(error, &PODS, ""))?;
     // For each list of reasons, the first pod and the number of further ones.
     let mut by_reasons = BTreeMap::<String, (&str, usize)>::new();
     for pod in &pods {
-        let reasons: Vec<&str> = violations(standard, pod).iter().map(|(reason, _)| *reason).collect();
+        let reasons: Vec<&str> =
+            violations(standard, &pod.without_managed_fields()).iter().map(|(reason, _)| *reason).collect();
         if !reasons.is_empty() {
-            let first = (Pod(pod).metadata().name(), 0);
+            let first = (pod.name(), 0);
             by_reasons.entry(reasons.join(", ")).and_modify(|(_, others)| *others += 1).or_insert(first);
         }
     }
@@ -95,13 +96,13 @@ fn violations(standard: Standard, pod: &Value) -> Vec<Violation> {
         Level::Baseline => &[baseline::RULES],
         Level::Restricted => &[baseline::RULES, restricted::RULES],
     };
-    let subject = Subject { pod: Pod(pod), minor: standard.minor.unwrap_or(u32::MAX) };
+    let subject = Subject { pod: Pod::new(pod), minor: standard.minor.unwrap_or(u32::MAX) };
     rules.iter().copied().flatten().filter_map(|rule| rule.check(standard.level, &subject)).collect()
 }
 
 /// Returns the image of each container of a pod.
 fn images(pod: &Value) -> Vec<&str> {
-    containers(Pod(pod).spec()).map(Container::image).collect()
+    Pod::new(pod).spec().all_containers().map(Container::image).collect()
 }
 
 /// Describes the standard and its violations, or returns `None` if the pod complies.

@@ -2,10 +2,8 @@
 
 use std::fmt;
 
+use husk_api::internal::view::Map;
 use husk_api::{ErrorKind, FieldError};
-use serde_json::Value;
-
-use crate::access::view::Object;
 
 const LABEL_PREFIX: &str = "pod-security.kubernetes.io/";
 const LEVELS: [(&str, Level); 3] =
@@ -37,8 +35,7 @@ pub(super) struct Policy {
 
 impl Policy {
     /// Reads the labels of a namespace. An invalid level to enforce counts as `restricted`.
-    pub(super) fn from_namespace(namespace: &Value) -> Self {
-        let labels = Object(namespace).metadata().labels();
+    pub(super) fn from_labels<'a>(labels: Map<'a, &'a str>) -> Self {
         let mut errors = Vec::new();
         let enforce = read(labels, "enforce", Level::Restricted, &mut errors);
         read(labels, "audit", Level::Privileged, &mut errors);
@@ -54,12 +51,12 @@ impl Policy {
     }
 }
 
-fn label<'a>(labels: &'a Value, name: &str) -> Option<&'a str> {
-    labels[format!("{LABEL_PREFIX}{name}")].as_str()
+fn label<'a>(labels: Map<'a, &'a str>, name: &str) -> Option<&'a str> {
+    labels.iter().find(|(key, _)| key.strip_prefix(LABEL_PREFIX) == Some(name)).map(|(_, value)| value)
 }
 
 /// Reads the level and the version of one mode.
-fn read(labels: &Value, mode: &str, if_invalid: Level, errors: &mut Vec<FieldError>) -> Standard {
+fn read<'a>(labels: Map<'a, &'a str>, mode: &str, if_invalid: Level, errors: &mut Vec<FieldError>) -> Standard {
     let mut invalid = |name: &str, value: &str, rule: &str| {
         let (field, detail) = (format!("metadata.labels[{LABEL_PREFIX}{name}]"), format!("{value:?}: {rule}"));
         errors.push(FieldError { field, kind: ErrorKind::Invalid, detail });

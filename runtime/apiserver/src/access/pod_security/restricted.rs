@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use husk_api::internal::view::SecurityContext;
+
 use super::baseline;
 use super::rule::{Rule, Violation};
 use super::subject::{Scope, Subject, counted, except};
-use crate::access::view::SecurityContext;
 
 /// The rules, in the order of upstream's messages.
 pub(super) const RULES: &[Rule] = &[
@@ -31,8 +32,7 @@ fn privilege_escalation(pod: &Subject<'_>) -> Option<Violation> {
 
 /// Requires every container to drop all capabilities, and to add at most `NET_BIND_SERVICE`.
 fn capabilities(pod: &Subject<'_>) -> Option<Violation> {
-    let keeping =
-        pod.names_where(Scope::Containers, &|context| !context.capabilities().dropped().any(|name| name == "ALL"));
+    let keeping = pod.names_where(Scope::Containers, &|context| !context.capabilities().drop().contains("ALL"));
     let keeping = keeping.map(|names| format!("{names} must set securityContext.capabilities.drop=[\"ALL\"]"));
     let adding = baseline::added_capabilities(pod, "NET_BIND_SERVICE");
 
@@ -45,8 +45,8 @@ fn volumes(pod: &Subject<'_>) -> Option<Violation> {
     let mut names = Vec::new();
     let mut kinds = BTreeSet::new();
     for volume in pod.spec().volumes() {
-        let fields = volume.0.as_object().into_iter().flatten().filter(|(_, source)| !source.is_null());
-        let forbidden = except(fields.map(|(field, _)| field.as_str()), VOLUME_FIELDS);
+        let fields = volume.json().entries().iter().filter(|(_, source)| source.is_set());
+        let forbidden = except(fields.map(|(field, _)| field), VOLUME_FIELDS);
         if !forbidden.is_empty() {
             names.push(volume.name().to_owned());
             kinds.extend(forbidden);
@@ -83,7 +83,7 @@ fn root_user(pod: &Subject<'_>) -> Option<Violation> {
 /// Requires a seccomp profile for every container.
 fn seccomp(pod: &Subject<'_>) -> Option<Violation> {
     baseline::seccomp(pod).or_else(|| {
-        let names = lacking(pod, |context| !context.seccomp_profile().0.is_null())?;
+        let names = lacking(pod, |context| context.seccomp_profile().is_set())?;
         let rule = "must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"";
         Some(("seccompProfile", format!("pod or {names} {rule}")))
     })
@@ -91,6 +91,6 @@ fn seccomp(pod: &Subject<'_>) -> Option<Violation> {
 
 /// Names the containers for which neither they nor the pod set a field of the security context.
 fn lacking(pod: &Subject<'_>, is_set: fn(SecurityContext<'_>) -> bool) -> Option<String> {
-    let is_inherited = is_set(pod.spec().security_context().inherited());
+    let is_inherited = is_set(pod.inherited());
     pod.names_where(Scope::Containers, &|context| !is_inherited && !is_set(context))
 }

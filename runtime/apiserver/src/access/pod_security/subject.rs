@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::access::view::{Container, Pod, PodSpec, Profile, SecurityContext};
+use husk_api::internal::view::{Container, Json, Pod, PodSpec, SecurityContext};
 
 /// A pod or a pod template, and the version of the standard that it is checked against.
 pub(super) struct Subject<'a> {
@@ -26,20 +26,20 @@ pub(super) struct Offenders {
     values: BTreeSet<String>,
 }
 
-/// Returns the containers of all three kinds.
-pub(super) fn containers(spec: PodSpec<'_>) -> impl Iterator<Item = Container<'_>> {
-    spec.init_containers().chain(spec.containers()).chain(spec.ephemeral_containers())
-}
-
 impl<'a> Subject<'a> {
     pub(super) fn spec(&self) -> PodSpec<'a> {
         self.pod.spec()
     }
 
+    /// Returns the fields of the pod's security context that containers inherit.
+    pub(super) fn inherited(&self) -> SecurityContext<'a> {
+        self.spec().security_context().json().view()
+    }
+
     /// Returns the containers in which `find` finds forbidden values.
     pub(super) fn find_in_containers(&self, find: &dyn Fn(Container<'a>) -> Vec<String>) -> Offenders {
         let mut offenders = Offenders::default();
-        for container in containers(self.spec()) {
+        for container in self.spec().all_containers() {
             let values = find(container);
             if !values.is_empty() {
                 offenders.containers.push(container.name().to_owned());
@@ -57,7 +57,7 @@ impl<'a> Subject<'a> {
     ) -> Offenders {
         let mut offenders = self.find_in_containers(&|container| find(container.security_context()));
         if scope == Scope::PodAndContainers {
-            let values = find(self.spec().security_context().inherited());
+            let values = find(self.inherited());
             offenders.has_pod = !values.is_empty();
             offenders.values.extend(values);
         }
@@ -70,9 +70,9 @@ impl<'a> Subject<'a> {
         scope: Scope,
         is_forbidden: &dyn Fn(SecurityContext<'a>) -> bool,
     ) -> Option<String> {
-        let containers = containers(self.spec()).filter(|container| is_forbidden(container.security_context()));
+        let containers = self.spec().all_containers().filter(|container| is_forbidden(container.security_context()));
         let offenders = Offenders {
-            has_pod: scope == Scope::PodAndContainers && is_forbidden(self.spec().security_context().inherited()),
+            has_pod: scope == Scope::PodAndContainers && is_forbidden(self.inherited()),
             containers: containers.map(|container| container.name().to_owned()).collect(),
             values: BTreeSet::new(),
         };
@@ -80,9 +80,9 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the pod and the containers whose seccomp or AppArmor profile has a forbidden type.
-    pub(super) fn find_profiles(&self, profile: fn(SecurityContext<'a>) -> Profile<'a>) -> Offenders {
+    pub(super) fn find_profiles(&self, profile: fn(SecurityContext<'a>) -> Json<'a>) -> Offenders {
         self.find_in_contexts(Scope::PodAndContainers, &|context| {
-            except(profile(context).kind(), "RuntimeDefault Localhost")
+            except(profile(context).get("type").as_str(), "RuntimeDefault Localhost")
         })
     }
 }

@@ -118,8 +118,10 @@ async fn review_rules(api: &Api, user: &User, namespace: &str) -> Result<Value, 
         return Err(ApiError::bad_request("no namespace on request"));
     }
     let grants = Grants::load(api.objects(), user, namespace).await?;
-    let on_resources: Vec<_> = grants.rules().filter(|rule| rule.resources().len() > 0).map(|rule| rule.0).collect();
-    let on_urls: Vec<_> = grants.rules().filter(|rule| rule.non_resource_urls().len() > 0).map(|rule| rule.0).collect();
+    let on_resources: Vec<_> =
+        grants.rules().filter(|rule| !rule.resources().is_empty()).map(|rule| rule.to_value()).collect();
+    let on_urls: Vec<_> =
+        grants.rules().filter(|rule| !rule.non_resource_urls().is_empty()).map(|rule| rule.to_value()).collect();
     let mut status = json!({"resourceRules": on_resources, "nonResourceRules": on_urls, "incomplete": false});
     if let Some(error) = grants.error() {
         status["evaluationError"] = error.into();

@@ -1,7 +1,7 @@
 //! The `Scale` object, which presents the number of replicas of a workload.
 
+use husk_api::FieldError;
 use husk_api::internal::view;
-use husk_api::{FieldError, from_json_and_unknown};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use serde_json::{Value, json};
 
@@ -55,8 +55,7 @@ pub(crate) fn scale_of(workload: &Value) -> Value {
 }
 
 fn read(json: &Value) -> Result<DecodedObject, String> {
-    let (_, unknown) = from_json_and_unknown::<Scale>(json).map_err(|error| error.to_string())?;
-    Ok(DecodedObject { object: json.clone(), unknown, ..DecodedObject::default() })
+    Ok(DecodedObject { object: json.clone(), ..typed::read::<Scale>(json)? })
 }
 
 fn validate(scale: &Value, _: &NodeInfo) -> Vec<FieldError> {

@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use crate::view;
+
 /// Go's zero time, which stands for an unset time in a typed object. Kubernetes encodes it as null.
 pub const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
@@ -22,20 +24,20 @@ pub fn texts(value: &Value) -> Vec<&str> {
 
 /// Returns an object's `metadata.name`.
 pub fn name(object: &Value) -> &str {
-    text(&object["metadata"]["name"])
+    view::meta(object).name()
 }
 
 /// Returns an object's `metadata.uid`.
 pub fn uid(object: &Value) -> &str {
-    text(&object["metadata"]["uid"])
+    view::meta(object).uid()
 }
 
 /// Returns whether an object is being deleted.
 pub fn is_terminating(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
+    view::meta(object).is_terminating()
 }
 
 /// Returns whether a pod's phase is terminal.
 pub fn has_finished(pod: &Value) -> bool {
-    matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+    view::Pod::new(pod).has_finished()
 }

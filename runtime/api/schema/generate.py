@@ -1,7 +1,8 @@
-"""Generates fields.txt, protobuf.txt, openapi.txt.gz and examples.txt.gz for the kinds in kinds.txt. See README.md."""
+"""Generates schema.txt, openapi.txt.gz and examples.txt.gz for the kinds in kinds.txt. See README.md."""
 
 import argparse
 import gzip
+import hashlib
 import json
 import re
 import subprocess
@@ -14,32 +15,34 @@ from go_types import GoTypes
 from model import META, Field, Json, Struct
 
 HERE = Path(__file__).resolve().parent
+#: Directory of the files that only the API server reads.
+SERVER = HERE.parents[1] / "apiserver/schema"
 #: Directory of the Kubernetes version in the crate k8s-openapi.
 CRATE_MODULE = "v1_37"
 REFERENCE = "#/components/schemas/"
 LOCAL_REFERENCE = "io.k8s.api.core.v1.LocalObjectReference"
 
-#: The letter in protobuf.txt and the schema of each type that is not an ordinary struct.
-SCALARS: dict[str, tuple[str, Json]] = {
-    "string": ("s", {"type": "string"}),
-    "bytes": ("y", {"type": "string", "format": "byte"}),
-    "bool": ("b", {"type": "boolean"}),
-    "int32": ("i", {"type": "integer", "format": "int32"}),
-    "int64": ("i", {"type": "integer", "format": "int64"}),
-    "strings": ("l", {"type": "array", "items": {"type": "string"}}),
+#: The OpenAPI schema of each type that is not an ordinary struct.
+SCALARS: dict[str, Json] = {
+    "string": {"type": "string"},
+    "bytes": {"type": "string", "format": "byte"},
+    "bool": {"type": "boolean"},
+    "int32": {"type": "integer", "format": "int32"},
+    "int64": {"type": "integer", "format": "int64"},
+    "strings": {"type": "array", "items": {"type": "string"}},
 }
-SPECIAL_STRUCTS: dict[str, tuple[str, Json]] = {
-    META + "Time": ("t", {"type": "string", "format": "date-time"}),
-    META + "MicroTime": ("u", {"type": "string", "format": "date-time"}),
-    META + "FieldsV1": ("j", {"type": "object"}),
+SPECIAL_STRUCTS: dict[str, Json] = {
+    META + "Time": {"type": "string", "format": "date-time"},
+    META + "MicroTime": {"type": "string", "format": "date-time"},
+    META + "FieldsV1": {"type": "object"},
     # Only the read-only metrics have durations.
-    META + "Duration": ("", {"type": "string"}),
-    "io.k8s.apimachinery.pkg.runtime.RawExtension": ("j", {"type": "object"}),
-    "io.k8s.apimachinery.pkg.api.resource.Quantity": ("q", {"oneOf": [{"type": "string"}, {"type": "number"}]}),
-    "io.k8s.apimachinery.pkg.util.intstr.IntOrString": (
-        "x",
-        {"format": "int-or-string", "oneOf": [{"type": "integer"}, {"type": "string"}]},
-    ),
+    META + "Duration": {"type": "string"},
+    "io.k8s.apimachinery.pkg.runtime.RawExtension": {"type": "object"},
+    "io.k8s.apimachinery.pkg.api.resource.Quantity": {"oneOf": [{"type": "string"}, {"type": "number"}]},
+    "io.k8s.apimachinery.pkg.util.intstr.IntOrString": {
+        "format": "int-or-string",
+        "oneOf": [{"type": "integer"}, {"type": "string"}],
+    },
 }
 
 
@@ -88,7 +91,7 @@ class Types:
             field.container, schema = "list", schema["items"]
         elif "additionalProperties" in schema:
             field.container, schema = "map", schema["additionalProperties"]
-        by_schema = (name for name, (_, scalar) in SCALARS.items() if scalar == without_description(schema))
+        by_schema = (name for name, scalar in SCALARS.items() if scalar == without_description(schema))
         field.item = schema.get("ref") or next(by_schema)
         field.is_pointer = not field.container and (field.keeps_zero or "ref" in schema)
         return field
@@ -97,6 +100,20 @@ class Types:
         """Returns the fields of a struct, with those of inlined structs."""
         groups = ([field] if field.name else self.json_fields(field.item) for field in self.struct(name).fields)
         return [field for group in groups for field in group]
+
+    def tags(self, name: str) -> dict[str, str]:
+        """Returns the protobuf number of each field. A field of an inlined struct has that struct's number first."""
+        tags = {}
+        for field in self.struct(name).fields:
+            if field.item == META + "TypeMeta" or name.startswith("io.k8s.metrics."):
+                continue
+            if not field.number:
+                raise ValueError(f"{name}.{field.name} has no protobuf field number")
+            if field.name:
+                tags[field.name] = str(field.number)
+            else:
+                tags |= {inner: f"{field.number}.{tag}" for inner, tag in self.tags(field.item).items()}
+        return tags
 
     def reachable(self, roots: list[str]) -> list[str]:
         """Returns the sorted names of the ordinary structs that the roots contain, including the roots."""
@@ -118,29 +135,8 @@ def without_description(schema: Json) -> Json:
     return {key: value for key, value in schema.items() if key != "description"}
 
 
-def protobuf_table(types: Types, kinds: dict[str, str]) -> str:
-    """Returns the table that src/http/protobuf/table.rs describes."""
-    roots = [name for name in kinds if not name.startswith("io.k8s.metrics.")]
-    names = [name for name in types.reachable(roots) if name != META + "TypeMeta"]
-    lines = []
-    for name in names:
-        words = [kinds.get(name, "-")]
-        for field in types.struct(name).fields:
-            if field.item == META + "TypeMeta":
-                continue
-            letter = (SCALARS | SPECIAL_STRUCTS).get(field.item, ("", {}))[0]
-            item = letter or str(names.index(field.item))
-            omits_zero = field.item in SCALARS and not field.keeps_zero
-            shape = {"list": "*", "map": "%", "": "?" if omits_zero else "="}[field.container]
-            if not field.number:
-                raise ValueError(f"{name}.{field.name} has no protobuf field number")
-            words.append(f"{field.number}:{field.name}{shape}{item}")
-        lines.append(" ".join(words) + "\n")
-    return "".join(lines)
-
-
 def field_schema(field: Field, description: str) -> Json:
-    schema = SCALARS[field.item][1] if field.item in SCALARS else {"$ref": REFERENCE + field.item}
+    schema = SCALARS[field.item] if field.item in SCALARS else {"$ref": REFERENCE + field.item}
     if field.container == "list":
         schema = {"type": "array", "items": schema}
     elif field.container == "map":
@@ -177,9 +173,9 @@ def struct_schema(types: Types, name: str, kind: str | None) -> Json:
 
 
 def openapi_table(types: Types, kinds: dict[str, str]) -> str:
-    """Returns the table that src/http/openapi/schemas.rs describes."""
+    """Returns the table that the API server's src/http/openapi/schemas.rs describes."""
     schemas = {name: struct_schema(types, name, kinds.get(name)) for name in types.reachable(list(kinds))}
-    for name, (_, schema) in SPECIAL_STRUCTS.items():
+    for name, schema in SPECIAL_STRUCTS.items():
         schemas[name] = schema | {"description": types.schemas.get(name, {}).get("description", "")}
     encode = json.JSONEncoder(sort_keys=True, separators=(",", ":")).encode
     return "".join(f"{name} {kinds.get(name, '-')} {encode(schemas[name])}\n" for name in sorted(schemas))
@@ -196,8 +192,14 @@ def examples(sources: Path, kinds: dict[str, str]) -> str:
     return "".join(lines)
 
 
+def inputs_digest() -> str:
+    """Returns the SHA-256 of the generator and its lists, with which a test detects outdated output."""
+    files = sorted([*HERE.glob("*.py"), HERE / "additions.txt", HERE / "kinds.txt"])
+    return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()
+
+
 def write_compressed(file: str, text: str) -> None:
-    (HERE / file).write_bytes(gzip.compress(text.encode(), mtime=0))
+    (SERVER / file).write_bytes(gzip.compress(text.encode(), mtime=0))
 
 
 def crate_directory() -> Path:
@@ -225,9 +227,15 @@ def main() -> None:
     gaps = ((name, types.missing_fields(name, name in kinds)) for name in names)
     if missing := [f"{name} {' '.join(fields)}" for name, fields in gaps if fields]:
         sys.exit("fields without a number; use newer Go sources or extend additions.txt:\n" + "\n".join(missing))
-    structs = [types.struct(name) for name in names]
-    (HERE / "fields.txt").write_text(field_table.table(structs, kinds, types.json_fields))
-    (HERE / "protobuf.txt").write_text(protobuf_table(types, kinds))
+
+    lines = [field_table.HEADER, f"# Inputs: {inputs_digest()}\n"]
+    # Structs that are only ever inlined need no line.
+    used = {field.item for name in names for field in types.json_fields(name)}
+    for name in (name for name in names if name in used or name in kinds):
+        fields = types.json_fields(name) + (types.json_fields(META + "TypeMeta") if name in kinds else [])
+        row = field_table.Row(types.struct(name), kinds.get(name, "-"), fields, types.tags(name), schemas.get(name))
+        lines.append(row.text(types.json_fields))
+    (HERE / "schema.txt").write_text("".join(lines))
     write_compressed("openapi.txt.gz", openapi_table(types, kinds))
     write_compressed("examples.txt.gz", examples(arguments.sources, kinds))
 
