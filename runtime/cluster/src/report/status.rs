@@ -81,14 +81,14 @@ fn unready(status: &Value, reason: &str) -> Value {
 /// Converts the node's status of a pod to the one for the cluster's object `remote`.
 pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> Value {
     let (current, mut new) = (&remote["status"], pick(status, &PLAIN_FIELDS));
-    let reported = view::PodStatus::new(current);
-    if reported.start_time().is_some() {
+    let in_cluster = view::PodStatus::new(current);
+    if in_cluster.start_time().is_some() {
         new["startTime"] = current["startTime"].clone();
     }
     // A terminal phase is final, whichever component has set it. So is an eviction, even if the node restarted the pod
     // because the response to its report was lost.
-    let is_kept = reported.phase() != view::PodStatus::new(status).phase() || reported.reason() == reasons::EVICTED;
-    if is_terminal(reported.phase()) && is_kept {
+    let is_kept = in_cluster.phase() != view::PodStatus::new(status).phase() || in_cluster.reason() == reasons::EVICTED;
+    if is_terminal(in_cluster.phase()) && is_kept {
         for field in ["phase", "reason", "message"] {
             new[field] = current[field].clone();
         }
