@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::internal::view;
 use husk_apiserver::internal::extended_resources;
 use husk_apiserver::{NODES, NodeCondition, NodeReport, NodeReportOptions, Objects, Shared, StorageError};
 use husk_core::Input;
@@ -12,8 +13,8 @@ use husk_core::admission::NodeState;
 use husk_core::eviction::Pressure;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
-use husk_util::internal::{idle, supervise};
-use k8s_openapi::api::core::v1::Node;
+use husk_util::internal::{idle, supervise, ticks};
+use k8s_openapi::api::core::v1::Taint;
 use tokio::sync::watch;
 
 use super::disk_full::DiskMonitor;
@@ -75,7 +76,7 @@ impl NodeStatusUpdater {
         let scope = NODES.scope(None);
         let mut changes = self.objects.watch_from_now(scope.clone())?;
         self.report().await;
-        let mut ticks = husk_util::internal::ticks(UPDATE_INTERVAL);
+        let mut ticks = ticks(UPDATE_INTERVAL);
         let mut max_pods = self.max_pods.clone();
         let mut pressure = self.node.pressure_conditions();
         let mut addresses = self.node.network().addresses();
@@ -176,16 +177,15 @@ impl NodeStatusUpdater {
 
     /// Sends the node its allocatable resources, and the labels, taints and cordon state from its object.
     fn send_node_state(&self, object: Option<&Shared>) {
-        let node = object.and_then(|object| husk_api::from_json::<Node>(object).ok()).unwrap_or_default();
-        let spec = node.spec.unwrap_or_default();
-        let labels = node.metadata.labels.unwrap_or_default();
+        let node = object.map(|object| view::Node::new(object)).unwrap_or_default();
+        let taints: Vec<Taint> = husk_api::from_json(&node.spec().taints().json().to_value()).unwrap_or_default();
         let mut allocatable = self.allocatable();
         allocatable.extend(object.into_iter().flat_map(|object| extended_resources(object)));
         let state = NodeState {
             allocatable: Some(allocatable),
-            labels: labels.into_iter().collect(),
-            taints: spec.taints.iter().flatten().map(husk_api::taint).collect(),
-            cordoned: spec.unschedulable.unwrap_or(false),
+            labels: node.meta().labels().iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+            taints: taints.iter().map(husk_api::taint).collect(),
+            cordoned: node.spec().unschedulable().unwrap_or(false),
             os: "linux".into(),
         };
         self.node.send_input(Input::NodeChanged { state: Box::new(state) });

@@ -119,6 +119,7 @@ pub(crate) fn fail_if_kept(object: &mut Value) -> bool {
 pub(crate) fn changed_client_conditions(after: &Object, before: Option<&Object>) -> Vec<Condition> {
     let mut changed: Vec<_> = after.pod_status().conditions().filter(|it| is_client_condition(it.type_())).collect();
     if let Some(before) = before.filter(|_| !changed.is_empty()) {
+        // A pod has at most 256 conditions, which limits the cost of this search.
         let known: Vec<_> = before.pod_status().conditions().map(|it| it.json().as_encoded()).collect();
         changed.retain(|condition| !known.contains(&condition.json().as_encoded()));
     }

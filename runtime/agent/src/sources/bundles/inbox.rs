@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use husk_images::bundle::{BundleError, BundleHeader, ForNode, TakenBundle, Trust, ledger};
 use husk_images::{Digest, is_layout};
-use husk_util::internal::{idle, is_disk_fault, run_blocking};
+use husk_util::internal::{idle, is_disk_fault, next_tick, run_blocking};
 use tokio::sync::Notify;
 
 use super::retry::Retry;
@@ -162,12 +162,12 @@ impl Inbox {
             if !events.is_empty() {
                 report(events).await;
             }
-            let (wait, wake) = match has_settled {
-                true => (self.config.check, self.rescan.clone()),
+            let (timer, wake) = match has_settled {
+                true => (next_tick(self.config.check), self.rescan.clone()),
                 // Ignore notifications, which arrive continuously while a file is being written.
-                false => (self.config.settle, Arc::new(Notify::new())),
+                false => (tokio::time::sleep(self.config.settle), Arc::new(Notify::new())),
             };
-            let _ = tokio::time::timeout(wait, idle(wake.notified())).await;
+            let _ = tokio::time::timeout_at(timer.deadline(), idle(wake.notified())).await;
         }
     }
 

@@ -128,7 +128,7 @@ async fn apply_one(
 ) {
     let Some(first) = definitions.first() else { return };
     let name = describe(resource, &first.key);
-    let stored = match registry.objects().read(&first.key).await {
+    let stored = match registry.objects().storage(&first.key.resource).read_summary(&first.key).await {
         Ok(stored) => stored,
         Err(error) => return errors.push(first.problem(format!("cannot read {name}: {error}"))),
     };

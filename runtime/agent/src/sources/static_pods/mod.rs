@@ -28,7 +28,7 @@ use husk_api::static_pod::{BUNDLE_PREFIX, Identity, StaticPod};
 use husk_core::io::PodUid;
 use husk_node::NodeUpdate;
 use husk_node::pod::directory::remove;
-use husk_util::internal::{idle, inherit, monitor, run_blocking};
+use husk_util::internal::{idle, inherit, monitor, next_tick, run_blocking};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -250,7 +250,7 @@ impl StaticPodReconciler {
         if settled {
             self.remove_leftovers().await;
         }
-        Instant::now() + if settled { self.config.check } else { self.config.settle }
+        if settled { next_tick(self.config.check).deadline() } else { Instant::now() + self.config.settle }
     }
 
     /// Removes the directories of pods that no manifest names. This waits until all manifests are known, so that a pod
