@@ -42,7 +42,7 @@ impl Bodies {
     pub(crate) fn load(&self, object: &Object) -> Result<Object, ReadError> {
         let (row, key) = self.read_row(object)?;
         let decoded = match key {
-            Some(key) => key.decrypt(&object.key, &row),
+            Some(key) => key.decrypt_in_place(&object.key, row),
             None => Object::from_bytes(object.key.clone(), &row),
         };
 

@@ -49,21 +49,34 @@ impl DeviceKey {
 
     /// Returns the encrypted encoding of an object.
     pub(crate) fn encrypt(&self, object: &Object) -> io::Result<Vec<u8>> {
-        let (nonce, mut bytes) = (random::<NONCE_LEN>()?, object.to_bytes());
-        let associated = Aad::from(object.key.to_bytes());
+        self.encrypt_in_place(&object.key, object.to_bytes())
+    }
+
+    /// Turns the plain encoding of an object into the encrypted one.
+    pub(crate) fn encrypt_in_place(&self, key: &ObjectKey, mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+        let nonce = random::<NONCE_LEN>()?;
+        let associated = Aad::from(key.to_bytes());
+        bytes.reserve_exact(1 + NONCE_LEN + CHACHA20_POLY1305.tag_len());
         self.cipher()
             .and_then(|cipher| {
                 cipher.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), associated, &mut bytes)
             })
-            .map_err(|Unspecified| io::Error::other(format!("cannot encrypt {}", object.key)))?;
-        Ok([&[ENCRYPTED_VERSION][..], &nonce[..], &bytes[..]].concat())
+            .map_err(|Unspecified| io::Error::other(format!("cannot encrypt {key}")))?;
+
+        bytes.splice(..0, [&[ENCRYPTED_VERSION][..], &nonce[..]].concat());
+        Ok(bytes)
     }
 
     /// Decodes an encrypted object. Returns `None` if it was encrypted with another key, or has been changed.
     pub(crate) fn decrypt(&self, key: &ObjectKey, stored: &[u8]) -> Option<Object> {
-        let (nonce, encrypted) = stored.strip_prefix(&[ENCRYPTED_VERSION])?.split_first_chunk::<NONCE_LEN>()?;
-        let (nonce, mut bytes) = (Nonce::assume_unique_for_key(*nonce), encrypted.to_vec());
-        let plain = self.cipher().ok()?.open_in_place(nonce, Aad::from(key.to_bytes()), &mut bytes).ok()?;
+        self.decrypt_in_place(key, stored.to_vec())
+    }
+
+    /// Like [`decrypt`](Self::decrypt), with one copy less.
+    pub(crate) fn decrypt_in_place(&self, key: &ObjectKey, mut stored: Vec<u8>) -> Option<Object> {
+        let nonce = Nonce::assume_unique_for_key(*stored.strip_prefix(&[ENCRYPTED_VERSION])?.first_chunk()?);
+        let encrypted = &mut stored[1 + NONCE_LEN..];
+        let plain = self.cipher().ok()?.open_in_place(nonce, Aad::from(key.to_bytes()), encrypted).ok()?;
         Object::from_bytes(key.clone(), plain)
     }
 

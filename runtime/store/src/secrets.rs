@@ -210,14 +210,18 @@ impl Secrets {
 
 /// Encrypts data that is not an object with the first device key.
 pub(crate) fn seal(medium: &dyn Medium, plain: Vec<u8>) -> io::Result<Vec<u8>> {
-    let object = Object { key: sealed_key(), uid: "".into(), version: 0, body: plain.into(), status: None };
+    // The data may be as large as the store, so at most two copies exist at a time.
+    let bytes = Object { key: sealed_key(), uid: "".into(), version: 0, body: plain.into(), status: None }.to_bytes();
     let failed = |error: io::Error| io::Error::new(error.kind(), format!("key file {}: {error}", medium.key_name()));
-    read_or_create(medium).map_err(failed)?[0].encrypt(&object)
+    read_or_create(medium).map_err(failed)?[0].encrypt_in_place(&sealed_key(), bytes)
 }
 
 /// Decrypts the result of [`seal`].
-pub(crate) fn unseal(medium: &dyn Medium, sealed: &[u8]) -> io::Result<Arc<[u8]>> {
-    let object = read_or_create(medium)?.iter().find_map(|key| key.decrypt(&sealed_key(), sealed));
+pub(crate) fn unseal(medium: &dyn Medium, sealed: Vec<u8>) -> io::Result<Arc<[u8]>> {
+    let object = match &read_or_create(medium)?[..] {
+        [key] => key.decrypt_in_place(&sealed_key(), sealed),
+        keys => keys.iter().find_map(|key| key.decrypt(&sealed_key(), &sealed)),
+    };
     Ok(object.ok_or_else(|| io::Error::other("the data is damaged, or the device key has changed"))?.body)
 }
 

@@ -171,7 +171,7 @@ impl Restore<'_> {
     }
 
     fn read_state(&self, path: &Path) -> io::Result<State> {
-        State::decode(&unseal(self.store, &fs::read(path)?)?)
+        State::decode(&unseal(self.store, fs::read(path)?)?)
     }
 
     fn commit(&self, state: State, store: &Store, now: Instant) -> io::Result<()> {

@@ -197,7 +197,9 @@ fn stage_state(mut state: State, store: &Store, dir: &Path, data_dir: &Path) -> 
         state.attachments.push((name.clone(), bytes.clone()));
     }
 
-    files::create(&dir.join(STATE))?.write_all(&seal(store, state.encode()?)?)
+    let encoded = state.encode()?;
+    drop(state);
+    files::create(&dir.join(STATE))?.write_all(&seal(store, encoded)?)
 }
 
 /// Checks that the unpacked files can be renamed into the data directory.

@@ -65,6 +65,6 @@ pub fn seal(store: &Store, plain: Vec<u8>) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// Fails if the key file is unusable, or if the data or the key has changed.
-pub fn unseal(store: &Store, sealed: &[u8]) -> io::Result<Arc<[u8]>> {
+pub fn unseal(store: &Store, sealed: Vec<u8>) -> io::Result<Arc<[u8]>> {
     crate::secrets::unseal(store.disk().medium(), sealed)
 }
