@@ -33,7 +33,7 @@ pub(super) async fn perform(registry: &Registry, write: &Write) -> Result<Object
     };
 
     let is_conflict = |error: &ApiError| match write {
-        Write::Create { .. } => error.reason == "AlreadyExists",
+        Write::Create { .. } => error.is_already_exists(),
         _ => matches!(error.code, 404 | 409),
     };
     result.map_err(|error| Failure { is_conflict: is_conflict(&error), message: error.message })

@@ -4,7 +4,7 @@ use husk_api::internal::view;
 use husk_api::{DecodeError, from_json};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, NodeSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
@@ -68,7 +68,7 @@ pub(super) fn reconcile(
             cron_job::reconcile(context, &from_json(object)?, &jobs)
         }
         DAEMON_SET => {
-            let node: Option<Node> = all(NODE).next().map(from_json).transpose()?;
+            let node = all(NODE).next().map(decode_node).transpose()?;
             daemon_set::reconcile(context, &from_json(object)?, &revisions()?, &pods, node.as_ref())
         }
         STATEFUL_SET => {
@@ -79,4 +79,11 @@ pub(super) fn reconcile(
         }
         _ => replica_set::reconcile(context, kind, object, &pods),
     })
+}
+
+/// Decodes the fields of a Node that a DaemonSet depends on. The decoders of the others are then not linked.
+fn decode_node(node: &Value) -> Result<Node, DecodeError> {
+    let node = view::Node::new(node);
+    let spec = NodeSpec { taints: from_json(&node.spec().taints().json().tree())?, ..NodeSpec::default() };
+    Ok(Node { metadata: from_json(&node.meta().json().tree())?, spec: Some(spec), status: None })
 }
