@@ -57,11 +57,11 @@ async fn follow(
         }
         if let Some(status) = run_dir.status().map(Status::without_progress) {
             let mut has_changed = false;
-            let update = |node: &mut Value| {
+            let mut update = |node: &mut Value| {
                 has_changed = set_status(node, &status);
                 has_changed
             };
-            objects.update(&key, update).await?;
+            objects.modify(&key, &mut update).await?;
             events.extend(event(&status).filter(|_| has_changed));
         }
         node_events::record(objects, name, events).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use husk_update::{Install, Operation, Reply};
-use husk_util::internal::idle;
+use husk_util::internal::{Backoff, idle};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 
@@ -25,10 +25,10 @@ pub(super) async fn run(workers: &Workers, mut requests: watch::Receiver<Request
         let Ok(request) = request else { continue };
         // This clone detects a newer request, without hiding it from the loop.
         let mut newer = requests.clone();
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         while needs_retry(workers, request.clone(), &mut newer).await {
             tokio::select! {
-                () = idle(tokio::time::sleep(backoff)) => backoff = (backoff * 2).min(MAX_BACKOFF),
+                () = idle(tokio::time::sleep(backoff.next_delay())) => {}
                 _ = newer.changed() => break,
             }
         }
