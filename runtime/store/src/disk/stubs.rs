@@ -10,7 +10,7 @@ use crate::contents::Row;
 use crate::journal::{Journal, Placed};
 use crate::key::ObjectKey;
 use crate::object::Object;
-use crate::rows::RowKey;
+use crate::rows::{LARGE_ROW, RowKey};
 use crate::secrets::{Stubs, is_secret_resource};
 use crate::value::Value;
 
@@ -48,19 +48,24 @@ impl Disk {
     }
 
     fn add_stub(&self, stubs: &mut Stubs, row: &RowKey, value: &Value, bytes: &[u8]) -> Option<()> {
-        let summarize = self.summarize?;
         let name = ObjectKey::from_bytes(row.1.as_bytes())?;
         let (key, object) = match Object::from_bytes(name.clone(), bytes) {
             Some(object) => (None, object),
             None => stubs.keys.iter().find_map(|key| Some((Some(key), key.decrypt(&name, bytes)?)))?,
         };
-        let body = object.to_stub(&summarize(&object.body)?);
+        let body = self.stub_for(&object)?;
 
         stubs.has_plain_secret |= key.is_none() && is_secret_resource(name.resource());
         stubs.uses_old_key |= key.is_some() && key != stubs.keys.first();
         self.secrets.bodies.set(&body, Location { value: value.clone(), key: key.cloned(), head: 0 });
         stubs.objects.push(Arc::new(Object { body, ..object }));
         Some(())
+    }
+
+    fn stub_for(&self, object: &Object) -> Option<Arc<[u8]>> {
+        // The row must stay large in any encoding, or a later snapshot would not report its location.
+        let summarize = self.summarize.filter(|_| object.body.len() >= LARGE_ROW)?;
+        Some(object.to_stub(&summarize(&object.body)?))
     }
 
     /// Records the locations of the large rows in the journal's last frame, which ends with `rows`.
@@ -72,9 +77,8 @@ impl Disk {
             if object.summary().is_some() {
                 self.secrets.bodies.set(&object.body, location);
             } else if journal.is_large()
-                && let Some(summary) = self.summarize.and_then(|summarize| summarize(&object.body))
+                && let Some(stub) = self.stub_for(object)
             {
-                let stub = object.to_stub(&summary);
                 self.secrets.bodies.set(&stub, location);
                 self.evictable.push((object.clone(), stub));
             }
