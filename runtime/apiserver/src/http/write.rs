@@ -1,7 +1,6 @@
 //! Handlers that write objects. They decode the request, call the [`Registry`](crate::Registry) and encode its result.
 
 use husk_api::internal::view;
-use husk_api::replica::is_replica;
 use serde_json::{Value, json};
 
 use crate::http::api::Api;
@@ -91,7 +90,7 @@ pub(crate) async fn delete_collection(api: &Api, req: &ObjectRequest, body: Body
     let mut deleted = Vec::new();
     for object in snapshot.summaries() {
         let object = object.map_err(failed)?;
-        if !selection.matches(&object) || is_replica(&object.metadata_only().without_managed_fields()) {
+        if !selection.matches(&object) || object.is_replica() {
             continue;
         }
 

@@ -90,8 +90,7 @@ async fn scalable_owner(
 
 /// Computes the status of a budget from the pods that it selects.
 fn compute_status(budget: &Value, pods: &[Object], workloads: &Workloads) -> Value {
-    let disrupted = &budget["status"]["disruptedPods"];
-    let time = |text: &Value| text.as_str().and_then(|text| text.parse().ok()).map(instant);
+    let disrupted = view::PodDisruptionBudget::new(budget).status().disrupted_pods();
     // The ReplicaSets of one Deployment count as one owner.
     let scaled_by =
         |owner: view::OwnerReference<'_>| workloads.get(owner.uid()).map_or(owner.uid(), Object::uid).to_owned();
@@ -104,7 +103,7 @@ fn compute_status(budget: &Value, pods: &[Object], workloads: &Workloads) -> Val
         owner: pod.meta().controller().map(scaled_by),
         ready: is_ready(pod.pod_status()),
         deleting: pod.is_terminating(),
-        evicted_at: time(&disrupted[pod.name()]),
+        evicted_at: disrupted.get(pod.name()).and_then(|time| time?.parse().ok()).map(instant),
     };
 
     let counted: Vec<BudgetedPod> = pods.iter().map(count).collect();
@@ -126,9 +125,8 @@ fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Va
     let message = status.as_ref().err().map(ToString::to_string).unwrap_or_default();
     let numbers = status.clone().unwrap_or_default();
     let condition_status = if numbers.disruptions_allowed > 0 { "True" } else { "False" };
-    let before = budget["status"]["conditions"].as_array().and_then(|conditions| conditions.first());
-    let since =
-        before.filter(|condition| condition["status"] == condition_status).map(|c| c["lastTransitionTime"].clone());
+    let before = view::PodDisruptionBudget::new(budget).status().conditions().first();
+    let since = before.last_transition_time().filter(|_| before.status() == condition_status);
     let disrupted: Map<String, Value> =
         numbers.disrupted_pods.iter().map(|(name, at)| (name.clone(), timestamp(*at).to_string().into())).collect();
     let mut status = json!({
@@ -136,14 +134,14 @@ fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Va
         "desiredHealthy": numbers.desired_healthy,
         "currentHealthy": numbers.current_healthy,
         "disruptionsAllowed": numbers.disruptions_allowed,
-        "observedGeneration": budget["metadata"]["generation"],
+        "observedGeneration": view::meta(budget).generation(),
         "conditions": [{
             "type": "DisruptionAllowed",
             "status": condition_status,
             "reason": reason,
             "message": message,
-            "observedGeneration": budget["metadata"]["generation"],
-            "lastTransitionTime": since.unwrap_or_else(|| now().to_string().into()),
+            "observedGeneration": view::meta(budget).generation(),
+            "lastTransitionTime": since.map_or_else(|| now().to_string(), str::to_owned),
         }],
     });
     if !disrupted.is_empty() {

@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 
+use husk_api::internal::view;
+
 use super::Admission;
 use crate::resources::ingresses::{CLASS_ANNOTATION, INGRESS_CLASSES, INGRESSES, is_default_class};
 use crate::status::{ApiError, api_error};
@@ -18,8 +20,8 @@ pub(super) async fn admit(admission: &mut Admission<'_>) -> Result<(), ApiError>
     let classes = classes.map_err(|error| api_error(error, &INGRESS_CLASSES, ""))?.items;
     // The newest default wins, and then the first by name.
     let defaults = classes.iter().filter(|class| is_default_class(class));
-    if let Some(class) = defaults.min_by_key(|class| Reverse(class["metadata"]["creationTimestamp"].as_str())) {
-        ingress["spec"]["ingressClassName"] = class["metadata"]["name"].clone();
+    if let Some(class) = defaults.min_by_key(|class| Reverse(view::meta(class).creation_timestamp())) {
+        ingress["spec"]["ingressClassName"] = view::meta(class).name().into();
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use husk_api::internal::view;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
 use serde_json::Value;
@@ -11,7 +12,7 @@ use crate::objects::Objects;
 use crate::quota::usage::usage;
 use crate::quota::{Quota, count};
 use crate::resource::Resource;
-use crate::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, SERVICES, items};
+use crate::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, SERVICES};
 use crate::storage::StorageError;
 
 /// The names that each container must set if a quota limits them, with the field and the resource that they refer to.
@@ -62,7 +63,7 @@ pub(super) async fn charge(
     if !resource.namespaced || old.is_some_and(|old| !can_grow || old["spec"] == object["spec"]) {
         return Ok(Verdict::Free);
     }
-    let mut quotas = Quota::list(objects, object["metadata"]["namespace"].as_str()).await?;
+    let mut quotas = Quota::list(objects, Some(view::meta(object).namespace())).await?;
     quotas.retain(|quota| quota.names_for(resource).next().is_some() && quota.selects(object));
     if quotas.is_empty() {
         return Ok(Verdict::Free);
@@ -73,7 +74,7 @@ pub(super) async fn charge(
     let charged_before = |quota: &Quota| before.as_ref().filter(|(old, _)| quota.selects(old)).map(|(_, list)| list);
     quotas.retain(|quota| charged_before(quota) != Some(&amounts));
     for quota in quotas.iter().filter(|_| resource.kind == PODS.kind) {
-        if let Some(missing) = missing_settings(quota, &object["spec"]) {
+        if let Some(missing) = missing_settings(quota, view::Pod::new(object).spec()) {
             return Ok(Verdict::Denied(format!("failed quota: {}: must specify {missing}", quota.name())));
         }
     }
@@ -91,17 +92,16 @@ pub(super) async fn charge(
 }
 
 /// Lists the requests and limits that a quota requires and containers lack. Pod-level resources replace them.
-fn missing_settings(quota: &Quota, spec: &Value) -> Option<String> {
-    let is_set = |field| spec["resources"][field].as_object().is_some_and(|list| !list.is_empty());
-    if is_set("requests") || is_set("limits") {
+fn missing_settings(quota: &Quota, spec: view::PodSpec<'_>) -> Option<String> {
+    if !spec.resources().requests().is_empty() || !spec.resources().limits().is_empty() {
         return None;
     }
 
     let mut parts = Vec::new();
     for (name, field, resource) in REQUIRED.into_iter().filter(|(name, ..)| quota.hard.contains_key(*name)) {
-        let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
-        let lacking = containers.filter(|container| container["resources"][field][resource].is_null());
-        let lacking: BTreeSet<&str> = lacking.filter_map(|container| container["name"].as_str()).collect();
+        let containers = spec.containers().chain(spec.init_containers());
+        let lacking = containers.filter(|container| !container.resources().json().get(field).get(resource).is_set());
+        let lacking: BTreeSet<&str> = lacking.map(|container| container.name()).collect();
         if !lacking.is_empty() {
             parts.push(format!("{name} for: {}", Vec::from_iter(lacking).join(",")));
         }
