@@ -8,6 +8,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::*;
+use crate::state::bounds::for_this_node;
 use crate::state::wear::budget;
 
 fn storage() -> (TempDir, StoreStorage) {
@@ -15,7 +16,7 @@ fn storage() -> (TempDir, StoreStorage) {
     let (sender, version) = watch::channel(0);
     let mut options = Options::new(Boot { id: "boot".into(), uptime: Duration::ZERO });
     options.on_change = Box::new(move |version| sender.send_modify(|latest| *latest = version));
-    let opened = open(&dir.path().join("state.redb"), options, Follow::Periodically).expect("a store");
+    let opened = open(&dir.path().join("state.redb"), options, Follow::Periodically, for_this_node()).expect("a store");
 
     let store = Arc::new(opened.store);
     let clock = Clock::starting_at(opened.now);
