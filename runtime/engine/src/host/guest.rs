@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 pub(crate) use husk_wasi::internal::Guest;
 use husk_wasi::internal::Host;
-use tokio::sync::watch;
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::sockets::WasiSocketsCtxView;
 use wasmtime_wasi::{WasiCtxView, WasiView};
@@ -16,7 +15,7 @@ use super::clocks::ClocksView;
 use super::dialer::{Dialer, DialerView};
 use super::fs::{Files, FsState, FsView};
 use super::http;
-use super::lifecycle::{Lifecycle, LifecycleView};
+use super::lifecycle::{Lifecycle, LifecycleView, Readiness};
 use super::mailbox::{Mailbox, MailboxView};
 use super::net::Interface;
 use super::peripherals::{Claims, Peripherals, PeripheralsView};
@@ -41,7 +40,7 @@ pub(crate) struct State {
     /// Pending signals.
     pub(crate) signals: Arc<Pending>,
     /// Readiness reported by the guest (`husk:lifecycle/health`).
-    pub(crate) ready: watch::Sender<Option<bool>>,
+    pub(crate) ready: Readiness,
     /// Peripherals claimed by the container.
     pub(crate) devices: Arc<Claims>,
     /// The container's network interface.

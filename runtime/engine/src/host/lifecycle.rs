@@ -3,10 +3,9 @@
 //! Components import `husk:lifecycle` (guest-sdk/wit), and core modules import equivalent functions. A guest that
 //! imports the signal functions declares that it handles signals.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
 use wasmtime::component::{self, Component, HasData, Resource, ResourceTable};
 use wasmtime::{Caller, Module};
 use wasmtime_wasi::p2::{DynPollable, subscribe};
@@ -35,7 +34,7 @@ const MODULE: &str = "husk:lifecycle";
 pub(crate) struct Lifecycle<'a> {
     pub(crate) table: &'a mut ResourceTable,
     pub(crate) signals: &'a Arc<Pending>,
-    pub(crate) ready: &'a watch::Sender<Option<bool>>,
+    pub(crate) ready: &'a Readiness,
 }
 
 /// Store data that has the state of the lifecycle functions.
@@ -70,7 +69,7 @@ pub(crate) fn add_to_modules<G: LifecycleView>(linker: &mut wasmtime::Linker<G>)
         })
     })?;
     linker.func_wrap(MODULE, "ready", |mut caller: Caller<'_, G>, ready: i32| {
-        caller.data_mut().lifecycle().ready.send_replace(Some(ready != 0));
+        caller.data_mut().lifecycle().ready.set(ready != 0);
     })?;
     Ok(())
 }
@@ -108,8 +107,22 @@ impl signals::Host for Lifecycle<'_> {
 
 impl health::Host for Lifecycle<'_> {
     fn ready(&mut self, is_ready: bool) -> wasmtime::Result<()> {
-        self.ready.send_replace(Some(is_ready));
+        self.ready.set(is_ready);
         Ok(())
+    }
+}
+
+/// The readiness that a guest has last reported, if any. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Readiness(Arc<Mutex<Option<bool>>>);
+
+impl Readiness {
+    pub(crate) fn get(&self) -> Option<bool> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set(&self, is_ready: bool) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(is_ready);
     }
 }
 

@@ -17,6 +17,7 @@ use crate::code::working_dir::Support;
 use crate::error::StartError;
 use crate::host::fs::{AgentThreads, Credentials, Namespace, NamespaceConfig};
 use crate::host::http::Outbound;
+use crate::host::lifecycle::Readiness;
 use crate::host::mailbox;
 use crate::host::net::{Attachment, Interface, Protocol};
 use crate::host::peripherals::Claims;
@@ -52,7 +53,7 @@ pub(crate) struct Inner {
     id: String,
     pub(crate) context: Arc<ExecContext>,
     pub(crate) control: Control,
-    ready: watch::Sender<Option<bool>>,
+    ready: Readiness,
     /// Whether the container has been started.
     is_started: watch::Sender<bool>,
     stdin: Mutex<Option<mpsc::Sender<Bytes>>>,
@@ -197,7 +198,8 @@ impl Container {
             false => (None, None),
         };
         let control = Control::new(program.handles_signals || program.handler.is_some());
-        let (ready, is_started) = (watch::Sender::new(None), watch::Sender::new(false));
+        let ready = Readiness::default();
+        let is_started = watch::Sender::new(false);
         let (start, stop, signals) = (is_started.subscribe(), control.stop.subscribe(), control.pending.clone());
         let main_process: Pin<Box<dyn Future<Output = Ended> + Send>> = {
             let (context, stdout, stderr, ready) = (context.clone(), stdout.clone(), stderr.clone(), ready.clone());
@@ -352,7 +354,7 @@ impl Container {
 
     /// Returns the readiness that the guest last reported through the lifecycle interface, if any.
     pub fn ready(&self) -> Option<bool> {
-        *self.0.ready.borrow()
+        self.0.ready.get()
     }
 
     /// Returns whether the guest handles signals.

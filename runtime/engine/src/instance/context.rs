@@ -15,6 +15,7 @@ use crate::host::fs::preopens::Layout;
 use crate::host::fs::{Files, Namespace, Streams};
 use crate::host::guest::{ENTRY_KINDS, Guest, Portable, State, StateView as _};
 use crate::host::http::{self, Outbound};
+use crate::host::lifecycle::Readiness;
 use crate::host::mailbox::Mailbox;
 use crate::host::net::{Interface, ServerConfig};
 use crate::host::peripherals::Claims;
@@ -87,7 +88,7 @@ pub(crate) struct GuestParts<'a> {
     pub(crate) argv: &'a [String],
     pub(crate) stdio: Stdio,
     pub(crate) signals: Arc<Pending>,
-    pub(crate) ready: watch::Sender<Option<bool>>,
+    pub(crate) ready: Readiness,
     pub(crate) layout: Layout,
 }
 
@@ -99,7 +100,7 @@ pub(crate) struct ServerParts {
     pub(crate) stderr: Arc<ContainerOutput>,
     /// The container's signals, which the server handles.
     pub(crate) signals: Arc<Pending>,
-    pub(crate) ready: watch::Sender<Option<bool>>,
+    pub(crate) ready: Readiness,
     pub(crate) layout: Layout,
     pub(crate) start: watch::Receiver<bool>,
     pub(crate) stop: watch::Receiver<Option<i32>>,

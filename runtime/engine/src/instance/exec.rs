@@ -107,7 +107,7 @@ impl Process {
                 argv: &argv,
                 stdio,
                 signals: control.pending.clone(),
-                ready: watch::Sender::new(None),
+                ready: Default::default(),
                 layout: context.layout(&program),
             },
         )?;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use husk_api::internal::view;
 use husk_api::storage::{self, VOLUMES_DIR};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
@@ -50,18 +51,19 @@ pub enum ClaimError {
 impl BoundClaim {
     /// Combines a claim with the PersistentVolume that it is bound to. Both are given as JSON.
     pub fn new(claim: &Value, volume: &Value, data_dir: &Path) -> Result<Self, ClaimError> {
-        let name = volume["metadata"]["name"].as_str().unwrap_or_default();
-        let host_path = &volume["spec"]["hostPath"];
+        let name = view::meta(volume).name();
+        let spec = view::PersistentVolume::new(volume).spec();
+        let host_path = spec.host_path();
         let directory = storage::provisioned_directory(volume);
         let unmountable = |why: &str| Err(ClaimError::Unmountable(format!("PersistentVolume {name:?} {why}")));
         let (path, kind) = match (directory, storage::path(volume)) {
-            _ if volume["spec"]["volumeMode"] == "Block" => {
+            _ if spec.volume_mode() == "Block" => {
                 return unmountable("is a block device, which WASI cannot mount; use volumeMode: Filesystem");
             }
             (Some(directory), _) => (data_dir.join(VOLUMES_DIR).join(directory).display().to_string(), "Directory"),
-            (None, Some(path)) if host_path.is_null() => (path.to_owned(), "Directory"),
+            (None, Some(path)) if !host_path.is_set() => (path.to_owned(), "Directory"),
             // Upstream's container runtimes create a missing path.
-            (None, Some(path)) => match host_path["type"].as_str().unwrap_or_default() {
+            (None, Some(path)) => match host_path.type_() {
                 "" if !Path::new(path).exists() => (path.to_owned(), "DirectoryOrCreate"),
                 kind => (path.to_owned(), kind),
             },
@@ -70,20 +72,19 @@ impl BoundClaim {
                 return unmountable(&format!("is of type {source}, which needs a driver; use hostPath or local"));
             }
         };
-        let applies_fs_group = directory.is_some() || host_path.is_null();
+        let applies_fs_group = directory.is_some() || !host_path.is_set();
         let origin = if directory.is_some() { Origin::Node } else { Origin::User };
         Ok(Self { applies_fs_group, origin, ..Self::at(claim, path, kind, storage::capacity_bytes(volume)) })
     }
 
     pub(crate) fn at(claim: &Value, path: String, kind: &str, capacity: u64) -> Self {
-        let metadata = &claim["metadata"];
-        let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
-        let controller = owners.find(|owner| owner["controller"] == true);
+        let claim = view::PersistentVolumeClaim::new(claim);
+        let meta = claim.meta();
         Self {
-            uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
-            controller_uid: controller.and_then(|owner| owner["uid"].as_str()).map(str::to_owned),
-            deleted_at: metadata["deletionTimestamp"].as_str().and_then(|time| time.parse().ok()),
-            is_exclusive: claim["spec"]["accessModes"][0] == "ReadWriteOncePod",
+            uid: meta.uid().to_owned(),
+            controller_uid: meta.controller().map(|owner| owner.uid().to_owned()),
+            deleted_at: meta.deletion_timestamp().and_then(|time| time.parse().ok()),
+            is_exclusive: claim.spec().access_modes().first() == "ReadWriteOncePod",
             source: HostPathVolumeSource { path, type_: Some(kind.to_owned()) },
             origin: Origin::Node,
             applies_fs_group: true,

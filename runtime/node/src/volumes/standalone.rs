@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use husk_api::internal::view;
 use husk_api::storage;
 use serde_json::Value;
 
@@ -17,19 +18,24 @@ pub(crate) type Claims = BTreeMap<(String, String), Result<BoundClaim, ClaimErro
 /// Binds the claims among validated objects without a controller: each to a matching PersistentVolume among them, or
 /// else to a directory that is named after the claim.
 pub(crate) fn bind_standalone(objects: &[Value], data_dir: &Path) -> Claims {
-    let mut volumes: Vec<&Value> = objects.iter().filter(|object| object["kind"] == "PersistentVolume").collect();
-    volumes.sort_by_key(|volume| (volume["spec"]["claimRef"].is_null(), storage::capacity_bytes(volume)));
+    let mut volumes: Vec<&Value> =
+        objects.iter().filter(|object| view::Object::new(object).kind() == "PersistentVolume").collect();
+    volumes.sort_by_key(|volume| {
+        (!view::PersistentVolume::new(volume).spec().claim_ref().is_set(), storage::capacity_bytes(volume))
+    });
     let mut claims = Claims::new();
-    let mut unbound: Vec<&Value> = objects.iter().filter(|object| object["kind"] == "PersistentVolumeClaim").collect();
-    unbound.sort_by_key(|claim| claim["spec"]["volumeName"].is_null());
+    let mut unbound: Vec<&Value> =
+        objects.iter().filter(|object| view::Object::new(object).kind() == "PersistentVolumeClaim").collect();
+    unbound.sort_by_key(|claim| view::PersistentVolumeClaim::new(claim).spec().volume_name().is_empty());
     for (index, claim) in unbound.into_iter().enumerate() {
-        let namespace = claim["metadata"]["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
-        let name = claim["metadata"]["name"].as_str().unwrap_or_default();
-        let wanted = claim["spec"]["volumeName"].as_str().filter(|name| !name.is_empty());
+        let meta = view::meta(claim);
+        let namespace = Some(meta.namespace()).filter(|name| !name.is_empty()).unwrap_or(husk_api::DEFAULT_NAMESPACE);
+        let name = meta.name();
+        let wanted = Some(view::PersistentVolumeClaim::new(claim).spec().volume_name()).filter(|name| !name.is_empty());
         let matching = volumes.iter().position(|volume| {
-            let reserved = &volume["spec"]["claimRef"];
-            (reserved.is_null() || reserved["name"] == name && reserved["namespace"] == namespace)
-                && wanted.is_none_or(|wanted| volume["metadata"]["name"] == wanted)
+            let reserved = view::PersistentVolume::new(volume).spec().claim_ref();
+            (!reserved.is_set() || reserved.name() == name && reserved.namespace() == namespace)
+                && wanted.is_none_or(|wanted| view::meta(volume).name() == wanted)
                 && storage::mismatch(claim, volume).is_none()
         });
         let bound = match (matching, wanted) {
@@ -55,7 +61,8 @@ fn standalone(claim: &Value, parent: &Path, namespace: &str, name: &str) -> Resu
     let disk = rustix::fs::statvfs(&path).map_or(u64::MAX, |stats| stats.f_blocks.saturating_mul(stats.f_frsize));
     // A file system without a size limit reports no blocks.
     if disk > 0 && storage::requested_bytes(claim) > disk {
-        let request = &claim["spec"]["resources"]["requests"]["storage"];
+        let requests = view::PersistentVolumeClaim::new(claim).spec().resources().requests();
+        let request = requests.get("storage").unwrap_or_default().to_value();
         let request = request.as_str().map_or_else(|| request.to_string(), str::to_owned);
         return Err(ClaimError::Unmountable(format!(
             "the claim {name:?} requests {request}, but the disk that holds {} has only {}Mi; request less",
