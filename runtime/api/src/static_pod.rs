@@ -318,7 +318,7 @@ fn digest(node_name: &str, namespace: &str, name: &str, pod: &Value) -> String {
         digest.update((part.len() as u64).to_le_bytes());
         digest.update(part);
     }
-    digest.finalize()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+    husk_text::text::hex(&digest.finalize()[..16])
 }
 
 /// The annotation that holds the content digest.

@@ -81,7 +81,7 @@ impl Entry {
 
 /// Returns a short hexadecimal digest that identifies a version of an object.
 pub fn content_digest(json: &str) -> String {
-    Sha256::digest(json)[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+    husk_text::text::hex(&Sha256::digest(json)[..16])
 }
 
 /// Converts a field path without indices to a JSON pointer.

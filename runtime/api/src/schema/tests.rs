@@ -22,7 +22,7 @@ fn schema_matches_its_generator() {
     inputs.sort();
 
     let bytes: Vec<u8> = inputs.iter().flat_map(|path| std::fs::read(path).expect("a file")).collect();
-    let digest = Vec::from_iter(Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}"))).concat();
+    let digest = husk_text::text::hex(&Sha256::digest(bytes));
     assert!(include_str!("../../schema/schema.txt").contains(&digest), "run generate.py; see schema/README.md");
 }
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use husk_util::internal::{idle, supervise};
+use husk_util::internal::{Backoff, idle, supervise};
 
 use crate::access::namespace_defaults::{DEFAULT_ACCOUNT, ROOT_CA, ensure_account, ensure_root_ca};
 use crate::access::roles;
@@ -24,19 +24,20 @@ pub(crate) async fn run(objects: &Objects, certificate: &str) {
 }
 
 async fn reconcile_with_retries(objects: &Objects, certificate: &str) {
-    let (mut delay, mut is_installed) = (RESTART_DELAY, false);
+    let mut retries = 0_u32;
+    let mut is_installed = false;
     loop {
         let started = tokio::time::Instant::now();
         let Err(error) = reconcile(objects, certificate, &mut is_installed).await;
         if started.elapsed() > MAX_RESTART_DELAY {
-            delay = RESTART_DELAY;
+            retries = 0;
         }
         // A watch expires when the controller falls behind, which the restart repairs.
-        if delay == RESTART_DELAY && !matches!(error, StorageError::Expired { .. }) {
+        if retries == 0 && !matches!(error, StorageError::Expired { .. }) {
             tracing::warn!(%error, "cannot write the built-in roles or the default objects of a namespace; retrying");
         }
-        idle(tokio::time::sleep(delay)).await;
-        delay = (delay * 2).min(MAX_RESTART_DELAY);
+        idle(tokio::time::sleep(Backoff::new(RESTART_DELAY, MAX_RESTART_DELAY).after(retries))).await;
+        retries = retries.saturating_add(1);
     }
 }
 

@@ -168,8 +168,8 @@ fn check_time(claims: &Value, boot: &str, uptime: Duration, now: i64) -> Result<
 
 /// Checks that the object that a token is bound to still exists, with the same uid.
 async fn check_exists(objects: &Objects, resource: &Resource, namespace: &str, bound: &Value) -> Result<(), String> {
-    let found =
-        objects.read(&resource.key(namespace, text(&bound["name"]))).await.map_err(|error| error.to_string())?;
+    let key = resource.key(namespace, text(&bound["name"]));
+    let found = objects.storage(&key.resource).read_summary(&key).await.map_err(|error| error.to_string())?;
     // A pod needs its token while it terminates. After that, a finalizer must not keep the token valid.
     let is_live =
         |object: &Object| !object.is_terminating() || object.meta().deletion_grace_period_seconds().unwrap_or(0) > 0;
