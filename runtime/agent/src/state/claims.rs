@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use husk_api::internal::view;
 use husk_api::storage;
 use husk_apiserver::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, Resource};
 use husk_node::volumes::{BoundClaim, ClaimError};
@@ -20,17 +21,23 @@ pub(super) fn bound_claim(
         parse(&*store.object(&ObjectKey::new(resource.plural, namespace, name))?)
     };
     let claim = get(&PERSISTENT_VOLUME_CLAIMS, namespace, name).ok_or(ClaimError::NotFound)?;
-    let volume_name = claim["spec"]["volumeName"].as_str().filter(|_| claim["status"]["phase"] != "Pending");
-    let volume_name = volume_name.ok_or(ClaimError::Unbound)?;
+    let fields = view::PersistentVolumeClaim::new(&claim);
+    let volume_name = fields.spec().volume_name();
+    if volume_name.is_empty() || fields.status().phase() == "Pending" {
+        return Err(ClaimError::Unbound);
+    }
+
     let volume = get(&PERSISTENT_VOLUMES, "", volume_name);
-    let volume = volume.filter(|volume| volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"]);
+    let volume =
+        volume.filter(|volume| view::PersistentVolume::new(volume).spec().claim_ref().uid() == fields.meta().uid());
     let volume = volume.ok_or_else(|| {
         let message = format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume_name:?}");
         ClaimError::Unschedulable(message)
     })?;
     let nodes = store.list(Scope { resource: NODES.plural, namespace: None }).objects;
     let mut nodes = nodes.iter().filter_map(|node| parse(node));
-    if !volume["spec"]["nodeAffinity"].is_null() && !nodes.any(|node| storage::admits_node(&volume, &node)) {
+    let has_affinity = view::PersistentVolume::new(&volume).spec().node_affinity().is_set();
+    if has_affinity && !nodes.any(|node| storage::admits_node(&volume, &node)) {
         return Err(ClaimError::Unschedulable("1 node(s) didn't match PersistentVolume's node affinity".into()));
     }
     BoundClaim::new(&claim, &volume, data_dir)

@@ -28,9 +28,12 @@ fn add_identity(sample: &mut Sample, pod: &Shared) {
         return;
     }
     let name = sample.labels.get("container").cloned().unwrap_or_default();
-    let status = container::status(pod, &name);
+    let status = container::status(pod, &name).unwrap_or_default();
 
-    let field = |field: &str| status.and_then(|status| status[field].as_str()).unwrap_or_default().to_owned();
     let id = format!("/kubepods/pod{}/{name}", crate::node_pod_uid(pod));
-    sample.labels.extend([("id".into(), id), ("image".into(), field("image")), ("name".into(), field("containerID"))]);
+    sample.labels.extend([
+        ("id".into(), id),
+        ("image".into(), status.image().to_owned()),
+        ("name".into(), status.container_id().to_owned()),
+    ]);
 }

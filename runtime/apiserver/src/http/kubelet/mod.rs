@@ -5,6 +5,7 @@ pub(crate) mod device;
 mod resource_metrics;
 
 use async_trait::async_trait;
+use husk_api::internal::view;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONNECTION, HeaderValue};
 use hyper::{HeaderMap, Method, Request};
@@ -146,7 +147,7 @@ impl Kubelet<'_> {
     async fn pod(&self, namespace: &str, name: &str, uid: Option<&str>) -> Result<Option<Shared>, ApiError> {
         let found = self.api.objects().get(&PODS.key(namespace, name)).await;
         let found = found.map_err(|error| ApiError::internal(error.to_string()))?;
-        Ok(found.filter(|pod| self.access.is_visible(pod) && uid.is_none_or(|uid| pod["metadata"]["uid"] == uid)))
+        Ok(found.filter(|pod| self.access.is_visible(pod) && uid.is_none_or(|uid| view::meta(pod).uid() == uid)))
     }
 
     async fn pods(&self) -> Result<Vec<Shared>, ApiError> {

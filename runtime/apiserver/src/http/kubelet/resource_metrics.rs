@@ -34,7 +34,7 @@ fn write_usage(text: &mut String, usage: &NodeUsage, pods: &[Shared]) {
         for (name, used) in &used.containers {
             let labels = format!("{{container=\"{name}\",{pod_labels}}}");
             let status = container::status(pod, name);
-            let started = status.and_then(|status| status["state"]["running"]["startedAt"].as_str()?.parse().ok());
+            let started = status.and_then(|status| status.state().running().started_at()?.parse().ok());
             match started {
                 // The sample belongs to the previous instance of the container.
                 Some(started) if started > usage.time => continue,

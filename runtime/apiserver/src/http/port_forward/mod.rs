@@ -12,6 +12,7 @@ mod spdy;
 mod target;
 mod tunnel;
 
+use husk_api::internal::view;
 use hyper::Request;
 use hyper::body::Incoming;
 use serde_json::Value;
@@ -124,11 +125,11 @@ fn parse_port(text: &str) -> Result<u16, String> {
 }
 
 fn check_running(pod: &Value) -> Result<(), ApiError> {
-    if pod["spec"]["nodeName"].as_str().is_none_or(str::is_empty) {
-        let name = pod["metadata"]["name"].as_str().unwrap_or_default();
+    if view::Pod::new(pod).spec().node_name().is_empty() {
+        let name = view::meta(pod).name();
         return Err(ApiError::bad_request(format!("pod {name} does not have a host assigned")));
     }
-    match pod["status"]["phase"].as_str().unwrap_or_default() {
+    match view::Pod::new(pod).status().phase() {
         "Running" => Ok(()),
         phase => Err(ApiError::bad_request(format!(
             "unable to forward port because pod is not running. Current status={phase}"
