@@ -56,7 +56,7 @@ pub(crate) fn report(store: &Store) -> Vec<NodeEvent> {
     events
 }
 
-fn is_well_formed(body: &Value) -> bool {
+pub(super) fn is_well_formed(body: &Value) -> bool {
     ApiObject::from_value(body).is_well_formed()
 }
 
