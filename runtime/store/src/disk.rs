@@ -155,7 +155,8 @@ impl Disk {
         };
         // This failure leaves the file untouched, so the database stays open.
         self.secrets.prepare(&*self.medium, rows).map_err(|error| self.error(error.into()))?;
-        match tables::write(database, &mut self.secrets.encode_rows(rows)) {
+        let written = tables::write(database, &mut self.secrets.encode_rows(rows));
+        match written {
             Ok(()) => {
                 self.secrets.written(rows);
                 self.meter.transaction();
