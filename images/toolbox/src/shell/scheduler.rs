@@ -42,7 +42,7 @@ thread_local! {
 
 /// Creates a future on the heap. Unlike `Box::pin`, it needs no room for the future in the stack frame of the caller.
 #[inline(never)]
-pub(super) fn boxed<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
+pub(crate) fn boxed<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
     Box::pin(create())
 }
 
