@@ -32,6 +32,9 @@ const MAX_BYTES: u64 = husk_core::termination_message::MAX_FILE_BYTES as u64;
 const CREATE_NEW: OFlags =
     OFlags::WRONLY.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
+/// Open flags that follow no symlink and wait for no FIFO.
+const READ: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+
 /// Location of a container's termination message file.
 #[derive(Debug)]
 pub(crate) struct TerminationMessageFile {
@@ -158,8 +161,7 @@ impl TerminationMessageFile {
     /// Opens the file if it is a regular file.
     fn open(&self) -> Option<(File, Metadata)> {
         let dir = open_dir_nofollow(&self.host, &self.dir).ok()?;
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = File::from(rustix::fs::openat(&dir, &self.name, flags, Mode::empty()).ok()?);
+        let file = File::from(rustix::fs::openat(&dir, &self.name, READ, Mode::empty()).ok()?);
         let metadata = file.metadata().ok().filter(Metadata::is_file)?;
         // The guest did not write a file that another user owns, and may have moved it here to have the agent disclose
         // it.
@@ -172,7 +174,8 @@ impl TerminationMessageFile {
 
 /// Returns whether a path is an empty file that its owner can write. Opening it also detects a file system that has shut down.
 fn is_blank(path: &Path, owner: Option<(u32, u32)>) -> bool {
-    File::open(path).and_then(|file| file.metadata()).is_ok_and(|file| {
+    let Ok(file) = rustix::fs::open(path, READ, Mode::empty()) else { return false };
+    File::from(file).metadata().is_ok_and(|file| {
         file.is_file()
             && file.len() == 0
             && file.mode() & 0o200 != 0
