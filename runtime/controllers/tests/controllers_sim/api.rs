@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use husk_api::internal::object::{Object, encode};
 use husk_controllers::{Failure, Kind, Propagation, ServedKind, Target, Write, merge_patch};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -203,7 +204,9 @@ impl Api {
             self.disk_writes += 1;
         }
         if let Some(part) = volatile::split_off(resource(&object), &mut object) {
-            volatile::merge(resource(&object), &mut object, part);
+            // Only the status is encoded, which keeps the simulation fast.
+            let body = Object::from_value(&json!({"status": object["status"]}));
+            object["status"] = volatile::merge(resource(&object), body, &encode(&part).into()).status().to_value();
         }
         object["metadata"]["resourceVersion"] = (self.changes.len() + 1).to_string().into();
         let object = Rc::new(object);

@@ -13,5 +13,6 @@ mod random;
 mod replica_sets;
 /// The agent's own rules for the fields that a power cut loses.
 #[path = "../../../agent/src/state/volatile.rs"]
+#[allow(dead_code, reason = "the simulation writes whole objects")]
 mod volatile;
 mod world;
