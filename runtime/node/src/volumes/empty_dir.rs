@@ -180,7 +180,7 @@ fn own_limits(spec: Option<&PodSpec>, in_memory: bool) -> impl Iterator<Item = (
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use husk_util::internal::SmallMap;
 
     use k8s_openapi::api::core::v1::Pod;
 
@@ -227,7 +227,7 @@ mod tests {
             fs::write(path.join("file"), vec![7; bytes]).expect("written");
             (name.to_owned(), CreatedVolume { path, held: None, disk: None, read_only: false, tracks_objects: false })
         };
-        let made = BTreeMap::from([made("disk", 9 << 20), made("mem", 800 << 10), made("small", 800 << 10)]);
+        let made = SmallMap::from_iter([made("disk", 9 << 20), made("mem", 800 << 10), made("small", 800 << 10)]);
         let volumes = Volumes { created: made, ..Volumes::default() };
         assert_eq!(in_memory(&pod, None).exceeded(&volumes), None);
         assert_eq!(volumes.memory() >> 10, 1600, "the pod's memory usage apart from its guests");
