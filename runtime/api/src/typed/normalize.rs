@@ -76,6 +76,8 @@ fn value(container: Container, item: Item, input: &ValueDeserializer<'_, '_>) ->
     let result = match (container, item) {
         (Container::Map | Container::AtomicMap, _) => map(item, input),
         (Container::AtomicList | Container::Set | Container::Keyed(_), _) => list(item, input),
+        // k8s-openapi treats a struct without fields as free-form JSON.
+        (_, Item::Struct(schema)) if schema.fields().is_empty() => Value::deserialize(input),
         (_, Item::Struct(schema)) => object(schema, input),
         (_, Item::Strings) => list(Item::String, input),
         (_, Item::String) => String::deserialize(input).map(Value::String),
