@@ -39,7 +39,11 @@ pub(super) fn add_to_linker<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Resu
         Ok(())
     });
     function!(linker, "fd_read", |guest, memory, fd: u32, buffers: u32, count: u32, result: u32| {
-        let fd = if stream(guest, fd) == Some(Stream::Stdin) { 0 } else { fd };
+        let fd = match stream(guest, fd) {
+            Some(Stream::Stdin) => 0,
+            Some(Stream::Signals) => return Ok(memory.write(GuestPtr::new(result), 0_u32)?),
+            _ => fd,
+        };
         let read = guest.wasi.fd_read(memory, fd.into(), GuestPtr::new((buffers, count))).await?;
         Ok(memory.write(GuestPtr::new(result), read)?)
     });
