@@ -14,7 +14,7 @@ const PODS: usize = 32;
 /// Size of a variable's value. Only the instance's WASI context may keep a copy for each pod.
 const VALUE_BYTES: usize = 16 << 10;
 const MAX_BYTES_PER_POD: usize = 45_000;
-const MAX_ALLOCATIONS_PER_START: usize = 2000;
+const MAX_ALLOCATIONS_PER_START: usize = 1400;
 
 /// A guest that sleeps for an hour.
 const SLEEPER: &str = r#"(module
