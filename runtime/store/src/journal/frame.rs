@@ -44,11 +44,11 @@ impl Frame {
         visit: &mut dyn FnMut(RowKey, Option<Value>),
     ) -> bool {
         let fetch = |slot: &Slot| mirror.read(slot.position).map(|(_, page)| page).ok_or(ReadFailure::Damaged);
-        let mut reader = Reader { frame: self, fetch: &fetch, cursor: Cursor::new(None) };
+        let mut reader = Reader { frame: self, fetch: &fetch, cursor: Cursor::new(&self.readers, None) };
         let mut is_whole = true;
         loop {
             match reader.row() {
-                Ok(None) => return is_whole,
+                Ok(None) => break,
                 Ok(Some((key, Some(bytes)))) if !detail.keeps(&key, bytes.len()) => {
                     let span = Span::new(reader.cursor.offset - bytes.len() as u64, &bytes);
                     visit(key, Some(Value::Stored(self.clone(), span)));
@@ -57,11 +57,14 @@ impl Frame {
                 Err(_) => {
                     is_whole = false;
                     let is_next = |slot: &&Slot| slot.index >= reader.cursor.next_page && slot.restart.is_some();
-                    let Some(slot) = self.slots.iter().find(is_next) else { return false };
-                    reader.cursor = Cursor::new(Some(slot));
+                    let Some(slot) = self.slots.iter().find(is_next) else { break };
+                    reader.cursor = Cursor::new(&self.readers, Some(slot));
                 }
             }
         }
+
+        *self.readers.spare() = Some(reader.cursor.inflate);
+        is_whole
     }
 
     fn restart_before(&self, offset: u64) -> Option<&Slot> {
@@ -73,7 +76,7 @@ impl Source for Frame {
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), ReadFailure> {
         let parked = || self.parked.lock().unwrap_or_else(PoisonError::into_inner);
         let cursor = parked().take_if(|cursor| cursor.offset <= offset);
-        let cursor = cursor.unwrap_or_else(|| Cursor::new(self.restart_before(offset)));
+        let cursor = cursor.unwrap_or_else(|| Cursor::new(&self.readers, self.restart_before(offset)));
         let fetch = |slot: &Slot| self.readers.read(slot.position, self.sequence, slot.index);
         let mut reader = Reader { frame: self, fetch: &fetch, cursor };
 
@@ -85,6 +88,8 @@ impl Source for Frame {
 
         if self.is_slow(offset) {
             *parked() = Some(reader.cursor);
+        } else {
+            *self.readers.spare() = Some(reader.cursor.inflate);
         }
         Ok(())
     }
@@ -110,10 +115,13 @@ struct Cursor {
 
 impl Cursor {
     /// Starts at the restart in a page, or else at the zlib header.
-    fn new(slot: Option<&Slot>) -> Box<Self> {
+    fn new(readers: &Readers, slot: Option<&Slot>) -> Box<Self> {
+        let mut inflate = readers.spare().take().unwrap_or_else(|| Decompress::new(true));
+        inflate.reset(slot.is_none());
+
         let restart = slot.and_then(|slot| slot.restart).unwrap_or_default();
         Box::new(Self {
-            inflate: Decompress::new(slot.is_none()),
+            inflate,
             next_page: slot.map_or(0, |slot| slot.index),
             input: Vec::new(),
             consumed: restart.at,

@@ -5,6 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use flate2::Decompress;
 use redb::StorageBackend as _;
 
 use super::page::{self, Header, Kind, PAGE, Page};
@@ -28,7 +29,11 @@ pub(super) struct Mirror {
 
 /// The open files from which bodies are read, concurrently with transactions. The newest come last.
 #[derive(Debug, Default)]
-pub(super) struct Readers(Mutex<Vec<Arc<Metered>>>);
+pub(super) struct Readers {
+    files: Mutex<Vec<Arc<Metered>>>,
+    /// The last decompressor. glibc cannot reuse its aligned block for the next one, so the heap would grow with each.
+    spare: Mutex<Option<Decompress>>,
+}
 
 impl Readers {
     /// Returns a page of a frame from any file in which it is intact.
@@ -53,8 +58,12 @@ impl Readers {
         Err(failure.map_or(ReadFailure::Damaged, ReadFailure::Unreadable))
     }
 
+    pub(super) fn spare(&self) -> MutexGuard<'_, Option<Decompress>> {
+        self.spare.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn files(&self) -> MutexGuard<'_, Vec<Arc<Metered>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

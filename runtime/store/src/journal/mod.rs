@@ -266,6 +266,7 @@ impl Journal {
     /// Repairs each file from the other. All rows must just have been read from the files or written to them.
     pub(crate) fn heal(&mut self) -> io::Result<[Healed; 2]> {
         self.mirror.update_readers(0);
+        *self.mirror.readers.spare() = None;
         self.is_blocked = false;
 
         let blank = self.blank()?;

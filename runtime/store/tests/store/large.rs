@@ -121,6 +121,17 @@ fn either_copy_serves_bodies_on_a_read_only_disk() {
 }
 
 #[test]
+fn read_allocates_only_the_row_and_the_body() {
+    let (_, store) = filled();
+    assert_bodies(&store, [0]);
+
+    let before = counting::total_bytes();
+    store.load(&object(&store, 1)).expect("readable");
+    let bytes = counting::total_bytes() - before;
+    assert!(bytes < 2 * SIZE as i64 + 20_000, "{bytes}");
+}
+
+#[test]
 fn unchanged_body_gets_no_new_version() {
     let (_, store) = filled();
     let version = store.version();
