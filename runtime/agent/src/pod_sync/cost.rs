@@ -23,7 +23,7 @@ use crate::status::pod_object::{State, encode_status};
 static ALLOCATOR: Counting = Counting;
 
 /// The measured steps, with the maximum numbers of their allocations and of their copies of one value of the spec.
-const STEPS: [(&str, u64, i64); 3] = [("creation", 2000, 16), ("status", 100, 0), ("read", 20, 1)];
+const STEPS: [(&str, u64, i64); 3] = [("creation", 420, 9), ("status", 80, 0), ("read", 12, 1)];
 /// Length of a value that outweighs all other allocations of a step.
 const LARGE: i64 = 1 << 20;
 
