@@ -1,13 +1,15 @@
 //! Reads the file of the register map, and detects changes.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, BufReader, Read as _};
 
 use super::Map;
 use super::parse::parse;
 use crate::yaml;
 
 const MAX_BYTES: usize = 256 << 10;
+/// Size of one read. Each wakes two threads of the node, and `read_to_end` alone would start with 32 bytes.
+const READ_BYTES: usize = 16 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -67,6 +69,7 @@ impl MapFile {
 
 fn read(path: &str) -> Result<Vec<u8>, io::ErrorKind> {
     let mut bytes = Vec::new();
-    let result = File::open(path).and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
+    let result = File::open(path)
+        .and_then(|file| BufReader::with_capacity(READ_BYTES, file).take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
     result.map(|_| bytes).map_err(|error| error.kind())
 }
