@@ -13,6 +13,7 @@ mod compat;
 mod containers;
 mod core_spec;
 mod decode;
+mod deep_json;
 mod defaults;
 pub mod duration;
 mod env;

@@ -1,7 +1,6 @@
 //! Items for Husk's other crates. They are not covered by the compatibility promise.
 
 mod board;
-pub mod deep_json;
 pub mod go_json;
 pub mod object;
 pub mod placeholder;
@@ -10,6 +9,11 @@ pub use self::board::parse_board_settings;
 pub use crate::defaults::{default_claim_json, default_service_json};
 pub use crate::placement::selector;
 pub use crate::typed::normalize;
+
+/// Parsing of JSON that may be nested more deeply than `serde_json` accepts.
+pub mod deep_json {
+    pub use crate::deep_json::*;
+}
 
 /// Accessors for objects in JSON form.
 pub mod json {

@@ -116,7 +116,7 @@ impl<'a> Json<'a> {
         match self.0 {
             Source::Tree(value) => Cow::Borrowed(value),
             Source::Encoded(document, start) => {
-                Cow::Owned(serde_json::from_slice(document.value(start)).unwrap_or_default())
+                Cow::Owned(crate::deep_json::parse(document.value(start)).unwrap_or_default())
             }
         }
     }

@@ -90,3 +90,9 @@ fn damaged_bytes_cause_no_panic() {
         }
     }
 }
+
+#[test]
+fn deep_values_keep_their_outer_levels() {
+    let [a, b] = [1, 2].map(|first| format!("[{first},{}{}]", "[".repeat(200), "]".repeat(200)));
+    assert_ne!(Encoded::new(a.as_bytes()).json(), Encoded::new(b.as_bytes()).json());
+}
