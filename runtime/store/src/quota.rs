@@ -9,6 +9,8 @@ use crate::rows::{LARGE_ROW, is_bulk_resource};
 const COPIES: u64 = 3;
 /// Bytes of keys and indexes that each object needs.
 const OVERHEAD: u64 = 1024;
+/// Bytes that a store gets if it starts at or above its limit. Each start grants them again, so they fit only a few pods.
+const HEADROOM: u64 = 128 << 10;
 
 /// The memory that a start needs for the durable objects, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +24,7 @@ pub(crate) struct Quota {
 
 impl Quota {
     pub(crate) fn new(used: u64, max_bytes: u64) -> Self {
-        Self { used, bulk_limit: max_bytes, limit: max_bytes.max(used).saturating_add(max_bytes / 4) }
+        Self { used, bulk_limit: max_bytes, limit: max_bytes.saturating_add(max_bytes / 4).max(used + HEADROOM) }
     }
 
     pub(crate) fn apply(&mut self, change: &Change) {

@@ -275,6 +275,11 @@ fn oversized_store_opens_and_only_shrinks() {
     assert!(matches!(error, CommitError::Invalid(InvalidWrite::TooLarge { .. })), "{error}");
 
     create(&store, "replacement");
+    let pod = support::put("large", &"x".repeat(SIZE), Expect::Any);
+    assert!(store.commit(Instant::ZERO, pod).is_err());
+    commit(&store, support::put("replacement", &"x".repeat(SIZE), Expect::Any).essential());
+    commit(&store, Batch::new().delete(support::pod("replacement"), Expect::Present));
+
     commit(&store, put(0, 99));
     (2..COUNT).for_each(|n| commit(&store, Batch::new().delete(key(n), Expect::Present)));
 
