@@ -1,6 +1,9 @@
 //! The checks that a cluster's pod must pass before it gets a replica. The node checks resources and ports afterwards.
 
-use husk_api::k8s::{Node, Pod};
+use std::collections::BTreeMap;
+
+use husk_api::internal::view;
+use husk_api::k8s::{self, Pod};
 use husk_core::scheduling::{Taint, Toleration, first_untolerated};
 use serde_json::Value;
 
@@ -34,19 +37,29 @@ pub(super) fn decode(pod: &Value) -> Result<Pod, Refusal> {
 
 /// Checks a pod against the labels and the `NoExecute` taints of the cluster's Node, with the kubelet's messages.
 pub(super) fn check_node(pod: &Pod, node_name: &str, node: &Value) -> Result<(), Refusal> {
-    let node: Node = husk_api::from_json(&pick(node, &["metadata", "spec"])).unwrap_or_default();
+    let node = view::Node::new(node);
     let Some(spec) = &pod.spec else { return Ok(()) };
-    let labels = node.metadata.labels.unwrap_or_default();
+    let labels: BTreeMap<String, String> =
+        node.meta().labels().iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     if !husk_api::node_demand(spec).matches(node_name, &labels).unwrap_or(false) {
         let message = "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";
         return Err(Refusal::rejected("NodeAffinity", message));
     }
-    let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-    let taints: Vec<Taint> = taints.filter(|taint| taint.effect == "NoExecute").map(husk_api::taint).collect();
+    let taints = node.spec().taints().filter(|taint| taint.effect() == "NoExecute");
+    let taints: Vec<Taint> = taints.map(core_taint).collect();
     let tolerations: Vec<Toleration> = spec.tolerations.iter().flatten().map(husk_api::toleration).collect();
     if first_untolerated(&taints, &tolerations).is_some() {
         let message = "Predicate TaintToleration failed: node(s) had taints that the pod didn't tolerate";
         return Err(Refusal::rejected("TaintToleration", message));
     }
     Ok(())
+}
+
+fn core_taint(taint: view::Taint<'_>) -> Taint {
+    husk_api::taint(&k8s::Taint {
+        key: taint.key().to_owned(),
+        value: Some(taint.value().to_owned()),
+        effect: taint.effect().to_owned(),
+        time_added: None,
+    })
 }
