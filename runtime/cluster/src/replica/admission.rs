@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use husk_api::internal::view;
-use husk_api::k8s::{self, Pod};
+use husk_api::k8s::Pod;
 use husk_core::scheduling::{Taint, Toleration, first_untolerated};
 use serde_json::Value;
 
@@ -56,10 +56,5 @@ pub(super) fn check_node(pod: &Pod, node_name: &str, node: &Value) -> Result<(),
 }
 
 fn core_taint(taint: view::Taint<'_>) -> Taint {
-    husk_api::taint(&k8s::Taint {
-        key: taint.key().to_owned(),
-        value: Some(taint.value().to_owned()),
-        effect: taint.effect().to_owned(),
-        time_added: None,
-    })
+    Taint { key: taint.key().to_owned(), value: taint.value().to_owned(), effect: taint.effect().to_owned() }
 }
