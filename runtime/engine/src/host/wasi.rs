@@ -30,7 +30,9 @@ pub(crate) struct MountError {
 /// Builds the WASI context of an instance, for both modules and components.
 pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
     let mut builder = WasiCtxBuilder::new();
-    builder.args(config.argv).envs(config.env[0]).envs(config.env[1]).max_random_size(crate::host::random::MAX_REQUEST);
+    // A second call of `envs` would double the capacity of the context's vector.
+    let env: Vec<_> = config.env.into_iter().flatten().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    builder.args(config.argv).envs(&env).max_random_size(crate::host::random::MAX_REQUEST);
     if let Some(directory) = config.working_dir {
         builder.initial_cwd(directory);
     }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io, thread};
 
 use rustix::io::Errno;
@@ -28,9 +28,6 @@ const PREFIX: &str = "husk-";
 const MAX_ABANDONED: usize = 4;
 /// Number of available blocks or inodes below which a disk counts as nearly full.
 const MIN_AVAILABLE: u64 = 256;
-/// Time for which a disk that accepted writes is not checked again. The check reads the whole mount table, and a disk
-/// can fail right after it in any case.
-const WRITABLE_FOR: Duration = Duration::from_millis(100);
 
 /// An engine's scratch directory.
 #[derive(Debug)]
@@ -41,8 +38,6 @@ pub(crate) struct ScratchArea {
     new_roots: Arc<AtomicU32>,
     /// The free blocks and inodes at which the last test write failed.
     full_at: Mutex<Option<(u64, u64)>>,
-    /// The time at which the disk was last found to accept writes.
-    writable_at: Mutex<Option<Instant>>,
     own: Mutex<Option<Scratch>>,
     /// Ends the delay before abandoned directories are removed.
     remove_now: Sender<()>,
@@ -63,7 +58,6 @@ impl ScratchArea {
             templates: Mutex::default(),
             new_roots: Arc::default(),
             full_at: Mutex::default(),
-            writable_at: Mutex::default(),
             own: Mutex::default(),
             remove_now,
         };
@@ -114,15 +108,7 @@ impl ScratchArea {
 
     /// Returns whether a root is unlikely to be created on the disk now.
     fn is_unusable(&self) -> bool {
-        if self.reclaim_if_full() {
-            return true;
-        }
-
-        let mut writable_at = self.writable_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if writable_at.is_none_or(|at| at.elapsed() >= WRITABLE_FOR) {
-            *writable_at = (!refuses_writes(&self.place)).then(Instant::now);
-        }
-        writable_at.is_none()
+        self.reclaim_if_full() || refuses_writes(&self.place)
     }
 
     /// Returns the scratch directory, and creates it if it is missing.
