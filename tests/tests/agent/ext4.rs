@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 
+use husk_test_support::wait::until_true;
 use husk_test_support::world::World;
 
 /// An ext4 file system on a loop device, mounted at the data directory.
@@ -21,6 +22,7 @@ impl Disk {
         fs::create_dir(&disk.mount_point).expect("a directory");
         let is_made =
             succeeds(Command::new("mkfs.ext4").args(["-q", "-b", "4096", "-m", "0", "-N", "1024"]).arg(&disk.image))
+                && isolate_mounts()
                 && disk.mount();
         husk_prerequisites::LOOP_DEVICE.check(is_made).then_some(disk)
     }
@@ -70,8 +72,14 @@ impl Disk {
         dir
     }
 
+    /// Unmounts the file system, which a child of a killed agent may use a little longer.
+    pub(crate) fn unmount(&self) {
+        until_true("the disk is unmounted", || succeeds(Command::new("umount").arg(&self.mount_point)));
+    }
+
     pub(crate) fn remount(&self) {
-        assert!(succeeds(Command::new("umount").arg(&self.mount_point)) && self.mount());
+        self.unmount();
+        assert!(self.mount());
     }
 }
 
@@ -80,6 +88,14 @@ impl Drop for Disk {
         // Unmount lazily, because it may still be in use.
         let _ = Command::new("umount").arg("--lazy").arg(&self.mount_point).output();
     }
+}
+
+/// Gives this thread and its children their own mounts. Otherwise a mount namespace that another test creates meanwhile
+/// would keep the file system mounted after `umount`, with its caches.
+fn isolate_mounts() -> bool {
+    // SAFETY: the call takes no pointers.
+    let is_isolated = unsafe { libc::unshare(libc::CLONE_NEWNS) } == 0;
+    is_isolated && succeeds(Command::new("mount").args(["--make-rslave", "/"]))
 }
 
 pub(crate) fn succeeds(command: &mut Command) -> bool {

@@ -39,16 +39,16 @@ fn start(world: &mut World) {
 }
 
 /// Clears the inodes of paths in the data directory, and checks the file system.
-fn lose_inodes(world: &World, names: &[&str]) {
+fn lose_inodes(world: &World, disk: &Disk, names: &[&str]) {
     let image = world.path("disk.img");
-    assert!(succeeds(Command::new("umount").arg(&world.data)));
+    disk.unmount();
 
     for name in names {
         assert!(succeeds(Command::new("debugfs").args(["-w", "-R", &format!("clri /{name}")]).arg(&image)));
     }
     Command::new("e2fsck").arg("-fy").arg(&image).output().expect("e2fsck starts");
 
-    assert!(succeeds(Command::new("mount").args(["-o", "loop"]).args([&image, &world.data])));
+    assert!(disk.mount());
     assert!(names.iter().all(|name| !world.data.join(name).exists()));
 }
 
@@ -64,7 +64,7 @@ fn make_readable(path: &Path) {
 #[test]
 fn lost_files_return_but_removed_ones_do_not() {
     let mut world = World::without_agent(&[]);
-    let Some(_disk) = Disk::new(&world) else { return };
+    let Some(disk) = Disk::new(&world) else { return };
     enable_remote_access(&mut world);
     fs::create_dir(world.data.join("manifests")).expect("a directory");
     fs::write(world.data.join("manifests/site.yaml"), MANIFEST).expect("written");
@@ -79,7 +79,7 @@ fn lost_files_return_but_removed_ones_do_not() {
 
     for dirs in [&[][..], &["credentials", "manifests"]] {
         assert_eq!(world.terminate(), Some(0));
-        lose_inodes(&world, &[&files[..], dirs].concat());
+        lose_inodes(&world, &disk, &[&files[..], dirs].concat());
 
         start(&mut world);
         world.until("the files are back", |world| (contents(world) == before).then_some(()));

@@ -10,7 +10,7 @@ use husk_test_support::world::World;
 use serde_json::json;
 
 use crate::agent::damage::{acknowledge, condition};
-use crate::agent::ext4::{Disk, succeeds};
+use crate::agent::ext4::Disk;
 use crate::agent::workload::{MAPS, assert_objects, assert_running, populate, runs};
 
 const FILES: [&str; 3] = ["state.redb", "state.journal-0", "state.journal-1"];
@@ -85,11 +85,10 @@ fn missing_state_is_a_loss_unless_the_directory_is_removed() {
 fn loss_of_any_inode_or_directory_block_keeps_secrets() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world) else { return };
-    let unmount = || assert!(succeeds(Command::new("umount").arg(&disk.mount_point)));
     world.start();
     world.send("POST", SECRETS, &json!({"metadata": {"name": "db"}, "stringData": {"a": "b"}})).ok();
     world.kill();
-    unmount();
+    disk.unmount();
 
     let image = world.path("disk.img");
     let mut blocks: BTreeSet<u64> = debugfs(&image, "blocks /").split_whitespace().flat_map(str::parse).collect();
@@ -111,6 +110,6 @@ fn loss_of_any_inode_or_directory_block_keeps_secrets() {
         assert_eq!(world.get(&format!("{SECRETS}/db")).expect("a response").code, 200, "block {block}");
         assert_eq!(condition(&world)["status"], "False", "block {block}");
         world.kill();
-        unmount();
+        disk.unmount();
     }
 }

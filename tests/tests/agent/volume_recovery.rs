@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use husk_test_support::wait::until_true;
 use husk_test_support::world::{World, is_ready, restarts, shell};
 use serde_json::{Value, json};
 
@@ -23,7 +24,9 @@ impl Drive {
     }
 
     fn remount(&self, access: &str) {
-        assert!(succeeds(Command::new("mount").args(["-o", &format!("remount,{access}")]).arg(&self.0)));
+        // This fails while a pod still has a file open for writing.
+        let options = format!("remount,{access}");
+        until_true("the drive is remounted", || succeeds(Command::new("mount").args(["-o", &options]).arg(&self.0)));
     }
 }
 
