@@ -14,6 +14,8 @@ use crate::erase::erase;
 
 /// Bytes that a new store needs in addition to the size of the old journal.
 const NEW_STORE: u64 = 2 << 20;
+/// Free inodes that a new store needs. Most are a margin for the files that pods create at the same start.
+const NEW_INODES: u64 = 64;
 
 /// A set of files, as a medium that writes nothing.
 #[derive(Debug)]
@@ -32,7 +34,7 @@ impl UnreadFiles {
         let journal = fs::metadata(journal_path(&self.store, 0)).map_or(0, |file| file.len());
         if !staging.exists() {
             // Files that stay in place are usable as soon as they can be read.
-            if !has_space(parent, 2 * journal + NEW_STORE) {
+            if !has_space(parent, 2 * journal + NEW_STORE) || lacks_inodes(parent) {
                 return Err(Errno::NOSPC.into());
             }
             DirBuilder::new().mode(0o700).create(&staging)?;
@@ -126,6 +128,11 @@ impl Medium for UnreadFiles {
     fn is_stale(&self, copy: usize) -> bool {
         may_exist(&self.locate(&stale_path(&self.store, copy)))
     }
+}
+
+/// A file system without a fixed number of inodes, such as Btrfs, reports a total of 0.
+fn lacks_inodes(directory: &Path) -> bool {
+    rustix::fs::statvfs(directory).is_ok_and(|disk| disk.f_files > 0 && disk.f_favail < NEW_INODES)
 }
 
 fn inside(directory: &Path, file: &Path) -> PathBuf {
