@@ -179,7 +179,10 @@ impl FileMedium {
         // Lock a separate file, because the store's file can be replaced while it is in use.
         let name = with_suffix(path, ".lock");
         let opened = match options().open(&name) {
-            Err(error) if is_fault(&error) => File::open(&name).or(Err(error)),
+            // After the loss of an inode, `e2fsck` can leave this name on a directory, which can be locked as well.
+            Err(error) if is_fault(&error) || error.kind() == io::ErrorKind::IsADirectory => {
+                File::open(&name).or(Err(error))
+            }
             opened => opened,
         };
         let mut lock = opened.map_err(failed("create its lock file"))?;
@@ -192,8 +195,13 @@ impl FileMedium {
             }
             Err(TryLockError::Error(error)) => return Err(failed("lock it")(error)),
         }
-        // The PID is only for a second agent's error message, so ignore write errors such as a full disk.
-        let _ = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
+
+        // `e2fsck` can also leave the name on another file, whose content must survive.
+        if lock.metadata().is_ok_and(|file| file.nlink() == 1) {
+            // The PID is only for a second agent's error message, so ignore write errors such as a full disk.
+            let _ =
+                lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
+        }
         self.lock.get_or_init(|| lock);
         Ok(())
     }

@@ -36,6 +36,23 @@ fn second_agent_is_rejected_with_owner_pid() {
 }
 
 #[test]
+fn cross_linked_lock_file_locks_and_destroys_nothing() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let other = dir.path().join("other");
+    std::fs::write(&other, "content").expect("written");
+    std::fs::hard_link(&other, dir.path().join("file.redb.lock")).expect("linked");
+    std::fs::create_dir(dir.path().join("directory.redb.lock")).expect("created");
+
+    for name in ["file.redb", "directory.redb"] {
+        let path = dir.path().join(name);
+        let _first = Store::open(&path, options()).expect(name);
+        assert!(Store::is_in_use(&path), "{name}");
+        assert!(matches!(Store::open(&path, options()), Err(OpenError::InUse { by: None, .. })), "{name}");
+    }
+    assert_eq!(std::fs::read_to_string(other).expect("readable"), "content");
+}
+
+#[test]
 fn file_is_private_and_leaves_no_temp_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("state.redb");
