@@ -3,6 +3,7 @@
 mod config;
 mod error;
 mod events;
+mod file_types;
 mod heap;
 mod listen;
 mod open;

@@ -65,6 +65,7 @@ pub(super) async fn open_store(
 
 /// Opens the store, creating the data directory with access for this user only.
 fn open(data_dir: &Path, files: &ProtectedFiles, on_change: &watch::Sender<u64>) -> Result<Opened, DaemonError> {
+    super::file_types::repair(data_dir);
     lost_found::reclaim(data_dir);
     let was_used = was_used(data_dir);
 
