@@ -37,6 +37,9 @@ const MEMORY_BUDGET: u64 = 12 << 20;
 /// Text in the agent's log that shows a defect, even though the node has recovered.
 const DEFECTS: [&str; 3] = ["panicked", "exited by itself", "made no progress"];
 
+/// Text in the agent's log that reports the repair of a journal file.
+const JOURNAL_REPAIR: &str = "damaged or missing pages";
+
 /// The measurements of one seed.
 pub(crate) struct Figures {
     recovery_seconds: u64,
@@ -100,13 +103,23 @@ fn endure<'a>(node: &mut Node<'a>, schedule: &Schedule) -> (Figures, Ledger<'a>)
     let _ = node.disk.sync();
     let ended_at = node.clock.now();
     recover(node, "recovery");
-    let recovered_at = node.clock.now();
 
-    let _ = node.disk.sync();
-    let written_after = written(node);
-    let activity = Activity::sample(node);
-    node.run_for(QUIET);
-    let quiet_wear = written(node) - written_after;
+    // The rewrite of a lost journal file may follow the recovery of the pods. It counts as recovery, but only once.
+    let repairs = |node: &Node| node.world.log().matches(JOURNAL_REPAIR).count();
+    let mut may_repeat = true;
+    let (recovered_at, written_after, activity, quiet_wear) = loop {
+        let recovered_at = node.clock.now();
+        let repairs_before = repairs(node);
+        let _ = node.disk.sync();
+        let written_after = written(node);
+        let activity = Activity::sample(node);
+
+        node.run_for(QUIET);
+        let quiet_wear = written(node) - written_after;
+        if repairs(node) == repairs_before || !std::mem::take(&mut may_repeat) {
+            break (recovered_at, written_after, activity, quiet_wear);
+        }
+    };
     eventually(node, "after the recovery", |node| checks::health(node).and_then(|()| activity.has_continued(node)));
 
     let card_errors = node.disk.card.medium().errors();
