@@ -10,16 +10,17 @@ use husk_core::quantity::Quantity;
 use husk_engine::Quota;
 use husk_engine::internal::Shortage;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, PodSpec};
+use rustix::io::Errno;
 
 use super::usage::{quota_usage, usage};
 use super::{VolumeContext, Volumes, create_private_dir, may_free_space, volumes};
 use crate::security::users::VolumeOwner;
 
-/// Size of a volume that is in memory only because the disk is full.
+/// Size of a volume that is in memory only because the disk is full or damaged.
 const SUBSTITUTE_BYTES: u64 = 1 << 20;
 
 /// Creates the directory of a disk-backed volume. On a full disk, the pod of a Job that may free it gets a small one in
-/// memory instead, whose quota is returned.
+/// memory instead, whose quota is returned. So does any pod whose directory is damaged.
 pub(super) fn create_or_substitute(
     volumes_dir: &Path,
     name: &str,
@@ -35,12 +36,21 @@ pub(super) fn create_or_substitute(
             Err(error) if Shortage::from_error(&error) == Some(Shortage::DiskFull) && may_free_space(context.pod) => {
                 context.memory.create_for_job(context.pod, &on_disk, name).ok_or(error)?
             }
+            Err(error) if is_damaged(&on_disk) => {
+                tracing::warn!(volume = %on_disk.display(), %error, "an emptyDir is damaged; trying 1 MiB of memory");
+                context.memory.create_if_spare(context.pod, name).ok_or(error)?
+            }
             created => return created.map(|()| None),
         },
     };
 
     create(&dir, source, owner)?;
     Ok(Some(Arc::new(Quota::new(fs::canonicalize(dir)?, SUBSTITUTE_BYTES, quota_usage))))
+}
+
+/// Returns whether a path leads through a damaged inode. Only `fsck` can remove that, so a retry cannot succeed.
+fn is_damaged(path: &Path) -> bool {
+    matches!(rustix::fs::stat(path), Err(Errno::BADMSG | Errno::UCLEAN | Errno::STALE))
 }
 
 /// Returns the path for a memory-backed volume. Returns `None`, so that the volume is on disk, if memory is unavailable
