@@ -33,6 +33,8 @@ const MARGIN: usize = 64;
 const SMALL_GROWTH: usize = 16 << 10;
 /// Frame numbers that are skipped after a read error, because the page may belong to an interrupted frame.
 const UNSEEN_FRAMES: u64 = 1 << 16;
+/// Number of frames between attempts to extend the files in advance, after a write error.
+const GROWTH_PAUSE: u64 = 128;
 /// Total size in bytes up to which large rows also stay in memory and in the database.
 const MAX_CACHED: usize = 1 << 20;
 /// Number of pages up to which a snapshot gets twice its size as room for transactions.
@@ -54,6 +56,8 @@ pub(crate) struct Journal {
     is_marked: [bool; 2],
     /// The highest frame number that was issued.
     sequence: u64,
+    /// The frame number before which the files grow only if they must.
+    next_growth: u64,
     sizes: Sizes,
     has_history: bool,
     /// Number of the last complete frame.
@@ -87,6 +91,7 @@ impl Journal {
             avoided: BTreeSet::new(),
             is_marked: [false; 2],
             sequence: 0,
+            next_growth: 0,
             sizes: Sizes::default(),
             has_history: false,
             head: 0,
@@ -127,6 +132,7 @@ impl Journal {
             capacity: scan.capacity,
             free: (0..scan.capacity).filter(is_free).collect(),
             sequence: scan.sequence.max(head) + unseen,
+            next_growth: 0,
             sizes: Sizes::default(),
             has_history: scan.has_history(),
             head,
@@ -192,7 +198,7 @@ impl Journal {
 
     /// Extends the files unless they have room for two snapshots, transactions and the margin.
     pub(crate) fn reserve(&mut self) -> io::Result<()> {
-        self.grow_for(self.sizes.pages())
+        self.grow_ahead(self.sizes.pages())
     }
 
     /// Durably appends a transaction. Returns `None`, having written nothing, if a snapshot is due instead.
@@ -236,12 +242,13 @@ impl Journal {
         let measured = pack::measure(&mut edits.clone().map(count))?;
 
         let pages = measured.pages;
-        if let Err(error) = self.grow_for(sizes.pages()) {
-            let is_large = sizes.total > self.sizes.total + SMALL_GROWTH;
-            let needed = if is_large { 2 * sizes.pages() + MARGIN / 2 } else { 2 * pages };
-            if self.capacity < needed {
-                return Err(error);
-            }
+        let is_large = sizes.total > self.sizes.total + SMALL_GROWTH;
+        let needed = if is_large { 2 * sizes.pages() + MARGIN / 2 } else { 2 * pages };
+        if self.capacity < needed {
+            self.grow_for(sizes.pages())?;
+        } else {
+            // The snapshot fits without further pages.
+            let _ = self.grow_ahead(sizes.pages());
         }
         if self.free.len() < pages {
             self.grow_to(self.capacity + pages)?;
@@ -392,6 +399,20 @@ impl Journal {
             slots.push(Slot { index: slots.len(), position, restart: chunk.restart });
         }
         Ok(())
+    }
+
+    /// Like [`grow_for`](Self::grow_for), for pages that are not needed yet. It pauses after a write error, because the
+    /// file system tends to allocate the same bad block again, and each attempt writes all new pages.
+    fn grow_ahead(&mut self, snapshot: usize) -> io::Result<()> {
+        if self.sequence < self.next_growth {
+            return Ok(());
+        }
+
+        let result = self.grow_for(snapshot);
+        if result.as_ref().is_err_and(placement::may_be_local) {
+            self.next_growth = self.sequence + GROWTH_PAUSE;
+        }
+        result
     }
 
     fn grow_for(&mut self, snapshot: usize) -> io::Result<()> {

@@ -122,6 +122,6 @@ impl Journal {
 }
 
 /// Returns whether a write may succeed at another position.
-fn may_be_local(error: &io::Error) -> bool {
+pub(super) fn may_be_local(error: &io::Error) -> bool {
     !is_full(error) && !lacks_body(error) && error.kind() != io::ErrorKind::ReadOnlyFilesystem
 }

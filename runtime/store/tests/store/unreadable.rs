@@ -234,6 +234,25 @@ fn journal_grows_past_unwritable_pages() {
 }
 
 #[test]
+fn failed_growth_is_not_repeated_with_each_commit() {
+    let machine = Machine::default();
+    let store = open(&machine);
+    let pages = || machine.file(JOURNALS[0]).expect("a file").len() / 4096;
+    let initial = pages();
+    machine.spoil(JOURNALS[1], Bad::Unwritable, initial + 50..initial + 51);
+    store.commit(Instant::ZERO, large(&mut Random(7), "large", 100_000)).expect("written");
+
+    let before = store.written().bytes;
+    (0..20).for_each(|n| create(&store, &n.to_string()));
+    assert_eq!(pages(), initial);
+    assert!(store.written().bytes - before < 2 << 20);
+
+    machine.cure();
+    (20..150).for_each(|n| create(&store, &n.to_string()));
+    assert!(pages() > initial);
+}
+
+#[test]
 fn store_becomes_writable_with_its_disk() {
     for fault in [Fault::ReadOnly, Fault::Sync] {
         let (machine, expected) = killed();
