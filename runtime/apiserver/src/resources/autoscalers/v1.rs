@@ -13,8 +13,8 @@ use crate::resource::{Endpoint, NodeInfo, Resource, Strategy};
 use crate::resources::ingresses::with_warning;
 use crate::resources::network::items;
 use crate::resources::typed::{self, put};
-use crate::storage::Shared;
 use crate::resources::versions::Conversion;
+use crate::storage::Shared;
 use crate::types::{Stage, Type, canonicalize};
 
 pub(crate) static AUTOSCALERS_AS_V1: Conversion = Conversion {
