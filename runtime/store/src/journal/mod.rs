@@ -64,6 +64,8 @@ pub(crate) struct Journal {
     pub(crate) head: u64,
     /// Whether the frames up to `head` were written from the rows that are in memory, so that another can follow.
     is_current: bool,
+    /// Whether the last write has failed in both files.
+    is_failing: bool,
     /// Whether the last snapshot has failed because a body was unavailable.
     is_blocked: bool,
     /// Whether the files may lack rows that are in memory.
@@ -96,6 +98,7 @@ impl Journal {
             has_history: false,
             head: 0,
             is_current: false,
+            is_failing: false,
             is_blocked: false,
             needs_snapshot: true,
             needs_healing: true,
@@ -137,6 +140,7 @@ impl Journal {
             has_history: scan.has_history(),
             head,
             is_current: false,
+            is_failing: false,
             is_blocked: false,
             needs_snapshot: unseen > 0 || replayed.as_ref().is_none_or(|replayed| replayed.has_gap || !replayed.is_own),
             needs_healing: true,
@@ -388,13 +392,21 @@ impl Journal {
 
     /// Durably writes the next pages of a frame, and moves their positions from the free ones to `slots`.
     fn write_chunks(&mut self, header: Header, chunks: &[Chunk], slots: &mut Vec<Slot>) -> io::Result<()> {
+        // One page shows whether the disk works again, so that a retry does not write a whole snapshot in vain.
+        if self.is_failing && chunks.len() > 1 {
+            self.write_chunks(header, &chunks[..1], slots)?;
+            return self.write_chunks(header, &chunks[1..], slots);
+        }
+
         let first = slots.len();
         let page = |n: usize| {
             page::encode(Header { index: first + n, restart: chunks[n].restart, ..header }, &chunks[n].payload)
         };
-        let positions = self.place(chunks.len(), &page).inspect_err(|_| self.is_current = false)?;
+        let positions = self.place(chunks.len(), &page);
+        self.is_failing = positions.is_err();
+        self.is_current &= positions.is_ok();
 
-        for (position, chunk) in positions.into_iter().zip(chunks) {
+        for (position, chunk) in positions?.into_iter().zip(chunks) {
             self.free.remove(&position);
             slots.push(Slot { index: slots.len(), position, restart: chunk.restart });
         }

@@ -253,6 +253,25 @@ fn failed_growth_is_not_repeated_with_each_commit() {
 }
 
 #[test]
+fn retry_on_a_failing_disk_writes_no_whole_snapshot() {
+    let machine = Machine::default();
+    let store = open(&machine);
+    store.commit(Instant::ZERO, large(&mut Random(8), "large", 200_000)).expect("written");
+    create(&store, "small");
+    JOURNALS.iter().for_each(|name| machine.spoil(name, Bad::Unwritable, ALL));
+    assert!(store.commit(Instant::ZERO, put("refused", "", Expect::Any)).is_err());
+
+    let before = store.written().bytes;
+    assert!(store.commit(Instant::ZERO, put("refused", "", Expect::Any)).is_err());
+    assert!(store.written().bytes - before <= 24 * 4096);
+
+    machine.cure();
+    create(&store, "new");
+    machine.boot(1);
+    assert_intact(&machine, &pods(&store));
+}
+
+#[test]
 fn store_becomes_writable_with_its_disk() {
     for fault in [Fault::ReadOnly, Fault::Sync] {
         let (machine, expected) = killed();
