@@ -91,6 +91,7 @@ mod medium;
 mod merge;
 mod meter;
 mod object;
+mod page;
 mod pending;
 mod quota;
 mod report;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use flate2::{Decompress, FlushDecompress, Status};
 
 use super::mirror::{Mirror, Readers};
-use super::page::{self, PAGE, Page, Restart};
+use crate::page::{self, PAGE, Page, Restart};
 use crate::rows::{Detail, Edit, RowKey, Table};
 use crate::value::{ReadFailure, Source, Span, Value};
 

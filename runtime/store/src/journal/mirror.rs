@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use flate2::Decompress;
 use redb::StorageBackend as _;
 
-use super::page::{self, Header, Kind, PAGE, Page};
 use crate::error::is_full;
 use crate::medium::Medium;
 use crate::meter::{Meter, Metered, READ_ATTEMPTS};
+use crate::page::{self, Header, Kind, PAGE, Page};
 use crate::value::ReadFailure;
 
 /// The two files.

@@ -7,7 +7,6 @@
 mod frame;
 mod mirror;
 mod pack;
-mod page;
 mod placement;
 mod scan;
 
@@ -18,12 +17,12 @@ use std::sync::Arc;
 use self::frame::{Frame, Slot};
 use self::mirror::{Healed, Mirror};
 use self::pack::{Chunk, Edits, MAX_CHUNKS, Measured};
-use self::page::{Header, Kind, PAYLOAD, Page};
 use self::scan::Scan;
 pub(crate) use self::scan::{Fallback, Replayed};
 use crate::error::{is_fault, lacks_body};
 use crate::medium::Medium;
 use crate::meter::Meter;
+use crate::page::{self, Header, Kind, PAYLOAD, Page};
 use crate::rows::{Detail, Edit, RowKey, Rows};
 use crate::value::{Span, Value};
 

@@ -8,8 +8,8 @@ use std::io;
 use flate2::{Compress, Compression, FlushCompress};
 use zlib_rs::adler32::adler32;
 
-use super::page::{PAYLOAD, Restart, invalid};
 use crate::cipher::ENCRYPTED_VERSION;
+use crate::page::{PAYLOAD, Restart, invalid};
 use crate::rows::{Edit, Table};
 use crate::value::Span;
 

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use super::page::Page;
 use super::{Journal, MARGIN, capacity_for};
 use crate::error::{is_full, lacks_body};
+use crate::page::Page;
 
 /// Number of further positions that are tried for a page. They are spread over the free ones, because bad sectors come
 /// in runs.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::frame::{Frame, Slot};
 use super::mirror::Mirror;
-use super::page::{Header, Kind};
+use crate::page::{Header, Kind};
 use crate::rows::{Detail, RowKey, Rows};
 use crate::value::Value;
 

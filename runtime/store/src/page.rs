@@ -9,19 +9,19 @@ use flate2::Crc;
 use serde::{Deserialize, Serialize};
 
 /// Size of a page in bytes. No two frames share a page, so a torn write cannot damage an earlier frame.
-pub(super) const PAGE: usize = 4096;
+pub(crate) const PAGE: usize = 4096;
 /// Maximum payload of a page in bytes.
-pub(super) const PAYLOAD: usize = PAGE - 64;
+pub(crate) const PAYLOAD: usize = PAGE - 64;
 /// The first bytes of every page. The digit is the version of the format.
 const MAGIC: &[u8; 8] = b"huskjnl1";
 /// Offset of the part that the checksum covers.
 const CHECKED: usize = MAGIC.len() + 4;
 
-pub(super) type Page = [u8; PAGE];
+pub(crate) type Page = [u8; PAGE];
 
 /// The kind of a page. The order of the variants is part of the format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// Part of a frame with all rows.
     Snapshot,
     /// Part of a frame with the rows of one transaction.
@@ -33,33 +33,33 @@ pub(super) enum Kind {
 
 /// The description of a page, which is enough to find its place without any other page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
-    pub(super) kind: Kind,
+pub(crate) struct Header {
+    pub(crate) kind: Kind,
     /// Number of the frame. A write that fails leaves a gap.
-    pub(super) sequence: u64,
+    pub(crate) sequence: u64,
     /// Number of the previous frame that was written completely.
-    pub(super) parent: u64,
+    pub(crate) parent: u64,
     /// Position of the page in its frame.
-    pub(super) index: usize,
+    pub(crate) index: usize,
     /// Number of pages in the frame.
-    pub(super) count: usize,
+    pub(crate) count: usize,
     /// Number of pages in each file.
-    pub(super) capacity: usize,
+    pub(crate) capacity: usize,
     /// The first restart in the payload. It follows the payload, where release 3 writes zeros and reads nothing.
     #[serde(skip)]
-    pub(super) restart: Option<Restart>,
+    pub(crate) restart: Option<Restart>,
 }
 
 /// The start of a row at which decompression can begin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Restart {
+pub(crate) struct Restart {
     /// Offset in the page's payload.
-    pub(super) at: usize,
+    pub(crate) at: usize,
     /// Offset in the decompressed frame.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
 }
 
-pub(super) fn encode(header: Header, payload: &[u8]) -> io::Result<Page> {
+pub(crate) fn encode(header: Header, payload: &[u8]) -> io::Result<Page> {
     let mut page = [0; PAGE];
     let (start, checked) = page.split_at_mut(CHECKED);
     // serde would copy the payload one byte at a time.
@@ -71,7 +71,7 @@ pub(super) fn encode(header: Header, payload: &[u8]) -> io::Result<Page> {
 }
 
 /// Returns the header and the payload of a page, or `None` if it is damaged.
-pub(super) fn decode(page: &Page) -> Option<(Header, &[u8])> {
+pub(crate) fn decode(page: &Page) -> Option<(Header, &[u8])> {
     let (stored, checked) = page.strip_prefix(MAGIC)?.split_first_chunk()?;
     if *stored != checksum(checked) {
         return None;
@@ -87,6 +87,6 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
     crc.sum().to_le_bytes()
 }
 
-pub(super) fn invalid(error: postcard::Error) -> io::Error {
+pub(crate) fn invalid(error: postcard::Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.to_string())
 }
