@@ -7,8 +7,8 @@ use std::path::Path;
 
 use crate::page::{self, Kind, PAGE, Page};
 
-/// Overwrites the data in a file with zeros and removes it. A file that has another name is only unlinked, and a missing file is no
-/// error.
+/// Overwrites the data in a file with zeros and removes it. A file that has another name is only unlinked, and a
+/// missing file is no error.
 pub(crate) fn erase(path: &Path) -> io::Result<()> {
     let metadata = match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
