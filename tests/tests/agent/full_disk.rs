@@ -142,6 +142,7 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     // Ignore SIGXFSZ, which the file size limit would raise. A really full disk sends no signal.
     world.wrapper = &["sh", "-c", "trap '' XFSZ; exec \"$0\" \"$@\""];
     world.start();
+    world.seed_code_cache();
     world.create("web", &shell("sleep 100000"));
     let mut writer = shell("while true; do date > /data/now 2>/dev/null; sleep 1; done");
     writer["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
@@ -242,6 +243,7 @@ pub(super) fn on_small_disk() -> Option<(World, Disk)> {
 #[test]
 fn pod_that_filled_the_disk_can_be_deleted() {
     let Some((mut world, _disk)) = on_small_disk() else { return };
+    world.seed_code_cache();
     std::fs::create_dir(world.path("shared")).expect("a directory");
     std::fs::write(world.path("shared/block"), vec![b'x'; 1 << 20]).expect("written");
     let mut hog = shell("while true; do cat /shared/block >> /data/big 2>/dev/null || sleep 0.05; done");
@@ -279,6 +281,7 @@ fn pod_that_filled_the_disk_can_be_deleted() {
 #[test]
 fn deletions_on_a_disk_that_stays_full_are_durable() {
     let Some((mut world, disk)) = on_small_disk() else { return };
+    world.seed_code_cache();
     let names: Vec<String> = (0..20).map(|n| format!("p{n}")).collect();
     for name in &names {
         world.create(name, &shell("sleep 100000"));

@@ -118,6 +118,7 @@ fn cleanup_does_not_follow_planted_symlink() {
     fs::create_dir_all(home.join("somebody")).expect("made");
     symlink(&home, run.0.path().join("husk-memory")).expect("linked");
     world.start();
+    world.seed_code_cache();
     world.create("web", &with_memory("echo line >> /mem/lines; sleep 1000", "1Mi"));
     let pod = world.wait_until_running("web");
     let volume = disk_volume_path(&world, &pod);
