@@ -68,6 +68,7 @@ pub mod termination_order;
 #[path = "../tests/fleet/mod.rs"]
 mod tests_fleet;
 pub mod time;
+mod trial;
 
 pub use io::{Action, Input};
 pub use node::{Node, NodeConfig};
@@ -78,4 +79,5 @@ pub use time::Instant;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::node::bound::readmit_evicted;
+    pub use crate::trial::{Health, Starts, Trial, Verdict};
 }
