@@ -3,4 +3,5 @@
 pub mod duration;
 pub mod http;
 pub mod net;
+pub mod node;
 pub mod server;
