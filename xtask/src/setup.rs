@@ -44,6 +44,8 @@ const TEST_PACKAGES: &[&str] = &[
     "mosquitto-clients",
     "mount",
     "nodejs",
+    "openssl",
+    "openssl",
     "procps",
     "python3",
     "systemd",
@@ -103,6 +105,19 @@ fn venv_package() -> Option<&'static str> {
 pub fn control_plane() -> Result<()> {
     conda::install("etcd", "etcd=3.4.16")?;
     conda::install("kube-apiserver", "kubernetes-server=1.34.3 kubernetes-client=1.34.3")
+}
+
+/// Installs the oldest supported Kubernetes into the cache, and returns a `PATH` that starts with its programs.
+pub(crate) fn old_control_plane() -> Result<std::ffi::OsString> {
+    const VERSION: &str = "1.29.4";
+    let prefix = cache_dir()?.join(format!("kubernetes-{VERSION}"));
+    let programs = prefix.join("bin");
+    if !programs.join("kube-apiserver").is_file() {
+        conda::create(&prefix, &format!("kubernetes-server={VERSION} kubernetes-client={VERSION}"))?;
+    }
+
+    let path = env::var_os("PATH").unwrap_or_default();
+    Ok(env::join_paths(std::iter::once(programs).chain(env::split_paths(&path)))?)
 }
 
 /// Installs the programs that only the step `clients` needs.

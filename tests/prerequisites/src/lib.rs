@@ -86,6 +86,8 @@ pub const CHRONY: Prerequisite = Prerequisite { name: "chrony", remedy: RUN_SETU
 pub const TINYPROXY: Prerequisite = Prerequisite { name: "tinyproxy", remedy: RUN_SETUP };
 /// The MQTT broker and its clients.
 pub const MOSQUITTO: Prerequisite = Prerequisite { name: "mosquitto", remedy: RUN_SETUP };
+/// The command-line tool of OpenSSL.
+pub const OPENSSL: Prerequisite = Prerequisite { name: "openssl", remedy: RUN_SETUP };
 /// The program that verifies systemd units.
 pub const SYSTEMD_ANALYZE: Prerequisite = Prerequisite { name: "systemd-analyze", remedy: RUN_SETUP };
 /// The test runner that `cargo xtask test` uses.

@@ -87,6 +87,7 @@ fn invalid_declaration_prevents_the_start() {
         ("g", "[{host: a, port: 1}]", "a has no volume"),
         ("h", "[{host: a, port: 1, ca: node}, {host: A, port: 1, ca: node}]", "a:1 is listed twice"),
         ("i", "[{host: a, port: 1, ca: node, plainPorts: [1]}]", "remove it from plainPorts"),
+        ("j", "[{host: a, port: 1, ca: node, alpn: ['']}]", "alpn of a is invalid"),
     ] {
         site.apply(&tls_pod(name, declaration, SECRET, IDLE));
         site.event(name, "Failed", message);

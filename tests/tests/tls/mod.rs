@@ -2,4 +2,5 @@
 
 mod credentials;
 mod destinations;
+mod servers;
 mod streams;

@@ -39,6 +39,7 @@ const PACKAGES: &[Package] = &[
     package("mount", "util-linux", "mount"),
     package("mtools", "mtools", "mformat"),
     package("nodejs", "nodejs", "node"),
+    package("openssl", "openssl", "openssl"),
     package("procps", "util-linux", "kill"),
     package("python3", "python3", "python3"),
     package("qemu-system-arm", "qemu-system-arm", "qemu-system-arm"),

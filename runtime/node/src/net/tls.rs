@@ -16,6 +16,8 @@ pub(crate) const ANNOTATION: &str = "husk.dev/tls";
 const VARIABLE: &str = "HUSK_TLS";
 /// Maximum number of destinations of a pod.
 const MAX_DESTINATIONS: usize = 32;
+/// Maximum number of ALPN protocols of a destination.
+const MAX_PROTOCOLS: usize = 8;
 
 type OpenVolume<'a> = &'a dyn Fn(String) -> Arc<dyn TlsVolume>;
 
@@ -36,6 +38,8 @@ pub(crate) enum DeclarationError {
     Repeated(String),
     #[error("port {0} is both a TLS port and in plainPorts; remove it from plainPorts")]
     PlainPort(u16),
+    #[error("alpn of {0} is invalid; list up to {MAX_PROTOCOLS} protocols of 1 to 255 bytes each")]
+    Alpn(String),
 }
 
 #[derive(Deserialize)]
@@ -48,6 +52,8 @@ struct Declaration {
     ca: Ca,
     #[serde(default)]
     plain_ports: Vec<u16>,
+    #[serde(default)]
+    alpn: Vec<String>,
 }
 
 /// The source of the trusted certificates.
@@ -112,11 +118,16 @@ impl Declaration {
             return Err(DeclarationError::UnknownVolume(name.clone()));
         }
 
+        if self.alpn.len() > MAX_PROTOCOLS || self.alpn.iter().any(|name| !(1..=255).contains(&name.len())) {
+            return Err(DeclarationError::Alpn(self.host));
+        }
+        let alpn = self.alpn.into_iter().map(String::into_bytes).collect();
+
         let volume = self.volume.map(open);
         let credentials = match self.ca {
             Ca::Volume => TlsCredentials::Volume(volume.ok_or(DeclarationError::NoCa(self.host))?),
             Ca::Node => TlsCredentials::NodeRoots(volume),
         };
-        Ok(TlsDestination { host, port: self.port.get(), plain_ports: self.plain_ports, credentials })
+        Ok(TlsDestination { host, port: self.port.get(), plain_ports: self.plain_ports, alpn, credentials })
     }
 }

@@ -154,7 +154,10 @@ impl TlsClient {
             if !memory.has_room(2 * bytes) || charge.set(bytes).is_err() {
                 return Err(Failure::Memory);
             }
-            Ok((files.config(node.as_deref())?, charge))
+
+            let mut config = files.config(node.as_deref())?;
+            config.alpn_protocols.clone_from(&destination.alpn);
+            Ok((config, charge))
         };
         husk_util::internal::task::spawn_blocking(load).await.map_err(|error| Failure::Node(error.to_string()))?
     }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use husk_util::internal::tls::{self, Servers};
+use husk_util::internal::tls::{self, Chain, Servers};
 use tokio_rustls::rustls::client::VerifierBuilderError;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore, crypto};
 
+use super::failure::path_error;
 use super::{Failure, TlsCredentials};
 
 const CA: &str = "ca.crt";
@@ -66,7 +67,6 @@ impl Files {
             Some(node) => node.clone(),
             None => client_config(self.roots()?).map_err(Failure::Node)?,
         };
-        config.alpn_protocols.clear();
 
         let needs_identity = node.is_some() && self.volume.is_some();
         if needs_identity || self.certificate.is_some() || self.key.is_some() {
@@ -121,5 +121,24 @@ pub(crate) fn client_config(roots: RootCertStore) -> Result<ClientConfig, String
         return Err(VerifierBuilderError::NoRootAnchors.to_string());
     }
 
-    tls::client_config(Servers::verified(move |chain| chain.verify(&roots)), None).map_err(|error| error.to_string())
+    tls::client_config(Servers::verified(move |chain| verify(chain, &roots)), None).map_err(|error| error.to_string())
+}
+
+/// Verifies a chain. A server may also present a trusted root itself, as `openssl req -x509` creates it.
+fn verify(chain: &Chain<'_>, roots: &RootCertStore) -> Result<(), Error> {
+    // The handshake proves that the server has the root's key, with which it could issue itself any certificate.
+    let is_root = || {
+        webpki::anchor_from_trusted_cert(chain.end_entity)
+            .is_ok_and(|anchor| anchor.name_constraints.is_none() && roots.roots.contains(&anchor.to_owned()))
+    };
+
+    // webpki checks the validity period before it returns this error, and the caller checks the name.
+    match chain.verify(roots) {
+        Err(Error::InvalidCertificate(cause))
+            if matches!(path_error(&cause), Some(webpki::Error::CaUsedAsEndEntity)) && is_root() =>
+        {
+            Ok(())
+        }
+        result => result,
+    }
 }

@@ -23,6 +23,8 @@ pub struct TlsDestination {
     pub port: u16,
     /// Other ports of the host that guests may use without the node's TLS.
     pub plain_ports: Vec<u16>,
+    /// The protocols to offer with ALPN, in order of preference.
+    pub alpn: Vec<Vec<u8>>,
     /// The source of the certificates.
     pub credentials: TlsCredentials,
 }

@@ -21,18 +21,23 @@ pub(super) enum Failure {
     Node(String),
     #[error("the memory limit is reached; raise it, or open fewer connections")]
     Memory,
+    #[error("the server's certificate is not accepted: {0}")]
+    ServerCertificate(String),
+    // TLS 1.2 has no other alert for a missing client certificate.
     #[error(
-        "the server's certificate is not accepted: {0}; check the CA, the certificate's subjectAltName and the \
-         node's clock"
+        "the server sent the alert {0:?}, so it shares no algorithm with the node or requires a client certificate; \
+         it must offer ECDHE with AES-GCM or ChaCha20 (not CBC), and have an RSA, P-256, P-384 or Ed25519 key (not P-521)"
     )]
-    ServerCertificate(CertificateError),
+    Negotiation(Alert),
+    #[error("the server supports none of the offered protocols; correct `alpn` in husk.dev/tls")]
+    Alpn,
     #[error("the server rejected the client with the alert {0:?}; check tls.crt and the server's log")]
     Rejected(Alert),
     #[error("{0}; check that the port serves TLS 1.2 or 1.3")]
     Protocol(Error),
     #[error(
-        "the connection ended before the server sent any data ({0}); check that the port serves TLS and that the \
-         server accepts tls.crt"
+        "the connection ended before the server sent any data ({0}); check that the port serves TLS, and whether \
+         the server needs `alpn` or another client certificate"
     )]
     Closed(io::ErrorKind),
     #[error("the handshake timed out; check the link, and that the port serves TLS")]
@@ -42,7 +47,11 @@ pub(super) enum Failure {
 impl From<&io::Error> for Failure {
     fn from(error: &io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(Error::InvalidCertificate(cause)) => Self::ServerCertificate(cause.clone()),
+            Some(Error::InvalidCertificate(cause)) => Self::ServerCertificate(explain(cause)),
+            Some(Error::AlertReceived(alert @ (Alert::HandshakeFailure | Alert::InsufficientSecurity))) => {
+                Self::Negotiation(*alert)
+            }
+            Some(Error::AlertReceived(Alert::NoApplicationProtocol)) => Self::Alpn,
             Some(Error::AlertReceived(
                 alert @ (Alert::AccessDenied
                 | Alert::BadCertificate
@@ -51,7 +60,6 @@ impl From<&io::Error> for Failure {
                 | Alert::CertificateRevoked
                 | Alert::CertificateUnknown
                 | Alert::DecryptError
-                | Alert::HandshakeFailure
                 | Alert::UnknownCA
                 | Alert::UnsupportedCertificate),
             )) => Self::Rejected(*alert),
@@ -59,6 +67,47 @@ impl From<&io::Error> for Failure {
             None => Self::Closed(error.kind()),
         }
     }
+}
+
+/// Returns webpki's error, if rustls has no variant for it.
+pub(super) fn path_error(cause: &CertificateError) -> Option<&webpki::Error> {
+    match cause {
+        CertificateError::Other(other) => other.0.downcast_ref(),
+        _ => None,
+    }
+}
+
+/// Returns the reason why a server's certificate was rejected, with its remedy.
+fn explain(cause: &CertificateError) -> String {
+    use CertificateError as Cause;
+
+    let remedy = match (cause, path_error(cause)) {
+        (_, Some(webpki::Error::CaUsedAsEndEntity)) => {
+            return "it is a CA certificate; add exactly that certificate to ca.crt, or reissue it with CA:FALSE"
+                .into();
+        }
+        (_, Some(webpki::Error::UnsupportedCertVersion)) => {
+            return "it is not X.509 version 3; reissue it with a subjectAltName extension".into();
+        }
+        (Cause::NotValidForName | Cause::NotValidForNameContext { .. }, _) => {
+            "the host must be in its subjectAltName, because the common name is ignored"
+        }
+        (Cause::Expired | Cause::ExpiredContext { .. } | Cause::NotValidYet | Cause::NotValidYetContext { .. }, _) => {
+            "check the node's clock, or renew the certificate"
+        }
+        (Cause::UnknownIssuer | Cause::BadSignature, _) => {
+            "check the CA, and that the server sends its intermediate certificates"
+        }
+        (
+            Cause::UnsupportedSignatureAlgorithmContext { .. }
+            | Cause::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+            _,
+        ) => {
+            return "its chain has an unsupported algorithm; reissue it without SHA-1 and P-521".into();
+        }
+        _ => "reissue it as a certificate for a TLS server",
+    };
+    format!("{cause}; {remedy}")
 }
 
 /// Reports the failures of one connection.
