@@ -25,4 +25,5 @@ mod random;
 pub(crate) mod signal;
 mod sockets;
 pub(crate) mod stdio;
+pub(crate) mod wall_clock;
 pub(crate) mod wasi;

@@ -12,7 +12,7 @@ use husk_core::io::PodUid;
 use husk_core::{Input, Instant};
 use husk_engine::{Engine, EngineConfig, EngineError, Log};
 use husk_images::Images;
-use husk_images::internal::RegistryAccess;
+use husk_images::internal::{KeyRemoval, RegistryAccess};
 use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -167,6 +167,7 @@ impl Kubelet {
             ..defaults
         };
         let engine = Engine::with_fuel_counter(engine_config, options.fuel_counter)?;
+        husk_engine::internal::report_clock_with(|| crate::host::time::status().known);
         let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
         let (commands, command_receiver) = mpsc::unbounded_channel();
         let (updates, _) = broadcast::channel(update_capacity());
@@ -429,6 +430,17 @@ pub fn prepare(
     let deps = kubelet.deps.clone();
     let engine = kubelet.engine.clone();
     async move { preparation::prepare(&pod, &base, &deps, &engine).await }
+}
+
+/// Fails if an image of the pod would lose its last trusted signature with the removed keys.
+pub async fn verify_without(kubelet: &Kubelet, pod: &Pod, removal: &KeyRemoval) -> Result<(), String> {
+    let Some(spec) = &pod.spec else { return Ok(()) };
+    for container in spec.init_containers.as_deref().unwrap_or_default().iter().chain(&spec.containers) {
+        let name = container.image.as_deref().unwrap_or_default();
+        let verified = kubelet.deps.images.verify_without(name, removal, kubelet.deps.pull_secrets(pod).0).await;
+        verified.map_err(|failure| format!("image {name}: {failure}"))?;
+    }
+    Ok(())
 }
 
 /// Returns the node's services for the pods of a microcontroller, whose objects are in `references`.

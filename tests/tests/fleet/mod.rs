@@ -5,11 +5,14 @@
 mod administration;
 mod distributions;
 mod fifty;
+mod guest_events;
 mod hand_over;
 mod harness;
 mod kubectl;
 mod monitoring;
 mod outage;
 mod plant;
+mod recovery;
+mod settings;
 mod streams;
 mod tutorial;

@@ -6,6 +6,10 @@ use wasmtime_wasi::cli::WasiCliView as _;
 use wasmtime_wasi::p2::bindings::cli::environment::Host as _;
 
 use crate::host::abi::WasiState;
+use crate::host::wall_clock;
+
+/// The key whose value is the current state of the node's clock. `get-all` omits it, because it is not configuration.
+const CLOCK_KEY: &str = "husk.dev/clock-synchronized";
 
 /// The names under which toolchains import the interface. They have the same functions, but the linker matches a
 /// pre-release version only exactly.
@@ -34,6 +38,7 @@ pub(crate) fn add_to_components<G: WasiState>(linker: &mut Linker<G>) -> wasmtim
         interface.func_wrap("get", |mut store: StoreContextMut<'_, G>, (key,): (String,)| {
             let variables = store.data_mut().cli().get_environment()?;
             let value = variables.into_iter().find_map(|(name, value)| (name == key).then_some(value));
+            let value = value.or_else(|| node_value(&key));
             Ok((Ok::<_, Error>(value),))
         })?;
         interface.func_wrap("get-all", |mut store: StoreContextMut<'_, G>, (): ()| {
@@ -41,4 +46,8 @@ pub(crate) fn add_to_components<G: WasiState>(linker: &mut Linker<G>) -> wasmtim
         })?;
     }
     Ok(())
+}
+
+fn node_value(key: &str) -> Option<String> {
+    (key == CLOCK_KEY).then(wall_clock::is_synchronized)?.map(|state| state.to_string())
 }

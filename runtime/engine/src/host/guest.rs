@@ -16,8 +16,9 @@ use super::dialer::{Dialer, DialerView};
 use super::fs::{Files, FsState, FsView};
 use super::http;
 use super::lifecycle::{Lifecycle, LifecycleView, Readiness};
+use super::logging::LoggingView;
 use super::mailbox::{Mailbox, MailboxView};
-use super::net::Interface;
+use super::net::{Interface, Network};
 use super::peripherals::{Claims, Peripherals, PeripheralsView};
 use super::signal::Pending;
 use super::sockets::{Sockets, SocketsView, socket_use};
@@ -151,6 +152,12 @@ impl LifecycleView for Guest {
     fn lifecycle(&mut self) -> Lifecycle<'_> {
         let (wasi, state) = self.parts();
         Lifecycle { table: wasi.ctx().table, signals: &state.signals, ready: &state.ready }
+    }
+}
+
+impl LoggingView for Guest {
+    fn events(&self) -> &dyn Network {
+        &*self.state().interface.network
     }
 }
 

@@ -7,6 +7,7 @@ use wasmtime_wasi::p2::StreamError;
 use wasmtime_wasi::p2::bindings::cli::stderr::Host as _;
 
 use crate::host::abi::WasiState;
+use crate::host::net::Network;
 
 /// The names under which toolchains import the interface.
 pub(crate) const NAMES: [&str; 2] = ["wasi:logging/logging@0.1.0-draft", "wasi:logging/logging"];
@@ -15,6 +16,19 @@ pub(crate) const NAMES: [&str; 2] = ["wasi:logging/logging@0.1.0-draft", "wasi:l
 const MAX_CONTEXT: usize = 256;
 /// Maximum length of a message in a line, in bytes. The whole line stays below the length at which the log splits it.
 const MAX_MESSAGE: usize = 15 * 1024;
+
+/// The context of the warnings and errors that also become events of the pod.
+const EVENT_CONTEXT: &str = "husk.dev/event";
+/// The reason of those events. A guest cannot choose it, and so cannot imitate the node's events.
+const EVENT_REASON: &str = "ContainerWarning";
+/// Maximum length of a message in an event, in bytes. With the note about the rest, it fits Kubernetes' 1 KiB.
+const MAX_EVENT: usize = 960;
+
+/// Store data from which events can be raised.
+pub(crate) trait LoggingView: WasiState {
+    /// Returns the pod's network, which limits the rate of all events that a guest can cause.
+    fn events(&self) -> &dyn Network;
+}
 
 #[derive(Clone, Copy, ComponentType, Lift)]
 #[component(enum)]
@@ -49,19 +63,33 @@ impl Level {
 }
 
 /// Adds the interface to the component linker.
-pub(crate) fn add_to_components<G: WasiState>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
+pub(crate) fn add_to_components<G: LoggingView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
     for name in NAMES {
         linker.instance(name)?.func_wrap_async(
             "log",
             |mut store: StoreContextMut<'_, G>, (level, context, message): (Level, WasmStr, WasmStr)| {
                 Box::new(async move {
-                    let line = line(level, &context.to_str(&store)?, &message.to_str(&store)?);
+                    let line = {
+                        let context = context.to_str(&store)?;
+                        let message = message.to_str(&store)?;
+                        raise_event(store.data().events(), level, &context, &message);
+                        line(level, &context, &message)
+                    };
                     write(store.data_mut(), line).await
                 })
             },
         )?;
     }
     Ok(())
+}
+
+/// Raises an event if the level and the context request one.
+fn raise_event(events: &dyn Network, level: Level, context: &str, message: &str) {
+    if context == EVENT_CONTEXT && matches!(level, Level::Warn | Level::Error | Level::Critical) {
+        let mut text = String::new();
+        push_escaped(&mut text, message.trim_end(), MAX_EVENT);
+        events.warn(EVENT_REASON, format_args!("{text}"));
+    }
 }
 
 /// Writes to stderr, and blocks as the guest's own writes do. The interface cannot report that the reader is gone.

@@ -99,3 +99,17 @@ fn import_check_knows_the_interfaces() {
         assert!(error.to_string().contains(expected), "{error}");
     }
 }
+
+#[tokio::test]
+async fn clock_state_is_current() {
+    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+    static IS_SYNCHRONIZED: AtomicBool = AtomicBool::new(false);
+    husk_engine::internal::report_clock_with(|| IS_SYNCHRONIZED.load(SeqCst));
+
+    for state in [false, true] {
+        IS_SYNCHRONIZED.store(state, SeqCst);
+        let expected = format!("Some(\"{state}\")");
+        assert_eq!(output(&["get", "husk.dev/clock-synchronized"]).await, vec![expected; CONFIG_NAMES]);
+    }
+}

@@ -11,6 +11,7 @@ use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::container::logs::Output;
+use crate::host::peripherals::add_serial_variable;
 use crate::net::{PodNetwork, node_files, own_hosts, server, tls, udp};
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::{NodeDeps, Sandbox};
@@ -125,6 +126,7 @@ impl Start {
         config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);
         config.memory_throttle = throttle;
 
+        add_serial_variable(&mut config.env, &config.devices);
         tls::add_variable(&mut config.env, &destinations);
         originate_tls(&mut attachment, destinations);
 

@@ -74,6 +74,7 @@ struct Inner {
     probe: Option<Box<Probe>>,
     state: Arc<Mutex<State>>,
     health: std::sync::Mutex<Health>,
+    baud_rate: std::sync::OnceLock<u32>,
 }
 
 /// The availability of a peripheral. It has its own lock, so that it can be read during a hardware call.
@@ -147,7 +148,29 @@ impl Peripheral {
 
     fn from_parts(kind: Kind, name: String, open: Box<Open>, probe: Option<Box<Probe>>) -> Self {
         let state = Arc::new(Mutex::new(State { hardware: None, holder: None, last_reopen: None }));
-        Self(Arc::new(Inner { kind, name, open, probe, state, health: Health::default().into() }))
+        Self(Arc::new(Inner {
+            kind,
+            name,
+            open,
+            probe,
+            state,
+            health: Health::default().into(),
+            baud_rate: Default::default(),
+        }))
+    }
+
+    /// Records the baud rate of a serial port. Only the first call has an effect.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_baud_rate(self, rate: u32) -> Self {
+        let _ = self.0.baud_rate.set(rate);
+        self
+    }
+
+    /// Returns the baud rate of a serial port, if it has been recorded.
+    #[doc(hidden)]
+    pub fn baud_rate(&self) -> Option<u32> {
+        self.0.baud_rate.get().copied()
     }
 
     /// Returns the kind of peripheral.

@@ -36,6 +36,19 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which a peripheral that has not opened is considered unresponsive.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The environment variable with the baud rates of a container's serial ports, such as `rs485=9600,modem=115200`.
+const SERIAL_VARIABLE: &str = "HUSK_SERIAL";
+
+/// Lists the serial ports among `claimed` in a container's environment, unless the pod sets the variable itself.
+pub(crate) fn add_serial_variable(env: &mut Vec<(String, String)>, claimed: &[Peripheral]) {
+    let ports = claimed.iter().filter_map(|port| Some(format!("{}={}", port.label(), port.baud_rate()?)));
+    let value = ports.collect::<Vec<_>>().join(",");
+
+    if !value.is_empty() && env.iter().all(|(name, _)| name != SERIAL_VARIABLE) {
+        env.push((SERIAL_VARIABLE.to_owned(), value));
+    }
+}
+
 /// A check in progress. It yields the reason if the peripheral is unavailable.
 type PendingCheck = oneshot::Receiver<Result<(), String>>;
 

@@ -51,7 +51,9 @@ pub(super) fn peripheral_with_settings(
         PeripheralConfiguration::Serial(port) => {
             let check = serial::availability_check(port.clone(), line);
             let kind = PeripheralKind::Serial;
-            return Peripheral::with_probe(kind, label, move || open(kind, &configuration, &options), check);
+            let baud_rate = port.baud_rate;
+            return Peripheral::with_probe(kind, label, move || open(kind, &configuration, &options), check)
+                .with_baud_rate(baud_rate);
         }
     };
     Peripheral::new(kind, label, move || open(kind, &configuration, &options))
