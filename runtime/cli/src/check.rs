@@ -2,6 +2,8 @@
 
 mod forecast;
 #[cfg(feature = "compile")]
+mod maps;
+#[cfg(feature = "compile")]
 pub(crate) mod modules;
 
 use std::path::PathBuf;
@@ -18,7 +20,7 @@ use crate::{BAD_INPUT, style};
 /// Arguments of `husk check`.
 #[derive(Args)]
 pub(crate) struct Check {
-    /// Manifests in YAML or JSON; a file may contain several objects; `-` reads standard input
+    /// Manifests in YAML or JSON, or register maps of `modbus`; a file may contain several objects; `-` reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Print only warnings and errors
@@ -31,7 +33,19 @@ impl Check {
     pub(crate) fn run(&self) -> ExitCode {
         let (mut warnings, mut errors, mut names) = (Vec::new(), Vec::new(), Vec::new());
         let mut classes = Classes::default();
+        #[cfg(feature = "compile")]
+        let mut objects = Vec::new();
+        #[cfg(feature = "compile")]
+        let mut register_maps = Vec::new();
+
         for path in &self.files {
+            #[cfg(feature = "compile")]
+            if let Some(map) = maps::from_file(path) {
+                register_maps.push(map);
+                names.push(path.display().to_string());
+                continue;
+            }
+
             let read = manifest::read_file(path, Audience::Agent);
             warnings.extend(read.all_warnings());
             warnings.extend(husk_api::internal::warnings::for_manifest(&read, &path.display().to_string()));
@@ -49,7 +63,18 @@ impl Check {
                 (None, "") => format!("{} {}", entry.kind, entry.name),
                 (None, namespace) => format!("{} {namespace}/{}", entry.kind, entry.name),
             }));
+            #[cfg(feature = "compile")]
+            objects.extend(read.entries.into_iter().map(|entry| (path.as_path(), entry)));
         }
+
+        #[cfg(feature = "compile")]
+        {
+            register_maps.extend(maps::from_objects(&objects));
+            let findings = maps::check(&register_maps);
+            warnings.extend(findings.warnings);
+            errors.extend(findings.errors);
+        }
+
         classes.remove_warnings(&mut warnings);
         if let ([first, ..], true) = (&*self.files, names.is_empty() && warnings.is_empty() && errors.is_empty()) {
             errors.push(manifest::file_problem(first, "contains no object: pass a manifest that has one".into()));

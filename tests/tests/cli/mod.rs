@@ -6,6 +6,7 @@ mod build_script;
 mod builtin;
 mod bundles;
 mod cards;
+mod check_maps;
 mod check_modules;
 mod compile;
 mod consoles;

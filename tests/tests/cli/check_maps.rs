@@ -1,0 +1,63 @@
+//! `husk check` validates the register maps of `modbus`.
+
+use std::fs;
+
+use husk_test_support::husk::{BAD_INPUT, command};
+use husk_test_support::site::pod;
+use serde_json::json;
+
+use crate::cli::agent::CommandOutput;
+
+const EXAMPLE: &str = include_str!("../../../examples/gateway/modbus.yaml");
+const WRONG: &str = "devices:\n- {name: d, tcp: d, table: input, registers: [{name: r, address: 0, type: flaot32}]}\n";
+
+fn check(files: &[&str]) -> CommandOutput {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut husk = command();
+    husk.arg("check").current_dir(&directory);
+
+    for (index, text) in files.iter().enumerate() {
+        fs::write(directory.path().join(format!("{index}.yaml")), text).expect("written");
+        husk.arg(format!("{index}.yaml"));
+    }
+    CommandOutput::new(husk.output().expect("husk starts"))
+}
+
+#[track_caller]
+fn assert_rejected(files: &[&str], text: &str) {
+    let result = check(files);
+    assert!(result.code == BAD_INPUT && result.err.starts_with("0.yaml") && result.err.contains(text), "{result:?}");
+}
+
+#[track_caller]
+fn assert_clean(files: &[&str]) {
+    let result = check(files);
+    assert!(result.code == 0 && !result.err.contains("register map"), "{result:?}");
+}
+
+fn wrong_object(kind: &str, field: &str, key: &str) -> String {
+    json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "m"}, field: {key: WRONG}}).to_string()
+}
+
+#[test]
+fn mistakes_in_a_map_are_reported() {
+    assert_clean(&[EXAMPLE]);
+    assert_rejected(&[&EXAMPLE.replace("float32", "flaot32")], "flaot32");
+    assert_rejected(&[&EXAMPLE.replace("serial: rs485", "serial: rs232")], "rs232");
+
+    assert_rejected(&[WRONG], "line 2");
+    assert_clean(&[&WRONG.replace("flaot32", "float32")]);
+
+    let secret = wrong_object("Secret", "stringData", "k");
+    let volumes = "volumes: [{name: v, projected: {sources: [{secret: {name: m, items: [{key: k, path: p}]}}]}}]";
+    let container =
+        "image: modbus, env: [{name: MAP_FILE, value: /m}], volumeMounts: [{name: v, mountPath: /m, subPath: p}]";
+    assert_rejected(&[&secret, &pod("p", "p", volumes, container)], "stringData[k]");
+
+    let config_map = wrong_object("ConfigMap", "data", "map.yaml");
+    let alone = check(&[&config_map]);
+    assert!(alone.code == 0 && alone.err.contains("flaot32"), "{alone:?}");
+
+    let other = "image: example.com/modbus, volumeMounts: [{name: v, mountPath: /etc/modbus}]";
+    assert_clean(&[&config_map, &pod("p", "p", "volumes: [{name: v, configMap: {name: m}}]", other)]);
+}
