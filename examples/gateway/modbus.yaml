@@ -7,6 +7,7 @@
 #
 # Replace `boiler` in `tcp` with the controller's name or address.
 #
+#   husk check examples/gateway/modbus.yaml        # validates the map too
 #   husk apply -f examples/gateway/modbus.yaml     # also after each change to the map
 #   husk logs modbus
 #   husk exec modbus -- modbus check               # lists the requests
@@ -47,15 +48,22 @@ spec:
   volumes:
   - name: map
     configMap: {name: modbus}
+  # Holds the last valid map.
+  - {name: state, emptyDir: {}}
   containers:
   - name: modbus
     image: modbus
+    env:
+    - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+    # Readings appear at modbus/NODE/DEVICE. mqtt-bridge.yaml restricts the commands at modbus/NODE/DEVICE/set.
+    - {name: MQTT_TOPIC_PREFIX, value: modbus/$(NODE_NAME)}
     ports:
     - {name: metrics, containerPort: 9502}
     resources:
       limits: {serial.husk.dev/rs485: 1, memory: 16Mi}
     volumeMounts:
     - {name: map, mountPath: /etc/modbus}
+    - {name: state, mountPath: /var/lib/modbus}
     # Shows a mistake in the map in `husk describe`.
     terminationMessagePolicy: FallbackToLogsOnError
     readinessProbe:

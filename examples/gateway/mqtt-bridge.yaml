@@ -44,6 +44,11 @@ spec:
         - {name: MQTT_PASSWORD, valueFrom: {secretKeyRef: {name: mqtt-bridge, key: password}}}
         # These topics are passed from the broker to local subscribers.
         - {name: MQTT_SUBSCRIBE, value: "commands/$(MQTT_CLIENT_ID)/#"}
+        # No pod may write Modbus registers. To let the broker's clients write them, restrict
+        # modbus/$(MQTT_CLIENT_ID)/+/set in the broker, and add it to MQTT_SUBSCRIBE.
+        - {name: LOCAL_RESTRICT, value: "modbus/+/set, modbus/+/+/set"}
+        # The broker retains `online` or `offline` here.
+        - {name: MQTT_STATUS_TOPIC, value: status/$(MQTT_CLIENT_ID)}
         - {name: QUEUE_SIZE, value: 64Mi}
         ports:
         - {name: mqtt, containerPort: 1883}

@@ -30,6 +30,8 @@ spec:
         env:
         - {name: MQTT_URL, value: "mqtts://broker.site.test:8883"}
         - {name: MQTT_CLIENT_ID, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        # No pod may write Modbus registers.
+        - {name: LOCAL_RESTRICT, value: modbus/+/+/set}
         # Short times, so that you need not wait for the effect of an outage.
         - {name: MQTT_KEEP_ALIVE, value: 5s}
         - {name: MQTT_MAX_BACKOFF, value: 4s}

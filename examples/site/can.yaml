@@ -1,4 +1,4 @@
-# Publishes each frame of the CAN bus to can/ID. See docs/guide/peripherals.md.
+# Publishes each frame of the CAN bus to can/NODE/ID. See docs/guide/peripherals.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: can-logger}
@@ -15,7 +15,8 @@ spec:
         env:
         - {name: CAN_BUS, value: bus}
         - {name: MQTT_URL, value: "mqtt://mqtt-bridge:1883"}
-        - {name: MQTT_TOPIC, value: can}
+        - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        - {name: MQTT_TOPIC, value: can/$(NODE_NAME)}
         resources:
           requests: {memory: 4Mi}
           limits: {can.husk.dev/bus: 1, memory: 16Mi}

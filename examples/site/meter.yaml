@@ -1,4 +1,4 @@
-# Polls the energy meter, and publishes its readings to modbus/meter. See docs/guide/protocols.md#modbus.
+# Polls the energy meter, and publishes its readings to modbus/NODE/meter. See docs/guide/protocols.md#modbus.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: modbus}
@@ -29,12 +29,16 @@ spec:
     spec:
       volumes:
       - {name: map, configMap: {name: modbus}}
+      # Holds the last valid map.
+      - {name: state, emptyDir: {}}
       containers:
       - name: modbus
         image: modbus
         env:
         - {name: MQTT_URL, value: "mqtt://mqtt-bridge:1883"}
-        volumeMounts: [{name: map, mountPath: /etc/modbus}]
+        - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        - {name: MQTT_TOPIC_PREFIX, value: modbus/$(NODE_NAME)}
+        volumeMounts: [{name: map, mountPath: /etc/modbus}, {name: state, mountPath: /var/lib/modbus}]
         resources:
           requests: {memory: 4Mi}
           limits: {serial.husk.dev/rs485: 1, memory: 16Mi}

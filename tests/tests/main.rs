@@ -2,6 +2,7 @@
 
 mod agent;
 mod cli;
+mod clouds;
 mod fleet;
 mod hostile;
 mod init;

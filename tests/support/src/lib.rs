@@ -27,6 +27,8 @@ pub mod husk;
 #[cfg(feature = "e2e")]
 pub mod installation;
 #[cfg(feature = "e2e")]
+pub mod mqtt;
+#[cfg(feature = "e2e")]
 pub mod namespace;
 #[cfg(feature = "e2e")]
 pub mod peers;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use crate::mqtt::ServerFiles;
 use crate::peers::Certificates;
 
 /// A certificate for the server `broker` and one for a client, each from its own CA.
@@ -35,6 +36,15 @@ impl Pki {
     pub fn files(&self) -> Value {
         let read = |path| fs::read_to_string(self.directory.join(path)).expect("readable");
         json!({"ca.crt": read("server/ca.pem"), "tls.crt": read("client/server.pem"), "tls.key": read("client/key.pem")})
+    }
+
+    /// Returns the paths of the server's files.
+    pub fn server_files(&self) -> ServerFiles {
+        ServerFiles {
+            certificate: self.directory.join("server/server.pem"),
+            key: self.directory.join("server/key.pem"),
+            client_ca: self.directory.join("client/ca.pem"),
+        }
     }
 
     /// Returns the settings of a mosquitto listener that requires the client's certificate.

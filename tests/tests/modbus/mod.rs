@@ -2,5 +2,5 @@
 
 mod cloud;
 mod polling;
-mod site;
+pub(crate) mod site;
 mod writes;

@@ -160,8 +160,12 @@ pub(crate) fn messages(world: &World, topic: &str) -> Vec<Value> {
     payloads.map(|payload| serde_json::from_str(payload).expect("JSON")).collect()
 }
 
+/// Returns the example without its variables, so that it has the default topics.
 pub(crate) fn example() -> String {
-    fs::read_to_string(root().join("examples/gateway/modbus.yaml")).expect("readable")
+    let mut text = fs::read_to_string(root().join("examples/gateway/modbus.yaml")).expect("readable");
+    let variables = text.find("    env:").expect("variables")..text.find("    ports:").expect("ports");
+    text.replace_range(variables, "");
+    text
 }
 
 /// Returns the example with these entries of `env`, and with a host port for [`Site::until_page`].

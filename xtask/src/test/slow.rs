@@ -61,6 +61,7 @@ const SLOW: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("husk-tests", "cli", &["builtin::agent_runs_and_debugs_", "builtin::concurrent_runs_"]),
+    ("husk-tests", "clouds", &[""]),
     ("husk-tests", "fleet", &[""]),
     ("husk-tests", "hostile", &["buffers::", "devices::", "files::file_system_abuse_", "modules::"]),
     ("husk-tests", "init", &["dhcp::slow_server_", "power_cuts::"]),
@@ -69,6 +70,11 @@ const SLOW: &[(&str, &str, &[&str])] = &[
     ("husk-tests", "soak", &["nodes_recover_"]),
     ("husk-tests", "workloads", &["seeds::grpc_liveness_", "seeds::restart_policies_"]),
 ];
+
+/// The nextest filter expression for the tests of a node in a real cluster, except those of scale.
+pub(super) const CLUSTER_TESTS: &str = "kind(test) & ((package(husk-agent) & test(/^cluster::/)) \
+    | (package(husk-cluster) & test(/^(join|streams::control_plane|streams::relay)::/)) \
+    | (package(husk-tests) & test(/^(fleet|agent::joining)::/) & not test(/^fleet::(fifty|soak)::/)))";
 
 /// Returns the nextest filter expression that selects the slow tests.
 pub(super) fn filter() -> String {

@@ -87,7 +87,7 @@ fn assert_in_service(plane: &ControlPlane, broker: &Broker, name: &str) {
     until(name, || is_ready(&plane.get(&format!("{PODS}/{name}"))).then_some(()));
 
     let earlier = broker.messages().len();
-    for topic in ["modbus/meter", "can/"] {
+    for topic in ["modbus/", "can/"] {
         until(topic, || broker.messages()[earlier..].iter().any(|line| line.starts_with(topic)).then_some(()));
     }
 }

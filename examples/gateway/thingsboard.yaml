@@ -1,0 +1,88 @@
+# A Modbus gateway for ThingsBoard. It is tested against a mock, and has not been run against the service.
+# Replace the register map, and thingsboard.example.com with your server. See docs/guide/clouds.md#thingsboard.
+#
+#   kubectl create secret generic cloud-tls --from-file=ca.crt
+#   kubectl create secret generic cloud-login --from-file=token
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: gateway}
+data:
+  map.yaml: |
+    devices:
+    - name: boiler
+      tcp: boiler:502
+      table: holding
+      interval: 15s
+      registers:
+      - {name: temperature, address: 100, scale: 0.1, offset: -40}
+      - {name: setpoint, address: 102, scale: 0.1, writable: true, min: 30, max: 80}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: gateway}
+spec:
+  accessModes: [ReadWriteOncePod]
+  resources: {requests: {storage: 80Mi}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: gateway}
+spec:
+  # Two bridges must never use the same queue.
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: gateway}}
+  template:
+    metadata:
+      labels: {app: gateway}
+      annotations:
+        husk.dev/tls: "[{host: thingsboard.example.com, port: 8883, volume: tls}]"
+    spec:
+      volumes:
+      - {name: map, configMap: {name: gateway}}
+      - {name: data, persistentVolumeClaim: {claimName: gateway}}
+      - {name: tls, secret: {secretName: cloud-tls}}
+      - {name: login, secret: {secretName: cloud-login}}
+      initContainers:
+      - name: bridge
+        image: mqtt-bridge
+        restartPolicy: Always
+        env:
+        - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        - {name: MQTT_URL, value: "mqtts://thingsboard.example.com:8883"}
+        - {name: MQTT_CLIENT_ID, value: $(NODE_NAME)}
+        # ThingsBoard's topics are fixed. The access token identifies the node.
+        - {name: MQTT_USERNAME_FILE, value: /etc/login/token}
+        # A device of ThingsBoard Cloud may send 14,000 values per hour. This allows 7 in each reading.
+        - {name: MQTT_MAX_RATE, value: 30/min}
+        - {name: MAX_PACKET_SIZE, value: 60Ki}
+        - {name: MQTT_FORWARD, value: modbus/+}
+        - name: MQTT_MAP_OUT
+          value: |
+            modbus/+ -> v1/devices/me/telemetry
+            rpc/+/result -> v1/devices/me/rpc/response/{1}
+        - {name: MQTT_MAP_IN, value: "v1/devices/me/rpc/request/+ -> commands/{1}"}
+        # Only the cloud can write registers. No pod may publish a command.
+        - {name: LOCAL_RESTRICT, value: "commands/#"}
+        volumeMounts:
+        - {name: data, mountPath: /data, subPath: queue}
+        - {name: login, mountPath: /etc/login}
+        resources: {requests: {memory: 4Mi}, limits: {memory: 64Mi}}
+        startupProbe: {httpGet: {path: /healthz, port: 9090}, periodSeconds: 1, failureThreshold: 300}
+        livenessProbe: {httpGet: {path: /healthz, port: 9090}, periodSeconds: 30, timeoutSeconds: 20}
+      containers:
+      - name: modbus
+        image: modbus
+        env:
+        - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        - {name: MQTT_URL, value: "mqtt://127.0.0.1:1883"}
+        - {name: MAX_WRITE_AGE, value: 30s}
+        - {name: PAYLOAD_FORMAT, value: thingsboard}
+        - {name: MQTT_COMMAND_TOPIC, value: commands/+}
+        - {name: MQTT_RESULT_TOPIC, value: "rpc/{request}/result"}
+        volumeMounts:
+        - {name: map, mountPath: /etc/modbus}
+        # Holds the last valid map.
+        - {name: data, mountPath: /var/lib/modbus, subPath: modbus}
+        resources: {limits: {memory: 16Mi}}
+        readinessProbe: {httpGet: {path: /readyz, port: 9502}, periodSeconds: 2}
+        livenessProbe: {httpGet: {path: /healthz, port: 9502}, initialDelaySeconds: 10, timeoutSeconds: 20}
