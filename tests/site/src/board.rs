@@ -71,12 +71,13 @@ pub struct Board {
     pub drive_options: Option<String>,
     /// Additional arguments for the emulator, from the next boot on.
     pub extra_args: Vec<String>,
+    /// The port on loopback that carries the serial line, from the next time that the adapter is connected.
+    pub meter_port: u16,
     machine: Machine,
     dir: PathBuf,
     relay: PathBuf,
     /// Holds the monitor's socket, whose path must be short.
     sockets: TempDir,
-    meter_port: u16,
     is_plugged: bool,
     /// Number of times that the adapter has been unplugged. It selects the next USB port.
     unplugs: u32,

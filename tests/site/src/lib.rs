@@ -12,6 +12,8 @@
 mod board;
 mod broker;
 mod card;
+#[cfg(feature = "field")]
+pub mod field;
 mod meter;
 mod monitor;
 mod wait;

@@ -3,6 +3,9 @@
 //!
 //! The pods reach the bridge through a [`Witness`], so the test knows exactly which messages were acknowledged. A power
 //! cut discards every write that the board has not flushed.
+//!
+//! The bus loses frames throughout. The first stage has a link that keeps dropping and a broker with the limits of AWS
+//! IoT Core, where messages may overtake each other. The other faults follow with mosquitto, where they may not.
 
 mod nbd;
 mod schedule;
@@ -15,7 +18,9 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use husk_prerequisites::built;
+use husk_site::field::{Field, LossyBus, start_cloud};
 use husk_site::{Forward, Options, Site, output, wait_until};
+use husk_test_support::mqtt::{Cloud, Witness};
 use husk_test_support::ports;
 use husk_test_support::wait::Wait;
 use husk_test_support::world::is_ready;
@@ -24,7 +29,6 @@ use serde_json::Value;
 
 use self::nbd::Export;
 use self::schedule::{Step, Uplink};
-use crate::boards::witness::Witness;
 
 /// Time for which errors last after the first one. It exceeds the quick retries of the store and the bridge.
 const ERROR_TIME: Duration = Duration::from_secs(25);
@@ -35,16 +39,18 @@ const FIRST_ERROR_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The witness's address as the board sees it.
 const WITNESS: &str = "10.0.2.101:1883";
-const METER: &str = "modbus/meter ";
+const METER: &str = "modbus/gateway/meter ";
 const CAN: &str = "can/";
 
 struct Soak {
     site: Site,
     witness: Witness,
+    bus: LossyBus,
+    cloud: Cloud,
     card: Card,
     export: Export,
     rng: Rng,
-    /// The backlog during read errors in the claim. The bridge skips unreadable messages and delivers them later.
+    /// The messages of the first stage, and the backlog during read errors in the claim, which is delivered later.
     unordered: HashSet<String>,
     /// Sum over all power cuts of the messages that were acknowledged, but had not reached the broker.
     at_risk: usize,
@@ -66,10 +72,16 @@ impl Soak {
         site.board.forwards.push(Forward::FromBoard { from: WITNESS, to: witness.port });
         site.board.forwards.push(Forward::ToBoard { from: bridge, to: 1883 });
 
+        let bus = LossyBus::start(site.board.meter_port);
+        site.board.meter_port = bus.port;
+
+        let cloud = start_cloud(dir);
+        site.uplink.redirect(cloud.port());
+
         let card = Card::from_image(&site.board.disk, seed);
         let export = Export::start(card.clone());
         let rng = Rng::with_seed(seed);
-        let mut soak = Self { site, witness, card, export, rng, unordered: HashSet::new(), at_risk: 0 };
+        let mut soak = Self { site, witness, bus, cloud, card, export, rng, unordered: HashSet::new(), at_risk: 0 };
         soak.power_on();
         soak.site.wait_for_api().expect("the board boots");
 
@@ -80,6 +92,42 @@ impl Soak {
         };
         soak.site.deploy(edit).expect("the manifests apply");
         soak
+    }
+
+    /// Runs the first stage, with a power cut while messages are stuck, and then changes to mosquitto.
+    fn endure_bad_link(&mut self, seed: u64) {
+        let mut rng = Rng::with_seed(seed);
+        self.collect();
+        self.field().congest(&mut rng);
+        self.perform(Step::CutAtAcknowledgement);
+        self.collect();
+        self.field().drain(&mut rng);
+
+        let record = self.cloud.record();
+        println!(
+            "  bad link: {} messages over {} connections, {} throttled",
+            record.messages.len(),
+            record.logins,
+            record.throttled
+        );
+
+        self.site.uplink.redirect(self.site.broker.port());
+        self.cloud.go_down();
+        self.collect();
+        self.deliver();
+        self.unordered.extend(self.witness.acknowledged());
+
+        // The schedule must hit a backlog by itself.
+        self.at_risk = 0;
+    }
+
+    fn field(&self) -> Field<'_> {
+        Field { witness: &self.witness, link: &self.site.uplink, cloud: &self.cloud }
+    }
+
+    /// Returns the messages that either broker has received.
+    fn delivered(&self) -> Vec<String> {
+        [self.cloud.record().messages, self.site.broker.messages()].concat()
     }
 
     fn power_on(&mut self) {
@@ -246,14 +294,14 @@ impl Soak {
 
     fn undelivered(&self) -> Vec<String> {
         let mut messages = self.witness.acknowledged();
-        let delivered: HashSet<String> = self.site.broker.messages().into_iter().collect();
+        let delivered: HashSet<String> = self.delivered().into_iter().collect();
         messages.retain(|message| !delivered.contains(message));
         messages
     }
 
     /// Asserts that each source's acknowledged messages first arrived in order, and that no message is damaged.
     fn assert_order(&self) {
-        let delivered = self.site.broker.messages();
+        let delivered = self.delivered();
         for message in &delivered {
             let (_, payload) = message.split_once(' ').expect("a topic");
             assert!(payload.parse::<Value>().is_ok_and(|reading| reading.get("time").is_some()), "{message}");
@@ -301,6 +349,7 @@ fn no_acknowledged_reading_is_lost() {
         println!("seed {seed}: logs are in {}; repeat with `cargo xtask soak --site --seed {seed}`", dir.display());
 
         let mut soak = Soak::start(&dir, seed);
+        soak.endure_bad_link(seed);
         for step in schedule::draw(seed) {
             println!("  {step:?}");
             soak.perform(step);
@@ -309,14 +358,17 @@ fn no_acknowledged_reading_is_lost() {
         soak.assert_order();
         soak.assert_no_crash();
         assert!(soak.at_risk > 0, "no power cut hit a backlog");
+        assert!(soak.bus.lost() > 0, "the bus lost no frame");
 
-        let delivered = soak.site.broker.messages();
+        let delivered = soak.delivered();
         let repeated = delivered.len() - delivered.iter().collect::<HashSet<_>>().len();
         let figures = format!(
-            "{} messages acknowledged, none lost, {repeated} repeated; backlog at the cuts: {}; {} I/O errors",
+            "{} messages acknowledged, none lost, {repeated} repeated; backlog at the cuts: {}; {} I/O errors; \
+             {} frames lost",
             soak.witness.acknowledged().len(),
             soak.at_risk,
-            soak.card.medium().errors()
+            soak.card.medium().errors(),
+            soak.bus.lost()
         );
 
         soak.replace(seed);

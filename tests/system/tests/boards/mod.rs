@@ -43,6 +43,5 @@ mod update_server;
 mod uplink;
 mod wasi;
 mod wifi;
-mod witness;
 mod workstation;
 mod write_log;
