@@ -5,6 +5,7 @@ mod bridge;
 mod compute;
 mod end_to_end;
 mod fleet;
+mod gateway;
 mod jitter;
 mod limits;
 mod logs;
@@ -55,11 +56,12 @@ enum Section {
     Workloads,
     Wear,
     Bridge,
+    Gateway,
     Fleet,
     Weight,
 }
 
-const SECTIONS: [(&str, Section); 20] = [
+const SECTIONS: [(&str, Section); 21] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -78,6 +80,7 @@ const SECTIONS: [(&str, Section); 20] = [
     ("workloads", Section::Workloads),
     ("wear", Section::Wear),
     ("bridge", Section::Bridge),
+    ("gateway", Section::Gateway),
     ("fleet", Section::Fleet),
     ("weight", Section::Weight),
 ];
@@ -115,7 +118,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         guests::build_named(&["hello-http"])?;
     } else if selected == [Section::Link] || selected == [Section::Jitter] {
         guests::build_named(&["crasher", "net-bench"])?;
-    } else if selected != [Section::Fleet] && selected != [Section::Wear] {
+    } else if !matches!(selected[..], [Section::Fleet | Section::Wear | Section::Gateway]) {
         guests::build_all_rust()?;
     }
     let release = target_dir().join("dist");
@@ -181,6 +184,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if selected.contains(&Section::Bridge) {
         bridge::measure(&husk)?;
+    }
+    if selected.contains(&Section::Gateway) {
+        gateway::measure(&husk)?;
     }
     if selected.contains(&Section::Fleet) {
         fleet.measure(&husk)?;
