@@ -194,7 +194,10 @@ impl ImageTable {
 
 /// Returns the guest that stands for a well-known image.
 fn alias(image: &str) -> Option<&'static str> {
-    ALIASES.iter().find(|(alias, _)| *alias == short_name(image)).map(|(_, guest)| *guest)
+    // k3s and RKE2 use Rancher's copies, such as `rancher/mirrored-library-busybox` for their default StorageClass.
+    let copy = without_tag(image).rsplit_once("rancher/mirrored-").map(|(_, name)| name.trim_start_matches("library-"));
+    let name = copy.unwrap_or_else(|| short_name(image));
+    ALIASES.iter().find(|(alias, _)| *alias == name).map(|(_, guest)| *guest)
 }
 
 fn existing(path: PathBuf, image: &str) -> Resolution {
@@ -331,6 +334,7 @@ mod tests {
         for (image, guest) in [
             ("busybox", "toolbox"),
             ("busybox:1.28", "toolbox"),
+            ("rancher/mirrored-library-busybox:1.36.1", "toolbox"),
             ("registry.k8s.io/busybox:1.27.2", "toolbox"),
             ("localhost:5000/library/alpine:latest", "toolbox"),
             ("toolbox", "toolbox"),

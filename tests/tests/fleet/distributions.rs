@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::{Arc, Mutex};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use husk_control_plane::{Authority, ControlPlane, Options, Proxy, wait_for};
+use husk_control_plane::{Authority, ControlPlane, Link, Options, Proxy, wait_for};
 use husk_test_support::hosts::CLUSTER;
 use husk_test_support::ports;
 use husk_test_support::world::{World, is_ready};
@@ -65,7 +65,7 @@ fn k0s_token_joins() {
 }
 
 /// Serves the supervisor's paths of `program`, and returns its port. The cluster's own signer issues the certificates.
-fn start_supervisor(fleet: Arc<Fleet>, program: &'static str) -> u16 {
+fn start_supervisor(fleet: Arc<Fleet>, program: &'static str, api_port: u16) -> u16 {
     let issued = fleet.plane.issue("supervisor", &[]);
     let chain = vec![CertificateDer::from_pem_slice(issued.certificate.as_bytes()).expect("a certificate")];
     let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).expect("a key");
@@ -96,8 +96,9 @@ fn start_supervisor(fleet: Arc<Fleet>, program: &'static str) -> u16 {
         };
         let (status, text) = match head.first()?.split(' ').nth(1)?.strip_prefix(&format!("/v1-{program}/")) {
             None if head[0].contains("/cacerts") => (200, plane.authority().own().certificate),
-            Some("config") if is_agent => (200, json!({"HTTPSPort": plane.port(), "SupervisorPort": port}).to_string()),
+            Some("config") if is_agent => (200, json!({"HTTPSPort": api_port, "SupervisorPort": port}).to_string()),
             // The real one knows the node by its certificate here.
+            Some("apiservers") => (200, json!([format!("127.0.0.1:{}", plane.port())]).to_string()),
             Some("serving-kubelet.crt") if is_same_device() => {
                 (200, sign(plane, "kubelet-serving", "server auth", &body))
             }
@@ -142,7 +143,7 @@ fn k3s_and_rke2_tokens_join() {
         |authority: &Authority, secret: &str| format!("K10{:x}::{secret}", Sha256::digest(authority.own().certificate));
 
     for (program, user) in [("k3s", "server"), ("rke2", "node")] {
-        let server = format!("https://127.0.0.1:{}", start_supervisor(fleet.clone(), program));
+        let server = format!("https://127.0.0.1:{}", start_supervisor(fleet.clone(), program, fleet.plane.port()));
         let try_token = |world: &World, token: &str| join(world, &[&server, "--token", token]);
         let good = token(fleet.plane.authority(), &format!("{user}:s3cret="));
         let mut device = world(&[]);
@@ -176,6 +177,28 @@ fn k3s_and_rke2_tokens_join() {
         drop(device);
         fleet.plane.delete("/api/v1/nodes/edge-7");
     }
+}
+
+#[test]
+fn k3s_node_outlives_the_server_that_it_joined() {
+    let Some(fleet) = Fleet::start(Options::default()) else { return };
+    let fleet = Arc::new(fleet);
+    let first = Link::to(fleet.plane.port());
+    let supervisor = Link::to(start_supervisor(fleet.clone(), "k3s", first.port()));
+    let token = format!("K10{:x}::node:s3cret=", Sha256::digest(fleet.plane.authority().own().certificate));
+
+    let mut device = world(&[]);
+    device.start();
+    join(&device, &[&supervisor.server(), "--token", &token]).expect("joined");
+    wait_for_node(&fleet);
+    wait_for("the list", || device.data.join("cluster/servers").exists().then_some(()));
+
+    device.kill();
+    first.cut();
+    supervisor.cut();
+    fleet.plane.delete("/api/v1/nodes/edge-7");
+    device.start();
+    wait_for_node(&fleet);
 }
 
 #[test]

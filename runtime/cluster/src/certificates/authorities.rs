@@ -13,9 +13,9 @@ use husk_util::internal::{idle, supervise};
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::JoinConfig;
 use super::state::AUTHORITIES;
 use super::timing::LogOnce;
+use super::{JoinConfig, servers};
 use crate::backoff::{pause, sleep_until};
 use crate::discovery::ca_hash;
 use crate::identity::digest;
@@ -96,17 +96,19 @@ fn issuer(credentials: &Credentials) -> Option<&Authority> {
 
 /// Returns the hashes of the trusted CAs, as kubeadm prints them, and that of the one that has issued the certificate.
 pub fn describe_authorities(credentials: &Credentials) -> (Vec<String>, Option<String>) {
-    (credentials.authorities.iter().map(ca_hash).collect(), issuer(credentials).map(ca_hash))
+    // k3s has a separate CA for clients, which it appends to their certificates.
+    let issuer = issuer(credentials).or_else(|| credentials.identity.as_ref()?.chain().get(1));
+    (credentials.authorities.iter().map(ca_hash).collect(), issuer.map(ca_hash))
 }
 
-/// Keeps the node's CAs equal to those that the cluster publishes. Never returns.
+/// Keeps the node's CAs and servers equal to those that the cluster publishes. Never returns.
 pub async fn follow_authorities(config: JoinConfig, client: Client) {
-    supervise("cluster-authorities", || async {
+    let authorities = supervise("cluster-authorities", || async {
         // The future is boxed so that a node outside any cluster does not hold its memory.
         client.ready().await;
         Box::pin(follow(&config, &client)).await;
-    })
-    .await;
+    });
+    tokio::join!(authorities, supervise("cluster-servers", || servers::follow(&config, &client)));
 }
 
 async fn follow(config: &JoinConfig, client: &Client) {

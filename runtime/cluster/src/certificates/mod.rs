@@ -6,6 +6,7 @@ pub(crate) mod dependent;
 mod doorbell;
 mod manager;
 mod request;
+mod servers;
 mod serving;
 mod state;
 mod timing;

@@ -30,6 +30,8 @@ const SOURCES: &str = "sources";
 const LEFT: &str = "left";
 /// The CAs that the cluster has published since the node joined.
 pub(super) const AUTHORITIES: &str = "authorities";
+/// The API servers that the supervisor of k3s or RKE2 has listed, one URL per line.
+pub(super) const SERVERS: &str = "servers";
 /// The secret with which k3s and RKE2 tie the node's name to this device.
 pub(super) const NODE_PASSWORD: &str = "node-password";
 /// The keys of pending certificate requests.
@@ -273,7 +275,7 @@ impl JoinConfig {
             Some(token) if token.is_of_servers() => files::remove(&self.dir.join(RECOVERY))?,
             _ => files::write(&self.dir.join(RECOVERY), bootstrap.to_kubeconfig().as_bytes())?,
         }
-        [AUTHORITIES, JOIN, JOIN_KEY, PROGRESS].iter().try_for_each(|name| files::remove(&self.dir.join(name)))
+        [AUTHORITIES, SERVERS, JOIN, JOIN_KEY, PROGRESS].iter().try_for_each(|name| files::remove(&self.dir.join(name)))
     }
 
     /// Publishes the state of the request to join.
@@ -292,7 +294,10 @@ impl JoinConfig {
     fn remove_credentials(&self) -> Result<(), Error> {
         self.managed_kubeconfig().map_or(Ok(()), files::remove)?;
         let names = [KUBECONFIG, RECOVERY, PROGRESS, SOURCES, JOIN_KEY, CLIENT_KEY, SERVING_KEY, SERVING];
-        names.iter().chain(&[AUTHORITIES, NODE_PASSWORD]).try_for_each(|name| files::remove(&self.dir.join(name)))
+        names
+            .iter()
+            .chain(&[AUTHORITIES, SERVERS, NODE_PASSWORD])
+            .try_for_each(|name| files::remove(&self.dir.join(name)))
     }
 }
 

@@ -59,6 +59,13 @@ impl CertificateInfo {
         let is_node = self.organizations.iter().any(|group| group == "system:nodes");
         self.common_name.strip_prefix("system:node:").filter(|_| is_node)
     }
+
+    /// Returns whether this has the form in which k3s and RKE2 issue a node's serving certificate: no organization, and
+    /// as alternative names the common name, `localhost`, `127.0.0.1` and then any addresses that the node has claimed.
+    pub(crate) fn is_of_k3s_kubelet(&self) -> bool {
+        let [name, local, loopback, ..] = &self.names[..] else { return false };
+        self.organizations.is_empty() && *name == self.common_name && local == "localhost" && loopback == "127.0.0.1"
+    }
 }
 
 /// Returns the values of one type of attribute in a name.
@@ -124,6 +131,23 @@ mod tests {
     use rcgen::{CertificateParams, DnType, DnValue, KeyPair, PublicKeyData as _, date_time_ymd};
 
     use super::*;
+
+    #[test]
+    fn kubelet_of_k3s_differs_from_its_api_server() {
+        let key = KeyPair::generate().expect("a key");
+        for (common_name, names, is_of_kubelet) in [
+            ("pump-1", "pump-1 localhost 127.0.0.1 10.0.0.1", true),
+            ("pump-1", "pump-1 localhost 127.0.0.1 ::1 10.0.0.1", true),
+            ("kube-apiserver", "kubernetes localhost 127.0.0.1 10.0.0.1", false),
+            ("relay.example", "relay.example 10.0.0.1", false),
+        ] {
+            let mut params = CertificateParams::new(Vec::from_iter(names.split(' ').map(String::from))).expect("valid");
+            params.distinguished_name.push(DnType::CommonName, common_name);
+
+            let info = CertificateInfo::parse(params.self_signed(&key).expect("signed").der()).expect("well-formed");
+            assert_eq!(info.is_of_k3s_kubelet(), is_of_kubelet, "{names}");
+        }
+    }
 
     #[test]
     fn unusual_dates_and_attributes_are_read() {

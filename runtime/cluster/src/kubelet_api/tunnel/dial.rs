@@ -65,7 +65,7 @@ async fn open_by(route: Route, credentials: &Credentials, config: &KubeletApiCon
         Failure::Unreachable(format!("cannot connect: {error}; check that `husk relay` runs and can be reached{route}"))
     })?;
     let is_metered = config.metered || credentials.uplink.is_metered();
-    let opened = timeout(OPEN_TIMEOUT, request(&credentials.server, Arc::new(tls).into(), stream, is_metered)).await;
+    let opened = timeout(OPEN_TIMEOUT, request(credentials, Arc::new(tls).into(), stream, is_metered)).await;
     opened.unwrap_or_else(|_| Err("the request for a tunnel timed out".into())).map_err(Failure::Refused)
 }
 
@@ -75,6 +75,7 @@ fn credentials(relay: &Server, config: &KubeletApiConfig, client: &Client) -> Re
     if let Some(own) = &*client.credentials().borrow() {
         (credentials.identity, credentials.proxy) = (own.identity.clone(), own.proxy.clone());
         credentials.uplink = own.uplink.clone();
+        credentials.supervisor.clone_from(&own.supervisor);
     }
     if credentials.identity.is_none() {
         return Err("the node has no client certificate, which a relay requires".into());
@@ -83,11 +84,12 @@ fn credentials(relay: &Server, config: &KubeletApiConfig, client: &Client) -> Re
 }
 
 async fn request(
-    relay: &Server,
+    credentials: &Credentials,
     connector: TlsConnector,
     stream: TcpStream,
     is_metered: bool,
 ) -> Result<Tunnel, String> {
+    let relay = &credentials.server;
     let name = ServerName::try_from(relay.host.clone()).map_err(|error| error.to_string())?;
     let stream = connector.connect(name, stream).await.map_err(|error| {
         match error.get_ref().and_then(|error| error.downcast_ref()) {
@@ -104,7 +106,8 @@ async fn request(
     })?;
     // The serving certificate of a node behind the relay is valid for the relay's address too.
     let presented = stream.get_ref().1.peer_certificates().and_then(|chain| CertificateInfo::parse(chain.first()?));
-    if presented.is_none_or(|info| info.node_name().is_some()) {
+    let is_k3s = credentials.supervisor.is_some();
+    if presented.is_none_or(|info| info.node_name().is_some() || (is_k3s && info.is_of_k3s_kubelet())) {
         return Err("the server presented the certificate of a node; give the relay a certificate of its own".into());
     }
 
