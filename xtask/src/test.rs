@@ -45,6 +45,7 @@ the checkout. docs/dev/building.md describes the shards. The steps, in order:
   husk         build the programs that tests start
   tests        the workspace's tests and doc tests, without the slow ones
   slow-tests   (--all) the tests with long timers, a control plane or thousands of pods
+  old-cluster  (--all) the tests of a node in a cluster, against Kubernetes 1.29
   vectors      compare decisions with the results of upstream's functions
   fuzz         (--all) build the fuzz targets and run each on 500 fixed inputs
   sim          one million steps of random pods in virtual time (--all: ten million)

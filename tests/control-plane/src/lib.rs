@@ -294,6 +294,15 @@ pub fn is_installed() -> bool {
     ["etcd", APISERVER, "kube-controller-manager", "kube-scheduler"].into_iter().all(|name| find(name).is_some())
 }
 
+/// Returns whether the installed API server is older than Kubernetes 1.`minor`.
+pub fn is_older_than(minor: u32) -> bool {
+    find(APISERVER).is_some_and(|program| {
+        let output = Command::new(program).arg("--version").output().expect("the API server starts");
+        let version = String::from_utf8_lossy(&output.stdout);
+        version.split('.').nth(1).and_then(|own| own.parse::<u32>().ok()).expect("a version") < minor
+    })
+}
+
 /// Returns the program that was installed with the API server, or else the one on the `PATH`.
 fn find(name: &str) -> Option<PathBuf> {
     let sibling = find_program(APISERVER).map(|apiserver| apiserver.with_file_name(name));

@@ -133,7 +133,8 @@ fn assert_address(fleet: &Fleet, node: &str, address: &str) {
 fn kubectl_reaches_devices_directly_and_behind_nat() {
     // Without these features, the API server passes WebSocket on to the node instead of translating it to SPDY.
     let gates = "--feature-gates=TranslateStreamCloseWebsocketRequests=false,PortForwardWebsockets=false";
-    let apiserver_args = vec![gates.into()];
+    // Before 1.30, the first is off and the second does not exist.
+    let apiserver_args = if husk_control_plane::is_older_than(30) { Vec::new() } else { vec![gates.into()] };
     let options = Options { verify_kubelets: true, scheduler: false, apiserver_args, ..Options::default() };
     let Some(fleet) = Fleet::start(options).filter(|_| has_nat()) else { return };
     let relay = fleet.start_relay();

@@ -9,6 +9,7 @@ use crate::boards::tier::Selection;
 /// The shards without boards, and their steps. Each shard builds its own prerequisites, so it can run on a fresh clone.
 const SHARDS: &[(&str, &[&str])] = &[
     ("slow", &["setup", "guests", "husk", "slow-tests"]),
+    ("old-cluster", &["setup", "guests", "husk", "old-cluster"]),
     ("api", &["setup", "clippy", "docs", "compat", "semver", "sdk", "macos", "deny", "workflows"]),
     ("fuzz", &["fuzz", "sim"]),
     ("clients", &["setup", "guests", "husk", "clients", "browser"]),

@@ -56,6 +56,11 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("slow-tests", Tier::All, |run| {
         setup::monitors().and_then(|()| run.suite(&Suite::workspace().named("slow").filtered(&slow::filter())))
     }),
+    Step::new("old-cluster", Tier::All, |run| {
+        setup::monitors()?;
+        let suite = Suite::workspace().named("old-cluster").filtered(slow::CLUSTER_TESTS);
+        run.suite(&suite.with_path(Some(setup::old_control_plane()?)))
+    }),
     Step::new("vectors", Tier::Default, |_| vectors(&[])),
     Step::new("fuzz", Tier::All, |_| fuzz::short()),
     Step::new("sim", Tier::Default, |run| simulate(run.plan.tier)),

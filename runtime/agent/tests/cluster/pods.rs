@@ -97,10 +97,13 @@ fn pod_is_changed_only_through_the_cluster(plane: &ControlPlane, device: &Device
     assert_eq!(error.code, 403);
 
     let path = pod_path("app");
-    let mut containers = plane.get(&path)["spec"]["containers"].take();
-    containers[0]["resources"]["requests"]["cpu"] = "200m".into();
-    plane.patch(&format!("{path}/resize"), &json!({"spec": {"containers": containers}}));
-    observe(plane, &path, |pod| pod["status"]["containerStatuses"][0]["resources"]["requests"]["cpu"] == "200m");
+    // Earlier API servers do not resize pods by default.
+    if !husk_control_plane::is_older_than(33) {
+        let mut containers = plane.get(&path)["spec"]["containers"].take();
+        containers[0]["resources"]["requests"]["cpu"] = "200m".into();
+        plane.patch(&format!("{path}/resize"), &json!({"spec": {"containers": containers}}));
+        observe(plane, &path, |pod| pod["status"]["containerStatuses"][0]["resources"]["requests"]["cpu"] == "200m");
+    }
 
     let debugger =
         json!({"name": "debug", "image": "toolbox", "imagePullPolicy": "Never", "command": ["sh", "-c", "exit 7"]});
