@@ -5,6 +5,7 @@ mod pods;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use husk_core::internal::{self as shared, Health};
 use serde::{Deserialize, Serialize};
 
 /// The conditions that must hold after an update if they held before it.
@@ -57,7 +58,9 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    pub(crate) fn new(observation: &Observation) -> Self {
+    /// Records the checks that pass and the pods that are Ready.
+    #[doc(hidden)]
+    pub fn new(observation: &Observation) -> Self {
         let mut baseline = Self { checks: observation.checks, ..Self::default() };
         for pod in observation.pods.iter().flatten().filter(|pod| pod.is_ready) {
             *baseline.ready.entry(pod.name.clone()).or_default() += 1;
@@ -67,7 +70,8 @@ impl Baseline {
     }
 
     /// Returns the number of restarts of the required pods, or else the first regression.
-    fn compare(&self, now: &Observation) -> Result<u64, String> {
+    #[doc(hidden)]
+    pub fn compare(&self, now: &Observation) -> Result<u64, String> {
         let pods = now.pods.as_ref().ok_or("the agent does not respond")?;
         let checks = [
             (self.checks.agent_ready, now.checks.agent_ready, "the agent is not ready"),
@@ -108,30 +112,34 @@ pub enum Verdict {
 #[derive(Clone, Debug)]
 pub struct Trial {
     baseline: Baseline,
-    deadline: Duration,
     settle: Duration,
-    /// The time since which the board has been healthy, and the number of restarts at that time.
-    healthy_since: Option<(Duration, u64)>,
+    state: shared::Trial,
 }
 
 impl Trial {
     /// Starts a trial. The board must become healthy before `deadline`, and then stay so for `settle`.
     pub fn new(baseline: Baseline, deadline: Duration, settle: Duration) -> Self {
-        Self { baseline, deadline, settle, healthy_since: None }
+        Self { baseline, settle, state: shared::Trial::new(millis(deadline), millis(settle)) }
     }
 
     /// Evaluates an observation that was made `now` after the start of the trial.
     pub fn evaluate(&mut self, now: Duration, observation: &Observation) -> Verdict {
-        let problem = match self.baseline.compare(observation) {
-            Ok(restarts) => match *self.healthy_since.get_or_insert((now, restarts)) {
-                // Without a readiness probe, a container that crashes repeatedly is Ready whenever it runs.
-                (_, before) if before != restarts => "a pod that was Ready keeps restarting".to_owned(),
-                (since, _) if now.saturating_sub(since) >= self.settle => return Verdict::Commit,
-                _ => return Verdict::Wait(format!("all checks pass, and must do so for {} s", self.settle.as_secs())),
-            },
-            Err(problem) => problem,
-        };
-        self.healthy_since = None;
-        if now >= self.deadline { Verdict::RollBack(problem) } else { Verdict::Wait(problem) }
+        let result = self.baseline.compare(observation);
+        let health = result.as_ref().map_or(Health::Unhealthy, |&restarts| Health::Healthy { restarts });
+        // Without a readiness probe, a container that crashes repeatedly is Ready whenever it runs.
+        let problem = || result.err().unwrap_or_else(|| "a pod that was Ready keeps restarting".to_owned());
+
+        match self.state.observe(millis(now), health) {
+            shared::Verdict::Unproven => Verdict::Wait(problem()),
+            shared::Verdict::Settling => {
+                Verdict::Wait(format!("all checks pass, and must do so for {} s", self.settle.as_secs()))
+            }
+            shared::Verdict::Commit => Verdict::Commit,
+            shared::Verdict::Revert => Verdict::RollBack(problem()),
+        }
     }
+}
+
+fn millis(span: Duration) -> u64 {
+    span.as_millis().try_into().unwrap_or(u64::MAX)
 }

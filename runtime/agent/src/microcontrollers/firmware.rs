@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use husk_api::system_update::{BOARD_LABEL, URL, VERSION_LABEL};
 use husk_apiserver::{NODES, Objects, StorageError};
+use husk_core::internal::{Health, Trial, Verdict};
 use husk_engine::task::spawn_blocking;
 use husk_mcu_node::{Firmware, Handle};
 use husk_mcu_wire::bundle::Bundle;
@@ -20,8 +21,8 @@ use crate::backup_format::FIRMWARE_RECORD;
 use crate::node_events::{self, NodeEvent};
 use crate::system_update::node::{Request, event, request, set_status};
 
-/// Time for which a new firmware must answer without a restart before it is committed.
-const PROOF_TIME: Duration = Duration::from_secs(10);
+/// Time for which a new firmware must answer without a restart before it is committed, in milliseconds.
+const PROOF_MS: u64 = 10_000;
 /// Delay after a failure of the store.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 /// Delays before a failed transfer is repeated.
@@ -94,21 +95,36 @@ impl Updater {
     async fn follow(&mut self) -> Result<(), StorageError> {
         let mut states = self.handle.firmware();
         let mut changes = self.objects.watch_from_now(NODES.scope(None))?;
+        let start = Instant::now();
+        // The board enforces the deadline, because it must revert without its gateway.
+        let mut trial = Trial::new(u64::MAX, PROOF_MS);
 
         loop {
+            if states.has_changed().unwrap_or(true) {
+                trial.interrupt();
+            }
             let firmware = states.borrow_and_update().clone();
             if let Some(firmware) = &firmware {
                 self.step(firmware).await?;
             }
 
             let is_on_trial = firmware.is_some_and(|firmware| firmware.is_on_trial == Some(true));
+            let health = if is_on_trial { Health::Healthy { restarts: 0 } } else { Health::Unhealthy };
+            let now = start.elapsed().as_millis() as u64;
+            if trial.observe(now, health) == Verdict::Commit {
+                drop(self.handle.commit_firmware().await);
+                trial.interrupt();
+                continue;
+            }
+
+            let proof = Duration::from_millis(trial.next_wake_ms().saturating_sub(now).min(PROOF_MS));
             let retry = self.retry.as_ref().map(|retry| retry.at).filter(|time| *time > Instant::now());
             tokio::select! {
                 // Each session publishes the state again, which starts the proof again.
-                _ = states.changed() => {}
+                _ = states.changed() => trial.interrupt(),
                 change = changes.next_key(), if !is_on_trial => drop(change?),
                 () = sleep_until(retry.unwrap_or_else(Instant::now)), if retry.is_some() => {}
-                () = sleep(PROOF_TIME), if is_on_trial => drop(self.handle.commit_firmware().await),
+                () = sleep(proof), if is_on_trial => {}
             }
         }
     }

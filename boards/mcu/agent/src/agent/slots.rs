@@ -4,6 +4,7 @@
 //! on trial gets a single boot. If that boot ends before the bundle is accepted, whether through its own pods or a
 //! power loss, the next boot uses the previous bundle.
 
+use husk_core::internal::{self as shared, Health, Verdict};
 use husk_core::status::{ConditionStatus, Phase};
 use husk_core::{Input, reasons};
 use husk_mcu_wire::bundle::{Bundle, BundleError};
@@ -42,7 +43,7 @@ enum Trial {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UpdateState {
     Settled,
-    OnTrial { until: u64, ready_since: Option<u64> },
+    OnTrial(shared::Trial),
     ShuttingDown,
 }
 
@@ -90,10 +91,8 @@ impl Agent<'_> {
             Some((slots, verified.ok()?))
         })?;
         if self.slots.trial == Trial::Begun {
-            self.update_state = UpdateState::OnTrial {
-                until: self.hardware.clock.now() + u64::from(seconds) * 1000,
-                ready_since: None,
-            };
+            let deadline = self.hardware.clock.now() + u64::from(seconds) * 1000;
+            self.update_state = UpdateState::OnTrial(shared::Trial::new(deadline, MIN_READY_MS));
         } else if self.slots != before {
             let _ = self.save_slots(self.slots);
         }
@@ -170,18 +169,18 @@ impl Agent<'_> {
         match self.update_state {
             UpdateState::ShuttingDown if self.node.pods().next().is_none() => self.reset(Cause::Update),
             UpdateState::Settled | UpdateState::ShuttingDown => {}
-            UpdateState::OnTrial { until, ready_since } => {
-                let now = self.hardware.clock.now();
-                match self.is_ready().then(|| ready_since.unwrap_or(now)) {
-                    None if now >= until => self.shut_down_for_update(),
-                    Some(since) if now >= since + MIN_READY_MS => {
+            UpdateState::OnTrial(mut trial) => {
+                let health = if self.is_ready() { Health::Healthy { restarts: 0 } } else { Health::Unhealthy };
+                match trial.observe(self.hardware.clock.now(), health) {
+                    Verdict::Revert => self.shut_down_for_update(),
+                    Verdict::Commit => {
                         (self.slots.trial, self.update_state) = (Trial::None, UpdateState::Settled);
                         match self.save_slots(self.slots) {
                             Ok(()) => self.record_event(NodeEvent::BundleAccepted),
                             Err(FlashError) => self.shut_down_for_update(),
                         }
                     }
-                    ready_since => self.update_state = UpdateState::OnTrial { until, ready_since },
+                    Verdict::Unproven | Verdict::Settling => self.update_state = UpdateState::OnTrial(trial),
                 }
             }
         }
@@ -190,8 +189,8 @@ impl Agent<'_> {
     /// Restarts the Ready period of a trial after a container exit, even if the container restarts before the next
     /// check.
     pub(crate) fn reset_ready_period(&mut self) {
-        if let UpdateState::OnTrial { ready_since, .. } = &mut self.update_state {
-            *ready_since = None;
+        if let UpdateState::OnTrial(trial) = &mut self.update_state {
+            trial.interrupt();
         }
     }
 

@@ -5,6 +5,7 @@
 
 use core::ops::Range;
 
+use husk_core::internal::{Health, Trial, Verdict};
 use husk_mcu_wire::bundle::{Bundle, BundleError, DIGEST, MAGIC, SIGNATURE};
 use husk_mcu_wire::manifest::Manifest;
 use husk_mcu_wire::message::Cause;
@@ -23,8 +24,11 @@ impl Agent<'_> {
     }
 
     pub(super) fn end_overdue_trial(&mut self) {
-        let is_overdue = self.gateway.is_firmware_on_trial && self.hardware.clock.now() >= TRIAL_MS;
-        if is_overdue {
+        // Only the gateway can observe that the firmware is healthy, so the board enforces just the deadline.
+        let mut trial = Trial::new(TRIAL_MS, 0);
+        if self.gateway.is_firmware_on_trial
+            && trial.observe(self.hardware.clock.now(), Health::Unhealthy) == Verdict::Revert
+        {
             self.reset(Cause::Update);
         }
     }
