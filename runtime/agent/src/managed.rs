@@ -12,6 +12,7 @@
 #![cfg_attr(not(feature = "cluster"), allow(dead_code))]
 
 pub(crate) mod boot;
+pub(crate) mod health;
 pub(crate) mod state;
 
 use std::fs;

@@ -53,7 +53,11 @@ pub const LOCAL_IP: &str = "husk.dev/local-ip";
 #[doc(hidden)]
 pub const SETTINGS: &str = "husk.dev/settings";
 
-/// The namespace of those Secrets.
+/// The annotation of a Node that counts the requests for settings. A higher number repeats a reverted trial.
+#[doc(hidden)]
+pub const SETTINGS_ATTEMPT: &str = "husk.dev/settings-attempt";
+
+/// The namespace of the Secrets with settings documents.
 #[doc(hidden)]
 pub const SETTINGS_NAMESPACE: &str = "husk-system";
 

@@ -75,7 +75,7 @@ pub(crate) struct Record {
     /// ID of the trusted key, if the image came from a signed bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) signed_by: Option<Digest>,
-    /// IDs of further keys that have signed the image while the node trusted them.
+    /// IDs of further keys that have signed the image while the node trusted them, or was about to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) also_signed_by: BTreeSet<Digest>,
     /// Precompiled code among the image's blobs. Always empty without a trusted signature.

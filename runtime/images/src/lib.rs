@@ -59,10 +59,11 @@ pub use toolbox::{TOOLBOX, exec_programs};
 pub mod internal {
     pub use crate::bundle::keys::key_seed;
     pub use crate::bundle::migrate::{Compilers, migrate};
-    pub use crate::bundle::settings::{Document, DocumentError, MAX_DOCUMENT_BYTES};
+    pub use crate::bundle::settings::{Document, DocumentError, Extension, MAX_DOCUMENT_BYTES};
     pub use crate::bundle::trust::is_read_failure;
     pub use crate::paths::{MANAGED_KEYS, managed_keys_or};
     pub use crate::pin::ModulePin;
+    pub use crate::pull::key_removal::KeyRemoval;
     pub use crate::registry::access::{Helpers, RegistryAccess};
     #[cfg(feature = "pull")]
     pub use crate::registry::post::Poster;

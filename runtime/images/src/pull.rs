@@ -6,6 +6,7 @@
 //! the local sources and then from the registry in the name.
 
 mod fetch;
+pub(crate) mod key_removal;
 mod retention;
 mod signed_only;
 

@@ -65,7 +65,7 @@ pub mod internal {
     pub use crate::container::log_store::format::saved_raw_lines;
     pub use crate::container::stop_signals::PodStopSignals;
     pub use crate::job::JOB_NAME_LABEL;
-    pub use crate::kubelet::{engine, prepare, remote, start_trusting, stop_signals};
+    pub use crate::kubelet::{engine, prepare, remote, start_trusting, stop_signals, verify_without};
     pub use crate::pod::annotations::annotation_errors;
     pub use crate::pod::preparation::Prepared;
     pub use crate::remote::{Remote, RemoteSockets};

@@ -156,6 +156,8 @@ fn bad_descriptions_are_not_signed() {
 
     for (description, part, cause) in [
         ("{}", "", "version: set it"),
+        ("{version: 1, trustedKeys: [release.pub.pem], servers: ['http://a']}", "", "not a valid API server address"),
+        ("{version: 1, trustedKeys: [release.pub.pem], servers: [a, b, c, d, e, f, g, h, i]}", "", "at most 8"),
         ("{version: 1, trustedKey: []}", "", "trustedKey"),
         ("{version: 1, trustedKeys: []}", "", "could never be changed"),
         ("{version: 1, trustedKeys: [release.pem]}", "", "this is a private key"),

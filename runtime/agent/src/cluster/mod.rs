@@ -122,7 +122,13 @@ impl ClusterConfig {
         if let Some(managed) = managed {
             let requests = restarts.clone();
             set_restarter(api, Box::new(move |part| requests.request(part)));
+
+            // The first dial must not wait for an address that the cluster has left.
+            let addresses = self.join.uplink.addresses.clone();
+            addresses.set_servers(managed.load().unwrap_or_default().active().document.extension.servers.clone());
             let sync = SettingsSync {
+                addresses,
+                started: tokio::time::Instant::now(),
                 managed,
                 keys,
                 node: node.clone(),

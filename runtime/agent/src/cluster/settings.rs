@@ -1,21 +1,24 @@
 //! Fetches the settings document that the Node names, tries it, and commits or reverts it.
 
+mod keys;
+mod trial;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_KEY, SETTINGS_NAMESPACE, is_replica_metadata};
+use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_ATTEMPT, SETTINGS_KEY, SETTINGS_NAMESPACE};
 use husk_apiserver::Objects;
 use husk_apiserver::internal::Restart;
-use husk_cluster::{Backoff, Client, KubeletEndpoint, encode};
+use husk_cluster::{Backoff, Client, KubeletEndpoint, Server, encode};
 use husk_engine::task::spawn_blocking;
 use husk_images::bundle::Trust;
 use husk_images::internal::{Document, managed_keys_or};
-use husk_util::internal::idle;
+use husk_util::internal::{AddressBook, idle};
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::managed::boot::Boot;
 use crate::managed::state::{Applied, State};
@@ -28,8 +31,6 @@ use crate::restart::Restarts;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Maximum time for which a restart waits until the cluster shows its trial.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum time for checking the images of one pod against new keys.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The node's trusted keys.
 #[derive(Clone)]
@@ -53,6 +54,10 @@ pub(super) struct SettingsSync {
     pub(super) node: Arc<LocalNode>,
     pub(super) objects: Objects,
     pub(super) client: Client,
+    /// The addresses at which the node's clients dial the API server.
+    pub(super) addresses: AddressBook,
+    /// The time at which the agent started.
+    pub(super) started: Instant,
     pub(super) restarts: Restarts,
     pub(super) annotations: watch::Receiver<Option<Value>>,
     /// The result of the last renewal of the lease.
@@ -61,6 +66,22 @@ pub(super) struct SettingsSync {
     pub(super) endpoint: watch::Receiver<Option<KubeletEndpoint>>,
     /// The field `settings` of the node's report.
     pub(super) status: watch::Sender<Value>,
+}
+
+/// The document that the annotations of the Node request.
+#[derive(PartialEq, Eq)]
+struct Request {
+    /// Name of its Secret.
+    source: String,
+    attempt: u64,
+}
+
+impl Request {
+    fn from_annotations(all: &Option<Value>) -> Option<Self> {
+        let all = all.as_ref()?;
+        let attempt = all[SETTINGS_ATTEMPT].as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
+        Some(Self { source: all[SETTINGS].as_str()?.to_owned(), attempt })
+    }
 }
 
 /// The reason why a document is not in force.
@@ -82,47 +103,47 @@ impl SettingsSync {
         if is_board_outdated(&state) {
             return self.restart(Restart::Board).await;
         }
-        if state.trial.is_some() {
-            Box::pin(self.judge(&mut state)).await;
-        }
+        Box::pin(self.judge(&mut state)).await;
 
         let mut annotations = self.annotations.clone();
-        let wanted = |all: &Option<Value>| all.as_ref().and_then(|all| all[SETTINGS].as_str()).map(str::to_owned);
         loop {
-            let source = wanted(&annotations.borrow_and_update());
+            let wanted = Request::from_annotations(&annotations.borrow_and_update());
             // `husk leave` removes the documents.
             state = self.load().await;
-            self.publish(&state, source.as_deref());
+            self.use_servers(&state);
+            self.publish(&state, wanted.as_ref().map(|request| request.source.as_str()));
 
-            let is_new = |source: &&str| {
-                *source != state.committed.source && state.reverted.as_ref().is_none_or(|it| it.source != *source)
-            };
-            let changed =
-                async { drop(idle(annotations.wait_for(|all| all.is_some() && wanted(all) != source)).await) };
-            let Some(name) = source.as_deref().filter(is_new) else {
-                changed.await;
-                continue;
-            };
-
+            let is_changed = |all: &Option<Value>| all.is_some() && Request::from_annotations(all) != wanted;
+            let changed = async { drop(idle(annotations.wait_for(is_changed)).await) };
             let accepted = tokio::select! {
-                accepted = Box::pin(self.obtain(&state, name)) => accepted,
+                accepted = Box::pin(self.obtain(&state, wanted.as_ref())) => accepted,
                 () = changed => continue,
             };
-            Box::pin(self.apply(&state, &accepted)).await;
+            Box::pin(self.apply(accepted)).await;
         }
     }
 
-    /// Waits until the document in a Secret is acceptable, and returns the state that it leads to.
-    async fn obtain(&self, state: &State, source: &str) -> State {
+    /// Waits until a new document is acceptable, and returns the state that it leads to.
+    async fn obtain(&self, state: &State, wanted: Option<&Request>) -> State {
+        let Some(request) = wanted.filter(|it| !state.has_answered(&it.source, it.attempt)) else {
+            if wanted.is_some() && state.committed.document.extension.force_key_removal {
+                self.refresh_images().await;
+            }
+            return idle(std::future::pending()).await;
+        };
+
+        let Request { source, attempt } = request;
         let mut backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
         loop {
-            let (phase, message) = match self.check(state.clone(), source).await {
+            let (phase, message) = match self.check(state.clone(), request).await {
                 Ok(accepted) => return accepted,
                 Err(Failure::Waiting(message)) => ("Waiting", message),
                 Err(Failure::Refused(message)) => ("Refused", message),
             };
 
-            let status = json!({"version": state.committed.document.version, "source": source, "phase": phase, "message": message});
+            let version = state.committed.document.version;
+            let status =
+                json!({"version": version, "source": source, "attempt": attempt, "phase": phase, "message": message});
             self.status.send_if_modified(|known| std::mem::replace(known, status) != *known);
             if phase == "Refused" {
                 self.record(NodeEvent::warning("SettingsRefused", format!("{source}: {message}"))).await;
@@ -132,7 +153,8 @@ impl SettingsSync {
         }
     }
 
-    async fn check(&self, mut state: State, source: &str) -> Result<State, Failure> {
+    async fn check(&self, mut state: State, request: &Request) -> Result<State, Failure> {
+        let source = &request.source;
         if husk_update::is_on_trial() {
             return Err(Failure::Waiting("a system update is on trial".into()));
         }
@@ -153,10 +175,27 @@ impl SettingsSync {
             return Err(Failure::Refused("the document is for other nodes".into()));
         }
 
+        if let Some(error) = document.extension.servers.iter().find_map(|url| Server::parse(url).err()) {
+            return Err(Failure::Refused(format!("servers: {error}")));
+        }
+
+        let remaining = document.trust();
+        let mut removed_keys = Vec::from_iter(trust.keys().map(|key| key.id()));
+        removed_keys.retain(|id| !document.extension.force_key_removal && remaining.keys().all(|key| key.id() != *id));
+
         let file = String::from_utf8_lossy(&file.0).into_owned();
         let own_board = Boot::read().unwrap_or_default().own_board;
-        state.accept(Applied { source: source.to_owned(), file, own_board, document }).map_err(Failure::Refused)?;
+        let settings =
+            Applied { source: source.clone(), file, own_board, attempt: request.attempt, removed_keys, document };
+        state.accept(settings).map_err(Failure::Refused)?;
         self.managed.merge(&state).map_err(Failure::Refused)?;
+
+        self.verify_images(state.active()).await.map_err(Failure::Waiting)?;
+        if state.needs_restart()
+            && let Some(trial) = &mut state.trial
+        {
+            trial.expected = self.expected_health().await.map_err(|error| Failure::Waiting(error.to_string()))?;
+        }
 
         if serde_json::to_vec(&state).is_ok_and(|text| text.len() > MAX_STATE_BYTES) {
             let remedy = "put the current key among the node's own keys, and restart its agent";
@@ -166,22 +205,27 @@ impl SettingsSync {
     }
 
     /// Puts an accepted document into force.
-    async fn apply(&self, before: &State, state: &State) {
-        self.save(state).await;
-        if state.trial.is_some() {
-            self.publish(state, None);
-        }
-
-        if state.active().document.trusted_keys != before.active().document.trusted_keys {
-            self.refresh_images().await;
-        }
-
-        let version = state.active().document.version;
+    async fn apply(&self, mut state: State) {
+        self.save(&state).await;
         if state.trial.is_none() {
-            return self
-                .record(NodeEvent::normal("SettingsCommitted", format!("Settings version {version} is in force")))
-                .await;
+            return self.record_commit(&state).await;
         }
+
+        // A change of only the keys is usually decided at once, and cannot cut the node off.
+        if state.needs_restart() || state.changes_servers() {
+            self.announce_trial(&state).await;
+        }
+        if !state.needs_restart() {
+            return Box::pin(self.judge(&mut state)).await;
+        }
+
+        let message = format!("Restarting to try settings version {}", state.active().document.version);
+        self.record(NodeEvent::normal("SettingsOnTrial", message)).await;
+        self.restart_with(&state).await;
+    }
+
+    async fn announce_trial(&self, state: &State) {
+        self.publish(state, None);
 
         // A rollout must learn of the trial first, because the new settings may cut the node off.
         let is_reported = |all: &Option<Value>| {
@@ -190,59 +234,35 @@ impl SettingsSync {
         };
         let mut annotations = self.annotations.clone();
         drop(idle(timeout(REPORT_TIMEOUT, annotations.wait_for(is_reported))).await);
-
-        self.record(NodeEvent::normal("SettingsOnTrial", format!("Restarting to try settings version {version}")))
-            .await;
-        self.restart_with(state).await;
     }
 
-    /// Checks the images of the cluster's pods against new keys. An image may have been signed again, and the node must
-    /// learn that while it is online.
-    async fn refresh_images(&self) {
-        let mut pods = self.node.pods().await.unwrap_or_default();
-        pods.retain(|state| is_replica_metadata(&state.pod.metadata) && state.deletion.is_none());
-
-        for state in pods {
-            let check = husk_node::internal::prepare(&self.node, (*state.pod).clone(), self.keys.data_dir.clone());
-            if let Ok(Err(cause)) = idle(timeout(REFRESH_TIMEOUT, check)).await {
-                let name = state.pod.metadata.name.as_deref().unwrap_or_default();
-                self.record(NodeEvent::warning("PodCannotRestart", format!("pod {name}: {cause}"))).await;
-            }
-        }
-    }
-
-    /// Commits the settings on trial if the node stays in touch with its cluster, and otherwise reverts them.
+    /// Runs the trial, if there is one, and commits or reverts its settings.
     async fn judge(&self, state: &mut State) {
-        let seconds = state.active().document.trial_seconds;
-        let limit = Duration::from_secs(seconds);
-        let mut connection = self.connection.clone();
-        let mut endpoint = self.endpoint.clone();
-        let proof = async {
-            // A first success could precede the effect of the settings, so a later renewal of the lease is required.
-            sleep(limit / 10).await;
-            drop(endpoint.wait_for(Option::is_some).await);
-            connection.mark_unchanged();
-            while connection.changed().await.is_ok() && !matches!(*connection.borrow(), Some(Ok(()))) {}
-        };
+        let Some(trial) = &state.trial else { return };
+        self.use_servers(state);
 
-        let version = state.active().document.version;
-        if idle(timeout(limit, proof)).await.is_ok() {
+        let outcome = self.outcome(state, &trial.expected).await;
+        let Err(cause) = outcome else {
             state.commit();
             self.save(state).await;
-            return self
-                .record(NodeEvent::normal("SettingsCommitted", format!("Settings version {version} is in force")))
-                .await;
-        }
+            return self.record_commit(state).await;
+        };
 
-        let last = self.connection.borrow().clone().and_then(Result::err).map(|error| format!(": {error}"));
-        let cause =
-            format!("the node did not reach its cluster or its relay within {seconds} s{}", last.unwrap_or_default());
-        tracing::warn!("reverting settings version {version}: {cause}");
+        tracing::warn!("reverting settings version {}: {cause}", state.active().document.version);
+        let needs_restart = state.needs_restart();
         state.revert(cause);
         match idle(timeout(RETRY_DELAY * 3, self.save(state))).await {
-            Ok(()) => self.restart_with(state).await,
+            Ok(()) if needs_restart => self.restart_with(state).await,
+            Ok(()) => {}
             // A start that cannot be counted uses the committed settings.
             Err(_) => self.restart(Restart::Agent).await,
+        }
+    }
+
+    /// Makes the node's clients dial the servers of the settings in force.
+    fn use_servers(&self, state: &State) {
+        if self.addresses.set_servers(state.active().document.extension.servers.clone()) {
+            self.client.disconnect();
         }
     }
 
@@ -288,15 +308,20 @@ impl SettingsSync {
         });
         let version = state.committed.document.version;
 
-        let status = match (&state.trial, reverted) {
-            (Some(trial), _) => json!({"version": version, "source": trial.settings.source, "phase": "Trial"}),
-            (None, Some(it)) => {
-                json!({"version": version, "source": it.source, "phase": "Reverted", "message": it.cause})
-            }
-            (None, None) if version == 0 => json!({"version": 0}),
-            (None, None) => json!({"version": version, "source": state.committed.source, "phase": "Committed"}),
+        let mut status = match (&state.trial, reverted) {
+            (Some(trial), _) => json!({"source": trial.settings.source, "phase": "Trial"}),
+            (None, Some(it)) => json!({"source": it.source, "phase": "Reverted", "message": it.cause}),
+            (None, None) if version == 0 => json!({}),
+            (None, None) => json!({"source": state.committed.source, "phase": "Committed"}),
         };
+        status["version"] = version.into();
+        status["attempt"] = state.active().attempt.max(state.reverted.as_ref().map_or(0, |it| it.attempt)).into();
         self.status.send_if_modified(|known| std::mem::replace(known, status) != *known);
+    }
+
+    async fn record_commit(&self, state: &State) {
+        let message = format!("Settings version {} is in force", state.committed.document.version);
+        self.record(NodeEvent::normal("SettingsCommitted", message)).await;
     }
 
     async fn record(&self, event: NodeEvent) {

@@ -1,11 +1,17 @@
 //! The state machine of the managed settings. It does no I/O and reads no clock.
 
+use husk_core::internal::Starts;
+use husk_images::Digest;
 use husk_images::bundle::Trust;
 use husk_images::internal::Document;
 use serde::{Deserialize, Serialize};
 
+use super::health::Expected;
+
 /// Number of starts that a trial may take. A power cut is one, and so is each crash.
 const MAX_STARTS: u32 = 3;
+/// Maximum number of earlier documents whose sources are remembered.
+const MAX_SUPERSEDED: usize = 32;
 
 /// The content of `state.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +22,9 @@ pub(crate) struct State {
     pub(crate) committed: Applied,
     pub(crate) trial: Option<Trial>,
     pub(crate) reverted: Option<Reverted>,
+    /// The sources of earlier documents. A cluster that is restored from a backup requests one of them again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    superseded: Vec<String>,
 }
 
 /// A document that the node has accepted. The default stands for none, and has version 0.
@@ -28,6 +37,12 @@ pub(crate) struct Applied {
     pub(crate) file: String,
     /// Digest of the `board.yaml` on the data partition at that time.
     pub(crate) own_board: String,
+    /// The number of the request that has brought it.
+    #[serde(default)]
+    pub(crate) attempt: u64,
+    /// The IDs of the keys that it removes, unless it forces their removal.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) removed_keys: Vec<Digest>,
     /// The content of `file`, once it is verified.
     #[serde(skip)]
     pub(crate) document: Document,
@@ -38,6 +53,8 @@ pub(crate) struct Trial {
     pub(crate) settings: Applied,
     /// Number of times that the agent has started with the settings.
     starts: u32,
+    #[serde(default)]
+    pub(crate) expected: Expected,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +62,8 @@ pub(crate) struct Reverted {
     pub(crate) source: String,
     pub(crate) version: u64,
     pub(crate) cause: String,
+    #[serde(default)]
+    pub(crate) attempt: u64,
 }
 
 impl Applied {
@@ -72,6 +91,7 @@ impl State {
 
         if self.committed.document.version == 0 {
             self.key_changes.clear();
+            self.superseded.clear();
         }
         self
     }
@@ -86,22 +106,44 @@ impl State {
         Some(&self.active().document).filter(|document| document.version > 0).map(Document::trust)
     }
 
-    /// Takes a verified document. Only settings that could cut the node off from its cluster go on trial.
+    /// Returns whether the settings on trial take effect only when the agent or the board starts.
+    pub(crate) fn needs_restart(&self) -> bool {
+        let new = self.active();
+        new.document.configuration != self.committed.document.configuration
+            || new.board(&new.own_board) != self.committed.board(&new.own_board)
+    }
+
+    /// Returns whether the settings on trial have other addresses of the API server.
+    pub(crate) fn changes_servers(&self) -> bool {
+        self.active().document.extension.servers != self.committed.document.extension.servers
+    }
+
+    /// Returns whether the outcome of a request is known, so that its document is not fetched.
+    pub(crate) fn has_answered(&self, source: &str, attempt: u64) -> bool {
+        source == self.committed.source
+            || self.superseded.iter().any(|earlier| earlier == source)
+            || self.reverted.as_ref().is_some_and(|it| it.source == source && attempt <= it.attempt)
+    }
+
+    /// Accepts a verified document. It goes on trial unless it can neither stop a pod nor cut the node off.
     pub(crate) fn accept(&mut self, mut new: Applied) -> Result<(), String> {
         let old = &self.committed;
 
         // The same document with a further signature has another source.
         let is_known = old.document.version > 0 && new.document == old.document;
+        let is_retry = new.document.version > old.document.version
+            && self.reverted.as_ref().is_some_and(|it| {
+                it.source == new.source && it.version == new.document.version && it.attempt < new.attempt
+            });
         let highest = old.document.version.max(self.reverted.as_ref().map_or(0, |reverted| reverted.version));
         if is_known {
             new.own_board.clone_from(&old.own_board);
-        } else if new.document.version <= highest {
+        } else if new.document.version <= highest && !is_retry {
             return Err(format!("the node has already had version {highest}; sign a document with a higher version"));
         }
 
-        let is_harmless = new.document.configuration == old.document.configuration
-            && new.board(&new.own_board) == old.board(&new.own_board);
-        self.trial = Some(Trial { settings: new, starts: 0 });
+        self.trial = Some(Trial { settings: new, starts: 0, expected: Expected::default() });
+        let is_harmless = !self.needs_restart() && !self.changes_servers() && self.active().removed_keys.is_empty();
         if is_harmless || is_known {
             self.commit();
         }
@@ -110,15 +152,22 @@ impl State {
 
     pub(crate) fn count_start(&mut self) {
         let Some(trial) = &mut self.trial else { return };
-        trial.starts += 1;
-        if trial.starts > MAX_STARTS {
-            self.revert(format!("the agent started {MAX_STARTS} times without reaching its cluster"));
+        if let Some(Starts(starts)) = Starts(trial.starts).next(MAX_STARTS) {
+            trial.starts = starts;
+        } else {
+            self.revert(format!("the agent started {MAX_STARTS} times without completing the trial"));
         }
     }
 
     pub(crate) fn commit(&mut self) {
         let Some(trial) = self.trial.take() else { return };
         let old = std::mem::replace(&mut self.committed, trial.settings);
+
+        let version = self.committed.document.version;
+        let reverted = self.reverted.take_if(|it| it.version <= version).filter(|it| it.version < version);
+        self.superseded.extend(reverted.map(|it| it.source));
+        self.superseded.extend((1..version).contains(&old.document.version).then_some(old.source));
+        self.superseded.drain(..self.superseded.len().saturating_sub(MAX_SUPERSEDED));
 
         let last = self.key_changes.last().and_then(|file| Document::peek(file.as_bytes()).ok());
         if old.document.version > 0 && last.is_none_or(|last| last.trusted_keys != old.document.trusted_keys) {
@@ -129,7 +178,8 @@ impl State {
     /// Returns to the committed settings. Returns whether there was a trial.
     pub(crate) fn revert(&mut self, cause: String) -> bool {
         let Some(Trial { settings, .. }) = self.trial.take() else { return false };
-        self.reverted = Some(Reverted { source: settings.source, version: settings.document.version, cause });
+        let Applied { source, attempt, document, .. } = settings;
+        self.reverted = Some(Reverted { source, version: document.version, cause, attempt });
         true
     }
 }
@@ -211,6 +261,49 @@ mod tests {
         state.accept(key.sign(6, Some("broken"), &key)).expect("accepted");
         assert!(state.revert("no uplink".into()));
         assert!(state.accept(key.sign(6, Some("broken"), &key)).is_err());
+    }
+
+    #[test]
+    fn each_new_attempt_repeats_a_reverted_trial_once() {
+        let key = Key::new();
+        let request = |attempt| Applied { source: "a".into(), attempt, ..key.sign(1, Some("x"), &key) };
+        let mut state = State::default();
+
+        for attempt in 1..3 {
+            assert!(!state.has_answered("a", attempt));
+            state.accept(request(attempt)).expect("accepted");
+            assert!(state.revert("no uplink".into()));
+
+            state = reopen(&state, &key);
+            assert!(state.has_answered("a", attempt) && state.accept(request(attempt)).is_err());
+        }
+
+        state.accept(key.sign(2, None, &key)).expect("accepted");
+        assert!(state.accept(request(9)).is_err());
+    }
+
+    #[test]
+    fn earlier_documents_are_not_fetched_again() {
+        let key = Key::new();
+        let mut state = State::default();
+        for version in 1..=40_u64 {
+            state.accept(Applied { source: version.to_string(), ..key.sign(version, None, &key) }).expect("accepted");
+        }
+        assert_eq!(["1", "39", "40", "41"].map(|source| state.has_answered(source, 0)), [false, true, true, false]);
+    }
+
+    #[test]
+    fn keys_and_servers_are_tried_without_a_restart() {
+        let [old, new] = [(); 2].map(|()| Key::new());
+        let rotation = Applied { removed_keys: vec![old.private.public().id()], ..old.sign(1, None, &new) };
+        let mut relocation = old.sign(1, None, &old);
+        relocation.document.extension.servers = vec!["https://a.example".into()];
+
+        for settings in [rotation, relocation] {
+            let mut state = State::default();
+            state.accept(settings).expect("accepted");
+            assert!(state.trial.is_some() && !state.needs_restart());
+        }
     }
 
     #[test]

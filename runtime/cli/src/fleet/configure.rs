@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
 use husk_api::internal::json::text;
-use husk_api::replica::{SETTINGS, SETTINGS_KEY, SETTINGS_NAMESPACE};
+use husk_api::replica::{SETTINGS, SETTINGS_ATTEMPT, SETTINGS_KEY, SETTINGS_NAMESPACE};
 use husk_cluster::Client;
 use husk_images::internal::{Document, MAX_DOCUMENT_BYTES, digest};
 use serde_json::{Value, json};
@@ -58,12 +58,18 @@ impl Configure {
 
 impl Change for Published {
     fn state(&self, node: &Node) -> Result<State, String> {
-        let Document { nodes, version, .. } = &self.document;
+        let Document { nodes, version, extension, .. } = &self.document;
         if !nodes.is_empty() && !nodes.iter().any(|name| name == node.name()) {
             return Err("the document does not list it".into());
         }
         let settings = &node.report()["settings"];
         let own = settings["version"].as_u64().ok_or("it is a microcontroller, or its agent is too old")?;
+        // The agents that count no attempts also ignore the document's extension.
+        let attempt = settings["attempt"].as_u64();
+        if attempt.is_none() && !extension.servers.is_empty() {
+            return Err("its agent is too old for `servers`; update it first".into());
+        }
+        let is_answered = settings["source"] == self.source && attempt.is_none_or(|it| it >= requested_attempt(node));
 
         let cause = text(&settings["message"]);
         Ok(match text(&settings["phase"]) {
@@ -71,14 +77,16 @@ impl Change for Published {
             "Committed" if settings["source"] == self.source => State::Done,
             _ if own > *version => return Err(format!("it has the later version {own}")),
             _ if node.annotation(SETTINGS) != Some(&self.source) => State::Pending,
-            _ if settings["source"] != self.source => State::Requested("requested".into()),
+            _ if !is_answered => State::Requested("requested".into()),
             "Reverted" => State::Failed(format!("reverted: {cause}")),
             _ => State::Failed(cause.to_owned()),
         })
     }
 
-    fn request(&self, _: &Node) -> Value {
-        json!({SETTINGS: self.source})
+    fn request(&self, node: &Node) -> Value {
+        // A node may miss a withdrawal, so only a new number makes it repeat a trial.
+        let last = node.report()["settings"]["attempt"].as_u64().unwrap_or(0).max(requested_attempt(node));
+        json!({SETTINGS: self.source, SETTINGS_ATTEMPT: last.saturating_add(1).to_string()})
     }
 
     fn withdrawal(&self) -> Value {
@@ -88,4 +96,8 @@ impl Change for Published {
     fn is_retrying(&self, node: &Node) -> bool {
         node.report()["settings"]["phase"] == "Waiting"
     }
+}
+
+fn requested_attempt(node: &Node) -> u64 {
+    node.annotation(SETTINGS_ATTEMPT).and_then(|text| text.parse().ok()).unwrap_or(0)
 }

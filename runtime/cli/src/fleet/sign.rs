@@ -5,8 +5,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
+use husk_cluster::Server;
 use husk_images::bundle::PrivateKey;
-use husk_images::internal::{Document, MAX_DOCUMENT_BYTES};
+use husk_images::internal::{Document, Extension, MAX_DOCUMENT_BYTES};
 use husk_util::internal::{Durability, FileMode, Replacement, parent_dir, read_file_limited};
 use serde::Deserialize;
 
@@ -14,6 +15,8 @@ use crate::out::out;
 
 /// The sections of `board.yaml` that a document can override.
 const BOARD_SECTIONS: [&str; 3] = ["network", "time", "wifi"];
+/// Maximum number of addresses in `servers`.
+const MAX_SERVERS: usize = 8;
 
 pub(super) const HELP: &str = "\
 The description names files relative to itself. Its version and its keys are required:
@@ -23,7 +26,9 @@ The description names files relative to itself. Its version and its keys are req
   configuration: overrides.yaml    # fields that override the agent's configuration
   board: network.yaml              # sections that override a board's board.yaml
   nodes: [pump-3]                  # the nodes that may use it (default: all)
-  trialSeconds: 300                # the time in which a node must reach its cluster again
+  trialSeconds: 300                # the time in which a node must reach its cluster, and its pods be Ready again
+  servers: [a.example.com:6443]    # the addresses of the API server
+  forceKeyRemoval: false           # whether to remove a key that an image in use still needs
 
 A document replaces all earlier ones, so repeat the overrides that should stay.
 
@@ -52,6 +57,8 @@ struct Description {
     board: Option<PathBuf>,
     nodes: Option<Vec<String>>,
     trial_seconds: Option<u64>,
+    servers: Vec<String>,
+    force_key_removal: bool,
 }
 
 impl Sign {
@@ -86,6 +93,10 @@ fn describe(path: &Path) -> Result<Document> {
         "trustedKeys: a node without a key could never be changed again; list all keys that it trusts"
     );
 
+    ensure!(description.servers.len() <= MAX_SERVERS, "servers: list at most {MAX_SERVERS} addresses");
+    let servers = description.servers.iter().map(|url| Server::parse(url).map(|server| server.to_string()));
+    let servers = servers.collect::<Result<Vec<_>, _>>().context("servers")?;
+
     let beside = |name: &PathBuf| parent_dir(path).join(name);
     let content = |name: &PathBuf| read(&beside(name)).with_context(|| name.display().to_string());
     let trusted_keys = Document::read_keys(&Vec::from_iter(description.trusted_keys.iter().map(beside)))?;
@@ -96,6 +107,7 @@ fn describe(path: &Path) -> Result<Document> {
         configuration: description.configuration.as_ref().map(content).transpose()?,
         board: description.board.as_ref().map(content).transpose()?,
         trusted_keys,
+        extension: Extension { servers, force_key_removal: description.force_key_removal },
     };
 
     if let Some(board) = &document.board {

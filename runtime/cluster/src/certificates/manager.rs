@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use husk_util::internal::{idle, supervise};
+use husk_util::internal::{AddressBook, idle, supervise};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -289,7 +289,13 @@ impl CertificateManager {
         key_name: &str,
         waiting: &(dyn Fn(&str) + Sync),
     ) -> Result<(Credentials, Credentials), Error> {
-        let credentials = source.as_ref().map_err(Error::clone)?.resolve_via(&self.config.uplink).await?;
+        // A new join command may be for another cluster than the one whose addresses the node knows.
+        let mut uplink = self.config.uplink.clone();
+        if key_name == JOIN_KEY && matches!(source, Ok(Bootstrap::Command(_))) {
+            uplink.addresses = AddressBook::default();
+        }
+
+        let credentials = source.as_ref().map_err(Error::clone)?.resolve_via(&uplink).await?;
         let current = self.client.credentials().borrow().as_ref().and_then(|current| current.identity.clone());
         let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(key_name));
         let request = Request { node_name, names: &[], key_file, replaces: current.as_ref() };

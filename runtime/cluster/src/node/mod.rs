@@ -14,7 +14,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::replica::{DEVICE, SETTINGS};
+use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_ATTEMPT};
 use husk_apiserver::{NODES, StorageError};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -121,7 +121,7 @@ impl NodeLoop {
         publish(&self.context.node, identity);
         publish(
             &self.context.annotations,
-            node.map(|node| pick(&node["metadata"]["annotations"], &[SETTINGS, DEVICE])),
+            node.map(|node| pick(&node["metadata"]["annotations"], &[SETTINGS, SETTINGS_ATTEMPT, DEVICE])),
         );
         self.remote = node.map(|node| {
             let mut metadata = pick(&node["metadata"], &["uid", "resourceVersion", "labels"]);

@@ -25,6 +25,20 @@ pub(crate) fn is_attested(annotations: &BTreeMap<String, String>) -> bool {
     annotations.contains_key(SIGNED_INDEX)
 }
 
+/// Returns the tags that the bundle in these annotations gives a manifest. It checks no signature.
+pub(crate) fn signed_tags(annotations: &BTreeMap<String, String>, name: &Reference, manifest: Digest) -> Vec<String> {
+    let index = annotations.get(SIGNED_INDEX).and_then(|text| STANDARD.decode(text).ok());
+    tags(&index.unwrap_or_default(), name, manifest)
+}
+
+/// Returns the tags that a bundle's index gives a manifest in the repository of `name`, on any host.
+fn tags(index: &[u8], name: &Reference, manifest: Digest) -> Vec<String> {
+    let index: Index = husk_api::internal::go_json::from_slice(index, crate::oci::DOCUMENT).unwrap_or_default();
+    let entries = index.manifests.iter().filter(|entry| entry.digest == manifest);
+    let names = entries.filter_map(|entry| entry.annotations.get(REF_NAME)?.parse::<Reference>().ok());
+    names.filter(|signed| signed.path() == name.path()).map(|signed| signed.tag().to_owned()).collect()
+}
+
 /// An image of a bundle in the form in which it is pushed.
 pub(crate) struct SignedImage<'a> {
     pub(crate) layout: &'a Layout,
@@ -85,10 +99,7 @@ impl Trust {
             return Err("the image is not signed by a key in husk.trustedKeys".into());
         }
 
-        let index: Index = husk_api::internal::go_json::from_slice(&text, crate::oci::DOCUMENT).unwrap_or_default();
-        let entries = index.manifests.iter().filter(|entry| entry.digest == manifest);
-        let mut names = entries.filter_map(|entry| entry.annotations.get(REF_NAME)?.parse::<Reference>().ok());
-        match names.any(|signed| signed.path() == name.path() && (!name.has_tag() || signed.tag() == name.tag())) {
+        match tags(&text, name, manifest).iter().any(|tag| !name.has_tag() || tag == name.tag()) {
             true => Ok(signers),
             false => Err("the image's signature is for another name or other content".into()),
         }

@@ -38,7 +38,7 @@ pub use crate::compat::{build_with_images, build_with_version};
 pub use crate::paths::pods_dir;
 pub use add_code::add_trusted_code;
 #[cfg(feature = "pull")]
-pub(crate) use attestation::{SignedImage, is_attested};
+pub(crate) use attestation::{SignedImage, is_attested, signed_tags};
 pub use build::{BuildOptions, CompileFor, CompileWithHuskFuel, Plan, build, build_with_options};
 pub use error::BundleError;
 pub use import::finish_interrupted_import;

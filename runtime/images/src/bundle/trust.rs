@@ -79,6 +79,13 @@ impl Trust {
         (trust, problems)
     }
 
+    /// Returns the keys in a PEM text, or none if it is invalid.
+    pub(crate) fn from_pem(text: &str) -> Self {
+        let mut trust = Self::default();
+        PublicKey::parse_all(text).into_iter().flatten().for_each(|key| trust.add(key));
+        trust
+    }
+
     /// Adds a trusted key.
     pub fn add(&mut self, key: PublicKey) {
         self.keys.insert(key.id(), key);

@@ -15,6 +15,7 @@ use super::failure::{Candidate, Failure, PullErrorKind, PullFailure};
 use super::finished;
 use super::packed::Offer;
 use super::pull::{Progress, Pull};
+use super::signatures;
 use super::transport::Transport;
 use crate::bundle::trust::is_revoked;
 use crate::bundle::{Trust, is_attested};
@@ -57,6 +58,12 @@ pub(super) async fn pull(
         Top::Stored { top, manifest } => return add_names(&store, manifest, names(&image, top, manifest), &[]),
         Top::Fetched(top, text) => (top, select_platform(&registry, top, text).await?),
     };
+    if let Some(query) = &request.signatures_of {
+        return signatures::record(&registry, &store, &image, query, annotations).await;
+    }
+
+    let trust = Trust::read(&request.trusted_keys).0;
+    let annotations = signatures::latest(&registry, &trust, &image, digest, annotations).await?;
     let (names, index_names) = (names(&image, top, digest), image.image_ids(&indexes));
     let signers = signers(request, &store, &annotations, &image, digest).map_err(|detail| registry.refused(detail))?;
     let signed_by = signers.first().copied();
@@ -181,6 +188,7 @@ async fn top_manifest(
     registry.authenticate().await?;
     let current = store.digests([image.clone()])?;
     if !current.is_empty()
+        && request.signatures_of.is_none()
         && let Some(top) = registry.head().await?
         && let Some(held) = stored(store, image, top)
     {

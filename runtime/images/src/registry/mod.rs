@@ -34,6 +34,8 @@ mod rejection;
 #[cfg(feature = "pull")]
 mod session;
 #[cfg(feature = "pull")]
+mod signatures;
+#[cfg(feature = "pull")]
 mod tls;
 #[cfg(feature = "pull")]
 mod transport;

@@ -14,10 +14,13 @@ use super::failure::{Failure, PullErrorKind, PullFailure};
 use super::keyring::{Keyring, Login};
 use super::proxy::ProxySettings;
 use crate::code::metering_name;
-use crate::{ImageStore, Imported, Reference, files};
+use crate::{Digest, ImageStore, Imported, Reference, files};
 
 /// Maximum size of a CA file in bytes. A full set of public root certificates is about a quarter of this.
 const MAX_CA_FILE_BYTES: u64 = 1 << 20;
+
+/// The manifest digest of a stored image, and the keys in PEM whose signatures of it are wanted.
+pub(crate) type SignatureQuery = (Digest, String);
 
 /// A request to pull an image into a store.
 #[derive(Clone, Serialize, Deserialize)]
@@ -47,6 +50,9 @@ pub struct Pull {
     /// The failure of an earlier pull of this name whose download was unusable.
     #[serde(default)]
     pub(crate) refused: Option<Failure>,
+    /// Set if only signatures are fetched, and no image.
+    #[serde(default)]
+    pub(crate) signatures_of: Option<SignatureQuery>,
     /// The client certificate and its key, in PEM.
     #[serde(default)]
     pub(super) identity: Option<String>,
@@ -147,6 +153,7 @@ impl Pull {
             metering: String::new(),
             uses_wasmtime_fuel: access.fuel_counter == FuelCounter::Wasmtime,
             refused: None,
+            signatures_of: None,
             identity: identity.transpose()?,
             proxy: ProxySettings::from_uplink(&access.uplink),
             mirror: None,

@@ -1,0 +1,159 @@
+//! Observes a node whose settings are on trial, for the [`Trial`] that all kinds of change share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_api::internal::json::items;
+use husk_apiserver::{NODES, PODS, StorageError};
+use husk_cluster::{Backoff, Server, encode};
+use husk_core::internal::{Health, Trial, Verdict};
+use husk_util::internal::idle;
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::SettingsSync;
+use crate::managed::health::{Expected, is_starting};
+use crate::managed::state::State;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum delay between two attempts to reach the cluster or a registry.
+const MAX_PROBE_DELAY: Duration = Duration::from_secs(15);
+/// Minimum time for which pods must stay Ready, unless that exceeds half of the trial.
+const MIN_SETTLE_TIME: Duration = Duration::from_secs(10);
+/// Time after the agent's start in which pods that are not Ready are assumed to be starting.
+const START_TIME: Duration = Duration::from_secs(60);
+
+impl SettingsSync {
+    /// Returns the health that the node must regain after its restart.
+    pub(super) async fn expected_health(&self) -> Result<Expected, StorageError> {
+        loop {
+            let (node, pods) = self.local_objects().await?;
+            // A node that was off receives its document before its pods are Ready.
+            if self.started.elapsed() >= START_TIME || !pods.iter().any(|pod| is_starting(pod)) {
+                return Ok(Expected::new(&node, pods, jiff::Timestamp::now()));
+            }
+            idle(sleep(POLL_INTERVAL)).await;
+        }
+    }
+
+    /// Waits for the end of the trial. The error is the reason to revert.
+    pub(super) async fn outcome(&self, state: &State, expected: &Expected) -> Result<(), String> {
+        let failure = async {
+            loop {
+                match self.next_failure(expected).await {
+                    Ok(cause) => return cause,
+                    Err(_) => sleep(POLL_INTERVAL).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            cause = idle(failure) => Err(cause),
+            outcome = self.observe(state, expected) => outcome,
+        }
+    }
+
+    /// Waits until a healthy pod fails. Polling would miss that, because a controller deletes the pod at once.
+    async fn next_failure(&self, expected: &Expected) -> Result<String, StorageError> {
+        let mut changes = self.objects.watch_from_now(PODS.scope(None))?;
+        let mut pods = self.local_objects().await?.1;
+        loop {
+            if let Some(cause) = pods.iter().find_map(|pod| expected.failure(pod)) {
+                return Ok(cause);
+            }
+            pods = Vec::from_iter(changes.next().await?.after.clone());
+        }
+    }
+
+    async fn observe(&self, state: &State, expected: &Expected) -> Result<(), String> {
+        let start = Instant::now();
+        let limit = Duration::from_secs(state.active().document.trial_seconds.min(u32::MAX.into()));
+        let mut settle = Duration::ZERO;
+        if state.needs_restart() {
+            settle = (limit / 10).max(MIN_SETTLE_TIME.min(limit / 2));
+            // A first success could precede the effect of the settings.
+            sleep(limit / 10).await;
+        }
+
+        // A check over the network has to pass only once, so that a poor link does not revert good settings.
+        self.probe_until(state, start + limit).await?;
+
+        let mut trial = Trial::new(limit.as_millis() as u64, settle.as_millis() as u64);
+        loop {
+            let objects = self.local_objects().await.map_err(|error| error.to_string());
+            let result = objects.and_then(|(node, pods)| expected.compare(&node, &pods));
+            let health = result.as_ref().map_or(Health::Unhealthy, |&restarts| Health::Healthy { restarts });
+
+            match trial.observe(start.elapsed().as_millis() as u64, health) {
+                Verdict::Unproven | Verdict::Settling => sleep(POLL_INTERVAL).await,
+                Verdict::Revert => return Err(result.err().unwrap_or_else(|| "a pod keeps restarting".into())),
+                Verdict::Commit => break,
+            }
+        }
+
+        // By now, the cluster has noticed a lease that is renewed too rarely.
+        if state.needs_restart() && self.is_shown_online().await == Ok(false) {
+            return self.probe_until(state, start + limit).await;
+        }
+        Ok(())
+    }
+
+    /// Repeats the checks that use the network until they pass, or returns the last failure at the deadline.
+    async fn probe_until(&self, state: &State, deadline: Instant) -> Result<(), String> {
+        let seconds = state.active().document.trial_seconds;
+        let unreached = format!("the node did not reach its cluster or its relay within {seconds} s");
+        let needs_cluster = state.needs_restart() || state.changes_servers();
+
+        let mut cause = unreached.clone();
+        let attempts = async {
+            let mut backoff = Backoff::new(POLL_INTERVAL, MAX_PROBE_DELAY.min(Duration::from_secs(seconds / 10 + 1)));
+            loop {
+                // A pod may have pulled another image between the first check and the change of the keys.
+                if let Err(error) = self.verify_images(state.active()).await {
+                    cause = error;
+                } else if needs_cluster && let Err(error) = self.reach_cluster(state).await {
+                    cause = format!("{unreached}: {error}");
+                } else {
+                    return;
+                }
+                sleep(backoff.next_delay()).await;
+            }
+        };
+        let result = timeout_at(deadline, attempts).await;
+        result.map_err(|_| cause)
+    }
+
+    async fn reach_cluster(&self, state: &State) -> Result<(), String> {
+        let renewal = self.connection.borrow().clone();
+        renewal.ok_or("its lease has not been renewed")??;
+        if self.endpoint.borrow().is_none() {
+            return Err("it has no tunnel and no port".into());
+        }
+        if !self.is_shown_online().await? {
+            return Err("the cluster shows it as unreachable".into());
+        }
+
+        let listed = &state.active().document.extension.servers;
+        let is_listed = |used: Server| listed.iter().any(|url| Server::parse(url).is_ok_and(|server| server == used));
+        if !state.changes_servers() || listed.is_empty() || self.client.server().is_some_and(is_listed) {
+            return Ok(());
+        }
+
+        // The client has fallen back to the address of its kubeconfig, and would stay there.
+        self.addresses.set_servers(Vec::new());
+        self.use_servers(state);
+        Err("no address in `servers` works; check them, and the names in the API server's certificate".into())
+    }
+
+    async fn is_shown_online(&self) -> Result<bool, String> {
+        let node = self.client.get(&format!("/api/v1/nodes/{}", encode(self.node.node_name()))).await;
+        let node = node.map_err(|error| error.to_string())?;
+        Ok(!items(&node["status"]["conditions"]).iter().any(|it| it["type"] == "Ready" && it["status"] == "Unknown"))
+    }
+
+    /// Returns the Node and the pods in the node's own API.
+    async fn local_objects(&self) -> Result<(Arc<Value>, Vec<Arc<Value>>), StorageError> {
+        let node = self.objects.get(&NODES.key("", self.node.node_name())).await?.unwrap_or_default();
+        Ok((node, self.objects.list(&PODS.scope(None)).await?.items))
+    }
+}
