@@ -30,3 +30,18 @@ metadata: {name: husk-settings, namespace: husk-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: husk-settings}
 subjects:
 - {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:nodes"}
+---
+# A node reads the workload of a held pod, to distinguish a blocked rollout from a deletion. It can then read any template whose name it
+# knows. To limit that to some namespaces, bind the role with RoleBindings instead. See docs/guide/trials.md#real-deletions.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: husk-workloads}
+rules:
+- {apiGroups: [apps], resources: [daemonsets, deployments, replicasets, statefulsets], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: husk-workloads}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: husk-workloads}
+subjects:
+- {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:nodes"}

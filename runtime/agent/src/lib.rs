@@ -47,6 +47,7 @@ cfg_if::cfg_if! {
         mod system_update;
         mod tasks;
         mod time;
+        mod trials;
         mod uploads;
         #[cfg(feature = "controllers")]
         mod volumes;

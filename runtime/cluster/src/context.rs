@@ -11,7 +11,7 @@ use husk_core::event::EventKind;
 use husk_core::spec::ResourceList;
 use husk_util::internal::{inherit, supervise};
 use serde_json::Value;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 pub use self::config::ReplicaConfig;
@@ -42,8 +42,6 @@ pub(crate) struct Context {
     pub(crate) watches: Semaphore,
     pub(crate) events: EventQueue,
     pub(crate) preparer: Option<Preparer>,
-    /// Notified when an exchange of two pods has been recorded.
-    pub(crate) exchanges: Notify,
     pub(crate) annotations: watch::Sender<Option<Value>>,
     /// The result of the last attempt to reach the cluster.
     pub(crate) connection: watch::Sender<Option<Result<(), String>>>,

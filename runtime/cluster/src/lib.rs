@@ -58,7 +58,7 @@ pub mod internal {
     pub use crate::k0s::is_k0s_token;
     pub use crate::kubeconfig::plugin::resolve as run_plugin;
     pub use crate::kubeconfig::read_context;
-    pub use crate::replica::{node_annotations, set_preparer};
+    pub use crate::replica::{node_annotations, restore_replica, set_preparer};
     pub use crate::simulation::{Simulation, simulate};
     pub use crate::transport::Transport;
 }

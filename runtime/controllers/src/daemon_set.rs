@@ -173,7 +173,10 @@ impl Input<'_> {
         status.set("currentNumberScheduled", u8::from(scheduled.is_some()).into());
         status.set("numberMisscheduled", u8::from(!is_desired && pod.is_some()).into());
         status.set("numberReady", u8::from(is_ready).into());
-        status.set_count("updatedNumberScheduled", scheduled.is_some_and(|pod| self.is_updated(pod)).into());
+        status.set_count(
+            "updatedNumberScheduled",
+            scheduled.is_some_and(|pod| self.is_updated(pod) && !pod.is_restored()).into(),
+        );
         status.set_count("numberAvailable", has_available.into());
         status.set_count("numberUnavailable", (is_desired && !has_available).into());
     }

@@ -118,6 +118,11 @@ impl PodInfo {
         self.metadata.name.as_deref().unwrap_or_default()
     }
 
+    /// Returns whether the pod runs the last good version in place of its revision, which has failed a trial.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.label(husk_api::internal::trial::RESTORED).is_some()
+    }
+
     /// Returns the value of a label.
     pub fn label(&self, key: &str) -> Option<&str> {
         self.metadata.labels.as_ref()?.get(key).map(String::as_str)

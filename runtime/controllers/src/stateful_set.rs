@@ -115,7 +115,8 @@ impl<'a> Input<'a> {
     /// Sets the counters and the revisions, and returns the new current revision.
     fn report(&self, status: &mut StatusDraft, plan: &mut Plan) -> &'a str {
         let pods = || self.pods.values().copied();
-        let with_revision = |name| pods().filter(|pod| !pod.is_deleted() && revision(pod) == name).count();
+        let with_revision =
+            |name| pods().filter(|pod| !pod.is_deleted() && !pod.is_restored() && revision(pod) == name).count();
         let ready = pods().filter(|pod| pod.is_active() && pod.is_ready()).count();
         let is_healthy = ready == self.ordinals.len() && ready == self.pods.len();
         let current = if is_healthy && with_revision(self.update) == ready { self.update } else { self.current };

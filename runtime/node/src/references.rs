@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use husk_api::NetworkObjects;
+use husk_api::internal::trial::KEPT;
 use husk_api::replica::is_replica_metadata;
 use husk_core::selector::Labels;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccountTokenProjection};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
 
 use self::bound::{BoundClaim, ClaimError};
@@ -29,6 +31,12 @@ pub trait References: Send + Sync + 'static {
     /// Even an optional reference must then wait.
     #[doc(hidden)]
     fn read_error(&self, _resource: &str, _namespace: &str, _name: &str) -> Option<String> {
+        None
+    }
+
+    /// Returns the name under which this source provides a kept version of a ConfigMap or a Secret, if it has it.
+    #[doc(hidden)]
+    fn kept_name(&self, _namespace: &str, _id: &str) -> Option<String> {
         None
     }
 
@@ -75,6 +83,19 @@ pub trait References: Send + Sync + 'static {
 /// Returns the source in which a pod's references are resolved.
 pub(crate) fn references_for<'a>(pod: &Pod, references: &'a dyn References) -> &'a dyn References {
     references.cluster().filter(|_| is_replica_metadata(&pod.metadata)).unwrap_or(references)
+}
+
+/// Returns the version of an object or an image to which a held or restored pod is pinned.
+pub(crate) fn pinned(metadata: &ObjectMeta, section: &str, name: &str) -> Option<String> {
+    let kept: serde_json::Value = serde_json::from_slice(metadata.annotations.as_ref()?.get(KEPT)?.as_bytes()).ok()?;
+    kept[section][name].as_str().map(str::to_owned)
+}
+
+/// Returns the name under which `references` has the pod's version of an object of `configmaps` or `secrets`.
+pub(crate) fn stored_name(pod: &Pod, references: &dyn References, resource: &str, name: &str) -> String {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let id = pinned(&pod.metadata, "objects", &format!("{resource}/{name}"));
+    id.and_then(|id| references.kept_name(namespace, &id)).unwrap_or_else(|| name.to_owned())
 }
 
 /// A source of ServiceAccounts and their tokens. Its methods must not block.

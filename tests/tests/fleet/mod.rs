@@ -15,4 +15,5 @@ mod plant;
 mod recovery;
 mod settings;
 mod streams;
+mod trials;
 mod tutorial;

@@ -11,6 +11,7 @@ use husk_core::event::EventKind;
 use serde_json::{Value, json};
 
 use super::kinds::resource;
+use crate::trials::creation;
 
 /// Name of the controllers in `metadata.managedFields`, as upstream.
 const FIELD_MANAGER: &str = "kube-controller-manager";
@@ -18,6 +19,7 @@ const FIELD_MANAGER: &str = "kube-controller-manager";
 /// Performs a write and returns the written object.
 pub(super) async fn perform(registry: &Registry, write: &Write) -> Result<Object, Failure> {
     let result = match write {
+        Write::Create { kind, object } if kind.name == "Pod" => create_pod(registry, *kind, object).await,
         Write::Create { kind, object } => create(registry, *kind, object).await,
         Write::Status { target, status } => {
             update_directly(registry, target, &|object| object["status"].clone_from(status)).await
@@ -46,6 +48,18 @@ fn served(kind: Kind) -> Result<&'static Resource, ApiError> {
 fn options() -> WriteOptions {
     let field_manager = Some(FIELD_MANAGER.into());
     WriteOptions { field_manager, field_validation: FieldValidation::Ignore, ..WriteOptions::default() }
+}
+
+/// Creates a pod, with the last good version if its own has failed a trial.
+async fn create_pod(registry: &Registry, kind: Kind, pod: &Value) -> Result<Object, ApiError> {
+    let substitute = creation::substitute(registry.objects(), pod).await;
+    let created = create(registry, kind, substitute.as_ref().unwrap_or(pod)).await;
+
+    if let Some(error) = created.as_ref().err().filter(|error| matches!(error.code, 400 | 403 | 422)) {
+        // The controller repeats the creation, and thereby this call.
+        let _ = creation::note_refusal(registry.objects(), pod, &error.message).await;
+    }
+    created
 }
 
 async fn create(registry: &Registry, kind: Kind, object: &Value) -> Result<Object, ApiError> {

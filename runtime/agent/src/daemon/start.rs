@@ -50,6 +50,7 @@ use crate::status::state_loss::LossMonitor;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events, stalls};
 use crate::tasks::{Tasks, named, restartable};
+use crate::trials::{Substitutes, Trials};
 use crate::uploads::NodeUploads;
 use crate::uploads::retention::Retention;
 
@@ -236,7 +237,8 @@ impl Daemon {
 
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         crate::state::labels::finish_start(&config.node.data_dir);
-        let static_pods = start_static_pods(&config, api.registry(), &node, recovery, &mut tasks);
+        let substitutes = start_trials(&config, &state, api.registry(), &node, &mut tasks);
+        let static_pods = start_static_pods(&config, api.registry(), &node, recovery, substitutes, &mut tasks);
 
         let State { store, records, clock, health, .. } = state;
         let grace = grace(config.shutdown_grace, config.shutdown_grace_critical);
@@ -447,6 +449,23 @@ async fn start_bundles(
     Some(inbox)
 }
 
+/// Starts the trials of pods.
+fn start_trials(
+    config: &DaemonConfig,
+    state: &State,
+    registry: &Registry,
+    node: &Arc<LocalNode>,
+    tasks: &mut Tasks,
+) -> Substitutes {
+    let changes = husk_node::References::changes(&*state.references);
+    let trials =
+        Trials::new(registry.clone(), state.store.clone(), node.clone(), changes, config.node.data_dir.clone());
+
+    let substitutes = trials.substitutes();
+    tasks.spawn(named("the trials", trials.run()));
+    substitutes
+}
+
 /// Starts running the pods of manifest files and bundles. If neither is configured, deletes the static pods of the
 /// previous run.
 fn start_static_pods(
@@ -454,6 +473,7 @@ fn start_static_pods(
     registry: &Registry,
     node: &Arc<LocalNode>,
     recovery: RecoveredPods,
+    substitutes: Substitutes,
     tasks: &mut Tasks,
 ) -> Option<StaticPods> {
     let bundles = config.bundles.as_ref().map(|_| pods_dir(&config.node.data_dir));
@@ -475,6 +495,7 @@ fn start_static_pods(
         recovery.leftovers,
         Some(sender),
         Some(&config.node.data_dir),
+        substitutes,
     );
     let name = node.node_name().to_owned();
     let reconciler = crate::sources::objects::reconcile::run(snapshots, registry.clone(), name.clone());

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use husk_api::internal::trial::KEPT_OBJECTS;
 use husk_api::internal::view;
 use husk_api::replica::is_replica;
 use husk_api::{NetworkObjects, from_json};
@@ -110,7 +111,7 @@ impl StoredReferences {
     }
 
     fn object<T: DeserializeOwned>(&self, resource: &str, namespace: &str, name: &str) -> Option<Arc<T>> {
-        let object = load(&self.store, &self.read_failed, &ObjectKey::new(resource, namespace, name))?;
+        let object = load(&self.store, &self.read_failed, &key_for(resource, namespace, name))?;
         decode(&object, &parse(&object).filter(|json| !is_replica(json))?).map(Arc::new)
     }
 
@@ -156,6 +157,19 @@ async fn forward_changes(objects: Objects, scope: husk_apiserver::Scope, subscri
     }
 }
 
+/// Returns the key of the object that a pod refers to, or of a kept version if the name is from [`kept_name`].
+fn key_for(resource: &str, namespace: &str, name: &str) -> ObjectKey {
+    match name.strip_prefix('/') {
+        Some(id) => ObjectKey::new(KEPT_OBJECTS, namespace, id),
+        None => ObjectKey::new(resource, namespace, name),
+    }
+}
+
+/// Returns a name that no object can have. If the kept version was lost, the present one is better than none.
+fn kept_name(store: &Store, namespace: &str, id: &str) -> Option<String> {
+    (id.is_empty() || store.object(&ObjectKey::new(KEPT_OBJECTS, namespace, id)).is_some()).then(|| format!("/{id}"))
+}
+
 /// Returns a whole object. A large one is read from the disk.
 fn load(store: &Store, read_failed: &Notify, key: &ObjectKey) -> Option<Arc<Object>> {
     let loaded = store.load(&store.object(key)?);
@@ -196,6 +210,10 @@ impl References for StoredReferences {
 
     fn read_error(&self, resource: &str, namespace: &str, name: &str) -> Option<String> {
         read_error(&self.store, &ObjectKey::new(resource, namespace, name), |summary| !is_replica(summary))
+    }
+
+    fn kept_name(&self, namespace: &str, id: &str) -> Option<String> {
+        kept_name(&self.store, namespace, id)
     }
 
     fn services(&self) -> Arc<[Service]> {

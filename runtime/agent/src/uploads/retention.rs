@@ -1,9 +1,11 @@
-//! Protects the uploaded modules that pods, workloads and revisions refer to from image garbage collection.
+//! Protects the uploaded modules that pods, workloads and revisions refer to from image garbage collection, and the
+//! images of the last good versions of workloads.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use husk_api::internal::{trial, view};
 use husk_api::manifest::template_path;
 use husk_apiserver::RESOURCES;
 use husk_images::internal::MODULES_ANNOTATION;
@@ -71,10 +73,6 @@ impl Retention {
 
 /// Returns the digests in the annotations of all pods and pod templates, one per line.
 fn referenced_digests(store: &Store) -> String {
-    if husk_store::internal::is_incomplete(store) {
-        return UNKNOWN.to_owned();
-    }
-
     let has_pods = |kind: &str| matches!(kind, "Pod" | "ControllerRevision") || template_path(kind).is_some();
 
     let mut digests = BTreeSet::new();
@@ -83,7 +81,13 @@ fn referenced_digests(store: &Store) -> String {
             add_digests(str::from_utf8(&object.body).unwrap_or_default(), &mut digests);
         }
     }
-    digests.iter().fold(String::new(), |lines, digest| lines + digest + "\n")
+    for record in store.list(Scope { resource: trial::RECORDS, namespace: None }).objects {
+        let record = view::Encoded::new(&record.body);
+        add_all_digests(&record.json().get("good").to_value().to_string(), &mut digests);
+    }
+
+    let head = if husk_store::internal::is_incomplete(store) { UNKNOWN } else { "" };
+    digests.iter().fold(head.to_owned(), |lines, digest| lines + digest + "\n")
 }
 
 /// Finds the digests in an object's JSON. Searching the text spares the agent from parsing every pod after each change.
@@ -91,9 +95,14 @@ fn add_digests(json: &str, digests: &mut BTreeSet<String>) {
     for value in json.split(MODULES_ANNOTATION).skip(1).filter_map(|rest| rest.strip_prefix("\":\"")) {
         // The value is a JSON object in a string, so all quotes before its end are escaped.
         let value = value.split("}\"").next().unwrap_or_default();
-        for (start, _) in value.match_indices(DIGEST_PREFIX) {
-            digests.extend(value.get(start..start + DIGEST_LENGTH).map(str::to_owned));
-        }
+        add_all_digests(value, digests);
+    }
+}
+
+fn add_all_digests(text: &str, digests: &mut BTreeSet<String>) {
+    for (start, _) in text.match_indices(DIGEST_PREFIX) {
+        let digest = text.get(start..start + DIGEST_LENGTH).filter(|it| it.bytes().all(|byte| byte.is_ascii_graphic()));
+        digests.extend(digest.map(str::to_owned));
     }
 }
 

@@ -4,6 +4,7 @@ mod board;
 pub mod go_json;
 pub mod object;
 pub mod placeholder;
+pub mod trial;
 
 pub use self::board::parse_board_settings;
 pub use crate::defaults::{default_claim_json, default_service_json};

@@ -14,6 +14,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::internal::trial::HELD_PODS;
 use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_ATTEMPT};
 use husk_apiserver::{NODES, StorageError};
 use serde_json::{Value, json};
@@ -52,7 +53,8 @@ struct NodeLoop {
 
 /// Maintains the Node. Never returns.
 pub(crate) async fn maintain(context: Arc<Context>) {
-    let mut watcher = context.watcher("/api/v1/nodes", &format!("metadata.name={}", context.config.node_name));
+    let mut watcher =
+        context.watcher("/api/v1/nodes", &format!("metadata.name={}", context.config.node_name)).compact();
     let mut state = NodeLoop {
         context,
         remote: None,
@@ -95,6 +97,10 @@ impl NodeLoop {
         match event {
             WatchEvent::Listed(nodes) => {
                 self.is_listed = true;
+                if !self.context.config.is_metered() {
+                    // An upgraded server may accept the fields that it has ignored.
+                    self.pacer = Pacer::default();
+                }
                 self.set_remote(nodes.first());
             }
             WatchEvent::Applied(node) if self.remote.as_ref().is_some_and(|known| is_outdated(&node, known)) => {}
@@ -121,7 +127,7 @@ impl NodeLoop {
         publish(&self.context.node, identity);
         publish(
             &self.context.annotations,
-            node.map(|node| pick(&node["metadata"]["annotations"], &[SETTINGS, SETTINGS_ATTEMPT, DEVICE])),
+            node.map(|node| pick(&node["metadata"]["annotations"], &[SETTINGS, SETTINGS_ATTEMPT, DEVICE, HELD_PODS])),
         );
         self.remote = node.map(|node| {
             let mut metadata = pick(&node["metadata"], &["uid", "resourceVersion", "labels"]);
@@ -181,7 +187,7 @@ impl NodeLoop {
         };
         context.objects().modify(&key, &mut copy).await.map_err(store_error)?;
         if let Some(patch) = system_update::status_patch(local, &remote) {
-            let node = context.client.patch(&path(name), Patch::Merge, &patch).await?;
+            let node = context.client.compact().patch(&path(name), Patch::Merge, &patch).await?;
             self.set_remote(Some(&node));
         }
         Ok(())
@@ -205,24 +211,30 @@ impl NodeLoop {
         self.heartbeat = self.heartbeat.or_else(next_heartbeat);
         let changes = object::patch(desired, current);
         let changes = match changes.map(|changes| (self.pacer.check(&changes, Instant::now()), changes)) {
-            Some((Pace::Send, changes)) => changes,
+            Some((Pace::Send, changes)) => Some(changes),
             Some((Pace::Wait(time), _)) => return Ok(Some(time)),
-            _ if self.heartbeat.is_some_and(|due| due <= Instant::now()) => pick(desired, &["conditions"]),
+            _ if self.heartbeat.is_some_and(|due| due <= Instant::now()) => None,
             _ => return Ok(self.heartbeat),
         };
-        let mut status = changes.clone();
+
+        // The result of a heartbeat arrives through the watch.
+        let client = if changes.is_some() { context.client.compact() } else { context.client.metadata_only() };
+        let mut status = changes.clone().unwrap_or_else(|| pick(desired, &["conditions"]));
         object::stamp(&mut status, current, &now());
         let path = format!("{}/status", path(&context.config.node_name));
-        let node = match context.client.patch(&path, Patch::Strategic, &json!({"status": status})).await {
+        let node = match client.patch(&path, Patch::Strategic, &json!({"status": status})).await {
             Err(error) if error.is_not_found() => {
                 self.set_remote(None);
                 return Err(error);
             }
             patched => patched?,
         };
-        self.pacer.sent(&changes, object::patch(desired, &node["status"]).as_ref(), Instant::now());
+
+        if let Some(changes) = changes {
+            self.pacer.sent(&changes, object::patch(desired, &node["status"]).as_ref(), Instant::now());
+            self.set_remote(Some(&node));
+        }
         self.heartbeat = next_heartbeat();
-        self.set_remote(Some(&node));
         Ok(self.heartbeat)
     }
 }

@@ -2,28 +2,32 @@
 //!
 //! A controller creates the successor only when the old pod is gone. The node therefore confirms the deletion at once,
 //! and *holds* the replica. It then prepares the successor, and [exchanges](exchange) the two. If no successor appears,
-//! the deletion was a real one.
+//! the [owner] shows whether the deletion was a real one. The agent pins the configuration of a held replica, and decides
+//! the [trials] of successors.
 
 pub(super) mod exchange;
+mod owner;
 pub(super) mod preparation;
+pub(super) mod report;
 mod rules;
+pub(super) mod trials;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use husk_api::internal::view;
-use husk_api::replica::HELD;
+use husk_api::internal::{trial, view};
+use husk_api::replica::{HAND_OVER, HELD, is_replica};
 use husk_apiserver::PODS;
 use husk_apiserver::internal::Object;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use self::preparation::{Preparations, Stage};
-use self::rules::{is_held, is_sibling, is_successor, may_hold, patience};
-use super::plan::{Step, delete, new_replica};
+use self::rules::{is_held, is_other_of_same_workload, is_sibling, is_successor, may_hold, patience};
+use super::plan::{Step, delete, has_ended, new_replica};
 use super::pods::PodLoop;
 use crate::context::store_error;
-use crate::json::{Name, collection_path, is_terminal, is_terminating, items, name_of, uid_of};
+use crate::json::{Name, collection_path, is_terminal, is_terminating, items, name_in, name_of, uid_of};
 use crate::report::events;
 use crate::report::status::Refusal;
 use crate::{Error, encode};
@@ -32,6 +36,10 @@ use crate::{Error, encode};
 const OUTAGE_TAINTS: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
 /// Maximum time for which those taints prolong the wait for a successor.
 const MAX_TAINTED_TIME: Duration = Duration::from_secs(600);
+/// Maximum interval at which the owner of a blocked rollout is read again.
+const MAX_OWNER_INTERVAL: Duration = Duration::from_secs(900);
+/// Interval at which a pod is reconciled while it waits for a step of another pod of its workload.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The hand-overs in progress.
 #[derive(Default)]
@@ -39,6 +47,9 @@ pub(super) struct HandOvers {
     /// The held replicas, each with its wait if it has no successor.
     held: BTreeMap<Name, Option<Wait>>,
     pub(super) preparations: Preparations,
+    /// The names whose removal from the cluster the node has seen, and not yet acted on. A pod that is merely missing
+    /// from a list may have been lost in the restore of a backup.
+    pub(super) deleted: BTreeSet<Name>,
 }
 
 /// The wait for a successor to appear.
@@ -69,17 +80,26 @@ pub(super) enum Handling {
 impl PodLoop {
     /// Holds the replica of a deleted pod, for as long as that is right. Null stands for a pod that does not exist.
     pub(super) async fn hand_over(&mut self, name: &Name, remote: &Value, local: &Value) -> Result<Handling, Error> {
+        if !rules::is_live_replica(local) || is_held(local) {
+            self.hand_overs.deleted.remove(name);
+        }
         if local.is_null() && exchange::is_due(&self.context, name).await? {
+            self.poll(name);
             return Ok(Handling::Done);
         }
 
         let is_same = uid_of(remote) == uid_of(local);
-        let is_prepared = self.hand_overs.preparations.stage(uid_of(local)) == Some(Stage::Ready);
-        let is_wanted = match is_held(local) {
-            // A cluster that was restored from a backup may have the pod again.
-            true => !is_same || is_terminating(remote),
-            false => is_same && may_hold(remote, local, is_prepared),
-        };
+        let has_record = self.can_hand_over() && is_replica(local);
+        let record = if has_record { trials::record(&self.context, local).await? } else { Value::Null };
+        if self.hide_failure(name, local, &record).await? == Handling::Done
+            || (!is_same && self.drain(name, remote).await? == Handling::Done)
+        {
+            return Ok(Handling::Done);
+        }
+
+        let wait = self.patience_for(name, remote, local, &record).await?;
+        // A cluster that was restored from a backup may have a held pod again.
+        let is_wanted = wait.is_some() || (is_held(local) && (!is_same || is_terminating(remote)));
         if !is_wanted
             || !self.can_hand_over()
             || self.replicas(|pod| pod.phase() == "Running").await?.iter().any(|other| is_sibling(local, other))
@@ -91,8 +111,8 @@ impl PodLoop {
             return Ok(Handling::Usual);
         }
 
-        if !is_held(local) {
-            self.hold(name, remote).await?;
+        if let Some(wait) = wait {
+            self.hold(name, local, wait).await?;
         }
         self.hand_overs.held.entry(name.clone()).or_default();
         if is_same && let Some(step) = delete(remote) {
@@ -118,11 +138,113 @@ impl PodLoop {
         Ok(Handling::Done)
     }
 
+    /// Returns the time for which a replica waits for a successor, if it is to be held from now on.
+    async fn patience_for(
+        &mut self,
+        name: &Name,
+        remote: &Value,
+        local: &Value,
+        record: &Value,
+    ) -> Result<Option<Duration>, Error> {
+        // A replica on trial either starts or is replaced by one that does.
+        let is_prepared = self.hand_overs.preparations.stage(uid_of(local)) == Some(Stage::Ready)
+            || trials::is_on_trial(record, local);
+        if !self.can_hand_over() || is_held(local) || !rules::is_worth_holding(local, is_prepared) {
+            return Ok(None);
+        }
+        if uid_of(remote) != uid_of(local) {
+            return Ok(patience(local).filter(|_| !self.hand_overs.deleted.contains(name)));
+        }
+        if may_hold(remote, local, is_prepared) {
+            return Ok(patience(remote));
+        }
+        if !rules::is_ordinary_deletion(remote) || view::meta(remote).annotations().contains_key(HAND_OVER) {
+            return Ok(None);
+        }
+
+        // In the rollout that first asks for a hand-over, only the new template has the annotation.
+        if let Some(successor) = self.remote.values().find(|pod| is_successor(local, pod)) {
+            return Ok(patience(successor));
+        }
+        match owner::read(&self.context, local).await {
+            Err(error) if error.is_transient() => Err(error),
+            owner => Ok(patience(&owner.unwrap_or_default()["spec"]["template"])),
+        }
+    }
+
+    /// Withholds the final status of a replica that fails its trial. Its controller would send the same version again.
+    async fn hide_failure(&mut self, name: &Name, local: &Value, record: &Value) -> Result<Handling, Error> {
+        let is_reverted = trial::is_rejected(record, view::meta(local))
+            || (is_terminating(local) && trial::was_reverted(record, uid_of(local)));
+        let awaits_verdict = trial::has_failed(view::Pod::new(local).status())
+            && !is_terminating(local)
+            && trials::is_on_trial(record, local);
+        if !is_reverted && !awaits_verdict {
+            return Ok(Handling::Usual);
+        }
+
+        self.hand_overs.held.remove(name);
+        self.waiting.insert(name.clone());
+        if has_ended(local) {
+            self.perform(Step::Remove, name, &Value::Null, local).await?;
+        }
+        Ok(Handling::Done)
+    }
+
+    /// Stops the replicas that run in place of an evicted pod, before the eviction is confirmed.
+    async fn drain(&mut self, name: &Name, remote: &Value) -> Result<Handling, Error> {
+        let mut handling = Handling::Usual;
+        if rules::is_drained(remote) {
+            for held in self.replicas(|pod| trial::is_held(pod.meta())).await? {
+                if is_other_of_same_workload(&held, remote) {
+                    exchange::stop(self.context.objects(), &held).await.map_err(store_error)?;
+                    self.poll(name);
+                    handling = Handling::Done;
+                }
+            }
+        }
+        Ok(handling)
+    }
+
+    /// Returns whether another replica of a pod's workload is about to be held or exchanged. After an outage, the
+    /// deletion of a pod and its successor arrive together.
+    async fn has_unsettled_predecessor(&mut self, remote: &Value) -> Result<bool, Error> {
+        let due = exchange::successors(&self.context).await.map_err(store_error)?;
+        if due.iter().any(|other| is_other_of_same_workload(other, remote)) {
+            return Ok(true);
+        }
+
+        let mut pods = self.context.objects().read_all(&PODS.scope(None)).await.map_err(store_error)?;
+        pods.retain(|pod| pod.is_replica() && !pod.is_terminating() && !trial::is_held(pod.meta()));
+        Ok(pods.iter().any(|pod| {
+            let current = self.remote.get(&name_in(pod.meta())).filter(|current| uid_of(current) == pod.uid());
+            current.is_none_or(is_terminating) && is_successor(&pod.to_value(), remote)
+        }))
+    }
+
+    fn poll(&mut self, name: &Name) {
+        self.queue.add_at(name.clone(), Instant::now() + POLL_INTERVAL);
+    }
+
     /// Prepares a pod that succeeds a held one. Returns the held replica once the two can be exchanged.
     pub(super) async fn succeed(&mut self, name: &Name, remote: &Value) -> Result<Succession, Error> {
-        if exchange::is_due(&self.context, name).await? {
+        let may_succeed = self.can_hand_over() && view::meta(remote).controller().is_some();
+        if exchange::is_due(&self.context, name).await?
+            || (may_succeed && self.has_unsettled_predecessor(remote).await?)
+        {
+            self.poll(name);
             return Ok(Succession::Waiting);
         }
+
+        let replica = new_replica(remote);
+        let record = trials::record(&self.context, &replica).await?;
+        if trial::is_rejected(&record, view::meta(&replica)) {
+            self.waiting.insert(name.clone());
+            self.hand_overs.preparations.cancel(uid_of(remote));
+            self.report(name, remote, &trials::reverted_status(&record, remote)).await?;
+            return Ok(Succession::Waiting);
+        }
+
         let is_marked = |pod: &Object| pod.meta().annotations().contains_key(HELD);
         let replicas = if self.can_hand_over() { self.replicas(is_marked).await? } else { Vec::new() };
         let Some(held) = replicas.into_iter().find(|pod| is_held(pod) && is_successor(pod, remote)) else {
@@ -130,7 +252,7 @@ impl PodLoop {
         };
 
         let running = format!("{} keeps running on the node in its place", name_of(&held).1);
-        match self.hand_overs.preparations.start(&self.context, new_replica(remote)) {
+        match self.hand_overs.preparations.start(&self.context, replica) {
             Stage::Ready => return Ok(Succession::Ready(held)),
             Stage::Running => {
                 let state = Refusal::pending("Preparing", format!("The node is fetching the pod's images; {running}"));
@@ -157,17 +279,16 @@ impl PodLoop {
     }
 
     /// Marks the replica, so that it also survives a restart of the agent once the cluster has forgotten it.
-    async fn hold(&mut self, name: &Name, remote: &Value) -> Result<(), Error> {
-        let seconds = patience(remote).unwrap_or_default().as_secs();
+    async fn hold(&mut self, name: &Name, local: &Value, patience: Duration) -> Result<(), Error> {
+        let seconds = patience.as_secs();
         let mut mark = |pod: &mut Value| {
             pod["metadata"]["annotations"][HELD] = seconds.to_string().into();
-            uid_of(pod) == uid_of(remote)
+            uid_of(pod) == uid_of(local)
         };
         self.context.objects().modify(&PODS.key(&name.0, &name.1), &mut mark).await.map_err(store_error)?;
 
-        let message =
-            format!("The pod keeps running until its successor can start, or for {seconds} s if it gets none");
-        let mut event = events::warning(remote, &self.context.config.node_name, "HandOver", &message);
+        let message = format!("The pod keeps running until its successor can start, or for {seconds} s if none is due");
+        let mut event = events::warning(local, &self.context.config.node_name, "HandOver", &message);
         event["type"] = "Normal".into();
         self.context.events.push(event.into());
         self.queue.add(name.clone());
@@ -190,6 +311,24 @@ impl PodLoop {
         if now < wait.until {
             self.queue.add_at(name.clone(), wait.until);
             return Ok(false);
+        }
+
+        match owner::is_rollout_blocked(&self.context, local).await {
+            Ok(true) => {
+                wait.until = now + ((now - wait.since) / 4).min(MAX_OWNER_INTERVAL).max(patience);
+                self.hand_overs.held.insert(name.clone(), Some(wait));
+                self.queue.add_at(name.clone(), wait.until);
+                return Ok(false);
+            }
+            Ok(false) => {}
+            Err(error) if error.is_forbidden() => {
+                let message = "The node may not read the pod's workload, so a missing successor counts as a deletion; \
+                               run `husk manifests | kubectl apply -f -`";
+                tracing::warn!(namespace = name.0, pod = name.1, "{message}");
+                let event = events::warning(local, &self.context.config.node_name, "OwnerUnknown", message);
+                self.context.events.push(event.into());
+            }
+            Err(error) => return Err(error),
         }
 
         // A silent watch proves nothing. If this request needs a new connection, the wait starts again.

@@ -24,8 +24,9 @@ use std::sync::Arc;
 use husk_apiserver::Registry;
 use husk_util::internal::idle;
 use serde_json::Value;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 
+pub use self::handover::exchange::restore_replica;
 use self::pods::PodLoop;
 use crate::client::MAX_WATCHES;
 use crate::context::event_queue::EventQueue;
@@ -113,7 +114,6 @@ impl Replicator {
             watches: Semaphore::new(MAX_WATCHES),
             events: EventQueue::default(),
             preparer: self.preparer.clone(),
-            exchanges: Notify::new(),
             annotations: self.annotations.clone(),
             connection: self.connection.clone(),
         });
@@ -128,6 +128,7 @@ impl Replicator {
             Task::spawn("cluster-lease", &context, lease::maintain),
             Task::spawn("cluster-pods", &context, move |context| pods(context).run()),
             Task::spawn("cluster-exchanges", &context, handover::exchange::run),
+            Task::spawn("cluster-held-pods", &context, handover::report::run),
             Task::spawn("cluster-services", &context, services::replicate),
             Task::spawn("cluster-endpoints", &context, services::fetch_endpoints),
             Task::spawn("cluster-event-queue", &context, events::collect),

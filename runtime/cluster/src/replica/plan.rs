@@ -1,6 +1,6 @@
 //! Decides what to do about one pod name, from the cluster's object and the node's. It does no I/O and reads no clock.
 
-use husk_api::internal::view;
+use husk_api::internal::{trial, view};
 use husk_api::replica::{ANNOTATION, FINALIZER, HELD, LOCAL_IP, RESTART_IF_EVICTED, is_replica};
 use husk_apiserver::PODS;
 use husk_apiserver::internal::Object;
@@ -159,7 +159,7 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
     let spec = view::Pod::new(remote).spec();
     // These annotations would make the node treat the pod as static.
     let is_reserved = |key: &str| key.starts_with("kubernetes.io/config.") || key.starts_with("husk.dev/config.");
-    let is_own = |key: &str| [RESTART_IF_EVICTED, HELD, LOCAL_IP].contains(&key);
+    let is_own = |key: &str| [RESTART_IF_EVICTED, HELD, LOCAL_IP, trial::KEPT, trial::RESTORED].contains(&key);
     let annotations = fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key) && !is_own(key));
     replica["metadata"]["annotations"] = annotations.map(|(key, value)| (key.clone(), value.clone())).collect();
     replica["metadata"]["annotations"][ANNOTATION] = "true".into();

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::copies::{self, CopyKind};
 use super::dependencies::Dependencies;
-use super::handover::{HandOvers, exchange};
+use super::handover::{HandOvers, exchange, trials};
 use super::namespaces;
 use super::plan::surplus;
 use super::queue::WorkQueue;
@@ -43,6 +43,8 @@ pub(super) struct PodLoop {
     /// The pods that wait for their references, the Services or the Node.
     pub(super) waiting: BTreeSet<Name>,
     pub(super) pacers: BTreeMap<Name, Pacer>,
+    /// The uid of the pod whose deletion the node has confirmed last.
+    pub(super) last_deleted: Option<String>,
     pub(super) dependencies: Dependencies,
     /// Whether `dependencies` may not match `remote`.
     has_new_references: bool,
@@ -66,6 +68,7 @@ impl PodLoop {
             queue: WorkQueue::default(),
             waiting: BTreeSet::new(),
             pacers: BTreeMap::new(),
+            last_deleted: None,
             dependencies: Dependencies::default(),
             has_new_references: false,
             needs_pruning: true,
@@ -80,7 +83,7 @@ impl PodLoop {
         // The watch has its own task, because an unread stream could stall the requests on the same connection.
         let (sender, events) = mpsc::unbounded_channel();
         let _watching = Task::spawn("cluster-pod-watch", &self.context, move |context| {
-            let mut watcher = context.watcher("/api/v1/pods", &selector);
+            let mut watcher = context.watcher("/api/v1/pods", &selector).compact();
             let sender = sender.clone();
             async move { while sender.send(watcher.next().await).is_ok() {} }
         });
@@ -113,6 +116,7 @@ impl PodLoop {
             exchange::cancel_all(&context).await?;
         }
         let mut changes = context.watch_local(&PODS)?;
+        let mut verdicts = context.objects().watch_from_now(trials::scope())?;
         self.queue_all().await?;
         loop {
             let has_work = self.is_listed && (self.queue.is_due(Instant::now()) || self.is_untidy());
@@ -123,6 +127,11 @@ impl PodLoop {
                 change = idle(changes.next_update()) => {
                     let change = change?;
                     self.observe_local((change.key.namespace.clone(), change.key.name.clone()), change.after.as_ref());
+                }
+                change = verdicts.next_key() => {
+                    change?;
+                    self.needs_pruning = true;
+                    self.queue_waiting();
                 }
                 Ok(()) = node.changed() => self.queue_all().await?,
                 Ok(()) = connections.changed() => self.queue_all().await?,
@@ -163,6 +172,7 @@ impl PodLoop {
     pub(super) fn observe_remote(&mut self, event: WatchEvent) {
         match event {
             WatchEvent::Listed(pods) => {
+                self.last_deleted = None;
                 if !std::mem::replace(&mut self.is_listed, true) {
                     self.first_list.send_replace(Some(pods.iter().map(|pod| uid_of(pod).to_owned()).collect()));
                 }
@@ -181,6 +191,7 @@ impl PodLoop {
                 let name = name_of(&pod);
                 if self.remote.get(&name).is_some_and(|known| uid_of(known) == uid_of(&pod)) {
                     self.remote.remove(&name);
+                    self.hand_overs.deleted.insert(name.clone());
                     self.queue.add(name);
                 }
             }
@@ -248,6 +259,11 @@ impl PodLoop {
         // An exchange creates the replica before it removes its record, so this order misses none.
         for successor in super::handover::exchange::successors(&self.context).await? {
             needed.extend(references(&successor).iter().map(|reference| reference.copy()));
+        }
+        if !self.is_leaving {
+            for fallback in trials::fallbacks(&self.context).await? {
+                needed.extend(references(&fallback).iter().map(|reference| reference.copy()));
+            }
         }
 
         let mut replicas = objects.read_all(&PODS.scope(None)).await?;

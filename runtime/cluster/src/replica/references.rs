@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::view;
+use husk_api::internal::{trial, view};
 use serde_json::Value;
 
 use super::copies::CopyKind;
@@ -52,28 +52,17 @@ pub(super) fn references_in(meta: view::ObjectMeta<'_>, spec: view::PodSpec<'_>)
     for secret in spec.image_pull_secrets() {
         add(CopyKind::Secret, secret.name());
     }
-    for container in spec.all_containers() {
-        for source in container.env_from() {
-            add(CopyKind::ConfigMap, source.config_map_ref().name());
-            add(CopyKind::Secret, source.secret_ref().name());
-        }
-        for variable in container.env() {
-            add(CopyKind::ConfigMap, variable.value_from().config_map_key_ref().name());
-            add(CopyKind::Secret, variable.value_from().secret_key_ref().name());
-        }
-    }
+    trial::visit_configuration(spec, &mut |resource, name, _| {
+        add(if resource == "secrets" { CopyKind::Secret } else { CopyKind::ConfigMap }, name);
+    });
 
     let mut tokens = Vec::new();
     for volume in spec.volumes() {
-        add(CopyKind::ConfigMap, volume.config_map().name());
-        add(CopyKind::Secret, volume.secret().secret_name());
         add(CopyKind::Claim, volume.persistent_volume_claim().claim_name());
         if volume.ephemeral().is_set() {
             add(CopyKind::Claim, &format!("{}-{}", meta.name(), volume.name()));
         }
         for source in volume.projected().sources() {
-            add(CopyKind::ConfigMap, source.config_map().name());
-            add(CopyKind::Secret, source.secret().name());
             let projection = source.service_account_token();
             if projection.is_set() {
                 tokens.push(Reference::Token(TokenRequest::new(meta, spec.service_account_name(), projection)));

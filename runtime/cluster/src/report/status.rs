@@ -1,6 +1,6 @@
 //! Computes the status that the cluster should have for a pod, and the patch that sets it.
 
-use husk_api::internal::view;
+use husk_api::internal::{trial, view};
 use husk_core::reasons::{self, CONTAINERS_READY, POD_SCHEDULED, READY};
 use serde_json::{Map, Value, json};
 
@@ -111,7 +111,7 @@ pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> V
     if let Value::Array(containers) = &mut new["ephemeralContainerStatuses"] {
         add_past_containers(containers, items(&current["ephemeralContainerStatuses"]));
     }
-    let is_reported = |kind: &str| kind != POD_SCHEDULED && is_node_condition(kind);
+    let is_reported = |kind: &str| kind == trial::CONDITION || (kind != POD_SCHEDULED && is_node_condition(kind));
     let conditions = items(&status["conditions"]).iter().filter(|condition| is_reported(text(&condition["type"])));
     let mut conditions: Vec<Value> = conditions.map(|condition| pick(condition, &CONDITION_FIELDS)).collect();
     // No scheduler has set the condition of a pod that was created with a `nodeName`.

@@ -32,7 +32,8 @@ impl Rollout<'_> {
     }
 
     fn updated(&self) -> i64 {
-        self.new_set().map_or(0, |set| set.counts.active)
+        let Some(set) = self.new_set() else { return 0 };
+        set.counts.active - set.pods.iter().map(|pod| i64::from(pod.is_active() && pod.is_restored())).sum::<i64>()
     }
 
     /// Returns whether all desired pods are updated and available, and no others are active.

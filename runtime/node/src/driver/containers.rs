@@ -13,7 +13,7 @@ use husk_engine::{Container, StartError};
 use husk_images::internal::is_shell_in_builtin;
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use husk_util::internal::{inherit, monitor};
-use k8s_openapi::api::core::v1::LinuxContainerUser;
+use k8s_openapi::api::core::v1::{LinuxContainerUser, PodSpec};
 use tokio::task::AbortHandle;
 
 use super::{Driver, Slot, TaskResult};
@@ -29,12 +29,26 @@ use crate::{hooks, shares};
 /// Maximum time for which a container waits for the first time slices of the sidecars before it.
 const MAX_SIDECAR_DELAY: time::Duration = time::Duration::from_secs(2);
 
+/// Returns whether a pod tolerates every taint and does not select Husk, as the add-ons of many clusters do.
+fn is_for_any_node(spec: &PodSpec) -> bool {
+    let tolerated = || spec.tolerations.iter().flatten().map(|it| it.key.as_deref().unwrap_or_default());
+    let has_selector = spec.node_selector.iter().flatten().any(|(_, value)| value != "linux");
+
+    tolerated().any(str::is_empty)
+        && !tolerated().any(|key| key.starts_with("husk.dev/"))
+        && spec.runtime_class_name.is_none()
+        && !has_selector
+}
+
 impl Driver {
     pub(super) fn pull(&mut self, instance: InstanceRef) {
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let image = local.container(&instance.container).and_then(|c| c.image.clone()).unwrap_or_default();
         let (images, engine, base) = (self.deps.images.clone(), self.engine.clone(), local.base.clone());
+        // A later release may have moved the tag of a held or restored pod.
+        let kept = crate::references::pinned(&local.pod.metadata, "images", &image);
         let policy = match self.pull_policy(&instance).unwrap_or_default() {
+            PullPolicy::Always if kept.is_some() => PullPolicy::IfNotPresent,
             PullPolicy::Always if self.deps.prepared.contains(&instance.pod) => PullPolicy::IfNotPresent,
             policy => policy,
         };
@@ -43,10 +57,13 @@ impl Driver {
         let programs = local.container(&instance.container).map(exec_programs).unwrap_or_default();
         let (key, toolbox) = (instance.clone(), self.toolbox());
         let (sender, is_replica) = (self.result_sender.clone(), local.is_replica());
+        let is_stray = is_replica && local.pod.to_pod().spec.as_ref().is_some_and(is_for_any_node);
+        let images = if is_stray { images.skipping_linux() } else { images };
         let task = self.spawn_task(async move {
             let mut cause = None;
             let found = async {
-                let found = images.ensure_pinned(&image, pin, &base, policy, &pull_context, &mut cause).await?;
+                let name = kept.as_deref().unwrap_or(&image);
+                let found = images.ensure_pinned(name, pin, &base, policy, &pull_context, &mut cause).await?;
                 if pin.is_some_and(|pin| pin.digest.to_string() != found.id) {
                     let message =
                         format!("Running the file {image}, not the module that was applied; run `husk apply`");

@@ -9,7 +9,8 @@ use super::preflight::PreflightError;
 use super::tls_volumes;
 use crate::net::{server, tls, udp};
 
-/// Returns the errors in a pod's annotations that would keep a container from starting on any node.
+/// Returns the errors in a pod's annotations that would keep a container from starting on any node, and those in
+/// the terms of its trial.
 pub fn annotation_errors(pod: &Pod) -> Vec<PreflightError> {
     let mut found = Vec::new();
     let (Some(annotations), Some(spec)) = (&pod.metadata.annotations, &pod.spec) else { return found };
@@ -25,6 +26,11 @@ pub fn annotation_errors(pod: &Pod) -> Vec<PreflightError> {
     }
     if let Err(error) = udp::grants(pod) {
         add(format!("metadata.annotations[{}]", udp::ANNOTATION), error.to_string());
+    }
+    for (key, value) in annotations {
+        if let Some(problem) = husk_api::internal::trial::problem(key, value) {
+            add(format!("metadata.annotations[{key}]"), problem.into());
+        }
     }
 
     // These messages name their annotation.

@@ -7,6 +7,7 @@ use husk_core::spec::ResourceList;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service};
 
 use crate::pod::sandbox::NodeDeps;
+use crate::references::stored_name;
 use crate::volumes::Volumes;
 
 /// The sources from which a container's environment is resolved.
@@ -24,6 +25,11 @@ impl<'a> Sources<'a> {
     pub(crate) fn new(pod: &'a Pod, deps: &'a NodeDeps, volumes: Option<&'a Volumes>) -> Self {
         Self { pod, deps, volumes, allocatable: deps.machine.allocatable() }
     }
+
+    fn stored_name(&self, resource: &str, name: &str) -> String {
+        stored_name(self.pod, self.deps.references_for(self.pod), resource, name)
+    }
+
     fn namespace(&self) -> &str {
         self.pod.metadata.namespace.as_deref().unwrap_or_default()
     }
@@ -31,15 +37,15 @@ impl<'a> Sources<'a> {
 
 impl EnvSources for Sources<'_> {
     fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>> {
-        self.deps.references_for(self.pod).config_map(self.namespace(), name)
+        self.deps.references_for(self.pod).config_map(self.namespace(), &self.stored_name("configmaps", name))
     }
 
     fn secret(&self, name: &str) -> Option<Arc<Secret>> {
-        self.deps.references_for(self.pod).secret(self.namespace(), name)
+        self.deps.references_for(self.pod).secret(self.namespace(), &self.stored_name("secrets", name))
     }
 
     fn read_error(&self, resource: &str, name: &str) -> Option<String> {
-        self.deps.references_for(self.pod).read_error(resource, self.namespace(), name)
+        self.deps.references_for(self.pod).read_error(resource, self.namespace(), &self.stored_name(resource, name))
     }
 
     fn file(&self, volume: &str, path: &str) -> Option<String> {

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::VolumeContext;
-use crate::references::accounts_for;
+use crate::references::{accounts_for, stored_name};
 
 /// Default mode of the files.
 const DEFAULT_MODE: i32 = 0o644;
@@ -93,8 +93,9 @@ impl Files {
         files: &mut FilesByPath,
     ) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
-        let Some(object) = context.references.config_map(namespace(context), &source.name) else {
-            let error = context.references.read_error("configmaps", namespace(context), &source.name);
+        let name = stored_name(context.pod, context.references, "configmaps", &source.name);
+        let Some(object) = context.references.config_map(namespace(context), &name) else {
+            let error = context.references.read_error("configmaps", namespace(context), &name);
             return error.map_or_else(|| absent("configmap", &source.name, optional), Err);
         };
         let text = object.data.iter().flatten().map(|(key, value)| (key.as_str(), value.as_bytes()));
@@ -109,8 +110,9 @@ impl Files {
         files: &mut FilesByPath,
     ) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
-        let Some(object) = context.references.secret(namespace(context), &source.name) else {
-            let error = context.references.read_error("secrets", namespace(context), &source.name);
+        let name = stored_name(context.pod, context.references, "secrets", &source.name);
+        let Some(object) = context.references.secret(namespace(context), &name) else {
+            let error = context.references.read_error("secrets", namespace(context), &name);
             return error.map_or_else(|| absent("secret", &source.name, optional), Err);
         };
         let data = object.data.iter().flatten().map(|(key, value)| (key.as_str(), value.0.as_slice()));

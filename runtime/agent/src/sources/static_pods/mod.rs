@@ -16,6 +16,7 @@ mod problem;
 mod scan;
 mod spares;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -39,6 +40,7 @@ use self::spares::Spares;
 use crate::node::LocalNode;
 use crate::sources::dir_watcher::DirWatcher;
 use crate::sources::objects::Publisher;
+use crate::trials::Substitutes;
 
 pub use self::problem::ManifestProblem;
 
@@ -116,7 +118,7 @@ impl StaticPods {
     /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
     /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
     pub fn restore(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
-        Self::restore_with(config, node, pods, leftovers, None, None)
+        Self::restore_with(config, node, pods, leftovers, None, None, watch::Sender::default().subscribe())
     }
 
     /// Like `restore`. If there is a publisher for `objects`, the files may also define objects of other kinds.
@@ -128,6 +130,7 @@ impl StaticPods {
         leftovers: Vec<PathBuf>,
         objects: Option<Publisher>,
         data_dir: Option<&Path>,
+        substitutes: Substitutes,
     ) -> Self {
         let rescan = Arc::new(Notify::new());
         let (report, problems) = watch::channel(Vec::new());
@@ -144,6 +147,7 @@ impl StaticPods {
             report,
             objects,
             dirs: Some(dirs),
+            substitutes,
             running,
             has_scanned: false,
             terminating: HashSet::new(),
@@ -184,6 +188,7 @@ struct StaticPodReconciler {
     report: watch::Sender<Vec<ManifestProblem>>,
     /// Receives the objects other than Pods.
     objects: Option<Publisher>,
+    substitutes: Substitutes,
     /// The scan state. It is `None` while a scan is running.
     dirs: Option<ManifestDirs>,
     running: BTreeMap<Identity, StaticPod>,
@@ -208,6 +213,7 @@ impl StaticPodReconciler {
                     next_scan = self.scan().await;
                 }
                 () = idle(sleep_until(next_scan)) => next_scan = self.scan().await,
+                Ok(()) = self.substitutes.changed() => self.reconcile(),
                 update = updates.recv() => match update {
                     Ok(NodeUpdate::Forgotten { pod, .. }) => self.handle_forgotten(&pod),
                     Ok(_) => {}
@@ -289,7 +295,15 @@ impl StaticPodReconciler {
     /// Reconciles the running pods with the manifests.
     fn reconcile(&mut self) {
         let Some(dirs) = self.dirs.as_ref().filter(|_| self.has_scanned) else { return };
-        let wanted = dirs.desired_pods();
+        let substitutes = self.substitutes.borrow().clone();
+        let mut wanted = Cow::Borrowed(dirs.desired_pods());
+        for (identity, pod) in dirs.desired_pods() {
+            let restored = substitutes.get(&pod.content).and_then(|restored| husk_api::from_json(restored).ok());
+            if let Some(restored) = restored.and_then(StaticPod::from_mirror) {
+                wanted.to_mut().insert(identity.clone(), restored.moved(pod));
+            }
+        }
+
         let ended: Vec<_> = self
             .running
             .iter()
@@ -302,7 +316,7 @@ impl StaticPodReconciler {
             self.terminating.insert(uid);
             self.running.remove(&identity);
         }
-        for (identity, pod) in wanted {
+        for (identity, pod) in wanted.iter() {
             let pod = match self.running.get(identity).filter(|running| running.content == pod.content) {
                 Some(running) if running.file() == pod.file() => continue,
                 // Only the file was renamed. The pod keeps running and now belongs to the new file.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_api::NetworkObjects;
+use husk_api::internal::trial::RESTORED;
 use husk_api::replica::is_replica;
 use husk_cluster::{CopyKind, stored_token, token_name};
 use husk_node::volumes::{BoundClaim, ClaimError};
@@ -14,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use super::{decode, load, parse, read_error};
+use super::{decode, kept_name, key_for, load, parse, read_error};
 
 /// The copies whose changes affect the volumes and the environment of pods.
 pub(crate) const FILE_KINDS: [CopyKind; 4] = [CopyKind::ConfigMap, CopyKind::Secret, CopyKind::Claim, CopyKind::Token];
@@ -54,7 +55,7 @@ impl ClusterReferences {
 impl Copies {
     fn get(&self, kind: CopyKind, namespace: &str, name: &str) -> Option<(Arc<Object>, Value)> {
         kind.resources().find_map(|resource| {
-            let object = load(&self.store, &self.read_failed, &ObjectKey::new(resource, namespace, name))?;
+            let object = load(&self.store, &self.read_failed, &key_for(resource, namespace, name))?;
             parse(&object).filter(is_replica).map(|json| (object, json))
         })
     }
@@ -82,6 +83,10 @@ impl References for ClusterReferences {
 
     fn read_error(&self, resource: &str, namespace: &str, name: &str) -> Option<String> {
         read_error(&self.copies.store, &ObjectKey::new(resource, namespace, name), is_replica)
+    }
+
+    fn kept_name(&self, namespace: &str, id: &str) -> Option<String> {
+        kept_name(&self.copies.store, namespace, id)
     }
 
     fn services(&self) -> Arc<[Service]> {
@@ -140,7 +145,10 @@ impl ServiceAccounts for Copies {
     fn token(&self, pod: &Pod, projection: Option<&ServiceAccountTokenProjection>) -> Option<String> {
         let (metadata, projection) = (&pod.metadata, projection?);
         let audience = projection.audience.as_deref().unwrap_or_default();
-        let name = token_name(metadata.uid.as_deref()?, audience, projection.expiration_seconds);
+        // The cluster issues no token for a restored pod. Its users can set the label, but not the annotation.
+        let is_restored = metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RESTORED));
+        let uid = if is_restored { metadata.labels.as_ref()?.get(RESTORED) } else { metadata.uid.as_ref() };
+        let name = token_name(uid?, audience, projection.expiration_seconds);
         let (object, mut copy) = self.get(CopyKind::Token, metadata.namespace.as_deref()?, &name)?;
         copy["status"] = object.status.as_ref().and_then(|part| serde_json::from_slice(part).ok()).unwrap_or_default();
         stored_token(&copy).map(str::to_owned)

@@ -1,4 +1,4 @@
-//! Replaces a held replica with its prepared successor.
+//! Replaces a held replica with its prepared successor, or a failed replica with the last good version.
 //!
 //! One write records the exchange. The steps after it use only the node's store, so a slow link adds no downtime, and
 //! they resume after a power cut without the cluster.
@@ -6,10 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_apiserver::{Key, PODS, Scope, Shared, StorageError};
+use husk_api::internal::{trial, view};
+use husk_api::replica::HELD;
+use husk_apiserver::internal::Object;
+use husk_apiserver::{Key, Objects, PODS, Scope, Shared, StorageError};
 use husk_util::internal::idle;
 use serde_json::{Value, json};
 
+use super::rules::{DEFAULT_PATIENCE, is_live_replica, is_other_of_same_workload, patience};
 use crate::Error;
 use crate::backoff::pause;
 use crate::context::{Context, store_error};
@@ -25,16 +29,37 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Records that `replica` replaces `held`.
 pub(in crate::replica) async fn begin(context: &Context, held: &Value, replica: Value) -> Result<(), Error> {
+    record(context.objects(), held, replica).await.map_err(store_error)
+}
+
+/// Replaces a replica that has failed its trial. The cluster has no pod for `restored`, so it is held from the start.
+///
+/// # Errors
+/// Fails if the store rejects the record of the exchange.
+pub async fn restore_replica(objects: &Objects, failed: &Value, mut restored: Value) -> Result<(), StorageError> {
+    let seconds = patience(&restored).unwrap_or(DEFAULT_PATIENCE).as_secs();
+    restored["metadata"]["annotations"][HELD] = seconds.to_string().into();
+
+    for volume in restored["spec"].get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten() {
+        // Its claim was deleted with the original pod.
+        if volume["ephemeral"].is_object() {
+            *volume = json!({"name": volume["name"], "emptyDir": {}});
+        }
+    }
+    (PODS.strategy.prepare_create)(&mut restored);
+    record(objects, failed, restored).await
+}
+
+async fn record(objects: &Objects, held: &Value, replica: Value) -> Result<(), StorageError> {
     let name = name_of(&replica);
     let mut record = copies::empty_copy(&name);
     record["held"] = json!({"name": name_of(held).1, "uid": uid_of(held)});
     record["replica"] = replica;
 
-    match context.objects().insert(&key(&name), record).await {
-        Ok(_) | Err(StorageError::Conflict) => context.exchanges.notify_one(),
-        Err(error) => return Err(store_error(error)),
+    match objects.insert(&key(&name), record).await {
+        Ok(_) | Err(StorageError::Conflict) => Ok(()),
+        Err(error) => Err(error),
     }
-    Ok(())
 }
 
 /// Returns whether a recorded exchange is about to create the replica with this name.
@@ -58,59 +83,87 @@ pub(in crate::replica) async fn cancel_all(context: &Context) -> Result<(), Stor
 /// Carries out the recorded exchanges. Never returns.
 pub(in crate::replica) async fn run(context: Arc<Context>) {
     loop {
-        match complete_all(&context).await {
-            Ok(()) => idle(context.exchanges.notified()).await,
-            Err(error) => {
-                tracing::debug!(%error, "cannot hand a pod over; retrying");
-                pause(RETRY_DELAY).await;
-            }
+        if let Err(error) = complete_all(&context).await {
+            tracing::debug!(%error, "cannot hand a pod over; retrying");
+            pause(RETRY_DELAY).await;
         }
     }
 }
 
+/// Advances all exchanges, and waits for a change that may advance them further.
 async fn complete_all(context: &Context) -> Result<(), StorageError> {
-    let mut changes = context.watch_local(&PODS)?;
-    loop {
-        let mut is_complete = true;
-        for record in records(context).await? {
-            is_complete &= advance(context, &record).await?;
-        }
-        if is_complete {
-            return Ok(());
-        }
+    let mut pods = context.watch_local(&PODS)?;
+    let mut exchanges = context.objects().watch_from_now(scope())?;
 
-        tokio::select! {
-            change = idle(changes.next_key()) => drop(change?),
-            () = context.exchanges.notified() => {}
-        }
+    let mut is_complete = true;
+    for record in records(context).await? {
+        is_complete &= advance(context, &record).await?;
+    }
+
+    tokio::select! {
+        change = idle(exchanges.next_key()) => change.map(drop),
+        change = pods.next_key(), if !is_complete => change.map(drop),
     }
 }
 
-/// Stops the held replica, and creates its successor once it has ended. Returns whether the exchange is complete.
+/// Stops the old replica, and creates the new one once it has ended. Returns whether the exchange is complete.
 async fn advance(context: &Context, record: &Value) -> Result<bool, StorageError> {
     let objects = context.objects();
     let name = name_of(record);
-    let old_key = PODS.key(&name.0, text(&record["held"]["name"]));
-    let old_uid = text(&record["held"]["uid"]);
+    let new = &record["replica"];
+    let new_key = PODS.key(&name.0, &name.1);
+    let is_restoration = trial::is_restored(view::meta(new));
 
-    let mut stop = |pod: &mut Value| {
-        let seconds = own_grace_period(pod);
-        uid_of(pod) == old_uid && !is_terminating(pod) && mark_deleted(pod, seconds)
-    };
-    match objects.modify(&old_key, &mut stop).await?.filter(|old| old.uid() == old_uid) {
-        Some(old) if !has_ended(&old.to_value()) => return Ok(false),
-        Some(_) if old_key.name == name.1 => objects.remove(&old_key, old_uid).await?,
-        _ => {}
+    let mut is_clear = true;
+    let mut is_needed = true;
+    let mut replicas = objects.read_all(&PODS.scope(None)).await?;
+    replicas.retain(|pod| pod.is_replica() && pod.namespace() == name.0 && pod.uid() != uid_of(new));
+    for pod in Vec::from_iter(replicas.iter().map(Object::to_value)) {
+        let is_related = is_other_of_same_workload(new, &pod);
+        let has_name = name_of(&pod) == name;
+        // The held replica may have failed its trial, and been replaced, while its successor was being recorded.
+        let is_old = uid_of(&pod) == text(&record["held"]["uid"])
+            || (is_related && !is_restoration && trial::is_restored(view::meta(&pod)))
+            || (is_related && (has_name || is_restoration) && is_terminating(&pod));
+
+        if !is_old {
+            is_needed &= !(is_restoration && is_related && is_live_replica(&pod));
+        } else if !has_ended(&pod) {
+            stop(objects, &pod).await?;
+            is_clear = false;
+        } else if has_name {
+            objects.remove(&new_key, uid_of(&pod)).await?;
+        }
+    }
+    if !is_clear {
+        return Ok(false);
     }
 
-    match objects.insert(&PODS.key(&name.0, &name.1), record["replica"].clone()).await {
-        Ok(_) | Err(StorageError::Conflict) => objects.remove(&key(&name), uid_of(record)).await.map(|()| true),
-        Err(error) => Err(error),
+    if is_needed {
+        match objects.insert(&new_key, new.clone()).await {
+            Ok(_) | Err(StorageError::Conflict) => {}
+            Err(error) => return Err(error),
+        }
     }
+    objects.remove(&key(&name), uid_of(record)).await.map(|()| true)
+}
+
+/// Begins the termination of a replica, with its own grace period.
+pub(super) async fn stop(objects: &Objects, replica: &Value) -> Result<(), StorageError> {
+    let (namespace, name) = name_of(replica);
+    let seconds = own_grace_period(replica);
+
+    let mut mark =
+        |pod: &mut Value| uid_of(pod) == uid_of(replica) && !is_terminating(pod) && mark_deleted(pod, seconds);
+    objects.modify(&PODS.key(&namespace, &name), &mut mark).await.map(drop)
+}
+
+fn scope() -> Scope {
+    Scope { resource: EXCHANGES.into(), namespace: None }
 }
 
 async fn records(context: &Context) -> Result<Vec<Shared>, StorageError> {
-    Ok(context.objects().list(&Scope { resource: EXCHANGES.into(), namespace: None }).await?.items)
+    Ok(context.objects().list(&scope()).await?.items)
 }
 
 fn key((namespace, name): &Name) -> Key {

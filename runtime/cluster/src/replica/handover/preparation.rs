@@ -63,6 +63,11 @@ impl Preparations {
         self.stage(&uid).unwrap_or(Stage::Running)
     }
 
+    /// Ends the preparation of a pod, which releases its images.
+    pub(super) fn cancel(&mut self, uid: &str) {
+        self.all.remove(uid);
+    }
+
     /// Ends the preparations of all pods except the pending ones among `remote`.
     pub(in crate::replica) fn retain<'a>(&mut self, remote: impl Iterator<Item = &'a Value> + Clone) {
         self.all.retain(|uid, _| {

@@ -3,21 +3,23 @@
 use std::time::Duration;
 
 use husk_api::duration::ConfigDuration;
-use husk_api::internal::view;
+use husk_api::internal::{trial, view};
 use husk_api::replica::{HAND_OVER, HELD, is_replica};
 use serde_json::Value;
 
 use crate::json::{has_finished, is_terminating, uid_of};
 
 /// Default and maximum time for which a held pod waits for a successor to appear.
-const DEFAULT_PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const DEFAULT_PATIENCE: Duration = Duration::from_secs(30);
 const MAX_PATIENCE: Duration = Duration::from_secs(86_400);
 
 /// Returns the time for which a pod waits for a successor, or `None` if it does not ask for a hand-over.
 ///
 /// A mistyped value counts as `true`, which is the safer reading.
 pub(super) fn patience(pod: &Value) -> Option<Duration> {
-    let value = view::meta(pod).annotations().get(HAND_OVER).filter(|value| *value != "false")?;
+    let meta = view::meta(pod);
+    let implied = trial::policy(meta).map(|_| "true");
+    let value = meta.annotations().get(HAND_OVER).or(implied).filter(|value| *value != "false")?;
 
     let given = serde_json::from_value::<ConfigDuration>(value.into());
     Some(given.map_or(DEFAULT_PATIENCE, |span| span.0.min(MAX_PATIENCE))).filter(|span| span.as_secs() > 0)
@@ -37,23 +39,33 @@ pub(super) fn is_held(local: &Value) -> bool {
 ///
 /// An eviction, and a deletion with a shorter grace period than the pod's own, are not.
 pub(super) fn may_hold(remote: &Value, local: &Value, is_prepared: bool) -> bool {
-    let deleted = view::Pod::new(remote);
-    let is_ordinary = deleted.meta().deletion_grace_period_seconds()
-        >= deleted.spec().termination_grace_period_seconds()
-        && deleted.status().condition("DisruptionTarget").is_none_or(|target| target.status() != "True");
+    is_ordinary_deletion(remote) && patience(remote).is_some() && is_worth_holding(local, is_prepared)
+}
 
-    // After a reboot, a pod is pending again while its init containers run.
-    let status = view::Pod::new(local).status();
-    let has_run = status.container_statuses().any(|it| it.last_state().terminated().is_set());
-    let works = is_prepared || status.phase() == "Running" || has_run;
+/// Returns whether the pod of a workload is being deleted in the way that a rollout deletes it.
+pub(super) fn is_ordinary_deletion(remote: &Value) -> bool {
+    let deleted = view::Pod::new(remote);
 
     is_terminating(remote)
         && !has_finished(remote)
-        && is_ordinary
-        && patience(remote).is_some()
         && workload(remote).is_some()
-        && is_live_replica(local)
-        && works
+        && deleted.meta().deletion_grace_period_seconds() >= deleted.spec().termination_grace_period_seconds()
+        && deleted.status().condition("DisruptionTarget").is_none_or(|target| target.status() != "True")
+}
+
+/// Returns whether a replica of a workload runs, or is about to.
+pub(super) fn is_worth_holding(local: &Value, is_prepared: bool) -> bool {
+    // After a reboot, a pod is pending again while its init containers run.
+    let status = view::Pod::new(local).status();
+    let has_run = status.container_statuses().any(|it| it.last_state().terminated().is_set());
+
+    is_live_replica(local) && workload(local).is_some() && (is_prepared || status.phase() == "Running" || has_run)
+}
+
+/// Returns whether a pod is being evicted through the API, as by `kubectl drain`.
+pub(super) fn is_drained(remote: &Value) -> bool {
+    let target = view::Pod::new(remote).status().condition("DisruptionTarget").unwrap_or_default();
+    is_terminating(remote) && target.status() == "True" && target.reason() == "EvictionByEvictionAPI"
 }
 
 /// Returns whether a pod of the cluster can take the place of a replica.
@@ -69,28 +81,19 @@ pub(super) fn is_sibling(local: &Value, other: &Value) -> bool {
         && view::Pod::new(other).status().phase() == "Running"
 }
 
-fn is_live_replica(local: &Value) -> bool {
+pub(super) fn is_live_replica(local: &Value) -> bool {
     is_replica(local) && !is_terminating(local) && !has_finished(local)
 }
 
-fn is_other_of_same_workload(pod: &Value, other: &Value) -> bool {
+pub(super) fn is_other_of_same_workload(pod: &Value, other: &Value) -> bool {
     uid_of(pod) != uid_of(other) && workload(pod).is_some_and(|own| workload(other) == Some(own))
 }
 
 /// Returns the namespace, the kind and the name that the pods of one workload share across its versions.
 fn workload(pod: &Value) -> Option<[&str; 3]> {
-    let meta = view::meta(pod);
-    let owner = meta.controller()?;
-
-    let name = match owner.kind() {
-        _ if view::Pod::new(pod).spec().restart_policy() != "Always" => return None,
-        // Each pod has an identity of its own.
-        "StatefulSet" => meta.name(),
-        "ReplicaSet" => owner.name().trim_end_matches(meta.labels().get("pod-template-hash").unwrap_or_default()),
-        "Node" => return None,
-        _ => owner.name(),
-    };
-    Some([meta.namespace(), owner.kind(), name])
+    let pod = view::Pod::new(pod);
+    let [kind, name] = trial::workload(pod.meta(), pod.spec()).filter(|[kind, _]| *kind != "Pod")?;
+    Some([pod.meta().namespace(), kind, name])
 }
 
 #[cfg(test)]
@@ -152,6 +155,13 @@ mod tests {
         assert!(!is_successor(&pod("a", "DaemonSet", "meter"), &pod("b", "DaemonSet", "other")));
         assert!(!is_successor(&pod("a", "DaemonSet", "meter"), &deleted(pod("b", "DaemonSet", "meter"), 30)));
         assert!(!is_successor(&pod("db-0", "StatefulSet", "db"), &pod("db-1", "StatefulSet", "db")));
+    }
+
+    #[test]
+    fn renamed_workload_succeeds_its_former_name() {
+        let mut renamed = pod("b", "DaemonSet", "gauge");
+        renamed["metadata"]["annotations"][trial::WORKLOAD] = "meter".into();
+        assert!(is_successor(&pod("a", "DaemonSet", "meter"), &renamed));
     }
 
     #[test]

@@ -1,0 +1,237 @@
+//! Keeps the last good version of each workload that asks for a trial, and returns to it if a new version fails.
+//!
+//! The loop uses only the node's store, so it works offline, and in the same way for every source of pods. A verdict is
+//! one write to the workload's record. Everything after it follows from the record, and so resumes after a power cut:
+//!
+//! | Source | Return to the last good version |
+//! |---|---|
+//! | A cluster | The failed replica is exchanged for a held one. |
+//! | The node's controllers | The failed pods are deleted, and `creation` substitutes their replacements. |
+//! | A manifest or a bundle | The source of static pods substitutes the pod from [`Substitutes`]. |
+
+#[cfg(feature = "controllers")]
+pub(crate) mod creation;
+mod decision;
+mod kept;
+mod observation;
+mod record;
+#[cfg(test)]
+mod tests;
+mod workload;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use husk_api::internal::json::text;
+use husk_api::internal::trial::{self, RECORDS, STATIC_HASH};
+use husk_apiserver::internal::{Object, Update};
+use husk_apiserver::{Key, PODS, Registry, Scope, StorageError};
+use husk_images::ImageStore;
+use husk_store::Store;
+use husk_store::internal::is_incomplete;
+use husk_util::internal::{Backoff, RestartableLoop, idle, progress};
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::decision::millis;
+use self::workload::{FORGET_AFTER_MS, Services, Workload, takes_part};
+use crate::node::LocalNode;
+
+/// Maximum number of stopped pods without a trial that are remembered.
+const MAX_STOPPED: usize = 16;
+/// Maximum number of changes of pods that are observed before a pass.
+const MAX_BATCH: usize = 1024;
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
+
+/// A JSON object with the pods that run in place of failed static pods, by the content digests of those.
+pub(crate) type Substitutes = watch::Receiver<Value>;
+
+/// The loop that runs all trials.
+pub(crate) struct Trials {
+    services: Services,
+    store: Arc<Store>,
+    /// Notified when a ConfigMap or a Secret may have changed.
+    references: watch::Receiver<u64>,
+    substitutes: watch::Sender<Value>,
+    workloads: Vec<Workload>,
+    /// Pods that were ready until the given time. The rollout that first asks for a trial returns to one of them.
+    stopped: VecDeque<(u64, Object)>,
+    started: Instant,
+    backoff: Backoff,
+}
+
+impl Trials {
+    pub(crate) fn new(
+        registry: Registry,
+        store: Arc<Store>,
+        node: Arc<LocalNode>,
+        references: watch::Receiver<u64>,
+        data_dir: PathBuf,
+    ) -> Self {
+        let trials = Self {
+            services: Services { registry, node, images: ImageStore::of(&data_dir), data_dir },
+            store,
+            references,
+            substitutes: watch::Sender::default(),
+            workloads: Vec::new(),
+            stopped: VecDeque::new(),
+            started: Instant::now(),
+            backoff: RETRY_DELAYS,
+        };
+
+        // A static pod that has failed must not start again with the agent.
+        trials.publish_substitutes();
+        trials
+    }
+
+    pub(crate) fn substitutes(&self) -> Substitutes {
+        self.substitutes.subscribe()
+    }
+
+    /// Runs for the lifetime of the agent.
+    pub(crate) async fn run(mut self) {
+        let mut supervised = RestartableLoop::new("trials");
+        loop {
+            supervised.run(self.follow_or_back_off()).await;
+        }
+    }
+
+    async fn follow_or_back_off(&mut self) {
+        match self.follow().await {
+            Ok(()) | Err(StorageError::Conflict | StorageError::Expired { .. }) => {}
+            Err(error) => tracing::warn!(%error, "cannot update the trials of pods; retrying"),
+        }
+        idle(sleep(self.backoff.next_delay())).await;
+    }
+
+    async fn follow(&mut self) -> Result<(), StorageError> {
+        let objects = self.services.registry.objects().clone();
+        let mut pods = objects.watch_from_now(PODS.scope(None))?;
+        let mut records = objects.watch_from_now(records())?;
+
+        loop {
+            let wake = Box::pin(self.pass()).await?.map(|wake| self.started + Duration::from_millis(wake));
+            self.backoff.reset();
+            tokio::task::yield_now().await;
+
+            let mut is_due = false;
+            while !is_due {
+                let is_active = !self.workloads.is_empty();
+                is_due = tokio::select! {
+                    change = idle(pods.next_update()) => self.observe(&change?),
+                    change = records.next_key() => change.map(|_| true)?,
+                    Ok(()) = self.references.changed(), if is_active => true,
+                    () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => true,
+                };
+            }
+            for _ in 0..MAX_BATCH {
+                let Some(change) = pods.next_update().now_or_never() else { break };
+                self.observe(&change?);
+            }
+        }
+    }
+
+    /// Returns whether the change of a pod concerns a trial.
+    fn observe(&mut self, change: &Update) -> bool {
+        let Some(pod) = change.after.as_ref().or(change.before.as_ref()) else { return false };
+        let Some(key) = record::key(pod.meta(), pod.pod_spec()) else { return false };
+        if takes_part(pod) {
+            return true;
+        }
+
+        let serves = |pod: &Object| !pod.is_terminating() && trial::is_ready(pod.pod_status());
+        if !change.after.as_ref().is_some_and(serves)
+            && let Some(before) = change.before.as_ref().filter(|before| serves(before))
+        {
+            self.stopped.truncate(MAX_STOPPED - 1);
+            self.stopped.push_front((millis(self.started.elapsed()), before.clone()));
+        }
+        self.workloads.iter().any(|workload| workload.key == key)
+    }
+
+    /// Reconciles every workload. Returns the time of the next pass, if one is due without a change.
+    async fn pass(&mut self) -> Result<Option<u64>, StorageError> {
+        let objects = self.services.registry.objects().clone();
+        let now = millis(self.started.elapsed());
+        self.stopped.retain(|(since, _)| now < since + FORGET_AFTER_MS);
+        let mut used = self.assign(&objects.read_all(&records()).await?, objects.read_all(&PODS.scope(None)).await?);
+
+        // Unreadable pods and records may still need what seems unused.
+        let is_complete = !is_incomplete(&self.store);
+        let mut result = Ok(());
+        for workload in &mut self.workloads {
+            progress();
+            let is_own = |pod: &&Object| record::key(pod.meta(), pod.pod_spec()).as_ref() == Some(&workload.key);
+            let stopped = self.stopped.iter().map(|(_, pod)| pod).find(is_own);
+            if !is_complete {
+                workload.forget_at = None;
+            }
+
+            match workload.reconcile(&self.services, stopped, now).await {
+                Ok(record) => ["good", "candidate"].iter().for_each(|it| kept::mark(&record[*it]["kept"], &mut used)),
+                Err(error) => result = Err(error),
+            }
+        }
+        self.publish_substitutes();
+        result?;
+
+        self.workloads.retain(|workload| workload.forget_at.is_none_or(|due| now < due));
+        if is_complete {
+            kept::sweep(&objects, &used).await?;
+        }
+        Ok(self.workloads.iter().filter_map(Workload::next_wake_ms).min())
+    }
+
+    /// Passes the pods to their workloads. Returns the kept objects to which they are pinned.
+    fn assign(&mut self, records: &[Object], pods: Vec<Object>) -> BTreeSet<String> {
+        let stored = records.iter().map(|record| Key::new(RECORDS, record.namespace(), record.name()));
+        let wanted = pods.iter().filter(|pod| takes_part(pod)).filter_map(|it| record::key(it.meta(), it.pod_spec()));
+        for key in stored.chain(wanted) {
+            if self.workloads.iter().all(|workload| workload.key != key) {
+                self.workloads.push(Workload::new(key));
+            }
+        }
+
+        let mut used = BTreeSet::new();
+        self.workloads.iter_mut().for_each(|workload| workload.pods.clear());
+        for pod in pods {
+            let key = record::key(pod.meta(), pod.pod_spec());
+            if let Some(workload) = self.workloads.iter_mut().find(|workload| Some(&workload.key) == key.as_ref()) {
+                kept::mark(&record::pinned(pod.meta()).unwrap_or_default(), &mut used);
+                workload.pods.push(pod);
+            }
+        }
+        used
+    }
+
+    fn publish_substitutes(&self) {
+        let mut all = Value::Null;
+        for stored in self.store.list(husk_store::Scope { resource: RECORDS, namespace: None }).objects {
+            let record: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
+            let is_static = record["good"]["pod"]["metadata"]["annotations"][STATIC_HASH].is_string();
+            if is_static && record::is_reverted(&record) {
+                all[text(&record["failed"]["version"])] = record::restored(&record);
+            }
+        }
+
+        if *self.substitutes.borrow() != all {
+            self.substitutes.send_replace(all);
+        }
+    }
+}
+
+fn records() -> Scope {
+    Scope { resource: RECORDS.into(), namespace: None }
+}
+
+/// Returns the pods to which a trial in progress would return, or has returned.
+#[cfg(feature = "cluster")]
+pub(crate) async fn last_good_pods(objects: &husk_apiserver::Objects) -> Result<Vec<Value>, StorageError> {
+    let mut all = Vec::from_iter(objects.read_all(&records()).await?.iter().map(Object::to_value));
+    all.retain(|it| trial::has_fallback(it) && (it["candidate"].is_object() || it["failed"].is_object()));
+    Ok(all.iter().map(|record| record["good"]["pod"].clone()).collect())
+}

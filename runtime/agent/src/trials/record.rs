@@ -1,0 +1,129 @@
+//! Reads and changes the record of a workload. See [`trial`] for its fields.
+
+use husk_api::internal::json::{items, text, uid};
+use husk_api::internal::trial::{self, KEPT, RECORDS, RESTORED, STATIC_HASH};
+use husk_api::internal::view;
+use husk_apiserver::{Key, STATIC_POD_UID};
+use serde_json::{Value, json};
+
+/// Maximum number of failed pods that a record names.
+const MAX_UIDS: usize = 128;
+/// Maximum number of times that a failed version is tried again because its configuration has changed.
+const MAX_RETRIES: u64 = 3;
+
+/// Returns the key of a pod's record.
+pub(super) fn key(meta: view::ObjectMeta<'_>, spec: view::PodSpec<'_>) -> Option<Key> {
+    Some(Key::new(RECORDS, meta.namespace(), &trial::record_name(meta, spec)?))
+}
+
+pub(super) fn new(key: &Key) -> Value {
+    json!({"metadata": {"namespace": key.namespace, "name": key.name, "uid": key.name}})
+}
+
+pub(super) fn remove(object: &mut Value, fields: &[&str]) {
+    if let Some(object) = object.as_object_mut() {
+        fields.iter().for_each(|field| drop(object.remove(*field)));
+    }
+}
+
+/// Returns the `version` of a pod, and the `pod` without the fields that belong to one run of it.
+fn entry(pod: &Value) -> Value {
+    let mut entry = json!({"version": trial::version(view::meta(pod)), "pod": pod});
+
+    let pod = &mut entry["pod"];
+    remove(pod, &["status"]);
+    remove(&mut pod["spec"], &["ephemeralContainers"]);
+    remove(&mut pod["metadata"], &["resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds"]);
+    entry
+}
+
+/// Makes a pod the one to return to.
+pub(super) fn set_good(record: &mut Value, pod: &Value, kept: &Value) {
+    let before = std::mem::replace(&mut record["good"], entry(pod));
+    record["good"]["kept"] = kept.clone();
+
+    if before["version"] != record["good"]["version"] {
+        record["previous"] = before["version"].clone();
+    }
+}
+
+/// Records the failure of a pod. `objects` are the versions of its ConfigMaps and Secrets.
+pub(super) fn set_failed(record: &mut Value, pod: &Value, objects: &Value, cause: &str) {
+    let before = record["failed"].take();
+    let mut failed = entry(pod);
+
+    let mut uids = vec![Value::from(uid(pod))];
+    if before["version"] == failed["version"] {
+        uids.extend(items(&before["uids"]).iter().take(MAX_UIDS - 1).cloned());
+        failed["retries"] = before["retries"].clone();
+    }
+    failed["uids"] = uids.into();
+    failed["objects"] = objects.clone();
+    failed["cause"] = cause.into();
+    // The kubelet may still know the uid of the original pod.
+    failed["restoredUid"] = uuid::Uuid::new_v4().to_string().into();
+    failed["at"] = format!("{:.0}", jiff::Timestamp::now()).into();
+
+    record["failed"] = failed;
+    remove(record, &["candidate", "refused"]);
+}
+
+/// Returns whether the last good version runs in place of a failed one.
+pub(super) fn is_reverted(record: &Value) -> bool {
+    record["failed"].is_object() && record["failed"]["retry"] != true
+}
+
+/// Gives the failed version another trial. Each one interrupts the service, so their number is limited, unless only
+/// the configuration had changed.
+pub(super) fn retry(record: &mut Value) -> bool {
+    let retries = record["failed"]["retries"].as_u64().unwrap_or(0);
+    let is_permitted = retries < MAX_RETRIES || record["failed"]["version"] == record["good"]["version"];
+    if !is_reverted(record) || !is_permitted {
+        return false;
+    }
+
+    record["failed"]["retries"] = (retries + 1).into();
+    record["failed"]["retry"] = true.into();
+    true
+}
+
+/// Returns the pinned configuration of a held or restored pod.
+pub(super) fn pinned(meta: view::ObjectMeta<'_>) -> Option<Value> {
+    serde_json::from_slice(meta.annotations().get(KEPT)?.as_bytes()).ok().filter(Value::is_object)
+}
+
+/// Returns the configuration with which a pod has last started.
+pub(super) fn started_with(record: &Value, meta: view::ObjectMeta<'_>) -> Option<Value> {
+    let entry = ["candidate", "good"].into_iter().find(|entry| record[*entry]["version"] == trial::version(meta));
+    pinned(meta).or_else(|| Some(record[entry?]["kept"].clone()))
+}
+
+/// Returns a new pod of the last good version, which is pinned to its images and configuration.
+pub(super) fn restored(record: &Value) -> Value {
+    let kept = &record["good"]["kept"];
+    let new_uid = &record["failed"]["restoredUid"];
+    let mut pod = record["good"]["pod"].clone();
+
+    let mark = if husk_api::replica::is_replica(&pod) { uid(&pod) } else { "true" }.to_owned();
+    pod["metadata"]["labels"][RESTORED] = mark.into();
+    pod["metadata"]["uid"] = new_uid.clone();
+    pod["metadata"]["creationTimestamp"] = record["failed"]["at"].clone();
+
+    let annotations = &mut pod["metadata"]["annotations"];
+    annotations[KEPT] = kept.to_string().into();
+    annotations[RESTORED] = record["failed"]["cause"].clone();
+    remove(annotations, &[STATIC_POD_UID]);
+    for key in [STATIC_HASH, "kubernetes.io/config.mirror"] {
+        if let Some(hash) = annotations.get_mut(key) {
+            hash.clone_from(new_uid);
+        }
+    }
+
+    for volume in pod["spec"].get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten() {
+        let id = &kept["images"][text(&volume["image"]["reference"])];
+        if id.is_string() {
+            volume["image"] = json!({"reference": id, "pullPolicy": "IfNotPresent"});
+        }
+    }
+    pod
+}

@@ -1,0 +1,130 @@
+//! Bad releases, after which a node runs the last good version. Joined and standalone nodes get the same ones.
+
+mod joined;
+mod standalone;
+
+use std::fs;
+use std::path::Path;
+
+use husk_test_support::world::{PODS, World, is_ready};
+use serde_json::{Value, json};
+
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+const TRAP: &str = r#"(module (memory (export "memory") 1) (func (export "_start") unreachable))"#;
+const IMPORT: &str = r#"(module (import "no" "such" (func)) (memory (export "memory") 1) (func (export "_start")))"#;
+
+/// Writes the modules `trap` and `import`, and returns the value of `husk.images` for them.
+fn bad_images(dir: &Path) -> Value {
+    let mut images = json!({});
+    for (name, text) in [("trap", TRAP), ("import", IMPORT)] {
+        let path = dir.join(format!("{name}.wat"));
+        fs::write(&path, text).expect("written");
+        images[name] = json!(path);
+    }
+    images
+}
+
+/// Returns seventeen mistakes by name, in the form that [`workload`] takes. The first six never reach a joined node, and
+/// the next six fail their preparation there.
+fn mistakes() -> Vec<(&'static str, Value)> {
+    let container = |fields: Value| json!({"container": fields});
+    let mounted = |kind: &str, source: Value| json!({"volumes": [{"name": "v", kind: source}], "container": {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}});
+    let key = json!({"secretKeyRef": {"name": "broker", "key": "typo"}});
+
+    vec![
+        ("peripheral", container(json!({"resources": {"limits": {"serial.husk.dev/rs458": 1}}}))),
+        ("claim", mounted("persistentVolumeClaim", json!({"claimName": "typo"}))),
+        ("account", json!({"serviceAccountName": "typo"})),
+        ("class", json!({"runtimeClassName": "typo"})),
+        ("memory", container(json!({"resources": {"requests": {"memory": "900Ti"}}}))),
+        ("cpu", container(json!({"resources": {"requests": {"cpu": "5000"}}}))),
+        ("tag", container(json!({"image": "typo", "imagePullPolicy": "Never"}))),
+        ("import", container(json!({"image": "import"}))),
+        ("map", mounted("configMap", json!({"name": "typo"}))),
+        ("secret", container(json!({"envFrom": [{"secretRef": {"name": "typo"}}]}))),
+        ("key", container(json!({"env": [{"name": "A", "valueFrom": key}]}))),
+        ("path", mounted("hostPath", json!({"path": "/no/such/directory", "type": "Directory"}))),
+        ("unit", container(json!({"resources": {"limits": {"memory": "16m"}}}))),
+        ("init", json!({"initContainers": [{"name": "init", "image": "trap"}]})),
+        ("root", container(json!({"securityContext": {"runAsNonRoot": true, "runAsUser": 0}}))),
+        ("crash", crash()),
+        ("unready", container(json!({"readinessProbe": {"tcpSocket": {"port": 9}}}))),
+    ]
+}
+
+fn crash() -> Value {
+    json!({"container": {"image": "trap"}})
+}
+
+/// Returns the changes with which a pod reads a key of the Secret `broker`, from a variable and from a volume.
+fn reading(key: &str, image: &str) -> Value {
+    json!({
+        "volumes": [{"name": "v", "secret": {"secretName": "broker", "items": [{"key": key, "path": "key"}]}}],
+        "container": {
+            "image": image, "volumeMounts": [{"name": "v", "mountPath": "/v"}],
+            "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "broker", "key": key}}}],
+        },
+    })
+}
+
+fn secret(key: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "broker"}, "data": {key: "MQ=="}})
+}
+
+/// Returns a workload on trial. `changes` has fields of the pod's spec, and those of its container under `container`.
+fn workload(kind: &str, name: &str, release: &str, changes: &Value) -> Value {
+    let mut spec = changes.clone();
+    let mut container = spec.as_object_mut().and_then(|spec| spec.remove("container")).unwrap_or_default();
+    container["name"] = "app".into();
+    if container["image"].is_null() {
+        container["image"] = "pause".into();
+    }
+    spec["containers"] = json!([container]);
+    spec["terminationGracePeriodSeconds"] = 1.into();
+    spec["tolerations"] = json!([{"key": "husk.dev/runtime", "operator": "Exists"}]);
+
+    let annotations = json!({"husk.dev/trial": "5s", "husk.dev/trial-deadline": "45s", "husk.dev/hand-over": "5s", "release": release});
+    let labels = json!({"app": name});
+    let template = json!({"metadata": {"labels": labels, "annotations": annotations}, "spec": spec});
+    json!({
+        "apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name},
+        "spec": {"selector": {"matchLabels": labels}, "template": template},
+    })
+}
+
+fn without_trial(mut workload: Value) -> Value {
+    let annotations = &mut workload["spec"]["template"]["metadata"]["annotations"];
+    *annotations = json!({"release": annotations["release"]});
+    workload
+}
+
+/// Returns the pods of a workload on the node itself.
+fn local_pods(world: &World, name: &str) -> Vec<Value> {
+    let list = world.get(&format!("{PODS}?labelSelector=app%3D{name}")).expect("a response").ok();
+    list["items"].as_array().cloned().unwrap_or_default()
+}
+
+/// Returns `True` for a committed pod, and otherwise the reason of its condition.
+fn state(pod: &Value) -> &str {
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    let condition = conditions.find(|it| it["type"] == "husk.dev/Committed").unwrap_or(&Value::Null);
+    condition["reason"].as_str().or(condition["status"].as_str()).unwrap_or_default()
+}
+
+/// Waits until a release is ready on the node in the given state, and returns its pod.
+fn runs(world: &mut World, name: &str, release: &str, expected: &str) -> Value {
+    world.until(&format!("release {release} of {name} in the state {expected:?}"), |world| {
+        local_pods(world, name).into_iter().find(|pod| {
+            let is_live = is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null();
+            is_live && pod["metadata"]["annotations"]["release"] == release && state(pod) == expected
+        })
+    })
+}
+
+/// Waits until no pod of a workload has this pod's uid.
+fn ends(world: &mut World, name: &str, pod: &Value) {
+    let is_other = |other: &Value| other["metadata"]["uid"] != pod["metadata"]["uid"];
+    world.until(&format!("the end of a pod of {name}"), |world| {
+        local_pods(world, name).iter().all(is_other).then_some(())
+    });
+}

@@ -1,0 +1,147 @@
+//! Trials of applied workloads and of bundles.
+
+use std::fs;
+
+use husk_test_support::husk::command;
+use husk_test_support::world::{World, sleeper};
+use serde_json::{Value, json};
+
+use super::{SECRETS, TRAP, bad_images, crash, ends, mistakes, reading, runs, secret, without_trial, workload};
+
+fn start() -> World {
+    let mut world = World::without_agent(&[]);
+    let images = bad_images(&world.path(""));
+    world.configure(&json!({"husk": {"images": images}}).to_string());
+    world.start();
+    world
+}
+
+fn apply(world: &World, object: &Value) {
+    let path = world.path("applied.json");
+    fs::write(&path, object.to_string()).expect("written");
+    world.husk_stdout(&["apply", "-f", &path.to_string_lossy()]);
+}
+
+fn cut_power(world: &mut World) {
+    world.kill();
+    world.start();
+}
+
+#[test]
+fn bad_releases_are_reverted() {
+    let mut world = start();
+    apply(&world, &secret("pass"));
+    for (name, _) in mistakes() {
+        apply(&world, &workload("DaemonSet", name, "1", &json!({})));
+    }
+    for (name, mistake) in mistakes() {
+        runs(&mut world, name, "1", "True");
+        apply(&world, &workload("DaemonSet", name, "2", &mistake));
+    }
+
+    for _ in 0..2 {
+        for (name, _) in mistakes() {
+            runs(&mut world, name, "1", "Reverted");
+        }
+        cut_power(&mut world);
+    }
+}
+
+#[test]
+fn each_kind_survives_two_bad_releases_and_an_undo() {
+    const KINDS: [(&str, &str); 3] = [("DaemonSet", "a"), ("Deployment", "b"), ("StatefulSet", "c")];
+    let mut world = start();
+    let release = |world: &World, release: &str, changes: &Value| {
+        KINDS.iter().for_each(|(kind, name)| apply(world, &workload(kind, name, release, changes)));
+    };
+    let all_run =
+        |world: &mut World, release: &str, state: &str| KINDS.map(|(_, name)| runs(world, name, release, state));
+
+    apply(&world, &secret("pass"));
+    release(&world, "1", &reading("pass", "pause"));
+    all_run(&mut world, "1", "True");
+
+    world.send("PUT", &format!("{SECRETS}/broker"), &secret("password")).ok();
+    release(&world, "2", &reading("password", "trap"));
+    let restored = all_run(&mut world, "1", "Reverted");
+    for (kind, name) in KINDS {
+        world.until("a status without updated pods", |world| {
+            let path = format!("/apis/apps/v1/namespaces/default/{}s/{name}", kind.to_lowercase());
+            let status = world.get(&path)?.ok()["status"].take();
+            (status["updatedReplicas"] != 1 && status["updatedNumberScheduled"] != 1).then_some(())
+        });
+    }
+
+    release(&world, "3", &crash());
+    KINDS.iter().zip(&restored).for_each(|((_, name), pod)| ends(&mut world, name, pod));
+    cut_power(&mut world);
+    all_run(&mut world, "1", "Reverted");
+
+    world.send("PUT", &format!("{SECRETS}/broker"), &secret("pass")).ok();
+    release(&world, "1", &reading("pass", "pause"));
+    all_run(&mut world, "1", "True");
+}
+
+#[test]
+fn first_trial_reverts_and_a_late_secret_repeats_it() {
+    let mut world = start();
+    apply(&world, &without_trial(workload("DaemonSet", "app", "1", &json!({}))));
+    runs(&mut world, "app", "1", "");
+
+    let changes = json!({"container": {"envFrom": [{"secretRef": {"name": "broker"}}]}});
+    apply(&world, &workload("DaemonSet", "app", "2", &changes));
+    let restored = runs(&mut world, "app", "1", "Reverted");
+    assert!(restored["metadata"]["annotations"]["husk.dev/restored"].to_string().contains("broker"), "{restored}");
+
+    apply(&world, &secret("pass"));
+    runs(&mut world, "app", "2", "True");
+}
+
+/// Imports a bundle with a Secret, a static pod and a DaemonSet. Each release has its own key, and the same tag.
+fn import(world: &World, release: &str, module: &str) {
+    let changes = reading(release, "registry.invalid/app:1");
+    let mut pod = workload("DaemonSet", "pod", release, &changes)["spec"]["template"].take();
+    pod["apiVersion"] = "v1".into();
+    pod["kind"] = "Pod".into();
+    pod["metadata"]["name"] = "pod".into();
+
+    let text =
+        format!("---\n{}\n---\n{pod}\n---\n{}\n", secret(release), workload("DaemonSet", "set", release, &changes));
+    fs::write(world.path("app.yaml"), text).expect("written");
+    fs::write(world.path("app.wat"), module).expect("written");
+    husk(world, &format!("bundle build app.yaml --name edge --image registry.invalid/app:1=app.wat -o {release}.tar"));
+    husk(world, &format!("bundle import {release}.tar --data-dir {}", world.data.display()));
+}
+
+fn husk(world: &World, line: &str) {
+    let output = command().current_dir(world.path("")).args(line.split(' ')).output().expect("husk starts");
+    assert!(output.status.success(), "{line}: {output:?}");
+}
+
+#[test]
+fn bundle_returns_to_its_image_after_garbage_collection() {
+    const NAMES: [&str; 2] = ["pod", "set"];
+    let image = |pod: &Value| pod["status"]["containerStatuses"][0]["imageID"].as_str().expect("an ID").to_owned();
+    let mut world = start();
+    import(&world, "1", &sleeper("1"));
+    let good = NAMES.map(|name| runs(&mut world, name, "1", "True"));
+
+    import(&world, "2", TRAP);
+    NAMES.iter().zip(&good).for_each(|(name, pod)| ends(&mut world, name, pod));
+    for _ in 0..2 {
+        world.kill();
+        husk(&world, &format!("image gc --all --data-dir {}", world.data.display()));
+        world.start();
+        assert_eq!(NAMES.map(|name| image(&runs(&mut world, name, "1", "Reverted"))), good.each_ref().map(image));
+    }
+
+    import(&world, "3", &sleeper("3"));
+    let last = NAMES.map(|name| runs(&mut world, name, "3", "True"));
+    world.until("the release of the old image", |world| {
+        let retained = fs::read_to_string(world.data.join("images/retained")).ok()?;
+        retained.lines().all(|digest| !image(&good[0]).ends_with(digest)).then_some(())
+    });
+
+    husk(&world, &format!("bundle rm edge --data-dir {}", world.data.display()));
+    NAMES.iter().zip(&last).for_each(|(name, pod)| ends(&mut world, name, pod));
+}
