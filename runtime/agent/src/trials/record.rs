@@ -1,6 +1,6 @@
 //! Reads and changes the record of a workload. See [`trial`] for its fields.
 
-use husk_api::internal::json::{items, text, uid};
+use husk_api::internal::json::{items, uid};
 use husk_api::internal::trial::{self, KEPT, RECORDS, RESTORED, STATIC_HASH};
 use husk_api::internal::view;
 use husk_apiserver::{Key, STATIC_POD_UID};
@@ -116,13 +116,6 @@ pub(super) fn restored(record: &Value) -> Value {
     for key in [STATIC_HASH, "kubernetes.io/config.mirror"] {
         if let Some(hash) = annotations.get_mut(key) {
             hash.clone_from(new_uid);
-        }
-    }
-
-    for volume in pod["spec"].get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten() {
-        let id = &kept["images"][text(&volume["image"]["reference"])];
-        if id.is_string() {
-            volume["image"] = json!({"reference": id, "pullPolicy": "IfNotPresent"});
         }
     }
     pod

@@ -49,7 +49,7 @@ impl Driver {
                     return MountedImages::default();
                 };
                 let pull_context = PullContext::with(deps.pull_secrets(&object.to_pod()).0);
-                Box::pin(MountedImages::ensure_pulled(spec, &base, &deps.images, &pull_context)).await
+                Box::pin(MountedImages::ensure_pulled(&object.metadata, spec, &base, &deps.images, &pull_context)).await
             };
             let images = tokio::select! {
                 images = images => images,

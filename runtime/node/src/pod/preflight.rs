@@ -41,7 +41,7 @@ pub(crate) async fn check(
 ) -> Vec<PreflightError> {
     let Some(spec) = &pod.spec else { return Vec::new() };
     let pull_context = PullContext::with(deps.pull_secrets(pod).0);
-    let mounted = MountedImages::ensure_pulled(spec, base, &deps.images, &pull_context).await;
+    let mounted = MountedImages::ensure_pulled(&pod.metadata, spec, base, &deps.images, &pull_context).await;
     let mut found: Vec<PreflightError> =
         Volumes::check(deps.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
     found.append(&mut annotation_errors(pod));

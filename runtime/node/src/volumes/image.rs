@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use husk_core::spec::PullPolicy;
 use husk_images::{Images, PullContext, ResolvedImage};
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::{FieldError, volumes};
+use crate::references::pinned;
 
 /// The images that a pod mounts, by volume name. They are not garbage-collected while this value exists.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +27,7 @@ impl MountedImages {
     /// Resolves the image of each of the pod's `image` volumes, pulling it if its pull policy requires that. A failure
     /// is stored and reported when that volume is created. `base` is the directory of the manifest.
     pub(crate) async fn ensure_pulled(
+        metadata: &ObjectMeta,
         spec: &PodSpec,
         base: &Path,
         images: &Images,
@@ -34,15 +37,16 @@ impl MountedImages {
         for volume in volumes(Some(spec)) {
             let Some(source) = &volume.image else { continue };
             let name = source.reference.as_deref().unwrap_or_default();
+            let kept = pinned(metadata, "images", name);
             let policy = match source.pull_policy.as_deref() {
-                Some("Always") => PullPolicy::Always,
+                Some("Always") if kept.is_none() => PullPolicy::Always,
                 Some("Never") => PullPolicy::Never,
                 _ => PullPolicy::IfNotPresent,
             };
             let files = if name.starts_with(['.', '/']) && base.join(name).is_dir() {
                 Ok(Files::Directory(base.join(name)))
             } else {
-                let ensured = images.ensure(name, base, policy, pull_context).await;
+                let ensured = images.ensure(kept.as_deref().unwrap_or(name), base, policy, pull_context).await;
                 ensured.map(Files::Image).map_err(|error| format!("failed to pull image {name:?}: {error}"))
             };
             found.insert(volume.name.clone(), files);

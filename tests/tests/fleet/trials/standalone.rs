@@ -41,7 +41,9 @@ fn bad_releases_are_reverted() {
 
     for _ in 0..2 {
         for (name, _) in mistakes() {
-            runs(&mut world, name, "1", "Reverted");
+            // A standalone node runs a pod whose account does not exist.
+            let (release, state) = if name == "account" { ("2", "True") } else { ("1", "Reverted") };
+            runs(&mut world, name, release, state);
         }
         cut_power(&mut world);
     }
