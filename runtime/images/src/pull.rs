@@ -36,7 +36,15 @@ use crate::store::{ImageStore, LeasedImage};
 
 /// The agent's image manager.
 #[derive(Clone, Debug)]
-pub struct Images(Arc<Inner>);
+pub struct Images(Arc<Inner>, LinuxImages);
+
+/// The treatment of an image whose config declares Linux.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LinuxImages {
+    /// It is downloaded, because it may contain a module.
+    Inspected,
+    Skipped,
+}
 
 #[derive(Debug)]
 struct Inner {
@@ -129,7 +137,7 @@ impl Images {
         let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
         let (image_locks, backoff) = (ImageLocks::default(), RegistryBackoff::default());
         let (data_dir, rate_limits) = (data_dir.to_owned(), RateLimits::default());
-        Self(Arc::new(Inner {
+        let inner = Inner {
             settings,
             access,
             store,
@@ -140,7 +148,15 @@ impl Images {
             rate_limits,
             refusals: Refusals::default(),
             reserved,
-        }))
+        };
+        Self(Arc::new(inner), LinuxImages::Inspected)
+    }
+
+    /// Returns a handle whose pulls refuse a large Linux image without downloading its layers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn skipping_linux(self) -> Self {
+        Self(self.0, LinuxImages::Skipped)
     }
 
     /// Sets the keys that are trusted to sign pulled images: PEM files, or directories of them. Each pull reads them.

@@ -14,6 +14,7 @@ mod interner;
 mod limited;
 mod lost_found;
 mod progress;
+mod receive_window;
 mod recent_log;
 #[cfg(target_os = "linux")]
 mod remove;
@@ -87,6 +88,7 @@ pub mod internal {
     pub use crate::progress::blocking::run_blocking;
     pub use crate::progress::supervisor::{LoopStatus, STALL_TIMEOUT, Supervisor};
     pub use crate::progress::{RestartableLoop, idle, inherit, monitor, progress, supervise};
+    pub use crate::receive_window::ReceiveWindow;
     #[cfg(target_os = "linux")]
     pub use crate::remove::{remove_tree, remove_tree_in};
     pub use crate::replace::{Durability, FileMode, Replacement, StagedFile, parent_dir, sync_dir};
@@ -95,5 +97,5 @@ pub mod internal {
     pub use crate::small_map::SmallMap;
     pub use crate::stack::{trim_stack, trim_stack_if_due};
     pub use crate::ticks::{delayed_ticks, next_tick, ticks};
-    pub use crate::uplink::{METERED_FILE, OwnProxy, Uplink, has_metered_interface};
+    pub use crate::uplink::{AddressBook, METERED_FILE, OwnProxy, Uplink, has_metered_interface};
 }

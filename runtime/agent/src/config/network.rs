@@ -70,7 +70,7 @@ impl Configuration {
 
         let has_proxy = !http.is_empty() || !https.is_empty();
         let proxy = has_proxy.then(|| OwnProxy { http, https, no_proxy: self.network().http.proxies.no_proxy });
-        Uplink { proxy, roots: settings.ca_files.clone(), metered: self.cluster().metered }
+        Uplink { proxy, roots: settings.ca_files.clone(), metered: self.cluster().metered, ..Uplink::default() }
     }
 
     /// Returns the uplink, the mirrors and the client certificates of pulls.

@@ -16,7 +16,7 @@ use husk_apiserver::internal::{Exposition, Sample, scrape_pods};
 use husk_apiserver::{Api, PODS};
 use husk_engine::task::spawn_blocking;
 use husk_images::internal::Poster;
-use husk_util::internal::{Uplink, pem, read_file_limited};
+use husk_util::internal::Uplink;
 use tokio::time::{Instant, sleep_until};
 
 use self::logs::LogBuffer;
@@ -32,7 +32,6 @@ const NODE_METRICS: [&str; 5] = [
     "node_cpu_usage_seconds_total",
     "node_memory_working_set_bytes",
 ];
-const MAX_CA_BYTES: u64 = 1 << 20;
 
 struct Exporter {
     settings: OtlpSettings,
@@ -204,12 +203,7 @@ impl Drop for Exporter {
 }
 
 fn connect(settings: &OtlpSettings, uplink: &Uplink) -> Result<Poster, String> {
-    let read = |path: &PathBuf| {
-        read_file_limited(path, MAX_CA_BYTES).map_err(|error| format!("husk.otlp.caFile: {}: {error}", path.display()))
-    };
-    let ca = settings.ca_file.as_ref().map(read).transpose()?.map(|bytes| pem::normalize(&bytes));
-
     let own = settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let fixed = [("content-type", "application/json"), ("content-encoding", "gzip")];
-    Poster::new(&settings.endpoint, own.chain(fixed), ca.as_deref(), uplink)
+    Poster::new(&settings.endpoint, own.chain(fixed), &uplink.trusting(settings.ca_file.as_deref()))
 }

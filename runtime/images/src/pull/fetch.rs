@@ -84,6 +84,7 @@ impl Images {
         let pull = blocking(move || Pull::with_access(&inner.store, &named, &settings, &keys, &inner.access)).await?;
         let pull = pull.with_trusted_keys(&self.0.store.trusted_keys().unwrap_or_default());
         let mut pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
+        pull.skips_linux = self.1 == super::LinuxImages::Skipped;
         pull.refused = self.0.refusals.get(reference);
         let account = (host.to_owned(), pull.users());
         self.0.rate_limits.check(&account)?;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use husk_util::internal::ReceiveWindow;
 use reqwest::header::{ACCEPT, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, RANGE};
 use reqwest::{Method, Response, StatusCode, Url};
 
@@ -11,7 +12,7 @@ use super::failure::{Failure, PullErrorKind, Retry};
 use super::keyring::Login;
 use super::rejection::Rejection;
 use super::session::Session;
-use super::transport::Transport;
+use super::transport::{Transport, receive_window};
 use crate::layout::MAX_DOCUMENT;
 use crate::{Digest, Reference, oci};
 
@@ -34,6 +35,7 @@ pub(super) struct Registry<'a> {
 /// The streaming body of a blob download.
 pub(super) struct BlobStream {
     response: Response,
+    window: ReceiveWindow,
     /// Whether the stream starts at the requested offset. Otherwise it starts at the beginning of the blob.
     pub(super) is_resumed: bool,
 }
@@ -126,7 +128,7 @@ impl<'a> Registry<'a> {
         let response = self.session.send(Method::GET, &url, &header(RANGE, &format!("bytes={from}-"))).await?;
         let response = match response.status() {
             StatusCode::PARTIAL_CONTENT if range_start(&response).is_none_or(|start| start == from) => {
-                return Ok(BlobStream { response, is_resumed: true });
+                return Ok(BlobStream { window: receive_window(&response), response, is_resumed: true });
             }
             // The server cannot send this range, so start over.
             StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
@@ -135,7 +137,7 @@ impl<'a> Registry<'a> {
             _ => response,
         };
         if response.status().is_success() {
-            return Ok(BlobStream { response, is_resumed: false });
+            return Ok(BlobStream { window: receive_window(&response), response, is_resumed: false });
         }
         let server = self.session.transport.server(response.url());
         match self.failure(response, false).await {
@@ -148,7 +150,8 @@ impl<'a> Registry<'a> {
 
     /// Returns the next chunk of a blob, or `None` at the end of the response.
     pub(super) async fn next(&self, blob: &mut BlobStream) -> Result<Option<Bytes>, Failure> {
-        self.session.transport.chunk(&mut blob.response, self.idle).await
+        let chunk = self.session.transport.chunk(&mut blob.response, self.idle).await?;
+        Ok(chunk.inspect(|chunk| blob.window.record(chunk.len())))
     }
 
     /// Returns a failure for invalid content from the registry.

@@ -109,6 +109,11 @@ pub(super) async fn pull(
             let is_layer = blob.digest != manifest.config.digest;
             fetch(&registry, &store, &staging, &offer, blob, is_layer, &mut report).await?;
             report(blob.size);
+
+            if request.skips_linux && !is_layer && signed_by.is_none() {
+                let config = std::fs::read(staging.blob(blob.digest)).unwrap_or_default();
+                super::linux::check(&text, &config, bytes.total).map_err(|detail| registry.refused(detail))?;
+            }
         }
         is_downloaded = true;
         let mut staged = store.validate(staging, digest, Path::new(&request.image), &names, signed_by)?;

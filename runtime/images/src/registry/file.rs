@@ -4,14 +4,14 @@ use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use husk_util::internal::Uplink;
+use husk_util::internal::{ReceiveWindow, Uplink};
 use reqwest::header::{CONTENT_RANGE, RANGE};
 use reqwest::{Response, StatusCode};
 use tokio::runtime::Runtime;
 
 use super::proxy::{ProxySettings, client_builder};
 use super::tls::{self, Trust};
-use super::transport::{USER_AGENT, root_cause};
+use super::transport::{USER_AGENT, receive_window, root_cause};
 use crate::message::one_line;
 
 /// Maximum time to wait for a connection, a response or more data.
@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct HttpFile {
     response: Response,
+    window: ReceiveWindow,
     /// The unread part of the last chunk.
     chunk: Bytes,
     size: Option<u64>,
@@ -39,7 +40,7 @@ impl HttpFile {
 
     /// Like [`open`](Self::open), with the proxy and the roots of `uplink`.
     pub(super) fn open_via(uplink: &Uplink, url: &str, offset: u64) -> io::Result<Self> {
-        let roots = uplink.read_roots();
+        let roots = uplink.readable_roots();
         let ca = Some(roots.as_str());
         let Some(proxy) = ProxySettings::from_uplink(uplink) else { return Self::open_through(None, url, offset, ca) };
 
@@ -71,7 +72,7 @@ impl HttpFile {
                 return Err(io::Error::new(kind, format!("the server responded with {status}")));
             }
         };
-        let mut file = Self { response, chunk: Bytes::new(), size, runtime };
+        let mut file = Self { window: receive_window(&response), response, chunk: Bytes::new(), size, runtime };
         io::copy(&mut file.by_ref().take(offset - start), &mut io::sink())?;
         Ok(file)
     }
@@ -89,6 +90,7 @@ impl Read for HttpFile {
                 Some(chunk) => self.chunk = chunk,
                 None => return Ok(0),
             }
+            self.window.record(self.chunk.len());
         }
         let length = buffer.len().min(self.chunk.len());
         self.chunk.copy_to_slice(&mut buffer[..length]);

@@ -19,6 +19,8 @@ mod finished;
 mod helper;
 mod keyring;
 #[cfg(feature = "pull")]
+mod linux;
+#[cfg(feature = "pull")]
 mod packed;
 #[cfg(feature = "pull")]
 mod partial;

@@ -24,12 +24,10 @@ pub struct Poster {
 }
 
 impl Poster {
-    /// Creates a client that sends `headers` with each request. `ca` holds PEM certificates to trust besides the
-    /// system's.
+    /// Creates a client that sends `headers` with each request. It trusts the uplink's roots and the system's.
     pub fn new<'a>(
         base: &str,
         headers: impl Iterator<Item = (&'a str, &'a str)>,
-        ca: Option<&str>,
         uplink: &Uplink,
     ) -> Result<Self, String> {
         let base = Url::parse(base).map_err(|error| format!("the URL is not valid: {error}"))?;
@@ -38,7 +36,8 @@ impl Poster {
             parsed.ok_or_else(|| format!("the header {name:?} is not valid"))
         };
         let headers: HeaderMap = headers.map(header).collect::<Result<_, _>>()?;
-        let tls = tls::client_config(Trust::CaFileAndSystem, ca, None)?;
+        let roots = uplink.read_roots().map_err(|error| format!("husk.otlp.caFile: {error}"))?;
+        let tls = tls::client_config(Trust::CaFileAndSystem, roots.as_deref(), None)?;
 
         let build = |proxy: Option<ProxySettings>| {
             // A redirect could take the headers to another server.

@@ -16,8 +16,8 @@ use super::proxy::ProxySettings;
 use crate::code::metering_name;
 use crate::{Digest, ImageStore, Imported, Reference, files};
 
-/// Maximum size of a CA file in bytes. A full set of public root certificates is about a quarter of this.
-const MAX_CA_FILE_BYTES: u64 = 1 << 20;
+/// Maximum size in bytes of the file with a client certificate.
+const MAX_IDENTITY_BYTES: u64 = 1 << 20;
 
 /// The manifest digest of a stored image, and the keys in PEM whose signatures of it are wanted.
 pub(crate) type SignatureQuery = (Digest, String);
@@ -53,6 +53,9 @@ pub struct Pull {
     /// Set if only signatures are fetched, and no image.
     #[serde(default)]
     pub(crate) signatures_of: Option<SignatureQuery>,
+    /// Whether an image that appears to hold only Linux programs is refused before its layers are downloaded.
+    #[serde(default)]
+    pub(crate) skips_linux: bool,
     /// The client certificate and its key, in PEM.
     #[serde(default)]
     pub(super) identity: Option<String>,
@@ -124,15 +127,20 @@ impl Pull {
     ) -> Result<Self, PullFailure> {
         let config = registries.config_for(image.registry());
         let node = |message: String| PullFailure::new(PullErrorKind::Node, message);
-        let ca = config.ca_file.as_ref().map(|path| {
-            let wrong = |what: String| node(format!("caFile of registry {}: {}: {what}", config.host, path.display()));
-            let bytes = files::read(path, MAX_CA_FILE_BYTES).map_err(|error| wrong(error.to_string()))?;
-            let text = husk_util::internal::pem::normalize(&bytes);
-            let has_some = text.contains("-----BEGIN CERTIFICATE-----");
-            if has_some { Ok(text) } else { Err(wrong("no certificates in PEM".into())) }
-        });
+        let uplink = access.uplink.trusting(config.ca_file.as_deref());
+        let ca = uplink.read_roots().map_err(|error| node(format!("caFile of registry {}: {error}", config.host)))?;
+        if let Some((path, text)) = config.ca_file.as_ref().zip(ca.as_ref())
+            && !text.contains("-----BEGIN CERTIFICATE-----")
+        {
+            return Err(node(format!(
+                "caFile of registry {}: {}: no certificates in PEM",
+                config.host,
+                path.display()
+            )));
+        }
+
         let identity = access.client_certificates.get(image.registry()).map(|path| {
-            let bytes = files::read(path, MAX_CA_FILE_BYTES);
+            let bytes = files::read(path, MAX_IDENTITY_BYTES);
             let wrong = |error| node(format!("husk.registryClientCertificates: {}: {error}", path.display()));
             bytes.map(|bytes| husk_util::internal::pem::normalize(&bytes)).map_err(wrong)
         });
@@ -144,7 +152,7 @@ impl Pull {
             image: image.to_string(),
             store: PathBuf::new(),
             insecure: config.insecure,
-            ca: ca.transpose()?,
+            ca,
             logins: keys.lookup(image),
             problems: keys.problems().to_vec(),
             answer: registries.patience,
@@ -153,9 +161,10 @@ impl Pull {
             metering: String::new(),
             uses_wasmtime_fuel: access.fuel_counter == FuelCounter::Wasmtime,
             refused: None,
+            skips_linux: false,
             signatures_of: None,
             identity: identity.transpose()?,
-            proxy: ProxySettings::from_uplink(&access.uplink),
+            proxy: ProxySettings::from_uplink(&uplink),
             mirror: None,
             #[cfg(target_os = "linux")]
             is_confined: husk_confine::internal::is_confined(),

@@ -5,6 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use husk_util::internal::ReceiveWindow;
+use hyper_util::client::legacy::connect::HttpInfo;
 use reqwest::header::HeaderMap;
 use reqwest::{Client, ClientBuilder, Method, Response, Url, redirect};
 use tokio_rustls::rustls;
@@ -127,6 +129,11 @@ impl Transport {
     pub(super) fn unreachable(&self, url: &Url, detail: &str) -> Failure {
         Failure::new(PullErrorKind::Away, format!("{} can't be reached: {detail}", self.server(url)))
     }
+}
+
+/// Returns the limiter for the connection that carries a response.
+pub(super) fn receive_window(response: &Response) -> ReceiveWindow {
+    ReceiveWindow::new(response.extensions().get::<HttpInfo>().map(|info| (info.local_addr(), info.remote_addr())))
 }
 
 /// Returns the innermost error. The outer errors add no detail.
