@@ -1,4 +1,4 @@
-//! A thin client for the Kubernetes API: JSON over one HTTP/2 connection.
+//! A thin client for the Kubernetes API: JSON over one HTTP/2 connection. Frequent responses may come in protobuf.
 
 mod connection;
 pub(crate) mod dial;
@@ -8,22 +8,25 @@ mod tls;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http_body_util::BodyExt as _;
+use husk_apiserver::internal::protobuf_response;
 use husk_util::internal::{http_client, idle, progress, read_limited};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::connection::Connection;
 use self::session::Session;
 use crate::kubeconfig::plugin;
-use crate::{Credentials, Error};
+use crate::{Credentials, Error, Server};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response, or of one event of a watch.
@@ -34,7 +37,11 @@ pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
 pub(crate) const MAX_WATCHES: usize = 64;
 
 const JSON: &str = "application/json";
-const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
+const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+/// Values of the header `Accept`. Without its first entry, each has only JSON.
+const COMPACT: &str = "application/vnd.kubernetes.protobuf,application/json";
+const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,\
+    application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
 /// The format of a patch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +96,11 @@ impl Client {
         Self { accept: METADATA, ..self.clone() }
     }
 
+    /// Returns a clone that receives single objects and watch events in protobuf. It cannot read lists.
+    pub(crate) fn compact(&self) -> Self {
+        Self { accept: COMPACT, ..self.clone() }
+    }
+
     /// Reads an object or a list. `path` includes the query.
     pub async fn get(&self, path: &str) -> Result<Value, Error> {
         self.call(Method::GET, path, None).await
@@ -140,6 +152,12 @@ impl Client {
         self.session.server_time()
     }
 
+    /// Returns the server of the open connection, once it has handled a request.
+    #[doc(hidden)]
+    pub fn server(&self) -> Option<Server> {
+        self.session.server()
+    }
+
     /// Returns the source address of the last connection.
     pub fn local_address(&self) -> Option<IpAddr> {
         self.session.local_address()
@@ -175,7 +193,14 @@ impl Client {
         self.session.check_throttle(path)?;
         let connection = self.session.connection().await?;
         connection.refresh_token().await?;
-        let request = connection.request(path).method(method).header(ACCEPT, self.accept);
+
+        let accept = match self.accept.split_once(',') {
+            Some((_, json)) if connection.needs_json.load(Ordering::Relaxed) => json,
+            _ => self.accept,
+        };
+        // A read is not timed, because a watcher may leave it unpolled.
+        let started = (method != Method::GET).then(Instant::now);
+        let request = connection.request(path).method(method).header(ACCEPT, accept);
         // The events of a watch are read as they arrive.
         let request = if path.contains("watch=true") { request } else { request.header(ACCEPT_ENCODING, "gzip") };
         let request = request.header(USER_AGENT, concat!("husk/", env!("CARGO_PKG_VERSION")));
@@ -187,6 +212,10 @@ impl Client {
         let response = connection.within(self.timeout, connection.send(request)).await;
         let response =
             response.ok_or_else(|| self.timed_out(&connection))?.map_err(|error| lost(&connection, &error))?;
+        if let Some(started) = started {
+            connection.record_round_trip(started.elapsed());
+        }
+
         let (head, incoming) = response.into_parts();
         match head.status.is_server_error() {
             true => connection.record_failure(),
@@ -199,14 +228,16 @@ impl Client {
             Ok(seconds) => Some(Duration::from_secs(seconds)),
             Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(date?).ok(),
         });
-        let body =
-            Body { incoming, connection: Arc::clone(&connection), is_gzip: header(CONTENT_ENCODING) == Some("gzip") };
+        let is_gzip = header(CONTENT_ENCODING) == Some("gzip");
+        let is_protobuf = header(CONTENT_TYPE).is_some_and(|kind| kind.starts_with(PROTOBUF));
+        let body = Body { incoming, connection: Arc::clone(&connection), is_gzip, is_protobuf };
         if head.status.is_success() {
             self.session.observe(&connection, path, date, None);
             return Ok(body);
         }
         let bytes = self.bytes(body).await.unwrap_or_default();
-        let status = serde_json::from_slice::<Value>(&bytes).ok().filter(|status| status["kind"] == "Status");
+        let status = if is_protobuf { protobuf_response(&bytes) } else { serde_json::from_slice(&bytes).ok() };
+        let status = status.filter(|status| status["kind"] == "Status");
         // A kubelet reports its errors in plain text.
         let text = str::from_utf8(&bytes).ok().filter(|text| path.contains("/proxy/") && !text.trim().is_empty());
         let status =
@@ -221,7 +252,12 @@ impl Client {
 
     /// Reads and parses a whole body.
     pub(crate) async fn json(&self, body: Body) -> Result<Value, Error> {
+        let protobuf_source = body.is_protobuf.then(|| Arc::clone(&body.connection));
         let bytes = self.bytes(body).await?;
+        if let Some(connection) = protobuf_source {
+            return protobuf_response(&bytes).ok_or_else(|| fall_back_to_json(&connection));
+        }
+
         let object = husk_api::internal::deep_json::parse(&bytes).ok().filter(Value::is_object);
         object.ok_or_else(|| Error::Invalid("the response is not a JSON object; check the server's address".into()))
     }
@@ -239,11 +275,11 @@ impl Client {
     }
 
     fn timed_out(&self, connection: &Connection) -> Error {
-        connection.record_failure();
+        connection.record_timeout();
         if connection.is_closed() {
             self.session.report_silence(connection);
         }
-        Error::unreachable(format!("{} did not respond in time", connection.credentials.server))
+        Error::unreachable(format!("{} did not respond in time", connection.peer.server))
     }
 }
 
@@ -258,12 +294,18 @@ pub(crate) struct Body {
     incoming: Incoming,
     connection: Arc<Connection>,
     is_gzip: bool,
+    pub(crate) is_protobuf: bool,
 }
 
 impl Body {
     /// Returns the number of the connection that carries the response.
     pub(crate) fn connection(&self) -> u64 {
         self.connection.number
+    }
+
+    /// Returns the error for protobuf that cannot be decoded.
+    pub(crate) fn undecodable(&self) -> Error {
+        fall_back_to_json(&self.connection)
     }
 
     /// Returns the next part, or `None` at the end.
@@ -284,8 +326,15 @@ fn gunzip(bytes: &[u8]) -> Result<Vec<u8>, Error> {
     decoded.map_err(|error| Error::Invalid(format!("cannot decompress the response: {error}")))
 }
 
+/// Ends the use of protobuf on a connection, and returns an error that makes the caller retry.
+fn fall_back_to_json(connection: &Connection) -> Error {
+    connection.needs_json.store(true, Ordering::Relaxed);
+    Error::unreachable(format!("the protobuf of {} cannot be decoded; retrying with JSON", connection.peer.server))
+}
+
 fn lost(connection: &Connection, error: &hyper::Error) -> Error {
-    Error::unreachable(format!("the request to {} was interrupted: {error}", connection.credentials.server))
+    connection.record_interruption();
+    Error::unreachable(format!("the request to {} was interrupted: {error}", connection.peer.server))
 }
 
 pub(crate) fn too_large() -> Error {

@@ -117,7 +117,7 @@ pub struct Credentials {
     pub(crate) server_name: Option<String>,
     /// The HTTP proxy through which the server is reached.
     pub(crate) proxy: Option<Proxy>,
-    /// The node's way to the server. It is not part of a kubeconfig.
+    /// The node's way to the server. It is not part of a kubeconfig, and `authorities` replace its roots.
     pub(crate) uplink: Arc<Uplink>,
     /// The program that provides the token or the certificate, if there is neither.
     pub(crate) plugin: Option<Plugin>,
@@ -135,7 +135,7 @@ impl Credentials {
     }
 
     pub(crate) fn via(self, uplink: &Uplink) -> Self {
-        Self { uplink: Arc::new(uplink.clone()), ..self }
+        Self { uplink: Arc::new(uplink.trusting(None)), ..self }
     }
 
     /// Reads a kubeconfig and the files that it names.

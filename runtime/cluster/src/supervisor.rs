@@ -13,7 +13,9 @@ use hyper::http::request::Builder;
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 
+use crate::client::dial::{Dialer, HTTP_1, STEP_TIMEOUT};
 use crate::identity::digest;
+use crate::json::items;
 use crate::kubeconfig::parse_authorities;
 use crate::{Credentials, Error, Server};
 
@@ -156,6 +158,30 @@ pub(crate) async fn sign(
     })
 }
 
+/// Returns the API servers that the supervisor knows, or none if the cluster has no supervisor.
+pub(crate) async fn api_servers(credentials: &Credentials) -> Result<Vec<Server>, Error> {
+    let Some(supervisor) = &credentials.supervisor else { return Ok(Vec::new()) };
+    let body = send(credentials, supervisor, "apiservers", Request::builder(), Vec::new()).await?;
+
+    let list: Value = serde_json::from_slice(&body).unwrap_or_default();
+    Ok(items(&list).iter().filter_map(|address| Server::parse(address.as_str()?).ok()).collect())
+}
+
+/// Returns the addresses of a supervisor, which runs beside each API server.
+fn addresses_of(supervisor: &Server, credentials: &Credentials) -> Vec<Server> {
+    let has_own_port = supervisor.port != credentials.server.port || supervisor.port == RKE2_PORT;
+    let mut servers = credentials.servers();
+    for server in &mut servers {
+        if *server == credentials.server {
+            server.host.clone_from(&supervisor.host);
+        }
+        if has_own_port {
+            server.port = supervisor.port;
+        }
+    }
+    servers
+}
+
 /// Sends one request on a connection of its own, and returns the body of a successful response.
 async fn send(
     credentials: &Credentials,
@@ -170,9 +196,13 @@ async fn send(
     }
     let request = builder.body(full(body.into())).map_err(|error| Error::Invalid(error.to_string()))?;
 
+    let mut peer = None;
     let exchange = async {
-        let stream = Credentials { server: server.clone(), ..credentials.clone() }.connect_http1().await?;
-        let (mut sender, connection) = start_http1(http1::Builder::new(), Box::new(stream)).await?;
+        let dialer = Dialer::new(credentials, HTTP_1, STEP_TIMEOUT)?;
+        let dialed = dialer.dial(addresses_of(server, credentials)).await?;
+        peer = Some(dialed.peer);
+
+        let (mut sender, connection) = start_http1(http1::Builder::new(), Box::new(dialed.stream)).await?;
         let mut driver = tokio::task::JoinSet::new();
         driver.spawn(connection);
 
@@ -182,6 +212,10 @@ async fn send(
         Ok::<_, Box<dyn std::error::Error + Send + Sync>>((status, body))
     };
     let result = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let is_handled = result.as_ref().is_ok_and(|(status, _)| !status.is_server_error());
+    if let Some(peer) = peer.filter(|_| !is_handled) {
+        peer.record_failure();
+    }
 
     match result.map_err(|error| Error::unreachable(format!("cannot connect to {server}: {error}")))? {
         (StatusCode::OK, body) => Ok(body.into()),

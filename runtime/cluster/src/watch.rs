@@ -4,8 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::view;
-use husk_util::internal::idle;
+use husk_api::internal::{deep_json, view};
+use husk_apiserver::internal::protobuf_event;
+use husk_util::internal::{has_metered_interface, idle};
 use hyper::Method;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
@@ -57,6 +58,7 @@ struct Target {
     /// The path and the start of the query, ending in `?` or `&`.
     prefix: String,
     is_metered: bool,
+    is_compact: bool,
     resumes: bool,
     filter: Option<Arc<ListFilter>>,
 }
@@ -71,12 +73,18 @@ impl Watcher {
             "" => format!("{path}?"),
             _ => format!("{path}?fieldSelector={}&", encode(field_selector)),
         };
-        Self::start(Target { client, prefix, is_metered: false, resumes: false, filter: None })
+        Self::start(Target { client, prefix, is_metered: false, is_compact: false, resumes: false, filter: None })
     }
 
     /// Selects longer watches without bookmarks, which cause less traffic while nothing changes.
     pub fn metered(self, metered: bool) -> Self {
         Self::start(Target { is_metered: metered, ..self.target })
+    }
+
+    /// Receives events in protobuf, for a kind that changes often.
+    #[doc(hidden)]
+    pub fn compact(self) -> Self {
+        Self::start(Target { is_compact: true, ..self.target })
     }
 
     /// Omits objects from lists while their pages arrive, which limits the memory that a large collection needs.
@@ -248,7 +256,7 @@ impl Reflector {
 
 impl Target {
     async fn watch(&self, version: &str) -> Result<Box<Stream>, Error> {
-        let (duration, bookmarks) = match self.is_metered {
+        let (duration, bookmarks) = match self.is_metered || has_metered_interface() {
             true => (jitter(METERED_WATCH_DURATION, 1.0), ""),
             false => (jitter(WATCH_DURATION, 1.0), "&allowWatchBookmarks=true"),
         };
@@ -256,7 +264,8 @@ impl Target {
         let seconds = duration.as_secs();
         let path = format!("{}watch=true&resourceVersion={version}&timeoutSeconds={seconds}{bookmarks}", self.prefix);
 
-        let body = self.client.send(Method::GET, &path, None).await?;
+        let client = if self.is_compact { self.client.compact() } else { self.client.clone() };
+        let body = client.send(Method::GET, &path, None).await?;
         let started = Instant::now();
         let deadline = started + duration + WATCH_MARGIN;
         Ok(Box::new(Stream { body, buffer: Vec::new(), scanned: 0, started, deadline }))
@@ -337,7 +346,7 @@ impl Position {
     }
 }
 
-/// The response to a watch request: one JSON object per line.
+/// The response to a watch request: one JSON object per line, or protobuf frames that start with their length.
 struct Stream {
     body: Body,
     buffer: Vec<u8>,
@@ -351,19 +360,11 @@ impl Stream {
     /// Returns the next event, or `None` when the server ends the watch.
     async fn next(&mut self) -> Result<Option<Value>, Error> {
         loop {
-            if let Some(at) = self.buffer[self.scanned..].iter().position(|byte| *byte == b'\n') {
-                // Splitting also releases the memory of a large event.
-                let rest = self.buffer.split_off(std::mem::take(&mut self.scanned) + at + 1);
-                match std::mem::replace(&mut self.buffer, rest).trim_ascii() {
-                    [] => continue,
-                    line => {
-                        return husk_api::internal::deep_json::parse(line)
-                            .map(Some)
-                            .map_err(|_| malformed("watch event"));
-                    }
-                }
+            let event = if self.body.is_protobuf { self.take_frame()? } else { self.take_line()? };
+            if event.is_some() {
+                return Ok(event);
             }
-            self.scanned = self.buffer.len();
+
             let chunk = idle(timeout_at(self.deadline, self.body.chunk())).await;
             match chunk.map_err(|_| Error::unreachable("the server did not end a watch in time".into()))?? {
                 Some(chunk) if self.buffer.len() + chunk.len() > MAX_BODY_BYTES => return Err(too_large()),
@@ -372,6 +373,37 @@ impl Stream {
                 None => return Ok(None),
             }
         }
+    }
+
+    fn take_line(&mut self) -> Result<Option<Value>, Error> {
+        while let Some(at) = self.buffer[self.scanned..].iter().position(|byte| *byte == b'\n') {
+            let line = self.take(self.scanned + at + 1);
+            if !line.trim_ascii().is_empty() {
+                return deep_json::parse(line.trim_ascii()).map(Some).map_err(|_| malformed("watch event"));
+            }
+        }
+
+        self.scanned = self.buffer.len();
+        Ok(None)
+    }
+
+    fn take_frame(&mut self) -> Result<Option<Value>, Error> {
+        const PREFIX: usize = size_of::<u32>();
+        let Some((length, rest)) = self.buffer.split_first_chunk::<PREFIX>() else { return Ok(None) };
+        let length = u32::from_be_bytes(*length) as usize;
+        if rest.len() < length {
+            return Ok(None);
+        }
+
+        let frame = self.take(PREFIX + length);
+        protobuf_event(&frame[PREFIX..]).map(Some).ok_or_else(|| self.body.undecodable())
+    }
+
+    /// Removes the start of the buffer. Splitting also releases the memory of a large event.
+    fn take(&mut self, length: usize) -> Vec<u8> {
+        self.scanned = 0;
+        let rest = self.buffer.split_off(length);
+        std::mem::replace(&mut self.buffer, rest)
     }
 }
 

@@ -21,7 +21,7 @@ mod metrics;
 mod negotiate;
 mod openapi;
 mod port_forward;
-mod protobuf;
+pub(crate) mod protobuf;
 pub(crate) mod proxy;
 mod query;
 mod read;

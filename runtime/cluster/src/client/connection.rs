@@ -16,23 +16,32 @@ use hyper_util::rt::TokioTimer;
 use tokio::time::{Instant, timeout};
 
 use super::MAX_WATCHES;
+use super::dial::{Dialed, Dialer, HTTP_2, Peer};
 use crate::kubeconfig::plugin;
 use crate::{Credentials, Error};
 
 /// Time without received data after which a ping is sent. It exceeds the usual lease intervals, so pings cost nothing
 /// while leases are renewed.
 const PING_INTERVAL: Duration = Duration::from_secs(45);
-const PING_TIMEOUT: Duration = Duration::from_secs(15);
+/// The interval on a metered link, where pings would cost more than a rarely renewed lease.
+const METERED_PING_INTERVAL: Duration = Duration::from_secs(110);
+const PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Flow control windows, which limit the memory that unread responses occupy.
 const STREAM_WINDOW: u32 = 128 << 10;
 /// This window covers every watch, so that watches that wait for a full disk cannot block the lease.
 const CONNECTION_WINDOW: u32 = (MAX_WATCHES as u32 + 16) * STREAM_WINDOW;
 /// Time for which all requests may time out or get a server error before their connection is replaced.
 const MAX_FAILING_TIME: Duration = Duration::from_secs(120);
+/// The same time for timeouts, if there is another address to try.
+const MAX_HANGING_TIME: Duration = Duration::from_secs(20);
+/// A timeout grows to this many recent round trips, but no further than [`MAX_GROWN_TIMEOUT`].
+const ROUND_TRIPS_PER_TIMEOUT: u32 = 4;
+const MAX_GROWN_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A connection to the API server.
 pub(super) struct Connection {
     pub(super) credentials: Arc<Credentials>,
+    pub(super) peer: Peer,
     pub(super) local_address: IpAddr,
     /// The position of this connection among those of its client.
     pub(super) number: u64,
@@ -43,26 +52,34 @@ pub(super) struct Connection {
     close: Arc<dyn Fn() + Send + Sync>,
     reads: Arc<AtomicUsize>,
     is_aborted: AtomicBool,
+    has_responded: AtomicBool,
+    /// Whether the server has sent protobuf that cannot be decoded, as a newer version may.
+    pub(super) needs_json: AtomicBool,
+    /// The longest recent round trip. It halves with each shorter one.
+    round_trip: Mutex<Duration>,
     /// The time of the first failed request since the last one that the server handled.
     failing_since: Mutex<Option<Instant>>,
 }
 
 impl Connection {
-    pub(super) async fn open(credentials: Arc<Credentials>, number: u64) -> io::Result<Self> {
+    pub(super) async fn open(credentials: Arc<Credentials>, number: u64, step_timeout: Duration) -> io::Result<Self> {
         let effective = plugin::resolve(&credentials).await.map_err(io::Error::other)?;
-        let stream = super::dial::dial(&effective).await?;
+        let dialer = Dialer::new(&effective, HTTP_2, step_timeout)?;
+        let Dialed { stream, peer, round_trip } = dialer.dial(effective.servers()).await?;
         let (transport, _) = stream.get_ref();
         let local_address = transport.local_address;
         let reads = Arc::clone(&transport.reads);
         let close = Arc::clone(&transport.close);
 
+        let ping_interval = if credentials.uplink.is_metered() { METERED_PING_INTERVAL } else { PING_INTERVAL };
         let mut builder = Builder::new(Executor::default());
-        builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
+        builder.timer(TokioTimer::new()).keep_alive_interval(ping_interval).keep_alive_timeout(PING_TIMEOUT);
         builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
         let (sender, driver) = start_http2(builder, Box::new(stream)).await.map_err(io::Error::other)?;
         tokio::spawn(driver);
         Ok(Self {
             credentials,
+            peer,
             local_address,
             number,
             token: Mutex::new(effective.token),
@@ -70,6 +87,9 @@ impl Connection {
             close,
             reads,
             is_aborted: AtomicBool::new(false),
+            has_responded: AtomicBool::new(false),
+            needs_json: AtomicBool::new(false),
+            round_trip: Mutex::new(round_trip),
             failing_since: Mutex::default(),
         })
     }
@@ -87,14 +107,49 @@ impl Connection {
     /// Records that the server has handled a request.
     pub(super) fn record_success(&self) {
         *self.failing_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        if !self.has_responded.swap(true, Ordering::Relaxed) {
+            self.peer.record_success();
+        }
     }
 
-    /// Records a timeout or a server error, and closes a connection that has had nothing else for too long.
+    /// Returns whether the server has handled a request on this connection.
+    pub(super) fn has_responded(&self) -> bool {
+        self.has_responded.load(Ordering::Relaxed)
+    }
+
+    /// Records the time from a request to its response.
+    pub(super) fn record_round_trip(&self, time: Duration) {
+        let mut known = self.round_trip.lock().unwrap_or_else(PoisonError::into_inner);
+        *known = time.max(*known / 2);
+    }
+
+    /// Records an interrupted request. A server that closes each connection after the handshake must not hide the next.
+    pub(super) fn record_interruption(&self) {
+        if !self.has_responded() && !self.is_aborted.load(Ordering::Relaxed) {
+            self.peer.record_failure();
+        }
+    }
+
+    /// Records a request without a response.
+    pub(super) fn record_timeout(&self) {
+        self.fail_after(if self.peer.has_alternative { MAX_HANGING_TIME } else { MAX_FAILING_TIME });
+    }
+
+    /// Records a server error.
+    pub(super) fn record_failure(&self) {
+        self.fail_after(MAX_FAILING_TIME);
+    }
+
+    /// Closes a connection that has had only timeouts and server errors for `limit`.
     ///
     /// A broken server may still answer pings, while a load balancer sends new connections to a working one.
-    pub(super) fn record_failure(&self) {
+    fn fail_after(&self, limit: Duration) {
+        // A client that makes one request and is then dropped never reaches the limit.
+        self.record_interruption();
+
         let since = *self.failing_since.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(Instant::now);
-        if since.elapsed() >= MAX_FAILING_TIME {
+        if since.elapsed() >= limit {
+            self.peer.record_failure();
             self.abort();
         }
     }
@@ -110,7 +165,7 @@ impl Connection {
 
     /// Starts a request with the credentials. The server closes a connection that carries an anonymous request.
     pub(super) fn request(&self, path: &str) -> hyper::http::request::Builder {
-        let request = Request::get(format!("{}{path}", self.credentials.server));
+        let request = Request::get(format!("{}{path}", self.peer.server));
         match &*self.token.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(token) => request.header(AUTHORIZATION, format!("Bearer {token}")),
             None => request,
@@ -128,8 +183,11 @@ impl Connection {
     /// Waits for `future` for at most `limit`, and aborts the connection if nothing at all was received in that time.
     ///
     /// Half-way, a request that the server answers without queueing tells an overloaded server from a dead link.
-    /// Reconnecting to an overloaded server would add to its load.
+    /// Reconnecting to an overloaded server would add to its load. The limit grows on a link with a long queue.
     pub(super) async fn within<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
+        let round_trip = *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner);
+        let limit = limit.max((ROUND_TRIPS_PER_TIMEOUT * round_trip).min(MAX_GROWN_TIMEOUT));
+
         let mut future = pin!(future);
         if let Ok(output) = timeout(limit / 2, &mut future).await {
             return Some(output);
@@ -146,6 +204,7 @@ impl Connection {
             () = probe => None,
         };
         if output.is_none() && self.reads.load(Ordering::Relaxed) == reads {
+            self.peer.record_failure();
             self.abort();
         }
         output

@@ -9,11 +9,15 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::rustls;
 
 use super::connection::Connection;
+use super::dial::STEP_TIMEOUT;
 use super::tls;
-use crate::{Backoff, Credentials, Error};
+use crate::{Backoff, Credentials, Error, Server};
 
 /// Timeout for all steps of a dial together.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for each step of every second dial in a series of failures. It allows for a full queue in front of a slow
+/// link, while the dials in between notice the end of an outage sooner.
+const LONG_STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Difference from the server's clock above which a warning is logged.
 const MAX_SKEW: Duration = Duration::from_secs(300);
 
@@ -38,6 +42,8 @@ struct State {
     throttled: [Option<Instant>; 2],
     clock: Option<(SystemTime, Instant)>,
     is_skewed: bool,
+    /// Whether the next dial has the [`LONG_STEP_TIMEOUT`].
+    is_patient: bool,
     local_address: Option<IpAddr>,
     /// The last problem that was logged, until it ends.
     problem: Option<String>,
@@ -78,6 +84,11 @@ impl Session {
         self.state().clock.and_then(|(time, at)| time.checked_add(at.elapsed()))
     }
 
+    pub(super) fn server(&self) -> Option<Server> {
+        let connection = self.state().connection.clone()?;
+        (connection.has_responded() && !connection.is_closed()).then(|| connection.peer.server.clone())
+    }
+
     pub(super) fn local_address(&self) -> Option<IpAddr> {
         self.state().local_address
     }
@@ -105,7 +116,9 @@ impl Session {
                 return known;
             }
             let number = *self.connections.borrow() + 1;
-            let opening = timeout(DIAL_TIMEOUT, Box::pin(Connection::open(Arc::clone(&credentials), number)));
+            let step_timeout = if self.state().is_patient { LONG_STEP_TIMEOUT } else { STEP_TIMEOUT };
+            let opening =
+                timeout(DIAL_TIMEOUT, Box::pin(Connection::open(Arc::clone(&credentials), number, step_timeout)));
             let opened = tokio::select! {
                 opened = opening => opened.unwrap_or_else(|elapsed| Err(elapsed.into())),
                 _ = changes.changed() => continue,
@@ -114,11 +127,14 @@ impl Session {
             if changes.has_changed().unwrap_or(false) {
                 continue;
             }
+            state.is_patient = opened.is_err() && !state.is_patient;
+
             // The delay also follows a successful dial, in case the connection ends before its first response.
-            let (delay, server) = (state.backoff.next_delay(), &credentials.server);
+            let delay = state.backoff.next_delay();
             let error = match opened {
                 Ok(connection) => {
                     let connection = Arc::new(connection);
+                    let server = &connection.peer.server;
                     state.next_dial = Some((Instant::now() + delay, format!("{server} closed the connection")));
                     state.local_address = Some(connection.local_address);
                     state.connection = Some(Arc::clone(&connection));
@@ -132,7 +148,8 @@ impl Session {
             if handshake.is_some_and(tls::is_untrusted) {
                 self.set_rejected(true);
             }
-            let message = format!("cannot connect to the API server at {server}: {cause}");
+            let servers: Vec<String> = credentials.servers().iter().map(Server::to_string).collect();
+            let message = format!("cannot connect to the API server at {}: {cause}", servers.join(" or "));
             self.report(&mut state, &message);
             state.next_dial = Some((Instant::now() + delay, message.clone()));
             return Err(Error::Unreachable { message, retry_after: Some(delay) });
@@ -165,7 +182,7 @@ impl Session {
         if let Some(date) = date {
             self.observe_time(&mut state, date);
         }
-        let (server, code) = (&connection.credentials.server, error.and_then(Error::code));
+        let (server, code) = (&connection.peer.server, error.and_then(Error::code));
         self.set_rejected(code == Some(401));
         // The server closes the connection after a 401, so without the back-off each request would cost a handshake.
         if code != Some(401) {
@@ -198,7 +215,7 @@ impl Session {
 
     /// Logs that a connection was given up because it was silent.
     pub(super) fn report_silence(&self, connection: &Connection) {
-        let server = &connection.credentials.server;
+        let server = &connection.peer.server;
         self.report(&mut self.state(), &format!("the connection to {server} is silent; reconnecting"));
     }
 

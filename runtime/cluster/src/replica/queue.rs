@@ -30,9 +30,10 @@ impl WorkQueue {
         }
     }
 
-    /// Queues a name at a later time.
+    /// Queues a name at a later time, unless it is due before that.
     pub(super) fn add_at(&mut self, name: Name, time: Instant) {
-        self.delayed.insert(name, time);
+        let due = self.delayed.entry(name).or_insert(time);
+        *due = time.min(*due);
     }
 
     /// Returns the next name that is due.

@@ -215,8 +215,9 @@ async fn refresh(context: &Context, name: &Name) -> Result<(), Error> {
 /// is often private to the cluster's network.
 async fn api_endpoints(context: &Context) -> Option<Value> {
     let credentials = context.client.credentials().borrow().clone()?;
-    let host = credentials.server.host.trim_matches(['[', ']']).to_owned();
-    let lookup = tokio::net::lookup_host((host, credentials.server.port));
+    let server = context.client.server().unwrap_or_else(|| credentials.server.clone());
+    let host = server.host.trim_matches(['[', ']']).to_owned();
+    let lookup = tokio::net::lookup_host((host, server.port));
     let addresses = tokio::time::timeout(STEP_TIMEOUT, lookup).await.ok()?.ok()?;
     let is_ipv4 = context.client.local_address().is_none_or(|address| address.is_ipv4());
     let address = addresses.min_by_key(|address| (address.is_ipv4() != is_ipv4, *address))?;

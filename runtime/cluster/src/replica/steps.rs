@@ -17,6 +17,7 @@ use crate::addresses::is_global;
 use crate::context::store_error;
 use crate::json::{self, Name, collection_path, items, object_path, uid_of, without_managed_fields};
 use crate::report::events;
+use crate::report::metered::Transient;
 use crate::report::pacing::Pace;
 use crate::report::status::{self, Refusal};
 use crate::{Error, Patch, WatchEvent, encode, mirror, node};
@@ -142,6 +143,14 @@ impl PodLoop {
     /// Returns whether the cluster still has this version of the pod, and otherwise observes the change. The known
     /// version may predate an outage, and a pod that was deleted since then must not start.
     async fn is_latest(&mut self, name: &Name, remote: &Value) -> Result<bool, Error> {
+        if self.context.config.is_metered() {
+            match self.context.client.metadata_only().get(&object_path("pods", name)).await {
+                Ok(latest) if identity(&latest) == identity(remote) => return Ok(true),
+                Err(error) if error.is_transient() => return Err(error),
+                _ => {}
+            }
+        }
+
         // Unlike a get, a list distinguishes a deleted pod from one that the Node authorizer has not seen yet.
         let selector = format!("spec.nodeName={},metadata.name={}", self.context.config.node_name, name.1);
         let path = format!("{}?fieldSelector={}", collection_path("pods", &name.0), encode(&selector));
@@ -168,7 +177,12 @@ impl PodLoop {
         let desired = status::for_cluster(status, remote, self.context.config.is_relayed);
         let Some(patch) = status::patch(&desired, &remote["status"]) else { return Ok(false) };
         let request = json!({"metadata": {"uid": uid_of(remote)}, "status": patch});
-        match self.pacers.entry(name.clone()).or_default().check(&request, Instant::now()) {
+
+        let now = Instant::now();
+        let pacer = self.pacers.entry(name.clone()).or_default();
+        let transient = Transient::from_status(&desired, remote).filter(|_| self.context.config.is_metered());
+        let due = transient.map(|state| pacer.deferral.due(state, now)).filter(|due| *due > now);
+        match due.map_or_else(|| pacer.check(&request, now), Pace::Wait) {
             Pace::Send => {}
             Pace::Skip => return Ok(false),
             Pace::Wait(time) => {
@@ -178,7 +192,7 @@ impl PodLoop {
         }
         let path = format!("{}/status", object_path("pods", name));
         let body = with_local_address(request.clone(), status, remote);
-        let patched = match self.context.client.patch(&path, Patch::Strategic, &body).await {
+        let patched = match self.context.client.compact().patch(&path, Patch::Strategic, &body).await {
             Err(error) if error.is_not_found() => return Ok(false),
             patched => without_managed_fields(patched?),
         };
@@ -199,18 +213,31 @@ impl PodLoop {
     }
 
     async fn delete(&mut self, name: &Name, remote: &Value) -> Result<(), Error> {
-        let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid_of(remote)}});
-        let deleted = match self.context.client.delete(&object_path("pods", name), &options).await {
-            Err(error) if error.is_not_found() || error.is_conflict() => Value::Null,
-            deleted => deleted?,
-        };
-        if view::meta(&deleted).finalizers().is_empty() {
-            self.observe_remote(WatchEvent::Deleted(remote.clone()));
-        } else {
-            self.observe_remote(WatchEvent::Applied(without_managed_fields(deleted)));
+        // The watch delivers the pod once more before its removal, which needs no second request.
+        if self.last_deleted.as_deref() != Some(uid_of(remote)) {
+            let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid_of(remote)}});
+            let deleted = match self.context.client.metadata_only().delete(&object_path("pods", name), &options).await {
+                Err(error) if error.is_not_found() || error.is_conflict() => Value::Null,
+                deleted => without_managed_fields(deleted?),
+            };
+
+            if !view::meta(&deleted).finalizers().is_empty() {
+                let mut kept = self.remote.get(name).unwrap_or(remote).clone();
+                kept["metadata"] = deleted["metadata"].clone();
+                self.observe_remote(WatchEvent::Applied(kept));
+                return Ok(());
+            }
+            self.last_deleted = Some(uid_of(remote).to_owned());
         }
+
+        self.observe_remote(WatchEvent::Deleted(remote.clone()));
         Ok(())
     }
+}
+
+/// Returns the uid and the resource version of a pod.
+fn identity(pod: &Value) -> (&str, &str) {
+    (uid_of(pod), view::meta(pod).resource_version())
 }
 
 /// Adds the pod's address on the device to a status patch. As `podIP`, it would make kube-proxy send traffic to the

@@ -8,7 +8,9 @@ use husk_apiserver::internal::Object;
 use husk_apiserver::{PODS, Scope, StorageError};
 use husk_util::internal::idle;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
+use super::metered::EventFilter;
 use crate::backoff::pause;
 use crate::context::Context;
 use crate::json::{Name, collection_path, name_of, now, object_path, pick, text, uid_of};
@@ -85,18 +87,26 @@ async fn offer(context: &Context, event: &Object) -> Result<(), StorageError> {
 /// Sends the queued events. Never returns.
 pub(crate) async fn send(context: Arc<Context>) {
     let (mut queue, mut backoff) = (context.events.0.subscribe(), Backoff::default());
+    let mut filter = EventFilter::default();
     context.client.ready().await;
     loop {
         let next = idle(queue.wait_for(|queue| !queue.is_empty())).await.ok().and_then(|queue| queue.front().cloned());
         let Some(event) = next else { return };
-        match post(&context, &event).await {
-            Err(error) if error.is_transient() => {
-                pause(backoff.delay_after(&error)).await;
-                continue;
+        let is_admitted = filter.admits(&event, Instant::now());
+        if is_admitted || !context.config.is_metered() {
+            match post(&context, &event).await {
+                Err(error) if error.is_transient() => {
+                    pause(backoff.delay_after(&error)).await;
+                    continue;
+                }
+                Err(error) => tracing::debug!(%error, reason = text(&event["reason"]), "the cluster rejected an event"),
+                Ok(()) => backoff.reset(),
             }
-            Err(error) => tracing::debug!(%error, reason = text(&event["reason"]), "the cluster rejected an event"),
-            Ok(()) => backoff.reset(),
+            if is_admitted {
+                filter.sent(&event, Instant::now());
+            }
         }
+
         // A newer state of the series stays queued.
         context.events.0.send_modify(|queue| queue.retain(|queued| !Arc::ptr_eq(queued, &event)));
         pause(PAUSE).await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::metered::Deferral;
 use crate::Backoff;
 
 const FIRST_DELAY: Duration = Duration::from_millis(200);
@@ -30,11 +31,12 @@ pub(crate) struct Pacer {
     /// The digest of the changes that the last patch failed to make.
     residue: Option<u64>,
     backoff: Backoff,
+    pub(crate) deferral: Deferral,
 }
 
 impl Default for Pacer {
     fn default() -> Self {
-        Self { last: None, residue: None, backoff: Backoff::new(FIRST_DELAY, MAX_DELAY) }
+        Self { last: None, residue: None, backoff: Backoff::new(FIRST_DELAY, MAX_DELAY), deferral: Deferral::default() }
     }
 }
 
@@ -53,6 +55,7 @@ impl Pacer {
         // Any other difference is a change that the watch had not delivered yet, such as the loss of readiness during an
         // outage. It must be repaired.
         self.residue = residue.filter(|residue| is_part_of(residue, patch)).map(digest);
+        self.deferral = Deferral::default();
 
         let patch = digest(patch);
         if self.last.is_none_or(|(last, at, _)| last != patch || now > at + RESET_AFTER) {

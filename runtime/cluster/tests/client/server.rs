@@ -27,6 +27,7 @@ pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
 /// A request that awaits its response.
 pub(crate) struct Exchange {
     pub(crate) target: String,
+    pub(crate) accept: String,
     reply: oneshot::Sender<Response<Chunks>>,
 }
 
@@ -113,7 +114,8 @@ fn serve(
     requests: &mpsc::UnboundedSender<Exchange>,
 ) -> oneshot::Receiver<Response<Chunks>> {
     let (reply, response) = oneshot::channel();
-    let exchange = Exchange { target: request.uri().path_and_query().expect("a path").to_string(), reply };
+    let accept = request.headers().get("accept").and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+    let exchange = Exchange { target: request.uri().path_and_query().expect("a path").to_string(), accept, reply };
     match exchange.target.as_str() {
         "/livez/ping" => exchange.respond(200, &[], &json!("ok")),
         _ => drop(requests.send(exchange)),

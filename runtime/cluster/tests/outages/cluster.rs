@@ -24,6 +24,8 @@ pub(crate) struct Cluster {
     pub(crate) renewed: Option<u64>,
     /// The number of requests that admission or a missing role has refused.
     pub(crate) refusals: usize,
+    /// The number of patches of each resource.
+    pub(crate) patches: BTreeMap<String, usize>,
 }
 
 impl Cluster {
@@ -54,6 +56,11 @@ impl Cluster {
     pub(crate) fn patch(&mut self, resource: &str, name: &str, patch: Value) -> Option<&Value> {
         let (key, mut object) = self.objects.remove_entry(&(resource.into(), name.into()))?;
         merge(&mut object, patch);
+        *self.patches.entry(resource.into()).or_default() += 1;
+        // Like a server without that feature.
+        if let Some(Value::Object(status)) = object.get_mut("status") {
+            status.remove("declaredFeatures");
+        }
         // No client watches the lease, which changes most often.
         if resource != "leases" {
             self.publish("MODIFIED", &key, &mut object);

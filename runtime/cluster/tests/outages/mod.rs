@@ -9,6 +9,7 @@ mod node;
 mod play;
 mod schedule;
 mod server;
+mod traffic;
 mod world;
 
 use crate::outages::play::play;

@@ -86,6 +86,7 @@ async fn forward(
 fn transit_time(world: &World, bytes: usize) -> Duration {
     let delays = world.faults().map(|(fault, _)| match fault {
         Fault::Slow { bytes_per_second } => Duration::from_secs(bytes as u64) / bytes_per_second,
+        Fault::FullQueue => Duration::from_secs(9),
         _ => Duration::ZERO,
     });
     LATENCY + delays.max().unwrap_or_default()

@@ -115,7 +115,7 @@ async fn apply(world: &World, node: &mut Node, change: Change) {
 }
 
 /// Creates a pod that needs the ConfigMap and a token.
-fn create_pod(world: &World) {
+pub(crate) fn create_pod(world: &World) {
     let mut cluster = world.cluster();
     let sources = json!([{"configMap": {"name": "settings"}}, {"serviceAccountToken": {"path": "token"}}]);
     let pod = json!({

@@ -17,6 +17,8 @@ pub(crate) enum Fault {
     OneWay,
     /// Open connections end, and new ones are accepted but never served.
     HangingHandshakes,
+    /// Other traffic fills a queue, so that a round trip takes 18 s.
+    FullQueue,
     /// Connections end at random points.
     Resets,
     Slow {

@@ -2,6 +2,7 @@
 //!
 //! The schema converts a body to the JSON that the same client would have sent, without the `null` values.
 
+pub(crate) mod responses;
 #[cfg(test)]
 mod tests;
 mod well_known;
@@ -38,30 +39,41 @@ pub(crate) enum Error {
 
 /// Decodes an object to JSON.
 pub(crate) fn object(bytes: &[u8]) -> Result<Value, Error> {
-    // The envelope is `runtime.Unknown`: the type in field 1 and the encoded object in field 2.
-    let envelope = bytes.strip_prefix(MAGIC).ok_or(Error::Malformed)?;
-    let type_meta = wire::bytes_field(envelope, 1)?;
-    let (version, kind) = (wire::text_field(type_meta, 1)?, wire::text_field(type_meta, 2)?);
-    // `DeleteOptions` exists in every group.
-    let message = Struct::from_kind(if kind == "DeleteOptions" { "v1" } else { version }, kind);
-    // The read-only metrics have no field numbers.
-    let message = message.filter(|message| message.fields().iter().any(|field| field.tag.number != 0));
-    let message = message.ok_or_else(|| Error::UnknownKind(format!("{kind} of {version}")))?;
-    let mut object = Map::new();
-    let mut decoder = Decoder { depth: 0, values: 0 };
-    decoder.message(wire::bytes_field(envelope, 2)?, message, 0, &mut object)?;
-    object.insert("apiVersion".into(), version.into());
-    object.insert("kind".into(), kind.into());
-    Ok(Value::Object(object))
+    let (version, kind, encoded) = open_envelope(bytes)?;
+    Decoder::default().object(version, kind, encoded)
 }
 
+/// Returns the API version, the kind and the encoded object of a `runtime.Unknown`.
+fn open_envelope(bytes: &[u8]) -> Result<(&str, &str, &[u8]), Error> {
+    let envelope = bytes.strip_prefix(MAGIC).ok_or(Error::Malformed)?;
+    let type_meta = wire::bytes_field(envelope, 1)?;
+    Ok((wire::text_field(type_meta, 1)?, wire::text_field(type_meta, 2)?, wire::bytes_field(envelope, 2)?))
+}
+
+#[derive(Default)]
 struct Decoder {
     depth: usize,
     /// Number of values decoded so far.
     values: usize,
+    /// Whether a field that the schema lacks had a value other than zero.
+    has_skipped: bool,
 }
 
 impl Decoder {
+    fn object(&mut self, version: &str, kind: &str, encoded: &[u8]) -> Result<Value, Error> {
+        // `DeleteOptions` exists in every group.
+        let message = Struct::from_kind(if kind == "DeleteOptions" { "v1" } else { version }, kind);
+        // The read-only metrics have no field numbers.
+        let message = message.filter(|message| message.fields().iter().any(|field| field.tag.number != 0));
+        let message = message.ok_or_else(|| Error::UnknownKind(format!("{kind} of {version}")))?;
+
+        let mut object = Map::new();
+        self.message(encoded, message, 0, &mut object)?;
+        object.insert("apiVersion".into(), version.into());
+        object.insert("kind".into(), kind.into());
+        Ok(Value::Object(object))
+    }
+
     /// Decodes the fields of a message into `object`. As upstream, unknown field numbers are skipped.
     ///
     /// `parent` is the number of the embedded message that `bytes` hold, or 0.
@@ -82,6 +94,8 @@ impl Decoder {
                 self.count_value()?;
                 let Wire::Bytes(embedded) = wire else { return Err(Error::Malformed) };
                 self.message(embedded, message, number, object)?;
+            } else {
+                self.has_skipped |= !matches!(wire, Wire::Number(0) | Wire::Bytes([]));
             }
         }
         self.depth -= 1;

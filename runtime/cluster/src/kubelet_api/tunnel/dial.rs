@@ -64,8 +64,12 @@ async fn open_by(route: Route, credentials: &Credentials, config: &KubeletApiCon
         let route = if credentials.proxy.is_some() { " through the kubeconfig's proxy-url" } else { "" };
         Failure::Unreachable(format!("cannot connect: {error}; check that `husk relay` runs and can be reached{route}"))
     })?;
+    let address = stream.peer_addr();
     let is_metered = config.metered || credentials.uplink.is_metered();
     let opened = timeout(OPEN_TIMEOUT, request(credentials, Arc::new(tls).into(), stream, is_metered)).await;
+    if let (Err(_) | Ok(Err(_)), Ok(address)) = (&opened, address) {
+        credentials.uplink.addresses.record_failure(&address.to_string());
+    }
     opened.unwrap_or_else(|_| Err("the request for a tunnel timed out".into())).map_err(Failure::Refused)
 }
 
