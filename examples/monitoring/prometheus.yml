@@ -1,4 +1,5 @@
 # A Prometheus configuration that scrapes Husk nodes and their pods, directly or through the relay.
+# Debian's Prometheus lacks Kubernetes discovery; use prometheus-static.yml there.
 #
 # The token's user needs `list` and `watch` on nodes, and `get` on nodes/metrics. This file is not a manifest.
 global:

@@ -111,6 +111,9 @@ struct Conditions {
     /// The state of the random number generator.
     random: u64,
     lost: usize,
+    /// The rate of each direction, or 0 for no limit.
+    bytes_per_second: u32,
+    longest_queue: Duration,
 }
 
 impl Link {
@@ -118,6 +121,17 @@ impl Link {
     pub fn impair(&self, delay: Duration, loss_percent: u64) {
         let mut conditions = self.0.lock().expect("no panic");
         (conditions.delay, conditions.loss_percent) = (delay, loss_percent);
+    }
+
+    /// Limits each direction to a rate, behind a queue that never drops a packet.
+    pub fn limit(&self, bits_per_second: u32) {
+        self.0.lock().expect("no panic").bytes_per_second = bits_per_second / 8;
+    }
+
+    /// Returns the greatest number of bytes that have been in a queue.
+    pub fn longest_queue(&self) -> u64 {
+        let conditions = self.0.lock().expect("no panic");
+        (conditions.longest_queue * conditions.bytes_per_second).as_secs()
     }
 
     /// Drops all packets without an error.
@@ -146,9 +160,11 @@ impl Link {
         let (link, (sender, in_transit)) = (self.clone(), mpsc::channel::<(Instant, Vec<u8>)>());
         thread::spawn(move || {
             let mut packet = [0; 2048];
+            let mut busy_until = Instant::now();
             while let Ok(length) = from.as_ref().read(&mut packet) {
                 if let Some(delay) = link.next_delay() {
-                    sender.send((Instant::now() + delay, packet[..length].to_vec())).expect("a receiver");
+                    busy_until = link.enqueue(length, busy_until);
+                    sender.send((busy_until + delay, packet[..length].to_vec())).expect("a receiver");
                 }
             }
         });
@@ -159,6 +175,17 @@ impl Link {
                 let _ = to.as_ref().write(&packet);
             }
         });
+    }
+
+    /// Returns the time at which a packet has been transmitted, behind those that take until `busy_until`.
+    fn enqueue(&self, bytes: usize, busy_until: Instant) -> Instant {
+        let mut conditions = self.0.lock().expect("no panic");
+        let duration = Duration::from_secs(bytes as u64).checked_div(conditions.bytes_per_second).unwrap_or_default();
+
+        let now = Instant::now();
+        let end = busy_until.max(now) + duration;
+        conditions.longest_queue = conditions.longest_queue.max(end - now);
+        end
     }
 
     /// Returns the delay of the next packet, or `None` if it is lost.

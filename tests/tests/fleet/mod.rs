@@ -3,7 +3,9 @@
 //! Each test runs in its own network namespace, and creates another for each device and each router.
 
 mod administration;
+mod changes;
 mod distributions;
+mod downloads;
 mod fifty;
 mod guest_events;
 mod hand_over;
@@ -13,7 +15,10 @@ mod monitoring;
 mod outage;
 mod plant;
 mod recovery;
+mod releases;
+mod rollout;
 mod settings;
 mod streams;
+mod traffic;
 mod trials;
 mod tutorial;

@@ -16,6 +16,15 @@ use crate::fleet::plant::{Plant, http_get, report};
 
 #[test]
 fn prometheus_scrapes_pods_behind_the_relay() {
+    scrape_with("prometheus.yml");
+}
+
+#[test]
+fn prometheus_needs_no_kubernetes_discovery() {
+    scrape_with("prometheus-static.yml");
+}
+
+fn scrape_with(example: &str) {
     let Some(program) = PROMETHEUS.check_some(find_program("prometheus")) else { return };
     let Some(plant) = Plant::start(Options::default()) else { return };
     let _relay = plant.fleet.start_relay();
@@ -39,8 +48,16 @@ fn prometheus_scrapes_pods_behind_the_relay() {
     kubectl("create clusterrolebinding scraper --clusterrole=scraper --serviceaccount=default:prometheus");
     plant.write("token", kubectl("create token prometheus").trim());
     fs::copy(plant.fleet.plane.admin_kubeconfig(), plant.path("kubeconfig")).expect("copied");
-    let example = fs::read_to_string(root().join("examples/monitoring/prometheus.yml")).expect("the example");
+    let example = fs::read_to_string(root().join("examples/monitoring").join(example)).expect("the example");
     plant.write("prometheus.yml", &example.replace("scrape_interval: 1m", "scrape_interval: 5s"));
+
+    let template = root().join("examples/monitoring/targets.jsonpath");
+    let output = format!("--output=jsonpath-file={}", template.display());
+    let targets = wait_for("the addresses of the nodes", || {
+        let targets = plant.fleet.kubectl().ok(&["get", "nodes", "-l", "husk.dev/runtime=wasm", &output]);
+        (targets.matches(CLUSTER).count() == 2 && !targets.contains(":0'")).then_some(targets)
+    });
+    plant.write("nodes.yml", &targets);
 
     let port = ports::reserve();
     let mut prometheus = Command::new(program);

@@ -20,13 +20,20 @@ impl Cluster {
         run(plane.kubectl().args(["apply", "-f"]).arg(manifests));
         let settings = json!({"metadata": {"name": "settings"}, "data": {"site": "north"}});
         plane.create("/api/v1/namespaces/default/configmaps", &settings);
+        let cluster = Self { plane };
+        cluster.configure(json!({}));
+        cluster
+    }
+
+    /// Sets the fields under `husk` for the agents that start from now on.
+    pub(crate) fn configure(&self, mut husk: Value) {
         // The agents share one cache, so that only the first compiles the workload.
+        husk["cacheDir"] = json!(self.plane.dir().join("modules"));
         let config = json!({
             "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
-            "husk": {"cacheDir": plane.dir().join("modules")},
+            "husk": husk,
         });
-        fs::write(plane.dir().join("config.yaml"), config.to_string()).expect("the directory is writable");
-        Self { plane }
+        fs::write(self.plane.dir().join("config.yaml"), config.to_string()).expect("the directory is writable");
     }
 
     /// Starts an agent. `command` runs the binary, possibly through a wrapper.
@@ -72,7 +79,7 @@ pub(crate) fn pod_spec() -> Value {
     })
 }
 
-fn is_ready(object: &Value) -> bool {
+pub(crate) fn is_ready(object: &Value) -> bool {
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }

@@ -2,6 +2,7 @@
 
 mod audit;
 mod cluster;
+mod rollout;
 mod scale;
 mod traffic;
 mod uplink;

@@ -23,6 +23,10 @@ pub(crate) fn isolate() {
     if env::var_os(ISOLATED).is_none() {
         let mut unshare = Command::new("unshare");
         unshare.args(["--user", "--map-root-user", "--net"]).arg(env::current_exe().expect("a path"));
+        // No proxy is reachable from there.
+        for name in ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"] {
+            unshare.env_remove(name).env_remove(name.to_lowercase());
+        }
         let error = unshare.args(env::args_os().skip(1)).env(ISOLATED, "1").exec();
         panic!("cannot start unshare: {error}; install util-linux");
     }
