@@ -204,7 +204,8 @@ impl Connection {
             () = probe => None,
         };
         if output.is_none() && self.reads.load(Ordering::Relaxed) == reads {
-            self.peer.record_failure();
+            // A server that has worked is dialled first again, because the likelier cause is the link or a NAT.
+            self.record_interruption();
             self.abort();
         }
         output

@@ -70,7 +70,6 @@ async fn server_that_hangs_after_the_handshake_is_left() {
     assert_eq!(serving_port(&mut server, &client).await, first.port());
 
     first.silence();
-    first.restore();
     soon(client.with_timeout(Duration::from_secs(1)).get("/a")).await.expect_err("silence");
     assert_eq!(serving_port(&mut server, &client).await, server.link.port());
 }
