@@ -48,9 +48,9 @@ spec:
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         - {name: MQTT_URL, value: "mqtts://aws.example.com:443"}
         - {name: MQTT_CLIENT_ID, value: $(NODE_NAME)}
-        # A connection may carry 100 messages and 512 KB per second.
+        # A connection may carry 100 messages and 512 KB per second. The byte rate leaves room for one message of 128 KB.
         - {name: MQTT_MAX_RATE, value: "95"}
-        - {name: MQTT_MAX_BYTE_RATE, value: 500k}
+        - {name: MQTT_MAX_BYTE_RATE, value: 380k}
         - {name: MQTT_REMOTE_PREFIX, value: sites/$(NODE_NAME)}
         - {name: MQTT_STATUS_TOPIC, value: sites/$(NODE_NAME)/status}
         - {name: MQTT_SUBSCRIBE, value: modbus/+/set}
