@@ -1,6 +1,6 @@
-//! The state of the node's clock, and events of the pod.
+//! The state that the node reports, and events of the pod.
 //!
-//! Both use standard interfaces, so a guest that calls them also runs on a node that lacks these features.
+//! The functions use standard interfaces, so a guest that calls them also runs on a node that lacks these features.
 
 #[cfg(target_env = "p2")]
 mod bindings {
@@ -10,14 +10,28 @@ mod bindings {
 
 /// Returns whether the wall clock is synchronised, or `None` if the node does not report that.
 pub fn is_clock_synchronized() -> Option<bool> {
-    #[cfg(target_env = "p2")]
-    {
-        bindings::wasi::config::store::get("husk.dev/clock-synchronized").ok()??.parse().ok()
-    }
-    #[cfg(not(target_env = "p2"))]
-    {
-        None
-    }
+    value("husk.dev/clock-synchronized")?.parse().ok()
+}
+
+/// Returns the number of times that the container has restarted, or `None` if the node does not report that.
+pub fn restart_count() -> Option<u32> {
+    value("husk.dev/restart-count")?.parse().ok()
+}
+
+/// Returns the baud rate of the claimed port `serial.husk.dev/PORT`, or `None` if the node does not report that.
+pub fn baud_rate(port: &str) -> Option<u32> {
+    let ports = std::env::var("HUSK_SERIAL").ok()?;
+    ports.split(',').find_map(|entry| entry.strip_prefix(port)?.strip_prefix('=')?.parse().ok())
+}
+
+#[cfg(target_env = "p2")]
+fn value(key: &str) -> Option<String> {
+    bindings::wasi::config::store::get(key).ok()?
+}
+
+#[cfg(not(target_env = "p2"))]
+fn value(_: &str) -> Option<String> {
+    None
 }
 
 /// Logs a warning, which the node also records as an event of the pod. Events expire, so repeat it while a fault lasts.

@@ -234,6 +234,7 @@ impl LocalPod {
             throttle,
             share: self.share.clone(),
             target,
+            attempt: instance.attempt,
         })
     }
 }

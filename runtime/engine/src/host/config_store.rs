@@ -8,8 +8,11 @@ use wasmtime_wasi::p2::bindings::cli::environment::Host as _;
 use crate::host::abi::WasiState;
 use crate::host::wall_clock;
 
-/// The key whose value is the current state of the node's clock. `get-all` omits it, because it is not configuration.
-const CLOCK_KEY: &str = "husk.dev/clock-synchronized";
+/// Store data that has the values which the node adds.
+pub(crate) trait ConfigView: WasiState {
+    /// Returns the number of earlier instances of the container in its pod.
+    fn attempt(&self) -> u32;
+}
 
 /// The names under which toolchains import the interface. They have the same functions, but the linker matches a
 /// pre-release version only exactly.
@@ -32,13 +35,13 @@ enum Error {
 }
 
 /// Adds the interface to the component linker.
-pub(crate) fn add_to_components<G: WasiState>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
+pub(crate) fn add_to_components<G: ConfigView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
     for name in NAMES {
         let mut interface = linker.instance(name)?;
         interface.func_wrap("get", |mut store: StoreContextMut<'_, G>, (key,): (String,)| {
             let variables = store.data_mut().cli().get_environment()?;
             let value = variables.into_iter().find_map(|(name, value)| (name == key).then_some(value));
-            let value = value.or_else(|| node_value(&key));
+            let value = value.or_else(|| node_value(&key, store.data().attempt()));
             Ok((Ok::<_, Error>(value),))
         })?;
         interface.func_wrap("get-all", |mut store: StoreContextMut<'_, G>, (): ()| {
@@ -48,6 +51,11 @@ pub(crate) fn add_to_components<G: WasiState>(linker: &mut Linker<G>) -> wasmtim
     Ok(())
 }
 
-fn node_value(key: &str) -> Option<String> {
-    (key == CLOCK_KEY).then(wall_clock::is_synchronized)?.map(|state| state.to_string())
+/// Returns a value that the node provides. `get-all` omits these, because they are not configuration.
+fn node_value(key: &str, attempt: u32) -> Option<String> {
+    match key {
+        "husk.dev/clock-synchronized" => wall_clock::is_synchronized().map(|state| state.to_string()),
+        "husk.dev/restart-count" => Some(attempt.to_string()),
+        _ => None,
+    }
 }

@@ -12,6 +12,7 @@ use wasmtime_wasi::{WasiCtxView, WasiView};
 use super::abi::WasiState;
 use super::buffers::{Buffers, EntryKinds};
 use super::clocks::ClocksView;
+use super::config_store::ConfigView;
 use super::dialer::{Dialer, DialerView};
 use super::fs::{Files, FsState, FsView};
 use super::http;
@@ -42,6 +43,8 @@ pub(crate) struct State {
     pub(crate) signals: Arc<Pending>,
     /// Readiness reported by the guest (`husk:lifecycle/health`).
     pub(crate) ready: Readiness,
+    /// Number of earlier instances of the container in its pod.
+    pub(crate) attempt: u32,
     /// Peripherals claimed by the container.
     pub(crate) devices: Arc<Claims>,
     /// The container's network interface.
@@ -152,6 +155,12 @@ impl LifecycleView for Guest {
     fn lifecycle(&mut self) -> Lifecycle<'_> {
         let (wasi, state) = self.parts();
         Lifecycle { table: wasi.ctx().table, signals: &state.signals, ready: &state.ready }
+    }
+}
+
+impl ConfigView for Guest {
+    fn attempt(&self) -> u32 {
+        self.state().attempt
     }
 }
 

@@ -88,6 +88,7 @@ impl Container {
             privileges,
             command_source,
             mailbox,
+            attempt,
             deferred_files,
             deferred_dir,
             memory_dir,
@@ -176,6 +177,7 @@ impl Container {
             backtrace_start: OnceLock::new(),
             profile: OnceLock::new(),
             mailbox,
+            attempt,
             main: OnceLock::new(),
         });
         let toolbox = context.toolbox_for_command(command_source).await;

@@ -79,6 +79,8 @@ pub(crate) struct ExecContext {
     /// Set if the container is being profiled.
     pub(crate) profile: OnceLock<Arc<ContainerProfile>>,
     pub(crate) mailbox: Option<Mailbox>,
+    /// Number of earlier instances of the container in its pod.
+    pub(crate) attempt: u32,
     /// The program of the main process, while that runs.
     pub(crate) main: OnceLock<Weak<Program>>,
 }
@@ -216,6 +218,7 @@ impl ExecContext {
             devices: self.devices.clone(),
             signals: parts.signals,
             ready: parts.ready,
+            attempt: self.attempt,
             interface: self.interface.clone(),
             http: http::State::new(self.outbound.clone()),
             threads: self.engine.threads().clone(),

@@ -19,6 +19,8 @@ pub struct ContainerOptions {
     pub command_source: Option<Arc<dyn ToolboxSource>>,
     /// The container's access to the mailboxes of its pod.
     pub mailbox: Option<Mailbox>,
+    /// Number of earlier instances of the container in its pod.
+    pub attempt: u32,
     /// The files that mounts name, and that need not exist.
     pub deferred_files: Vec<Arc<DeferredFile>>,
     /// The directory behind the mount whose host path is [`DEFERRED_DIR`](crate::host::fs::DEFERRED_DIR).

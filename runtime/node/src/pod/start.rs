@@ -40,6 +40,8 @@ pub(crate) struct Start {
     pub(crate) share: Option<husk_engine::Pod>,
     /// The target container, if this is an ephemeral container that has one.
     pub(crate) target: Option<Target>,
+    /// Number of earlier instances of the container in its pod.
+    pub(crate) attempt: u32,
 }
 
 /// The resolved configuration of an instance.
@@ -78,7 +80,7 @@ impl Start {
     }
 
     fn resolve(self, deps: &NodeDeps) -> Result<Prepared, String> {
-        let Self { pod, container, image, sandbox, network, allocated, throttle, share, target } = self;
+        let Self { pod, container, image, sandbox, network, allocated, throttle, share, target, attempt } = self;
         let run_as = deps.users.run_as(&pod, &container, image.user(), sandbox.users)?;
         let (nodename, _) = node_files::identity(&pod)?;
         let grants = udp::grants(&pod).map_err(|error| format!("annotation {}: {error}", udp::ANNOTATION))?;
@@ -151,6 +153,7 @@ impl Start {
             privileges,
             command_source: None,
             mailbox,
+            attempt,
             deferred_files,
             deferred_dir,
             memory_dir,
