@@ -4,10 +4,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use husk_api::internal::json::{items, text};
 use husk_cluster::internal::read_context;
-use husk_cluster::{Client, Credentials, encode};
+use husk_cluster::{Client, Credentials, Error, encode};
 use hyper::header::HOST;
 use hyper::{Method, Request, Uri};
+use serde_json::Value;
+
+/// Maximum number of objects in one response.
+const PAGE_SIZE: u32 = 500;
 
 /// Flags that select the cluster.
 #[derive(Args)]
@@ -44,6 +49,28 @@ pub(crate) fn credentials(given: Option<&Path>, context: Option<&str>) -> Result
     let first = results.next().context("there is no kubeconfig; pass --kubeconfig, or set KUBECONFIG")?;
     // Without a name, a later file could lead to another cluster than kubectl's current one.
     Ok(first.or_else(|error| results.filter(|_| context.is_some()).find(Result::is_ok).unwrap_or(Err(error)))?)
+}
+
+/// Reads the objects of a collection that match a label selector, and returns those that `keep` converts.
+pub(super) async fn list<T>(
+    client: &Client,
+    path: &str,
+    selector: &str,
+    keep: impl Fn(Value) -> Option<T>,
+) -> Result<Vec<T>, Error> {
+    let mut kept = Vec::new();
+    let mut token = String::new();
+
+    loop {
+        let query = format!("labelSelector={}&limit={PAGE_SIZE}&continue={}", encode(selector), encode(&token));
+        let page = client.get(&format!("{path}?{query}")).await?;
+        kept.extend(items(&page["items"]).iter().cloned().filter_map(&keep));
+
+        token = text(&page["metadata"]["continue"]).to_owned();
+        if token.is_empty() {
+            return Ok(kept);
+        }
+    }
 }
 
 /// Returns the path at which the API server forwards requests to a path of a node's kubelet API.

@@ -1,14 +1,17 @@
 //! `husk fleet`: a client of a cluster's API that shows, updates and administers its Husk nodes.
 //!
-//! It keeps no state of its own. A rollout is recorded in the annotations of the Nodes, so the same command resumes it.
+//! It keeps no state of its own. A rollout is recorded in the cluster's objects, so the same command resumes it.
 
 pub(crate) mod cluster;
 mod configure;
+mod daemon_set;
 mod node;
+mod pod;
 mod rollout;
 mod sign;
 mod status;
 mod update;
+mod workloads;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -29,6 +32,7 @@ Run the same command again to resume one.
 
 Examples:
   husk fleet status
+  husk fleet rollout daemonset/sensor --canaries 2 --wave 10
   husk fleet update --version 1.4.0 --url 'https://updates.example.com/{board}-1.4.0.huskup'
   husk fleet sign settings.yaml --key release.pem -o settings.json
   husk fleet configure settings.json -l site=north
@@ -46,8 +50,11 @@ pub(crate) struct Fleet {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// List the nodes with their versions, settings, keys and problems
+    /// List the nodes with their versions, workloads, settings, keys and problems
     Status(status::Status),
+    /// Bring a DaemonSet's pods to its current template: canaries first, then waves
+    #[command(after_help = daemon_set::HELP)]
+    Rollout(daemon_set::RollOut),
     /// Install a system update on boards: canaries first, then waves
     Update(update::Update),
     /// Sign a document that changes the configuration and the trusted keys of nodes
@@ -93,6 +100,7 @@ impl Fleet {
 
         match self.verb {
             Verb::Status(status) => status.run(&client()?).await,
+            Verb::Rollout(rollout) => rollout.run(&client()?).await,
             Verb::Update(update) => update.run(&client()?).await,
             Verb::Sign(sign) => sign.run(),
             Verb::Configure(configure) => configure.run(&client()?).await,

@@ -2,16 +2,17 @@
 
 use clap::Args;
 use husk_api::internal::json::{items, text};
+use husk_api::internal::trial::HELD_PODS;
 use husk_api::replica::DEVICE;
 use husk_api::system_update::STATUS;
-use husk_cluster::{Client, Error, encode};
+use husk_cluster::{Client, Error};
 use husk_update::Status;
 use serde_json::Value;
 
+use super::cluster::list;
+
 /// The label of every Husk node.
 const RUNTIME: &str = "husk.dev/runtime";
-/// Maximum number of Nodes in one response.
-const PAGE_SIZE: u32 = 500;
 
 /// The flag that selects nodes.
 #[derive(Args)]
@@ -29,19 +30,7 @@ impl Selection {
             .as_deref()
             .filter(|own| !own.is_empty())
             .map_or(RUNTIME.into(), |own| format!("{RUNTIME},{own}"));
-        let mut nodes = Vec::new();
-        let mut token = String::new();
-
-        loop {
-            let query = format!("labelSelector={}&limit={PAGE_SIZE}&continue={}", encode(&selector), encode(&token));
-            let page = client.get(&format!("/api/v1/nodes?{query}")).await?;
-            nodes.extend(items(&page["items"]).iter().cloned().map(Node));
-
-            token = text(&page["metadata"]["continue"]).to_owned();
-            if token.is_empty() {
-                return Ok(nodes);
-            }
-        }
+        list(client, "/api/v1/nodes", &selector, |node| Some(Node(node))).await
     }
 }
 
@@ -67,6 +56,15 @@ impl Node {
 
     pub(super) fn is_online(&self) -> bool {
         self.readiness() != "Unknown"
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.readiness() == "True"
+    }
+
+    /// Returns the node's descriptions of the pods that it runs although the cluster has deleted them.
+    pub(super) fn held_pods(&self) -> Vec<Value> {
+        self.annotation(HELD_PODS).and_then(|list| serde_json::from_str(list).ok()).unwrap_or_default()
     }
 
     /// Returns the state of the system, if the node is a board with slots.

@@ -1,15 +1,17 @@
 //! `husk fleet status`.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use husk_api::internal::json::{text, texts};
+use husk_api::internal::json::{items, text, texts};
 use husk_cluster::Client;
 use husk_update::Phase;
 use serde_json::{Value, json};
 
 use super::node::{Node, Selection};
+use super::workloads::{Inventory, Workload};
 use crate::cells::columns;
 use crate::out::{err, out, printable};
 
@@ -29,6 +31,8 @@ enum Output {
     Table,
     /// Also the trusted keys and the CAs
     Wide,
+    /// One line per workload of each node, with the version that runs and the reason
+    Workloads,
     /// A list of objects
     Json,
 }
@@ -36,12 +40,19 @@ enum Output {
 impl Status {
     pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
         let nodes = self.selection.list(client).await.context("cannot list the nodes")?;
-        let rows: Vec<Value> = nodes.iter().map(describe).collect();
+        let inventory = Inventory::read(client, &nodes).await.context("cannot list the workloads")?;
+        let rows: Vec<Value> = nodes.iter().map(|node| describe(node, &inventory.workloads(node))).collect();
 
         match self.output {
             Output::Json => out(serde_json::to_string_pretty(&rows)?),
             _ if rows.is_empty() => err("No Husk nodes found"),
-            Output::Table => print(&rows, ["name", "status", "board", "version", "update", "settings", "problems"]),
+            Output::Table => {
+                print(&rows, ["name", "status", "board", "version", "update", "settings", "runs", "problems"])
+            }
+            Output::Workloads => {
+                let workloads: Vec<Value> = rows.iter().flat_map(|row| items(&row["workloads"])).cloned().collect();
+                print(&workloads, ["node", "namespace", "workload", "revision", "images", "ready", "state", "reason"]);
+            }
             Output::Wide => {
                 print(
                     &rows,
@@ -55,6 +66,7 @@ impl Status {
                         "keys",
                         "authorities",
                         "issuer",
+                        "runs",
                         "problems",
                     ],
                 );
@@ -68,7 +80,7 @@ fn print<const N: usize>(rows: &[Value], fields: [&str; N]) {
     let cell = |value: &Value| {
         let cell = match value {
             Value::Array(_) => texts(value).join(", "),
-            Value::Number(number) => number.to_string(),
+            Value::Number(_) | Value::Bool(_) => value.to_string(),
             _ => text(value).to_owned(),
         };
         if cell.is_empty() { "-".to_owned() } else { printable(&cell).replace('\n', " ") }
@@ -78,7 +90,7 @@ fn print<const N: usize>(rows: &[Value], fields: [&str; N]) {
     out(columns(&Vec::from_iter([fields.map(str::to_uppercase)].into_iter().chain(lines))).trim_end());
 }
 
-fn describe(node: &Node) -> Value {
+fn describe(node: &Node, workloads: &[Workload]) -> Value {
     let system = node.system();
     let report = node.report();
     let status = match node.readiness() {
@@ -96,6 +108,7 @@ fn describe(node: &Node) -> Value {
     problems.extend(
         settings["message"].as_str().map(|message| format!("settings {}: {message}", text(&settings["phase"]))),
     );
+    problems.extend(workloads.iter().filter_map(Workload::problem));
 
     let agent = text(&node.0["status"]["nodeInfo"]["containerRuntimeVersion"]).trim_start_matches("husk://");
     json!({
@@ -108,6 +121,8 @@ fn describe(node: &Node) -> Value {
         "keys": report["keys"],
         "authorities": report["authorities"],
         "issuer": report["issuer"],
+        "runs": BTreeSet::from_iter(workloads.iter().flat_map(Workload::versions)),
+        "workloads": workloads,
         "problems": problems,
     })
 }

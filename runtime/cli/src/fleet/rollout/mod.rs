@@ -1,43 +1,25 @@
 //! Brings a change to many nodes: it polls them, follows the [`plan`], and prints the progress.
 
 mod plan;
+mod target;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use husk_cluster::{Client, Error, Patch, encode};
-use serde_json::{Value, json};
+use husk_cluster::{Client, Error};
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::plan::State;
 use self::plan::{Cause, Member, Policy, Step, next_step};
+use self::target::Annotations;
+pub(super) use self::target::{Change, Outcome, Target};
 use super::node::{Node, Selection};
 use crate::out::{err, out, printable};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A change that is requested through the annotations of a Node.
-pub(super) trait Change {
-    /// Returns the progress of a node, or the reason why the change does not apply to it.
-    fn state(&self, node: &Node) -> Result<State, String>;
-
-    /// Returns the annotations that request the change. Null removes one.
-    fn request(&self, node: &Node) -> Value;
-
-    /// Returns the annotations that withdraw the request.
-    fn withdrawal(&self) -> Value;
-
-    /// Returns the annotations that a node needs next, while it works on the request.
-    fn follow_up(&self, _node: &Node) -> Option<Value> {
-        None
-    }
-
-    /// Returns whether a node that reports a failure keeps trying by itself.
-    fn is_retrying(&self, node: &Node) -> bool;
-}
 
 /// The flags of a rollout.
 #[derive(Args)]
@@ -56,7 +38,7 @@ pub(super) struct Rollout {
     /// Time after which a node that has not finished counts as failed
     #[arg(long, value_name = "DURATION", default_value = "2h", value_parser = parse_duration)]
     timeout: Duration,
-    /// Time for which a node may repeat a failed download before it counts as failed
+    /// Time for which a node may repeat a failed step, such as a download, before it counts as failed
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     retry_time: Duration,
     /// Leave offline nodes alone; by default they are asked at the end, and change when they return
@@ -104,28 +86,38 @@ struct Seen {
     failing_since: Option<Instant>,
 }
 
-struct Run<'a> {
+struct Run<'a, T> {
     flags: &'a Rollout,
     client: &'a Client,
-    change: &'a dyn Change,
+    target: T,
     seen: BTreeMap<String, Seen>,
+    /// The names of the nodes that `--retry-failed` has made pending again.
+    retried: BTreeSet<String>,
 }
 
 impl Rollout {
-    /// Runs until every online node has finished, or until failures stop the rollout.
+    /// Rolls out a change of the Nodes' annotations.
     pub(super) async fn run(&self, client: &Client, change: &dyn Change) -> Result<ExitCode> {
+        self.drive(client, Annotations { client, change }).await
+    }
+
+    /// Runs until every online node has finished, or until failures stop the rollout.
+    pub(super) async fn drive(&self, client: &Client, mut target: impl Target) -> Result<ExitCode> {
         // Only an outage after the start is waited out, so that a wrong kubeconfig is reported at once.
         let nodes = self.selection.list(client).await.context("cannot list the nodes")?;
-        let skipped: Vec<_> = nodes.iter().filter_map(|node| Some((node.name(), change.state(node).err()?))).collect();
+        let skipped: Vec<_> = nodes.iter().filter_map(|node| Some((node.name(), target.state(node).err()?))).collect();
         skipped.iter().for_each(|(name, reason)| err(format_args!("{name}: skipped, because {reason}")));
         ensure!(skipped.len() < nodes.len(), "the change applies to none of the {} selected nodes", nodes.len());
 
-        let mut run = Run { flags: self, client, change, seen: BTreeMap::new() };
-        let has_failed = |node: &&Node| self.retry_failed && matches!(change.state(node), Ok(State::Failed(_)));
-        for node in nodes.iter().filter(has_failed) {
-            run.annotate(node.name(), change.withdrawal()).await.context("cannot withdraw a failed request")?;
+        let mut retried = BTreeSet::new();
+        for node in &nodes {
+            if self.retry_failed && matches!(target.state(node), Ok(State::Failed(_))) {
+                target.reset(node).await.context("cannot withdraw a failed request")?;
+                retried.insert(node.name().to_owned());
+            }
         }
 
+        let mut run = Run { flags: self, client, target, seen: BTreeMap::new(), retried };
         let mut outage = None;
         loop {
             match run.step().await {
@@ -145,16 +137,18 @@ impl Rollout {
     }
 }
 
-impl Run<'_> {
+impl<T: Target> Run<'_, T> {
     /// Reads the nodes and acts on them. Returns the exit code if the rollout has ended.
     async fn step(&mut self) -> Result<Option<ExitCode>, Error> {
         let nodes = self.flags.selection.list(self.client).await?;
-        let members: Vec<Member> = nodes.iter().filter_map(|node| self.observe(node)).collect();
-        for node in nodes.iter().filter(|node| self.change.state(node).is_ok()) {
-            if let Some(annotations) = self.change.follow_up(node) {
-                self.annotate(node.name(), annotations).await?;
-            }
-        }
+        self.target.refresh(&nodes).await?;
+
+        // The plan takes nodes in this order, so a repeated attempt risks no further node as its canary.
+        let mut members: Vec<Member> = nodes.iter().filter_map(|node| self.observe(node)).collect();
+        members.sort_by_key(|member| !self.retried.contains(&member.name));
+
+        let requested = members.iter().filter(|member| matches!(member.state, State::Requested(_)));
+        let unfinished = named(&nodes, requested.map(|member| &member.name));
 
         let total = members.len();
         let count = |is_counted: fn(&State) -> bool| members.iter().filter(|member| is_counted(&member.state)).count();
@@ -170,9 +164,8 @@ impl Run<'_> {
             Step::Canaries(names) => ("canaries", names),
             Step::Wave(names) => ("wave", names),
             Step::Stop(cause) => {
-                for member in members.iter().filter(|member| matches!(member.state, State::Requested(_))) {
-                    self.annotate(&member.name, self.change.withdrawal()).await?;
-                }
+                self.target.end(Outcome::Stopped, &unfinished).await?;
+
                 let cause = if cause == Cause::Canary {
                     "a canary has failed"
                 } else {
@@ -183,9 +176,10 @@ impl Run<'_> {
             }
             Step::Finish { offline, untried } => {
                 let asked = if self.flags.skip_offline { &[][..] } else { &offline };
-                self.request(&nodes, asked).await?;
+                self.target.request(&named(&nodes, asked)).await?;
+                self.target.end(Outcome::Finished, &unfinished).await?;
 
-                let later = asked.len() + count(|state| matches!(state, State::Requested(_)));
+                let later = asked.len() + unfinished.len();
                 out(format_args!(
                     "finished: {done} of {total} done, {failed} failed, {later} offline and asked to follow"
                 ));
@@ -201,7 +195,7 @@ impl Run<'_> {
         };
 
         out(format_args!("{done} of {total} done; {label}: {}", names.join(", ")));
-        self.request(&nodes, &names).await.map(|()| None)
+        self.target.request(&named(&nodes, &names)).await.map(|()| None)
     }
 
     /// Returns the state of a node after the time limits, and prints it if it has changed.
@@ -212,15 +206,15 @@ impl Run<'_> {
         let mut member = Member {
             name: node.name().into(),
             group,
-            is_online: node.is_online(),
-            state: self.change.state(node).ok()?,
+            is_online: self.target.is_online(node),
+            state: self.target.state(node).ok()?,
         };
 
         match &member.state {
-            State::Failed(cause) if self.change.is_retrying(node) => {
-                // The outage of a link also fails a download.
-                let has_persisted = now - *seen.failing_since.get_or_insert(now) >= self.flags.retry_time;
-                if !has_persisted || !member.is_online {
+            State::Failed(cause) if self.target.is_retrying(node) => {
+                // The outage of a link also fails a download, so the time starts again when the node returns.
+                seen.failing_since = member.is_online.then(|| seen.failing_since.unwrap_or(now));
+                if seen.failing_since.is_none_or(|since| now - since < self.flags.retry_time) {
                     member.state = State::Requested(format!("retrying: {cause}"));
                 }
             }
@@ -244,20 +238,9 @@ impl Run<'_> {
         seen.line = line;
         Some(member)
     }
+}
 
-    async fn request(&self, nodes: &[Node], names: &[String]) -> Result<(), Error> {
-        for node in nodes.iter().filter(|node| names.iter().any(|name| name == node.name())) {
-            self.annotate(node.name(), self.change.request(node)).await?;
-        }
-        Ok(())
-    }
-
-    async fn annotate(&self, name: &str, annotations: Value) -> Result<(), Error> {
-        let patch = json!({"metadata": {"annotations": annotations}});
-        self.client
-            .metadata_only()
-            .patch(&format!("/api/v1/nodes/{}", encode(name)), Patch::Merge, &patch)
-            .await
-            .map(drop)
-    }
+fn named<'a, 'b>(nodes: &'a [Node], names: impl IntoIterator<Item = &'b String>) -> Vec<&'a Node> {
+    let names: BTreeSet<&str> = names.into_iter().map(String::as_str).collect();
+    nodes.iter().filter(|node| names.contains(node.name())).collect()
 }

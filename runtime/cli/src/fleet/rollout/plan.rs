@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub(in crate::fleet) enum State {
     /// It has not been asked.
     Pending,
-    /// It has been asked, and the request can still be withdrawn without a trace. Holds the step.
+    /// It has been asked, and the rollout continues without it while it is offline. Holds the step.
     Requested(String),
     /// It is installing or trying the change. Holds the step.
     Changing(String),

@@ -1,0 +1,117 @@
+//! The interface between a rollout and the objects that it changes.
+
+use husk_cluster::{Client, Error, Patch, encode};
+use serde_json::{Value, json};
+
+use super::plan::State;
+use crate::fleet::node::Node;
+
+/// The subject of a rollout. A method that has failed with a transient error is called again after the next `refresh`.
+pub(in crate::fleet) trait Target {
+    /// Reads the objects on which the states of these nodes depend, and continues the requests in progress.
+    async fn refresh(&mut self, nodes: &[Node]) -> Result<(), Error>;
+
+    /// Returns the progress of a node, or the reason why the change does not apply to it.
+    fn state(&self, node: &Node) -> Result<State, String>;
+
+    /// Returns whether a node that reports a failure keeps trying by itself.
+    fn is_retrying(&self, node: &Node) -> bool;
+
+    /// Returns whether a node can act on a request now.
+    fn is_online(&self, node: &Node) -> bool;
+
+    /// Requests the change of these nodes.
+    async fn request(&mut self, nodes: &[&Node]) -> Result<(), Error>;
+
+    /// Makes a node that has failed pending again.
+    async fn reset(&mut self, node: &Node) -> Result<(), Error>;
+
+    /// Ends the rollout. The nodes in `unfinished` are in the state [`State::Requested`].
+    async fn end(&mut self, outcome: Outcome, unfinished: &[&Node]) -> Result<(), Error>;
+}
+
+/// The way in which a rollout ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::fleet) enum Outcome {
+    /// No online node is left to change.
+    Finished,
+    /// Too many nodes have failed.
+    Stopped,
+}
+
+/// A change that is requested through the annotations of a Node.
+pub(in crate::fleet) trait Change {
+    /// Returns the progress of a node, or the reason why the change does not apply to it.
+    fn state(&self, node: &Node) -> Result<State, String>;
+
+    /// Returns the annotations that request the change. Null removes one.
+    fn request(&self, node: &Node) -> Value;
+
+    /// Returns the annotations that withdraw the request.
+    fn withdrawal(&self) -> Value;
+
+    /// Returns the annotations that a node needs next, while it works on the request.
+    fn follow_up(&self, _node: &Node) -> Option<Value> {
+        None
+    }
+
+    /// Returns whether a node that reports a failure keeps trying by itself.
+    fn is_retrying(&self, node: &Node) -> bool;
+}
+
+/// The [`Target`] for a [`Change`].
+pub(super) struct Annotations<'a> {
+    pub(super) client: &'a Client,
+    pub(super) change: &'a dyn Change,
+}
+
+impl Annotations<'_> {
+    async fn annotate(&self, node: &Node, annotations: Value) -> Result<(), Error> {
+        let path = format!("/api/v1/nodes/{}", encode(node.name()));
+        let patch = json!({"metadata": {"annotations": annotations}});
+        self.client.metadata_only().patch(&path, Patch::Merge, &patch).await.map(drop)
+    }
+}
+
+impl Target for Annotations<'_> {
+    async fn refresh(&mut self, nodes: &[Node]) -> Result<(), Error> {
+        for node in nodes.iter().filter(|node| self.change.state(node).is_ok()) {
+            if let Some(annotations) = self.change.follow_up(node) {
+                self.annotate(node, annotations).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn state(&self, node: &Node) -> Result<State, String> {
+        self.change.state(node)
+    }
+
+    fn is_retrying(&self, node: &Node) -> bool {
+        self.change.is_retrying(node)
+    }
+
+    fn is_online(&self, node: &Node) -> bool {
+        node.is_online()
+    }
+
+    async fn request(&mut self, nodes: &[&Node]) -> Result<(), Error> {
+        for node in nodes {
+            self.annotate(node, self.change.request(node)).await?;
+        }
+        Ok(())
+    }
+
+    async fn reset(&mut self, node: &Node) -> Result<(), Error> {
+        self.annotate(node, self.change.withdrawal()).await
+    }
+
+    async fn end(&mut self, outcome: Outcome, unfinished: &[&Node]) -> Result<(), Error> {
+        if outcome == Outcome::Stopped {
+            for node in unfinished {
+                self.reset(node).await?;
+            }
+        }
+        Ok(())
+    }
+}
