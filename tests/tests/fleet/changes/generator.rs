@@ -1,0 +1,98 @@
+//! Draws the changes and the faults of a run from its seed.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::fleet::releases::Flaw;
+
+/// Number of changes in a round, which has a good and a bad change of each kind, and a second bad release.
+pub(super) const ROUND: usize = 7;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Release(Option<Flaw>),
+    Settings,
+    KeyRotation,
+    BadDocument(Mistake),
+}
+
+/// The mistake in a bad settings document.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mistake {
+    EvictsEveryPod,
+    UnreachableRelay,
+    /// It replaces the trusted key with one that has signed no image.
+    RemovesKeyInUse,
+    ForeignSigner,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault {
+    PowerCut,
+    LinkOutage(Duration),
+    RegistryOutage(Duration),
+    /// The operator's command is killed, and run again.
+    Interruption,
+}
+
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) change: Change,
+    /// The indices of the devices that are offline throughout the step.
+    pub(super) offline: Vec<usize>,
+    /// The faults, each with the time since the previous one.
+    pub(super) faults: Vec<(Duration, Fault)>,
+}
+
+pub(super) fn steps(rng: &mut Rng, count: usize, devices: usize) -> Vec<Step> {
+    let absent = devices / 5;
+    let mut order = Vec::from_iter(0..devices);
+    rng.shuffle(&mut order);
+
+    let mut changes = Vec::new();
+    let mut steps = Vec::new();
+    for index in 0..count {
+        if changes.is_empty() {
+            changes = round(rng);
+        }
+        // Half of the offline devices return, and others take their places.
+        if index % 2 == 0 {
+            rng.shuffle(&mut order[..absent]);
+            order.rotate_left(absent.div_ceil(2));
+        }
+
+        let faults = (0..3 + devices / 10).map(|_| (Duration::from_secs(rng.u64(2..14)), fault(rng))).collect();
+        steps.push(Step { change: changes.remove(0), offline: order[..absent].to_vec(), faults });
+    }
+    steps
+}
+
+fn round(rng: &mut Rng) -> Vec<Change> {
+    let after_hand_over = [Flaw::Crash, Flaw::NeverReady, Flaw::TinyMemoryLimit];
+    let before_hand_over =
+        [Flaw::MistypedTag, Flaw::MissingConfigMap, Flaw::MisspeltPeripheral, Flaw::MissingServiceAccount];
+
+    let mut changes: [Change; ROUND] = [
+        Change::Release(None),
+        Change::Release(rng.choice(after_hand_over)),
+        Change::Release(rng.choice(before_hand_over)),
+        Change::Settings,
+        Change::BadDocument(if rng.u8(..3) > 0 { Mistake::EvictsEveryPod } else { Mistake::UnreachableRelay }),
+        Change::KeyRotation,
+        Change::BadDocument(if rng.u8(..3) > 0 { Mistake::RemovesKeyInUse } else { Mistake::ForeignSigner }),
+    ];
+    rng.shuffle(&mut changes);
+    changes.into()
+}
+
+fn fault(rng: &mut Rng) -> Fault {
+    let length = Duration::from_secs(rng.u64(2..10));
+
+    match rng.u8(..8) {
+        0..3 => Fault::PowerCut,
+        3..6 => Fault::LinkOutage(length),
+        6 => Fault::RegistryOutage(length),
+        _ => Fault::Interruption,
+    }
+}
