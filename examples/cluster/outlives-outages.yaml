@@ -1,6 +1,7 @@
 # Two workloads that keep their pods while a device is offline. They need the classes of `husk manifests`.
 #
 #   kubectl apply -f examples/cluster/outlives-outages.yaml
+#   husk fleet rollout daemonset/collector    # after each change of its template
 #
 # The pods of a DaemonSet tolerate an unreachable node by default. The DaemonSet controller does not read the
 # RuntimeClass, so the template repeats its selector and its toleration.
@@ -11,14 +12,14 @@ metadata:
 spec:
   selector:
     matchLabels: {app: collector}
-  updateStrategy:
-    # Offline devices count as unavailable, so the default of 1 would stall a rollout.
-    rollingUpdate: {maxUnavailable: 25%}
+  # A changed template reaches no device until `husk fleet rollout` takes it through canaries and waves.
+  updateStrategy: {type: OnDelete}
   template:
     metadata:
       labels: {app: collector}
-      # In a rollout, each device runs the old pod until it has fetched and compiled the new one.
-      annotations: {husk.dev/hand-over: "true"}
+      # Each device runs the old pod until it has fetched and compiled the new one. It returns to the old version unless
+      # the new one stays ready for a minute.
+      annotations: {husk.dev/trial: 60s}
     spec:
       runtimeClassName: husk
       nodeSelector: {husk.dev/runtime: wasm}
@@ -36,12 +37,14 @@ metadata:
   name: panel
 spec:
   replicas: 3
+  # The controller would otherwise replace the next pod as soon as one is ready. Keep this above the time of the trial.
+  minReadySeconds: 90
   selector:
     matchLabels: {app: panel}
   template:
     metadata:
       labels: {app: panel}
-      annotations: {husk.dev/hand-over: "true"}
+      annotations: {husk.dev/trial: 60s}
     spec:
       runtimeClassName: husk-offline
       containers:
