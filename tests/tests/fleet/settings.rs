@@ -165,3 +165,15 @@ fn restored_request_for_earlier_settings_is_no_problem() {
     assert_eq!(power_cycle(&plant, &mut device)["settings"]["phase"], "Committed");
     assert!(!device.world.log().contains("already had version"));
 }
+
+#[test]
+fn lease_interval_beyond_the_grace_period_is_reverted() {
+    let controller_args = ["--node-monitor-grace-period=15s", "--node-monitor-period=1s"].map(String::from).to_vec();
+    let Some(plant) = Plant::start(Options { controller_args, ..Options::default() }) else { return };
+    let _device = plant.add_device("pump-1", &json!({"cluster": {"leaseInterval": "1s"}}));
+    wait_for("the report", || plant.status().pop().filter(|node| node["settings"] == 0));
+
+    plant.write("overrides.yaml", "husk: {cluster: {leaseInterval: 5m}}");
+    sign(&plant, 1, "configuration: overrides.yaml, trialSeconds: 40");
+    assert_stops(&plant, "", "reverted: ");
+}

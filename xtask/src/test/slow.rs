@@ -74,7 +74,7 @@ const SLOW: &[(&str, &str, &[&str])] = &[
 /// The nextest filter expression for the tests of a node in a real cluster, except those of scale.
 pub(super) const CLUSTER_TESTS: &str = "kind(test) & ((package(husk-agent) & test(/^cluster::/)) \
     | (package(husk-cluster) & test(/^(join|streams::control_plane|streams::relay)::/)) \
-    | (package(husk-tests) & test(/^(fleet|agent::joining)::/) & not test(/^fleet::(fifty|soak)::/)))";
+    | (package(husk-tests) & test(/^(fleet|agent::joining)::/) & not test(/^fleet::(changes|fifty)::/)))";
 
 /// Returns the nextest filter expression that selects the slow tests.
 pub(super) fn filter() -> String {

@@ -128,6 +128,7 @@ impl ClusterConfig {
             addresses.set_servers(managed.load().unwrap_or_default().active().document.extension.servers.clone());
             let sync = SettingsSync {
                 addresses,
+                lease_seconds: self.settings.lease_interval.map_or(0, |interval| interval.as_secs()),
                 started: tokio::time::Instant::now(),
                 managed,
                 keys,

@@ -58,6 +58,8 @@ pub(super) struct SettingsSync {
     pub(super) addresses: AddressBook,
     /// The time at which the agent started.
     pub(super) started: Instant,
+    /// The configured interval of the lease, or 0 for the default.
+    pub(super) lease_seconds: u64,
     pub(super) restarts: Restarts,
     pub(super) annotations: watch::Receiver<Option<Value>>,
     /// The result of the last renewal of the lease.
@@ -194,6 +196,7 @@ impl SettingsSync {
         if state.needs_restart()
             && let Some(trial) = &mut state.trial
         {
+            trial.lease_seconds = Some(self.lease_seconds);
             trial.expected = self.expected_health().await.map_err(|error| Failure::Waiting(error.to_string()))?;
         }
 

@@ -49,12 +49,15 @@ pub(crate) struct Applied {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Trial {
     pub(crate) settings: Applied,
     /// Number of times that the agent has started with the settings.
     starts: u32,
     #[serde(default)]
     pub(crate) expected: Expected,
+    /// The interval of the lease before the restart.
+    pub(crate) lease_seconds: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,7 +145,7 @@ impl State {
             return Err(format!("the node has already had version {highest}; sign a document with a higher version"));
         }
 
-        self.trial = Some(Trial { settings: new, starts: 0, expected: Expected::default() });
+        self.trial = Some(Trial { settings: new, starts: 0, expected: Expected::default(), lease_seconds: None });
         let is_harmless = !self.needs_restart() && !self.changes_servers() && self.active().removed_keys.is_empty();
         if is_harmless || is_known {
             self.commit();

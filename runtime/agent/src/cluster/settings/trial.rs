@@ -78,6 +78,10 @@ impl SettingsSync {
         // A check over the network has to pass only once, so that a poor link does not revert good settings.
         self.probe_until(state, start + limit).await?;
 
+        let old_lease = state.trial.as_ref().and_then(|trial| trial.lease_seconds);
+        let has_longer_lease = old_lease.is_some_and(|old| self.lease_seconds > old);
+        let ready_since = if has_longer_lease { self.ready_since().await.ok() } else { None };
+
         let mut trial = Trial::new(limit.as_millis() as u64, settle.as_millis() as u64);
         loop {
             let objects = self.local_objects().await.map_err(|error| error.to_string());
@@ -91,9 +95,15 @@ impl SettingsSync {
             }
         }
 
-        // By now, the cluster has noticed a lease that is renewed too rarely.
-        if state.needs_restart() && self.is_shown_online().await == Ok(false) {
-            return self.probe_until(state, start + limit).await;
+        // A lease that is renewed too rarely shows only towards the end of its interval.
+        if let Some(before) = ready_since {
+            let end = Duration::from_secs(self.lease_seconds).saturating_sub(POLL_INTERVAL);
+            sleep(end.min(limit).saturating_sub(start.elapsed())).await;
+
+            // The node repairs the condition at once, so only the time of its transition remains.
+            if self.ready_since().await.is_ok_and(|since| since != before) {
+                return Err("husk.cluster.leaseInterval exceeds the cluster's --node-monitor-grace-period".into());
+            }
         }
         Ok(())
     }
@@ -105,13 +115,14 @@ impl SettingsSync {
         let needs_cluster = state.needs_restart() || state.changes_servers();
 
         let mut cause = unreached.clone();
+        let mut fallbacks = 0;
         let attempts = async {
             let mut backoff = Backoff::new(POLL_INTERVAL, MAX_PROBE_DELAY.min(Duration::from_secs(seconds / 10 + 1)));
             loop {
                 // A pod may have pulled another image between the first check and the change of the keys.
                 if let Err(error) = self.verify_images(state.active()).await {
                     cause = error;
-                } else if needs_cluster && let Err(error) = self.reach_cluster(state).await {
+                } else if needs_cluster && let Err(error) = self.reach_cluster(state, &mut fallbacks).await {
                     cause = format!("{unreached}: {error}");
                 } else {
                     return;
@@ -123,13 +134,14 @@ impl SettingsSync {
         result.map_err(|_| cause)
     }
 
-    async fn reach_cluster(&self, state: &State) -> Result<(), String> {
+    /// Checks the connection once. `fallbacks` counts the checks that have found it at an unlisted address.
+    async fn reach_cluster(&self, state: &State, fallbacks: &mut u32) -> Result<(), String> {
         let renewal = self.connection.borrow().clone();
         renewal.ok_or("its lease has not been renewed")??;
         if self.endpoint.borrow().is_none() {
             return Err("it has no tunnel and no port".into());
         }
-        if !self.is_shown_online().await? {
+        if self.ready_since().await?.is_null() {
             return Err("the cluster shows it as unreachable".into());
         }
 
@@ -139,16 +151,23 @@ impl SettingsSync {
             return Ok(());
         }
 
-        // The client has fallen back to the address of its kubeconfig, and would stay there.
-        self.addresses.set_servers(Vec::new());
-        self.use_servers(state);
+        // The client has fallen back to the address of its kubeconfig, and would stay there. Reconnecting is expensive.
+        *fallbacks += 1;
+        if fallbacks.is_power_of_two() {
+            self.addresses.set_servers(listed.clone());
+            self.client.disconnect();
+        }
         Err("no address in `servers` works; check them, and the names in the API server's certificate".into())
     }
 
-    async fn is_shown_online(&self) -> Result<bool, String> {
+    /// Returns the last transition of the condition `Ready` in the cluster, or null if its status is unknown.
+    async fn ready_since(&self) -> Result<Value, String> {
         let node = self.client.get(&format!("/api/v1/nodes/{}", encode(self.node.node_name()))).await;
         let node = node.map_err(|error| error.to_string())?;
-        Ok(!items(&node["status"]["conditions"]).iter().any(|it| it["type"] == "Ready" && it["status"] == "Unknown"))
+
+        let conditions = items(&node["status"]["conditions"]);
+        let ready = conditions.iter().find(|it| it["type"] == "Ready" && it["status"] != "Unknown");
+        Ok(ready.map(|it| it["lastTransitionTime"].clone()).unwrap_or_default())
     }
 
     /// Returns the Node and the pods in the node's own API.
