@@ -12,6 +12,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
 use husk_api::internal::object::canonical_status;
+use husk_util::internal::task::BoxFuture;
 use serde_json::Value;
 
 use crate::metadata::{can_remove, now};
@@ -132,11 +133,13 @@ impl Objects {
 
     /// Like [`create`](Self::create), without parsing the result.
     #[doc(hidden)]
-    pub async fn insert(&self, key: &Key, object: Value) -> Result<Object, StorageError> {
-        if matches!(&*key.resource, "events" | "events.events.k8s.io") {
-            self.collect_old_events().await?;
-        }
-        self.storage(&key.resource).write(key, Expected::Absent, object).await
+    pub fn insert<'a>(&'a self, key: &'a Key, object: Value) -> BoxFuture<'a, Result<Object, StorageError>> {
+        Box::pin(async move {
+            if matches!(&*key.resource, "events" | "events.events.k8s.io") {
+                self.collect_old_events().await?;
+            }
+            self.storage(&key.resource).write(key, Expected::Absent, object).await
+        })
     }
 
     /// Modifies an object, retrying on conflicts. Returns the resulting object, or `None` if it does not exist.
@@ -152,12 +155,12 @@ impl Objects {
 
     /// Like [`update`](Self::update), without parsing the result. All callers share its code.
     #[doc(hidden)]
-    pub async fn modify(
-        &self,
-        key: &Key,
-        change: &mut (dyn FnMut(&mut Value) -> bool + Send),
-    ) -> Result<Option<Object>, StorageError> {
-        self.modify_with(key, change).await
+    pub fn modify<'a>(
+        &'a self,
+        key: &'a Key,
+        change: &'a mut (dyn FnMut(&mut Value) -> bool + Send),
+    ) -> BoxFuture<'a, Result<Option<Object>, StorageError>> {
+        Box::pin(self.modify_with(key, change))
     }
 
     async fn modify_with<F>(&self, key: &Key, mut change: F) -> Result<Option<Object>, StorageError>

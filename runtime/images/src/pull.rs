@@ -19,6 +19,7 @@ use husk_core::io::PodUid;
 use husk_core::reasons;
 use husk_core::spec::PullPolicy;
 use husk_engine::{Image, ImageError, Metering};
+use husk_util::internal::task::BoxFuture;
 use tokio::task::JoinError;
 
 use self::fetch::SourceLookup;
@@ -210,51 +211,53 @@ impl Images {
     /// Like [`ensure_with_cause`](Self::ensure_with_cause), but prefers the upload that `pin` names to the file
     /// that `name` is the path of.
     #[doc(hidden)]
-    pub async fn ensure_pinned(
-        &self,
-        name: &str,
+    pub fn ensure_pinned<'a>(
+        &'a self,
+        name: &'a str,
         pin: Option<ModulePin>,
-        base: &Path,
+        base: &'a Path,
         policy: PullPolicy,
-        context: &PullContext,
-        cause: &mut Option<PullErrorKind>,
-    ) -> Result<ResolvedImage, ImageUnavailable> {
-        let request = PullRequest { name: name.to_owned(), pin, base: base.to_owned(), policy };
-        let (images, settings, owned_request) = (self.clone(), self.settings(), request.clone());
-        let lookup = blocking(move || images.find_local(&owned_request, &settings)).await?;
-        let reference = match lookup {
-            LocalLookup::Found(found) => return Ok(*found),
-            LocalLookup::NeedsPull(reference) => reference,
-        };
-        // Serialize pulls of the same image, so that later callers find it present, and apply the configured limit on
-        // parallel pulls.
-        let settings = self.settings();
-        let _image_lock = self.0.image_locks.acquire(&reference).await;
-        let _permit = settings.limiter.acquire().await;
-        let (images, owned_request) = (self.clone(), request.clone());
-        let (sources, named) = (settings.clone(), reference.clone());
-        let lookup = blocking(move || images.pull_from_sources(&owned_request, &named, &sources)).await?;
-        let lookup = match lookup {
-            SourceLookup { fetched: Some(found), .. } => return Ok(found),
-            lookup => lookup,
-        };
-        let Some(registries) = settings.registries(&reference, lookup.guest.is_ok()) else {
-            return lookup.fallback(None);
-        };
-        if lookup.present.is_some() && self.0.backoff.is_unreachable(reference.registry()) {
-            return lookup.fallback(None);
-        }
-        (context.on_event)(PullEvent::Started);
-        match self.pull_from_registry(&reference, registries, &lookup, context).await {
-            Ok(found) => Ok(found),
-            Err(failure) => {
-                *cause = Some(failure.why);
-                if lookup.present.is_some() {
-                    (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
-                }
-                lookup.fallback(Some(failure))
+        context: &'a PullContext,
+        cause: &'a mut Option<PullErrorKind>,
+    ) -> BoxFuture<'a, Result<ResolvedImage, ImageUnavailable>> {
+        Box::pin(async move {
+            let request = PullRequest { name: name.to_owned(), pin, base: base.to_owned(), policy };
+            let (images, settings, owned_request) = (self.clone(), self.settings(), request.clone());
+            let lookup = blocking(move || images.find_local(&owned_request, &settings)).await?;
+            let reference = match lookup {
+                LocalLookup::Found(found) => return Ok(*found),
+                LocalLookup::NeedsPull(reference) => reference,
+            };
+            // Serialize pulls of the same image, so that later callers find it present, and apply the configured limit on
+            // parallel pulls.
+            let settings = self.settings();
+            let _image_lock = self.0.image_locks.acquire(&reference).await;
+            let _permit = settings.limiter.acquire().await;
+            let (images, owned_request) = (self.clone(), request.clone());
+            let (sources, named) = (settings.clone(), reference.clone());
+            let lookup = blocking(move || images.pull_from_sources(&owned_request, &named, &sources)).await?;
+            let lookup = match lookup {
+                SourceLookup { fetched: Some(found), .. } => return Ok(found),
+                lookup => lookup,
+            };
+            let Some(registries) = settings.registries(&reference, lookup.guest.is_ok()) else {
+                return lookup.fallback(None);
+            };
+            if lookup.present.is_some() && self.0.backoff.is_unreachable(reference.registry()) {
+                return lookup.fallback(None);
             }
-        }
+            (context.on_event)(PullEvent::Started);
+            match self.pull_from_registry(&reference, registries, &lookup, context).await {
+                Ok(found) => Ok(found),
+                Err(failure) => {
+                    *cause = Some(failure.why);
+                    if lookup.present.is_some() {
+                        (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
+                    }
+                    lookup.fallback(Some(failure))
+                }
+            }
+        })
     }
 
     /// Returns the image if it is already on the node, unless the policy requires checking for a newer one.

@@ -13,6 +13,7 @@ use husk_core::{Input, Instant};
 use husk_engine::{Engine, EngineConfig, EngineError, Log};
 use husk_images::Images;
 use husk_images::internal::{KeyRemoval, RegistryAccess};
+use husk_util::internal::task::BoxFuture;
 use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -422,14 +423,10 @@ impl Kubelet {
 }
 
 /// Returns a future that gets a pod ready to start. `base` is the agent's data directory.
-pub fn prepare(
-    kubelet: &Kubelet,
-    pod: Pod,
-    base: PathBuf,
-) -> impl Future<Output = Result<Prepared, String>> + Send + use<> {
+pub fn prepare(kubelet: &Kubelet, pod: Pod, base: PathBuf) -> BoxFuture<'static, Result<Prepared, String>> {
     let deps = kubelet.deps.clone();
     let engine = kubelet.engine.clone();
-    async move { preparation::prepare(&pod, &base, &deps, &engine).await }
+    Box::pin(async move { preparation::prepare(&pod, &base, &deps, &engine).await })
 }
 
 /// Fails if an image of the pod would lose its last trusted signature with the removed keys.

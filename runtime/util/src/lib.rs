@@ -57,7 +57,7 @@ pub mod internal {
 
     /// Wrappers for spawning tasks.
     pub mod task {
-        pub use crate::task::{detach, spawn, spawn_blocking};
+        pub use crate::task::{BoxFuture, detach, erase, restore, spawn, spawn_blocking, spawn_blocking_on};
     }
 
     /// The end of this process's own log.

@@ -4,7 +4,15 @@
 use std::any::Any;
 use std::pin::Pin;
 
+use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle};
+
+/// The result of a large asynchronous function that several crates call. The body of an `async fn` is compiled again in
+/// each crate that awaits it, and its state enlarges each caller's future.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// Blocking work whose type and result type are erased.
+type ErasedWork = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
 
 /// Like [`tokio::spawn`].
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
@@ -20,12 +28,31 @@ pub fn detach(work: impl FnOnce() + Send + 'static) {
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
-    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
-    let working = spawn_boxed(work);
-    async { working.await.map(|done| *done.downcast().expect("the box holds the closure's return type")) }
+    let working = spawn_boxed(erase(work));
+    async { working.await.map(restore) }
 }
 
-fn spawn_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
+/// Like [`Handle::spawn_blocking`]. The work starts immediately, without the future being polled.
+pub fn spawn_blocking_on<T, F>(runtime: &Handle, work: F) -> impl Future<Output = Result<T, JoinError>> + use<T, F>
+where
+    T: Send + 'static,
+    F: FnOnce() -> T + Send + 'static,
+{
+    let working = runtime.spawn_blocking(erase(work));
+    async { working.await.map(restore) }
+}
+
+/// Boxes a closure and its result.
+pub fn erase<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ErasedWork {
+    Box::new(|| Box::new(work()))
+}
+
+/// Unboxes the result of a closure from [`erase`]. Panics if `T` is not its type.
+pub fn restore<T: 'static>(result: Box<dyn Any + Send>) -> T {
+    *result.downcast().expect("the box holds the closure's return type")
+}
+
+fn spawn_boxed(work: ErasedWork) -> JoinHandle<Box<dyn Any + Send>> {
     tokio::task::spawn_blocking(|| {
         let output = work();
         // Periodic work keeps some of the pool's threads alive.

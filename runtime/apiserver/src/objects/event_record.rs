@@ -6,6 +6,7 @@ use std::time;
 
 use husk_core::Instant;
 use husk_core::event::{Event, EventKind};
+use husk_util::internal::task::BoxFuture;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
@@ -158,36 +159,41 @@ impl Objects {
 
     /// Passes an event through the correlator and stores it. No series is created in a terminating or deleted
     /// namespace.
-    async fn record(
-        &self,
-        about: Reference<'_>,
-        event: &Event,
+    fn record<'a>(
+        &'a self,
+        about: Reference<'a>,
+        event: &'a Event,
         times: EventTimes,
-        node: &str,
+        node: &'a str,
         count: Option<u32>,
-    ) -> Result<(), StorageError> {
-        let kind = about.kind;
-        let uid = about.uid.unwrap_or_default();
-        let type_and_reason = [event.kind.as_str(), &*event.reason];
-        let compared =
-            EventFields { object: &[component(kind, event), kind, uid], type_and_reason, message: &event.message };
-        let verdict =
-            self.correlator.lock().unwrap_or_else(PoisonError::into_inner).correlate(time::Instant::now(), compared);
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            let kind = about.kind;
+            let uid = about.uid.unwrap_or_default();
+            let type_and_reason = [event.kind.as_str(), &*event.reason];
+            let compared =
+                EventFields { object: &[component(kind, event), kind, uid], type_and_reason, message: &event.message };
+            let verdict = self
+                .correlator
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .correlate(time::Instant::now(), compared);
 
-        let combined;
-        let (series, event, count) = match verdict {
-            Verdict::Dropped => return Ok(()),
-            Verdict::Own => {
-                let series = hash([uid, &event.field_path, type_and_reason[0], type_and_reason[1], &event.message]);
-                (series, event, count)
-            }
-            Verdict::Combined => {
-                let message = format!("(combined from similar events): {}", event.message);
-                combined = Event { message, count: 1, ..event.clone() };
-                (hash([uid, type_and_reason[0], type_and_reason[1]]), &combined, None)
-            }
-        };
-        self.write_event(about, node, series, event, times, count).await
+            let combined;
+            let (series, event, count) = match verdict {
+                Verdict::Dropped => return Ok(()),
+                Verdict::Own => {
+                    let series = hash([uid, &event.field_path, type_and_reason[0], type_and_reason[1], &event.message]);
+                    (series, event, count)
+                }
+                Verdict::Combined => {
+                    let message = format!("(combined from similar events): {}", event.message);
+                    combined = Event { message, count: 1, ..event.clone() };
+                    (hash([uid, type_and_reason[0], type_and_reason[1]]), &combined, None)
+                }
+            };
+            self.write_event(about, node, series, event, times, count).await
+        })
     }
 
     /// Mirrors an event series from another node. This operation is idempotent.

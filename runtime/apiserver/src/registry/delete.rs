@@ -3,6 +3,7 @@
 use husk_api::internal::view;
 use husk_core::deletion::{self, Deletion, Target, Verdict};
 use husk_core::status::Phase;
+use husk_util::internal::task::BoxFuture;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -97,52 +98,54 @@ pub struct Deleted {
 }
 
 /// Deletes an object or marks it for deletion.
-pub(super) async fn remove(
-    registry: &Registry,
-    resource: &Resource,
-    key: &Key,
-    options: &DeleteOptions,
-) -> Result<Deleted, ApiError> {
-    let storage = registry.objects().storage(&key.resource);
-    let failed = |error| api_error(error, resource, &key.name);
-    if resource.strategy.removal == Removal::WithContents && SYSTEM_NAMESPACES.contains(&&*key.name) {
-        return Err(ApiError::forbidden(resource, &key.name, "this namespace may not be deleted"));
-    }
-    for _ in 0..ATTEMPTS {
-        // An object whose body cannot be read can still be removed, because that needs only its metadata.
-        let (current, read_error) = match storage.read(key).await {
-            Ok(current) => (current, None),
-            Err(error) => (storage.read_summary(key).await.map_err(failed)?, Some(error)),
-        };
-        let current = current.ok_or_else(|| ApiError::not_found(resource, &key.name))?.to_value();
-        replicas::check_writable(resource, &current)?;
-        preconditions(resource, &key.name, &current, options)?;
-
-        let object = marked(registry, resource, &current, options);
-        let is_gone = object.as_ref().is_some_and(is_removable);
-        if let Some(error) = read_error.filter(|_| !is_gone) {
-            return Err(failed(error));
+pub(super) fn remove<'a>(
+    registry: &'a Registry,
+    resource: &'a Resource,
+    key: &'a Key,
+    options: &'a DeleteOptions,
+) -> BoxFuture<'a, Result<Deleted, ApiError>> {
+    Box::pin(async move {
+        let storage = registry.objects().storage(&key.resource);
+        let failed = |error| api_error(error, resource, &key.name);
+        if resource.strategy.removal == Removal::WithContents && SYSTEM_NAMESPACES.contains(&&*key.name) {
+            return Err(ApiError::forbidden(resource, &key.name, "this namespace may not be deleted"));
         }
-        let Some(object) = object else { return Ok(Deleted { object: Shared::new(current), is_gone }) };
+        for _ in 0..ATTEMPTS {
+            // An object whose body cannot be read can still be removed, because that needs only its metadata.
+            let (current, read_error) = match storage.read(key).await {
+                Ok(current) => (current, None),
+                Err(error) => (storage.read_summary(key).await.map_err(failed)?, Some(error)),
+            };
+            let current = current.ok_or_else(|| ApiError::not_found(resource, &key.name))?.to_value();
+            replicas::check_writable(resource, &current)?;
+            preconditions(resource, &key.name, &current, options)?;
 
-        let written = if options.is_dry() {
-            Ok(Shared::new(object))
-        } else if is_gone {
-            storage.erase(key, revision_of(&current)).await.map(|removed| {
-                let mut object = object;
-                set_revision(&mut object, removed.revision());
-                Shared::new(object)
-            })
-        } else {
-            storage.put(key, Expected::Revision(revision_of(&current)), object).await
-        };
-        match written {
-            Ok(object) => return Ok(Deleted { object, is_gone }),
-            Err(StorageError::Conflict) => tokio::task::yield_now().await,
-            Err(error) => return Err(failed(error)),
+            let object = marked(registry, resource, &current, options);
+            let is_gone = object.as_ref().is_some_and(is_removable);
+            if let Some(error) = read_error.filter(|_| !is_gone) {
+                return Err(failed(error));
+            }
+            let Some(object) = object else { return Ok(Deleted { object: Shared::new(current), is_gone }) };
+
+            let written = if options.is_dry() {
+                Ok(Shared::new(object))
+            } else if is_gone {
+                storage.erase(key, revision_of(&current)).await.map(|removed| {
+                    let mut object = object;
+                    set_revision(&mut object, removed.revision());
+                    Shared::new(object)
+                })
+            } else {
+                storage.put(key, Expected::Revision(revision_of(&current)), object).await
+            };
+            match written {
+                Ok(object) => return Ok(Deleted { object, is_gone }),
+                Err(StorageError::Conflict) => tokio::task::yield_now().await,
+                Err(error) => return Err(failed(error)),
+            }
         }
-    }
-    Err(ApiError::outdated(resource, &key.name))
+        Err(ApiError::outdated(resource, &key.name))
+    })
 }
 
 /// Returns the object marked for deletion, or `None` if the request changes nothing.

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use husk_api::RawObject;
+use husk_util::internal::task::BoxFuture;
 
 use crate::metadata::now;
 use crate::objects::Objects;
@@ -179,13 +180,13 @@ impl Registry {
 
     /// Like [`create`](Self::create), but does not decode the result.
     #[doc(hidden)]
-    pub async fn create_object(
-        &self,
-        target: ObjectRef<'_>,
+    pub fn create_object<'a>(
+        &'a self,
+        target: ObjectRef<'a>,
         object: RawObject,
-        options: &WriteOptions,
-    ) -> Result<Stored, ApiError> {
-        create::create(self, target, object, options, None).await
+        options: &'a WriteOptions,
+    ) -> BoxFuture<'a, Result<Stored, ApiError>> {
+        Box::pin(create::create(self, target, object, options, None))
     }
 
     /// Replaces an object. If `object` has a uid or a resource version, the stored object must have the same.
@@ -200,13 +201,13 @@ impl Registry {
 
     /// Like [`update`](Self::update), but does not decode the result.
     #[doc(hidden)]
-    pub async fn update_object(
-        &self,
-        target: ObjectRef<'_>,
+    pub fn update_object<'a>(
+        &'a self,
+        target: ObjectRef<'a>,
         object: RawObject,
-        options: &WriteOptions,
-    ) -> Result<Stored, ApiError> {
-        update::replace(self, target, object, options).await
+        options: &'a WriteOptions,
+    ) -> BoxFuture<'a, Result<Stored, ApiError>> {
+        Box::pin(update::replace(self, target, object, options))
     }
 
     /// Replaces an object for a client. Some kinds are created if they do not exist, and some need a resource version.

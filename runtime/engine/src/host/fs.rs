@@ -12,6 +12,7 @@
 //! wasmtime-wasi performs only the calls on open descriptors.
 
 mod agent;
+mod blocking;
 mod components;
 mod copy_up;
 mod creation;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use husk_compiler::CodeConfig;
 use husk_util::internal::Interner;
+use husk_util::internal::task::spawn_blocking_on;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
@@ -105,7 +106,7 @@ impl EngineState {
     }
 
     pub(crate) async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let working = self.threads().spawn_blocking(work).await;
+        let working = spawn_blocking_on(self.threads(), work).await;
         working.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
 }

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use husk_core::io::Outcome;
+use husk_util::internal::task::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use crate::error::StartError;
@@ -80,58 +81,60 @@ impl Process {
     }
 
     /// Starts the process. `channels` are flushed after it exits.
-    async fn start_with(
+    fn start_with(
         context: Arc<ExecContext>,
         command: &[String],
         stdio: Stdio,
         channels: [Option<Arc<Channel>>; 2],
         permit: Option<OwnedSemaphorePermit>,
-    ) -> Result<Self, StartError> {
-        if command.is_empty() {
-            return Err(StartError { reason: "ExecError", message: "exec: the command is empty".into() });
-        }
-        // Only sessions count towards the limit.
-        let purpose = if permit.is_some() { Purpose::Session } else { Purpose::ProbeOrHook };
-        let (program, argv) = context.exec_program(command, purpose, &*stdio.stderr).await?;
-        if !program.is_command() {
-            let message = format!(
-                "exec: the image has no program `{}`, only an HTTP handler; use an httpGet probe or hook, or `kubectl debug`",
-                command[0]
-            );
-            return Err(StartError { reason: "ExecError", message });
-        }
-        let control = Control::new(program.handles_signals);
-        let guest = context.command_guest(
-            &program,
-            GuestParts {
-                argv: &argv,
-                stdio,
-                signals: control.pending.clone(),
-                ready: Default::default(),
-                layout: context.layout(&program),
-            },
-        )?;
-        let (ended, receiver) = watch::channel(None);
-        let (stopped, started) = (control.stop.subscribe(), watch::Sender::new(true).subscribe());
-        let engine = context.engine.clone();
-        engine.threads().spawn(async move {
-            let mut container = context.ended.subscribe();
-            let mut cancelled = stopped.clone();
-            let outcome = tokio::select! {
-                biased;
-                // Exec processes are killed when their container exits.
-                _ = signal::wait_for_value(&mut container) => Ended::signal(signal::KILL),
-                outcome = context.run(program, Box::new(guest), started, stopped) => outcome,
-            };
-            drop(permit);
-            ended.send_replace(Some(outcome));
-            tokio::select! {
-                // The process handle was dropped or killed, so there is no reader to flush to.
-                _ = signal::wait_for_value(&mut cancelled) => {}
-                () = async { for channel in channels.iter().flatten() { channel.flush().await } } => {}
+    ) -> BoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(async move {
+            if command.is_empty() {
+                return Err(StartError { reason: "ExecError", message: "exec: the command is empty".into() });
             }
-        });
-        Ok(Self { control, ended: receiver })
+            // Only sessions count towards the limit.
+            let purpose = if permit.is_some() { Purpose::Session } else { Purpose::ProbeOrHook };
+            let (program, argv) = context.exec_program(command, purpose, &*stdio.stderr).await?;
+            if !program.is_command() {
+                let message = format!(
+                    "exec: the image has no program `{}`, only an HTTP handler; use an httpGet probe or hook, or `kubectl debug`",
+                    command[0]
+                );
+                return Err(StartError { reason: "ExecError", message });
+            }
+            let control = Control::new(program.handles_signals);
+            let guest = context.command_guest(
+                &program,
+                GuestParts {
+                    argv: &argv,
+                    stdio,
+                    signals: control.pending.clone(),
+                    ready: Default::default(),
+                    layout: context.layout(&program),
+                },
+            )?;
+            let (ended, receiver) = watch::channel(None);
+            let (stopped, started) = (control.stop.subscribe(), watch::Sender::new(true).subscribe());
+            let engine = context.engine.clone();
+            engine.threads().spawn(async move {
+                let mut container = context.ended.subscribe();
+                let mut cancelled = stopped.clone();
+                let outcome = tokio::select! {
+                    biased;
+                    // Exec processes are killed when their container exits.
+                    _ = signal::wait_for_value(&mut container) => Ended::signal(signal::KILL),
+                    outcome = context.run(program, Box::new(guest), started, stopped) => outcome,
+                };
+                drop(permit);
+                ended.send_replace(Some(outcome));
+                tokio::select! {
+                    // The process handle was dropped or killed, so there is no reader to flush to.
+                    _ = signal::wait_for_value(&mut cancelled) => {}
+                    () = async { for channel in channels.iter().flatten() { channel.flush().await } } => {}
+                }
+            });
+            Ok(Self { control, ended: receiver })
+        })
     }
 
     /// Kills the process immediately.

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::mpsc;
 
+use husk_util::internal::task::{erase, restore};
 use tokio::runtime::Handle;
 
 /// The engine's threads, if the container's calls run with the credentials of another user.
@@ -17,8 +18,9 @@ impl AgentThreads {
     ) -> io::Result<T> {
         let Some(threads) = &self.0 else { return work() };
 
+        let work = erase(work);
         let (sender, receiver) = mpsc::channel();
-        threads.spawn_blocking(move || sender.send(work()));
-        receiver.recv().map_err(io::Error::other)?
+        threads.spawn_blocking(erase(move || sender.send(work())));
+        restore(receiver.recv().map_err(io::Error::other)?)
     }
 }

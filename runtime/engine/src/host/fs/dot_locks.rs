@@ -21,10 +21,10 @@ use std::os::unix::fs::MetadataExt as _;
 use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, PathFlags};
-use wasmtime_wasi::runtime::spawn_blocking;
 
 use self::directory::Attempt;
 pub(super) use self::held::DotLocks;
+use super::blocking::spawn_blocking;
 use super::intent::{At, Intent, Place, Target};
 use super::operations;
 use crate::host::fs::WithGuest;

@@ -13,9 +13,9 @@ use rustix::io::{Errno, Result};
 use wasmtime_wasi::filesystem::Dir;
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 use wasmtime_wasi::p2::{FsError, FsResult};
-use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::FsState;
+use super::blocking::spawn_blocking;
 use super::entry::{Directory, to_errno};
 use super::intent::Intent;
 use super::metadata::{describe, inode};

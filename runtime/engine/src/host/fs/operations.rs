@@ -10,8 +10,8 @@ use rustix::io::Errno;
 use tokio::sync::OwnedRwLockReadGuard;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, NewTimestamp};
 use wasmtime_wasi::p2::{FsError, FsResult};
-use wasmtime_wasi::runtime::spawn_blocking;
 
+use super::blocking::spawn_blocking;
 use super::copy_up::Caller;
 use super::entry::proc_path;
 use super::intent::{At, Intent, New, Place, Target};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::ErrorCode;
-use wasmtime_wasi::runtime::spawn_blocking;
 
+use super::blocking::spawn_blocking;
 use super::intent::At;
 use super::operations::to_error;
 use crate::host::fs::{FsState, WithGuest};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use husk_util::internal::task::spawn_blocking_on;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -104,7 +105,7 @@ impl Claims {
 
         let device = device.clone();
         // If this future is dropped, the blocking task continues and keeps the lock.
-        let working = self.threads.spawn_blocking(move || {
+        let working = spawn_blocking_on(&self.threads, move || {
             device.reconnect(&mut state);
             state.hardware.as_mut().map(work)
         });

@@ -10,10 +10,10 @@ use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi::filesystem::Descriptor;
 use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorFlags, DescriptorType, ErrorCode, OpenFlags};
-use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::FileId;
 use crate::host::fs::WithGuest;
+use crate::host::fs::blocking::spawn_blocking;
 use crate::host::fs::intent::At;
 use crate::host::fs::open::open;
 use crate::host::fs::operations;

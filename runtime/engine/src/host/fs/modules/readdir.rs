@@ -9,10 +9,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use wasmtime_wasi::p1::types::Error;
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 use wasmtime_wasi::p2::{FsError, FsResult};
-use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::{directory, file_type};
 use crate::host::fs::FsState;
+use crate::host::fs::blocking::spawn_blocking;
 use crate::host::fs::listing::{self, Listing};
 use crate::host::fs::metadata::describe;
 use crate::host::fs::operations::to_error;
