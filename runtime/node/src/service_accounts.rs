@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use husk_engine::Mount;
@@ -42,6 +42,8 @@ pub(crate) struct AccountDir {
     path: OnceLock<PathBuf>,
     /// The version of the accounts that the files reflect.
     version: AtomicU64,
+    /// Whether a failure to create the directory has been logged. A guest can repeat the attempt without limit.
+    has_warned: AtomicBool,
     /// Whether the pod is being torn down. The lock also serializes writes.
     is_closed: Mutex<bool>,
 }
@@ -60,7 +62,12 @@ impl MemoryDir for AccountDir {
             self.write(&pod, &dir).map(|()| dir)
         };
         let in_memory = self.memory.create_for_secrets(pod.metadata.uid.as_deref().unwrap_or_default());
-        let path = in_memory.and_then(|dir| fill(dir.join(DIR_NAME))).or_else(|_| fill(self.on_disk.to_path_buf()))?;
+        let path = in_memory.and_then(|dir| fill(dir.join(DIR_NAME))).or_else(|_| fill(self.on_disk.to_path_buf()));
+        let path = path.inspect_err(|error| {
+            if !self.has_warned.swap(true, Ordering::Relaxed) {
+                tracing::warn!(pod = pod.metadata.name, %error, "cannot write the pod's token; check the node's disk");
+            }
+        })?;
         self.path.get_or_init(|| path.clone());
         drop(writing);
 
@@ -85,6 +92,7 @@ impl AccountDir {
             on_disk: pod_dir.join("node").join(DIR_NAME).into(),
             path: OnceLock::new(),
             version: AtomicU64::new(0),
+            has_warned: AtomicBool::new(false),
             is_closed: Mutex::new(false),
         })
     }
@@ -126,10 +134,7 @@ impl AccountDir {
         let mount = |name: &str| {
             let guest = Some(format!("{MOUNT_PATH}/{name}")).filter(|guest| !is_covered(guest))?;
             // A full disk must not keep a pod from being restored, so it then runs without a token.
-            let dir = self.create().inspect_err(|error| {
-                tracing::warn!(pod = self.pod.metadata.name, %error, "cannot write the pod's token");
-            });
-            Some(Mount::new(dir.ok()?.join(name), guest, true))
+            Some(Mount::new(self.create().ok()?.join(name), guest, true))
         };
         FILES.into_iter().filter_map(mount).filter(|file| file.host.exists()).collect()
     }
@@ -225,5 +230,23 @@ mod tests {
         dir.close();
         assert_eq!(change_account(), 2);
         assert!(dir.create().is_err());
+    }
+
+    #[test]
+    fn failed_creation_warns_and_is_retried() {
+        let temp = tempfile::tempdir().expect("a directory");
+        let obstacle = temp.path().join("node");
+        fs::write(&obstacle, "").expect("written");
+
+        let mut pod = Pod::default();
+        pod.metadata.uid = Some("u-2".into());
+        let object = PodObject::new(pod, &Default::default());
+        let dir = AccountDir::new(&object, Arc::new(Accounts::default()), &MemoryVolumes::none(), temp.path());
+
+        assert!(dir.create().is_err());
+        assert!(dir.has_warned.load(Ordering::Relaxed));
+
+        fs::remove_file(obstacle).expect("removed");
+        assert!(dir.create().expect("created").join("token").exists());
     }
 }

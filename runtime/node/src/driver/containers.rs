@@ -105,7 +105,7 @@ impl Driver {
 
     /// Returns the credentials for a pull, and a callback that turns its progress into events.
     fn pull_context(&self, instance: &InstanceRef, image: &str, local: &LocalPod) -> PullContext {
-        let (keys, missing) = self.deps.pull_secrets(&local.pod.to_pod());
+        let (keys, warnings) = self.deps.pull_secrets(&local.pod.to_pod());
         let (sender, instance, image) = (self.result_sender.clone(), instance.clone(), image.to_owned());
         let send = move |input| drop(sender.send(TaskResult::Input(input)));
         let event_input = |instance: &InstanceRef, reason: &'static str, message| Input::Remark {
@@ -115,13 +115,8 @@ impl Driver {
         };
         let on_event = move |event| match event {
             PullEvent::Started => {
-                if !missing.is_empty() {
-                    // Upstream's message.
-                    let names = missing.join(", ");
-                    let message = format!(
-                        "Unable to retrieve some image pull secrets ({names}); attempting to pull the image may not succeed."
-                    );
-                    send(event_input(&instance, "FailedToRetrieveImagePullSecret", message));
+                for warning in &warnings {
+                    send(event_input(&instance, "FailedToRetrieveImagePullSecret", warning.clone()));
                 }
                 send(Input::ImagePulling { instance: instance.clone() });
             }

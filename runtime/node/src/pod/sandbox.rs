@@ -102,23 +102,9 @@ impl NodeDeps {
         }
     }
 
-    /// Returns the registry credentials from the `imagePullSecrets` of a pod or, if it has none, of its ServiceAccount.
-    /// Also returns the names of the missing Secrets.
+    /// Returns the registry credentials of a pod, and warnings about the Secrets that are missing or unreadable.
     pub(crate) fn pull_secrets(&self, pod: &Pod) -> (Keyring, Vec<String>) {
-        let (mut pull_secrets, mut missing) = (Keyring::default(), Vec::new());
-        let namespace = pod.metadata.namespace.as_deref().unwrap_or(husk_api::DEFAULT_NAMESPACE);
-        let own = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
-        let mut names: Vec<String> = own.map(|reference| reference.name.clone()).collect();
-        if let Some(accounts) = accounts_for(pod, self.references_for(pod)).filter(|_| names.is_empty()) {
-            names = accounts.pull_secrets(pod);
-        }
-        for name in names {
-            match self.references_for(pod).secret(namespace, &name) {
-                Some(secret) => pull_secrets.add_secret(&name, &secret),
-                None => missing.push(name),
-            }
-        }
-        (pull_secrets, missing)
+        super::pull_secrets::read(pod, self.references_for(pod))
     }
 
     /// Returns a counter that increases whenever a referenced object may have changed.
