@@ -140,7 +140,7 @@ impl Operator {
             Some(Mistake::ForeignSigner) => signers = vec![STRAY_KEY],
         }
 
-        let seconds = if mistake.is_some() { 25 } else { 150 };
+        let seconds = if mistake.is_some() { 25 } else { 120 };
         let mut description =
             json!({"version": version, "trustedKeys": [format!("{trusted}.pub.pem")], "trialSeconds": seconds});
         if !overrides.is_null() {

@@ -194,7 +194,7 @@ impl Target for Replacement<'_> {
         let mut vacated = self.tracker.vacated.clone();
         vacated.retain(|node| is_own_record && self.tracker.live_pod(node).is_none());
         self.tracker.rejection = match vacated.iter().find(|node| !self.tracker.has_pod(node)) {
-            // Each message names another generated pod, and would be printed again.
+            // The first message stays, because each may have another generated name and would be printed again.
             Some(node) => self.rejection(node).await?.map(|new| self.tracker.rejection.take().unwrap_or(new)),
             None => None,
         };
