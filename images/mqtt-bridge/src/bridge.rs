@@ -4,16 +4,20 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use husk_guest::{error, warn};
+use husk_guest::warn;
 use mqtt_proto::TopicFilter;
 
+use crate::backlog::{Backlog, Parked};
+use crate::budget::Budget;
 use crate::local::Server;
-use crate::queue::{Disk, Options, Queue, Record, WhenFull};
+use crate::queue::{Disk, Options, Queue, Snapshot, Subject, WhenFull};
 use crate::settings::Settings;
 use crate::upstream::{Failure, Upstream};
 
-/// Ratio of the queue's capacity to the space for refused messages.
-const REFUSED_RATIO: u64 = 16;
+/// Minimum time between commits of parked messages, for which no publisher waits.
+const PARK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time from which early commits can borrow. On average, they are no more frequent than the commit interval allows.
+const COMMIT_BURST: Duration = Duration::from_secs(1000);
 /// Interval between polls while work is unfinished, such as a connection attempt or a read that has failed.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(600);
@@ -21,7 +25,10 @@ const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// The state that outlives the container.
 pub(crate) struct Storage {
     pub(crate) queue: Box<dyn Disk>,
-    pub(crate) refused: Box<dyn Disk>,
+    pub(crate) parked: Box<dyn Disk>,
+    /// The dead-letter queue that an earlier version has left after a rollback.
+    pub(crate) refused: Option<Box<dyn Disk>>,
+    pub(crate) snapshots: Rc<dyn Disk>,
     pub(crate) obsolete_filters: Vec<TopicFilter>,
 }
 
@@ -30,46 +37,47 @@ pub(crate) struct Bridge {
     pub(crate) local: Server,
     pub(crate) upstream: Upstream,
     pub(crate) queue: Queue,
-    /// The dead-letter queue, for messages that the broker refuses.
-    pub(crate) refused: Queue,
-    /// Number of refused messages that could not be stored.
-    pub(crate) refused_unsaved: u64,
+    commits: Budget,
     next_full_warning: Duration,
 }
 
 impl Bridge {
     pub(crate) fn open(settings: Rc<Settings>, storage: Storage, seed: u64) -> io::Result<Self> {
-        let capacity = settings.queue.capacity / REFUSED_RATIO;
-        let mut bridge = Self {
-            local: Server::new(settings.clone()),
-            upstream: Upstream::new(settings.clone(), storage.obsolete_filters, seed),
-            queue: Queue::open(storage.queue, settings.queue)?,
-            refused: Queue::open(
-                storage.refused,
-                Options { capacity, when_full: WhenFull::DropOldest, ..settings.queue },
-            )?,
-            refused_unsaved: 0,
+        let queue = Queue::open(storage.queue, settings.queue)?;
+
+        // A message that is parked before the end of its commit delay is written only once.
+        let delay = settings.queue.commit_delay.unwrap_or_default() * 9 / 10;
+        let commit_interval = settings.queue.commit_interval.max(delay).max(PARK_INTERVAL);
+        let options = Options { when_full: WhenFull::Grow, commit_interval, commit_delay: None, ..settings.queue };
+        let marks = Snapshot::new(storage.snapshots.clone(), Subject::Unparked);
+        let mut parked = Parked::new(Queue::open(storage.parked, options)?, marks);
+        if let Some(disk) = storage.refused {
+            parked.import(Queue::open(disk, options)?, Duration::ZERO);
+        }
+
+        let backlog = Backlog::new(settings.clone(), parked, seed);
+        Ok(Self {
+            local: Server::new(settings.clone(), Snapshot::new(storage.snapshots, Subject::Sessions)),
+            upstream: Upstream::new(settings.clone(), backlog, storage.obsolete_filters, seed),
+            queue,
+            commits: Budget::new(COMMIT_BURST),
             next_full_warning: Duration::ZERO,
             settings,
-        };
+        })
+    }
 
-        if bridge.settings.retry_refused {
-            bridge.requeue_refused(Duration::ZERO);
-        }
-        Ok(bridge)
+    pub(crate) fn parked(&self) -> &Parked {
+        &self.upstream.backlog.parked
     }
 
     /// Does the work that is due. The driver calls this after it has passed on the input of all sockets.
     pub(crate) fn poll(&mut self, now: Duration) {
         self.queue.retry_unreadable(now);
-        self.refused.retry_unreadable(now);
-
         self.local.poll(&mut self.queue, now);
-        for queue in [&mut self.queue, &mut self.refused] {
-            if queue.commit_due().is_some_and(|due| due <= now) {
-                queue.commit(now);
-            }
-        }
+
+        let is_needed = self.upstream.is_connected() && self.has_deliverable_held();
+        self.upstream.backlog.poll(&mut self.queue, is_needed, now);
+        self.commit_if_due(now);
 
         self.local.transmit(&self.queue, now);
         if let Err(failure) = self.upstream.poll(&mut self.queue, &mut self.local, now) {
@@ -84,13 +92,18 @@ impl Bridge {
 
     /// Returns the time after which [`Self::poll`] must be called even without input.
     pub(crate) fn sleep_time(&self, now: Duration) -> Duration {
-        let queues = [&self.queue, &self.refused];
-        let is_busy =
-            queues.iter().any(|queue| queue.has_unreadable()) || (self.upstream.is_connected() && self.queue.len() > 0);
-        let timer = if is_busy { now } else { self.local.next_timer(now).min(self.upstream.next_timer()) };
+        let backlog = &self.upstream.backlog;
+        if backlog.has_yielded {
+            return Duration::ZERO;
+        }
 
-        let commits = queues.into_iter().filter_map(Queue::commit_due);
-        commits.fold(timer.max(now + BUSY_INTERVAL), Duration::min).saturating_sub(now)
+        let is_busy = self.queue.has_unreadable() || backlog.parked.queue.has_unreadable();
+        let timers =
+            [self.local.next_timer(now), self.upstream.next_timer(&self.queue, &self.local), backlog.next_timer()];
+        let timer = if is_busy { now } else { timers.into_iter().fold(Duration::MAX, Duration::min) };
+
+        let exact = self.queue.commit_due().into_iter().chain(self.upstream.next_send());
+        exact.fold(timer.max(now + BUSY_INTERVAL), Duration::min).saturating_sub(now)
     }
 
     pub(crate) fn receive_upstream(&mut self, bytes: &[u8], now: Duration) {
@@ -106,37 +119,36 @@ impl Bridge {
     }
 
     pub(crate) fn upstream_failed(&mut self, failure: &Failure, now: Duration) {
-        let Some(Record { sequence, message }) = self.upstream.fail(failure, now) else { return };
-        error!(
-            "the broker refuses a message of {} bytes on {}; check its limits and access rules, then set RETRY_REFUSED",
-            message.payload.len(),
-            message.topic
-        );
-
-        // Waiting for space could take forever, because the blocked queue may be what fills the disk.
-        if self.refused.has_room() {
-            self.refused.push(message, now);
-            self.refused.commit(now);
-        } else {
-            self.refused_unsaved += 1;
-        }
-        self.queue.release(sequence);
+        self.upstream.fail(failure, now);
+        self.local.refresh_failed();
     }
 
-    /// Moves refused messages to the end of the queue, as far as it has room.
-    fn requeue_refused(&mut self, now: Duration) {
-        let mut copied: Vec<u64> = Vec::new();
-        while self.queue.has_room()
-            && let Some(record) = self.refused.get(copied.last().map_or(0, |last| last + 1), now)
-        {
-            copied.push(record.sequence);
-            self.queue.push(record.message, now);
-        }
+    /// Saves all state, and ends the connection to the broker.
+    pub(crate) fn stop(&mut self, now: Duration) {
+        self.upstream.backlog.flush(&mut self.queue, now);
+        self.local.flush(now);
+        self.upstream.disconnect();
+    }
 
-        self.queue.commit(now);
-        if self.queue.durable_end() == self.queue.end() {
-            copied.into_iter().for_each(|sequence| self.refused.release(sequence));
-            self.refused.commit(now);
+    /// Returns whether a message that would not be parked waits for room in the queue.
+    fn has_deliverable_held(&self) -> bool {
+        let breakers = &self.upstream.backlog.breakers;
+        let mut held = self.local.clients.values().flat_map(|client| client.held());
+        held.any(|message| self.settings.topics.is_forwarded(&message.topic) && !breakers.covers(message))
+    }
+
+    fn commit_if_due(&mut self, now: Duration) {
+        let Some(due) = self.queue.commit_due() else { return };
+        let has_budget = self.commits.available_at() <= now;
+        let is_early = self.settings.commits_early
+            && has_budget
+            && self.queue.has_room()
+            && self.queue.durable_end() < self.queue.end()
+            && self.local.clients.values().any(|client| client.is_in_lockstep());
+
+        if due <= now || is_early {
+            self.queue.commit(now);
+            self.commits.spend(self.settings.queue.commit_interval, now);
         }
     }
 }

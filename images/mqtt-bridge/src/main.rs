@@ -2,7 +2,10 @@
 //!
 //! [`bridge`] and the modules that it uses make all decisions. [`driver`] supplies them with sockets and the time.
 
+mod backlog;
 mod bridge;
+mod budget;
+mod credentials;
 mod driver;
 mod filter_history;
 mod local;
@@ -12,6 +15,7 @@ mod queue;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod upstream;
 mod wire;
 
@@ -19,14 +23,14 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::{env, fmt, io};
+use std::{env, fmt, fs, io};
 
 use guest_support::server::Server as HttpServer;
 use husk_guest::{error, info};
 
 use crate::bridge::{Bridge, Storage};
 use crate::driver::Driver;
-use crate::queue::Directory;
+use crate::queue::{Directory, Disk};
 use crate::settings::{SettingError, Settings};
 
 enum StartError {
@@ -91,11 +95,24 @@ fn listen(port: u16) -> Result<TcpListener, StartError> {
 }
 
 fn open(settings: &Rc<Settings>) -> io::Result<Bridge> {
+    // Earlier versions trim `refused` to a sixteenth of the queue, so the parked messages have a directory of their own.
+    // Renaming needs no free space.
+    let refused = settings.data_dir.join("refused");
+    let parked = settings.data_dir.join("parked");
+    if refused.try_exists()? && !parked.try_exists()? {
+        fs::rename(&refused, parked)?;
+    }
+
     // The data directory is never created: without a volume, the queue would be lost with the container.
     let storage = Storage {
         queue: Box::new(Directory::create(&settings.data_dir, "queue")?),
-        refused: Box::new(Directory::create(&settings.data_dir, "refused")?),
-        obsolete_filters: filter_history::update(&settings.data_dir.join("subscriptions"), &settings.subscribe),
+        parked: Box::new(Directory::create(&settings.data_dir, "parked")?),
+        refused: refused.try_exists()?.then(|| Box::new(Directory::existing(&refused)) as Box<dyn Disk>),
+        snapshots: Rc::new(Directory::existing(&settings.data_dir)),
+        obsolete_filters: filter_history::update(
+            &settings.data_dir.join("subscriptions"),
+            &settings.topics.remote_filters(),
+        ),
     };
 
     queue::await_checkpoint(&*storage.queue);

@@ -26,6 +26,11 @@ impl Message {
         self.size() + OVERHEAD
     }
 
+    /// Returns a hash of the topic and the payload.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        fingerprint(self.topic.as_bytes().iter().chain(&[0]).chain(&self.payload))
+    }
+
     pub(crate) fn to_publish(&self, qos_pid: QosPid) -> Publish {
         Publish { retain: self.retain, ..Publish::new(qos_pid, self.topic.clone(), self.payload.clone()) }
     }
@@ -35,6 +40,11 @@ impl From<Publish> for Message {
     fn from(publish: Publish) -> Self {
         Self { topic: publish.topic_name, payload: publish.payload, retain: publish.retain }
     }
+}
+
+/// Returns the 64-bit FNV-1a hash. The results are stored, so the function must not change.
+pub(crate) fn fingerprint<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
+    bytes.into_iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
 
 /// Returns whether every broker has to accept the characters of a topic name (MQTT 3.1.1, section 1.5.3).

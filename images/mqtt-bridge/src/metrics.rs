@@ -17,32 +17,39 @@ fn render(bridge: &Bridge) -> String {
     let local = &bridge.local.counters;
     let upstream = &bridge.upstream.counters;
     let queue = &bridge.queue.counters;
-    let refused = &bridge.refused.counters;
+    let backlog = &bridge.upstream.backlog;
+    let parked = bridge.parked();
+    let files = [queue, &parked.queue.counters, &parked.snapshot.counters, &bridge.local.store.snapshot.counters];
+    let rate_limit = bridge.upstream.rate_limit().map_or(0, |rate| rate.ceil() as u64);
 
-    let unreadable_pages = bridge.queue.unreadable_pages() + bridge.refused.unreadable_pages();
+    let unreadable_pages = bridge.queue.unreadable_pages() + parked.queue.unreadable_pages();
     let series = [
         ("upstream_connected", "Whether the broker is connected.", bridge.upstream.is_connected().into()),
         ("upstream_failures_total", "Failed connections to the broker.", upstream.failures),
         ("clients", "Local connections.", bridge.local.clients.len() as u64),
         ("client_errors_total", "Local connections that the bridge rejected or closed.", local.client_errors),
         ("received_total", "Messages from local clients.", local.received),
-        ("forwarded_total", "Messages that the broker acknowledged.", upstream.forwarded),
+        ("forwarded_total", "Messages that the broker acknowledged.", backlog.forwarded),
+        ("resent_total", "Retransmissions to the broker.", bridge.upstream.resent()),
+        ("rate_limit", "Current limit in messages per second, or 0.", rate_limit),
         ("inbound_total", "Messages from the broker.", upstream.inbound),
         ("queue_messages", "Messages in the queue.", bridge.queue.len()),
         ("queue_bytes", "Size of the queue.", bridge.queue.bytes()),
         ("queue_capacity_bytes", "Size at which the queue is full.", bridge.settings.queue.capacity),
         ("queue_blocked", "Whether the queue accepts no messages.", (!bridge.queue.has_room()).into()),
-        ("refused_messages", "Stored messages that the broker refused.", bridge.refused.len()),
+        ("refused_messages", "Parked messages, which are retried.", parked.len()),
+        ("parked_topics", "Topics with failing messages.", backlog.breakers.topic_count() as u64),
         ("unreadable_pages", "Pages whose messages follow when they can be read.", unreadable_pages),
         ("commits_total", "Commits of the queue.", queue.commits),
-        ("written_bytes_total", "Bytes written to files.", queue.written_bytes + refused.written_bytes),
-        ("disk_errors_total", "Failed file operations.", queue.disk_errors + refused.disk_errors),
+        ("written_bytes_total", "Bytes written to files.", files.iter().map(|file| file.written_bytes).sum()),
+        ("disk_errors_total", "Failed file operations.", files.iter().map(|file| file.disk_errors).sum()),
     ];
     let drops = [
         ("queue_full", local.queue_full),
         ("evicted", queue.evicted),
-        ("damaged", queue.damaged + refused.damaged),
-        ("refused", refused.evicted + bridge.refused_unsaved),
+        ("damaged", files.iter().map(|file| file.damaged).sum()),
+        ("refused", parked.evicted),
+        ("not_forwarded", local.not_forwarded),
         ("too_large", upstream.too_large),
         ("no_subscriber", local.no_subscriber),
         ("slow_subscriber", local.slow_subscriber),

@@ -6,13 +6,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use guest_support::{duration, net};
-use mqtt_proto::TopicFilter;
+use mqtt_proto::{TopicFilter, TopicName};
 
-use crate::message::is_supported_filter;
+use crate::credentials::{self, Credential};
+use crate::message::{Message, is_portable_topic, is_supported_filter};
 use crate::queue::{Options, WhenFull};
+use crate::topics::{Mapping, Topics};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
+const BOOLEANS: [(&str, bool); 2] = [("true", true), ("false", false)];
+/// The results of `modbus`, with a prefix of up to three levels.
+const DEFAULT_PRIORITY: &str = "+/+/result, +/+/+/result, +/+/+/+/result";
 
 /// A variable with a missing or invalid value.
 #[derive(Debug)]
@@ -27,21 +32,43 @@ impl fmt::Display for SettingError {
     }
 }
 
+/// The messages of `MQTT_STATUS_TOPIC`.
+pub(crate) struct Status {
+    pub(crate) online: Message,
+    pub(crate) offline: Message,
+}
+
+/// A rule of `LOCAL_RESTRICT`.
+pub(crate) struct Restriction {
+    pub(crate) filter: TopicFilter,
+    pub(crate) users: Vec<String>,
+}
+
 /// The settings, which `docs/guide/protocols.md#mqtt-bridge` describes.
 pub(crate) struct Settings {
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) client_id: String,
-    pub(crate) username: Option<String>,
-    pub(crate) password: Option<String>,
-    pub(crate) forward: Vec<TopicFilter>,
-    pub(crate) subscribe: Vec<TopicFilter>,
+    pub(crate) username: Credential,
+    pub(crate) password: Credential,
+    pub(crate) topics: Topics,
+    pub(crate) priority: Vec<TopicFilter>,
+    pub(crate) retain: bool,
+    pub(crate) status: Option<Status>,
+    /// Messages and bytes per second.
+    pub(crate) max_rate: Option<f64>,
+    pub(crate) max_byte_rate: Option<f64>,
     pub(crate) keep_alive: Duration,
     pub(crate) max_backoff: Duration,
     pub(crate) max_in_flight: usize,
     pub(crate) data_dir: PathBuf,
     pub(crate) queue: Options,
-    pub(crate) retry_refused: bool,
+    /// Whether a publisher that waits for each acknowledgement may get commits ahead of the interval.
+    pub(crate) commits_early: bool,
+    pub(crate) refused_full: WhenFull,
+    pub(crate) users_dir: Option<PathBuf>,
+    pub(crate) allow_anonymous: bool,
+    pub(crate) restrictions: Vec<Restriction>,
     pub(crate) max_packet_size: usize,
     pub(crate) max_clients: usize,
     pub(crate) listen_port: u16,
@@ -55,19 +82,40 @@ impl Settings {
         let tls = env.0("HUSK_TLS").unwrap_or_default();
         let (host, port) = env.get("MQTT_URL", "", |text| url(text, &tls))?;
 
-        let username = env.credential("MQTT_USERNAME")?;
-        let password = env.credential("MQTT_PASSWORD")?;
-        if password.is_some() && username.is_none() {
+        let username = env.credential("MQTT_USERNAME", "MQTT_USERNAME_FILE")?;
+        let password = env.credential("MQTT_PASSWORD", "MQTT_PASSWORD_FILE")?;
+        if password.value.is_some() && username.value.is_none() {
             let problem = "MQTT allows no password without a user name; set MQTT_USERNAME".into();
             return Err(SettingError { variable: "MQTT_PASSWORD", problem });
         }
 
         let policies = [("block", WhenFull::Block), ("drop-oldest", WhenFull::DropOldest)];
+        let commit_interval = env.optional("COMMIT_INTERVAL", |text| period(text, Duration::ZERO..=60 * SECOND))?;
+        let commit_delay = env.optional("COMMIT_DELAY", |text| period(text, Duration::ZERO..=50 * SECOND))?;
         let queue = Options {
             capacity: env.get("QUEUE_SIZE", "64Mi", |text| quantity(text, 16 << 10..=4 << 30))?,
             when_full: env.get("QUEUE_FULL", "block", |text| choice(text, policies))?,
-            commit_interval: env.get("COMMIT_INTERVAL", "100ms", |text| period(text, Duration::ZERO..=60 * SECOND))?,
+            commit_interval: commit_interval.unwrap_or(SECOND / 10),
+            commit_delay: commit_delay.filter(|delay| !delay.is_zero()),
         };
+        let refused_full = env.get("REFUSED_FULL", "drop-oldest", |text| match choice(text, policies)? {
+            WhenFull::Block if queue.when_full != WhenFull::Block => {
+                Err("the queue never blocks; set QUEUE_FULL=block".into())
+            }
+            policy => Ok(policy),
+        })?;
+
+        let users_dir = env.optional("LOCAL_USERS_DIR", |text| match std::fs::read_dir(text) {
+            Ok(_) => Ok(PathBuf::from(text)),
+            Err(cause) => Err(format!("cannot read {text}: {cause}; mount a Secret with one key per user there")),
+        })?;
+        let allow_anonymous = env.get("LOCAL_ANONYMOUS", "true", |text| choice(text, BOOLEANS))?;
+        let restrictions: Vec<_> = env.get("LOCAL_RESTRICT", "", |text| items(text).map(restriction).collect())?;
+        if users_dir.is_none() && (!allow_anonymous || restrictions.iter().any(|rule| !rule.users.is_empty())) {
+            let problem =
+                "missing, but LOCAL_ANONYMOUS or LOCAL_RESTRICT needs logins; set it to a mounted Secret".into();
+            return Err(SettingError { variable: "LOCAL_USERS_DIR", problem });
+        }
 
         Ok(Self {
             host,
@@ -75,15 +123,28 @@ impl Settings {
             client_id: env.get("MQTT_CLIENT_ID", "", client_id)?,
             username,
             password,
-            forward: env.get("MQTT_FORWARD", "#", filters)?,
-            subscribe: env.get("MQTT_SUBSCRIBE", "", filters)?,
+            topics: Topics {
+                forward: env.get("MQTT_FORWARD", "#", filters)?,
+                subscribe: env.get("MQTT_SUBSCRIBE", "", filters)?,
+                prefix: env.optional("MQTT_REMOTE_PREFIX", prefix)?.unwrap_or_default(),
+                outbound: env.get("MQTT_MAP_OUT", "", mappings)?,
+                inbound: env.get("MQTT_MAP_IN", "", mappings)?,
+            },
+            priority: env.get("MQTT_PRIORITY", DEFAULT_PRIORITY, filters)?,
+            retain: env.get("MQTT_RETAIN", "true", |text| choice(text, BOOLEANS))?,
+            status: env.status()?,
+            max_rate: env.optional("MQTT_MAX_RATE", rate)?,
+            max_byte_rate: env.optional("MQTT_MAX_BYTE_RATE", rate)?,
             keep_alive: env.get("MQTT_KEEP_ALIVE", "30s", |text| period(text, SECOND..=HOUR))?,
             max_backoff: env.get("MQTT_MAX_BACKOFF", "30s", |text| period(text, SECOND / 10..=HOUR))?,
             max_in_flight: env.get("MQTT_MAX_IN_FLIGHT", "20", |text| quantity(text, 1..=1024))? as usize,
             data_dir: env.get("DATA_DIR", "/data", |text| Ok(text.into()))?,
             queue,
-            retry_refused: env
-                .get("RETRY_REFUSED", "false", |text| choice(text, [("true", true), ("false", false)]))?,
+            commits_early: commit_interval.is_none() && queue.commit_delay.is_none(),
+            refused_full,
+            users_dir,
+            allow_anonymous,
+            restrictions,
             max_packet_size: env.get("MAX_PACKET_SIZE", "128Ki", |text| quantity(text, 1024..=16 << 20))? as usize,
             max_clients: env.get("MAX_CLIENTS", "32", |text| quantity(text, 1..=1024))? as usize,
             listen_port: env.get("LISTEN_PORT", "1883", |text| quantity(text, 1..=65535))? as u16,
@@ -108,8 +169,41 @@ impl Environment<'_> {
         parse(if text.is_empty() { default } else { text }).map_err(|problem| SettingError { variable, problem })
     }
 
+    /// Parses a variable unless it is unset or blank.
+    fn optional<T>(
+        &self,
+        variable: &'static str,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, SettingError> {
+        self.get(variable, "", |text| (!text.is_empty()).then(|| parse(text)).transpose())
+    }
+
+    fn status(&self) -> Result<Option<Status>, SettingError> {
+        let Some(topic) = self.optional("MQTT_STATUS_TOPIC", topic)? else { return Ok(None) };
+        let retain = self.get("MQTT_STATUS_RETAIN", "true", |text| choice(text, BOOLEANS))?;
+        let message = |text: &str| match u16::try_from(text.len()) {
+            Ok(_) => Ok(Message { topic: topic.clone(), payload: text.to_owned().into(), retain }),
+            Err(_) => Err("too long; use at most 65535 bytes".into()),
+        };
+
+        Ok(Some(Status {
+            online: self.get("MQTT_STATUS_ONLINE", "online", message)?,
+            offline: self.get("MQTT_STATUS_OFFLINE", "offline", message)?,
+        }))
+    }
+
+    fn credential(&self, variable: &'static str, file_variable: &'static str) -> Result<Credential, SettingError> {
+        let value = self.secret(variable)?;
+        let from_file = self.optional(file_variable, |path| match credentials::read(path.as_ref()) {
+            _ if value.is_some() => Err(format!("{variable} is set too; remove one of them")),
+            Ok(value) => Ok(Credential { value: Some(value), file: Some(path.into()) }),
+            Err(cause) => Err(format!("cannot read the file: {cause}; use the path of a key in a mounted Secret")),
+        })?;
+        Ok(from_file.unwrap_or(Credential { value, file: None }))
+    }
+
     /// Returns a variable without the final line break that a Secret has if it was created from a file.
-    fn credential(&self, variable: &'static str) -> Result<Option<String>, SettingError> {
+    fn secret(&self, variable: &'static str) -> Result<Option<String>, SettingError> {
         let value = self.0(variable).unwrap_or_default();
         match value.trim_end_matches(['\r', '\n']) {
             "" => Ok(None),
@@ -151,17 +245,72 @@ fn client_id(text: &str) -> Result<String, String> {
     Ok(text.into())
 }
 
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split([',', '\n', '\r']).map(str::trim).filter(|item| !item.is_empty())
+}
+
 fn filters(text: &str) -> Result<Vec<TopicFilter>, String> {
-    let parse = |item: &str| {
-        // A YAML list inside the string would otherwise be a valid filter that never matches.
-        if item.starts_with(['[', '"', '\'']) || item.starts_with("- ") {
-            return Err(format!("{item:?} has list syntax or quotes; separate plain filters with commas"));
-        }
-        TopicFilter::try_from(item).ok().filter(is_supported_filter).ok_or_else(|| {
-            format!("{item:?} is not a supported topic filter; use a list such as \"meters/#, site/+/alarm\"")
-        })
+    items(text).map(filter).collect()
+}
+
+fn filter(item: &str) -> Result<TopicFilter, String> {
+    // A YAML list inside the string would otherwise be a valid filter that never matches.
+    if item.starts_with(['[', '"', '\'']) || item.starts_with("- ") {
+        return Err(format!("{item:?} has list syntax or quotes; separate plain filters with commas"));
+    }
+    TopicFilter::try_from(item).ok().filter(is_supported_filter).ok_or_else(|| {
+        format!("{item:?} is not a supported topic filter; use a list such as \"meters/#, site/+/alarm\"")
+    })
+}
+
+/// Rejects a reference that Kubernetes has left in place, which would give all nodes the same topic.
+fn expanded(text: &str) -> Result<&str, String> {
+    if text.contains("$(") {
+        return Err(format!("{text:?} refers to an unknown variable; define that earlier in the container's env"));
+    }
+    Ok(text)
+}
+
+fn topic(text: &str) -> Result<TopicName, String> {
+    let topic =
+        TopicName::try_from(expanded(text)?).ok().filter(|topic| is_portable_topic(topic) && topic.len() <= 1024);
+    topic.ok_or_else(|| format!("{text:?} is not a valid topic; use up to 1024 bytes without + and #"))
+}
+
+fn prefix(text: &str) -> Result<String, String> {
+    Ok(format!("{}/", topic(text)?.trim_end_matches('/')))
+}
+
+fn mappings(text: &str) -> Result<Vec<Mapping>, String> {
+    let parse = |item| match expanded(item)?.split_once("->") {
+        Some((from, to)) if !to.contains("->") => Mapping::new(filter(from.trim())?, to.trim()),
+        _ => Err(format!("{item:?} is not a valid rule; use \"FILTER -> TOPIC\", and commas between rules")),
     };
-    text.split([',', '\n', '\r']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
+    items(text).map(parse).collect()
+}
+
+fn restriction(item: &str) -> Result<Restriction, String> {
+    let (topics, users) = expanded(item)?.split_once("->").unwrap_or((item, ""));
+    let users = Vec::from_iter(users.split_whitespace().map(String::from));
+
+    // With another separator, the rule would be a filter that restricts nothing.
+    let is_ambiguous = !item.contains("->") && item.contains([' ', '=', ':']);
+    if is_ambiguous || !users.iter().all(|user| credentials::is_user_name(user)) {
+        return Err(format!("{item:?} is not a valid rule; use \"FILTER -> USER USER\", or \"FILTER ->\" for no user"));
+    }
+    Ok(Restriction { filter: filter(topics.trim())?, users })
+}
+
+/// Parses an amount per unit of time, and returns that per second.
+fn rate(text: &str) -> Result<f64, String> {
+    let (amount, unit) = text.split_once('/').unwrap_or((text, "s"));
+    let seconds = match unit.trim() {
+        "s" => 1.0,
+        "m" | "min" => 60.0,
+        "h" => 3600.0,
+        _ => return Err(format!("{text:?} has an unknown unit; use /s, /min or /h")),
+    };
+    Ok(quantity(amount.trim(), 1..=1 << 40)? as f64 / seconds)
 }
 
 fn quantity(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
@@ -221,8 +370,8 @@ pub(crate) mod tests {
         let settings = settings(&variables).unwrap();
 
         assert_eq!((settings.host.as_str(), settings.port), ("::1", 8883));
-        assert_eq!(settings.username.unwrap(), " a ");
-        assert_eq!(Vec::from_iter(settings.forward.iter().map(|filter| &**filter)), ["a/#", "b c", "d"]);
+        assert_eq!(settings.username.value.unwrap(), " a ");
+        assert_eq!(Vec::from_iter(settings.topics.forward.iter().map(|filter| &**filter)), ["a/#", "b c", "d"]);
     }
 
     #[test]
@@ -240,6 +389,16 @@ pub(crate) mod tests {
             ("QUEUE_SIZE", "64MB", "Mi"),
             ("QUEUE_SIZE", "99999999999999Gi", "16384 to"),
             ("QUEUE_FULL", "drop", "drop-oldest"),
+            ("MQTT_MAX_RATE", "0", "from 1"),
+            ("MQTT_MAX_RATE", "5/day", "/min"),
+            ("MQTT_REMOTE_PREFIX", "sites/$(NODE)", "earlier"),
+            ("MQTT_STATUS_TOPIC", "a/#", "without"),
+            ("MQTT_MAP_OUT", "a=b", "FILTER -> TOPIC"),
+            ("MQTT_MAP_OUT", "a/# -> b/#", "{1}"),
+            ("MQTT_MAP_IN", "a/+ -> b/{2}", "{1}"),
+            ("MQTT_PASSWORD_FILE", "secret", "mounted Secret"),
+            ("LOCAL_RESTRICT", "a/+/set=scada", "FILTER -> USER"),
+            ("COMMIT_DELAY", "1m", "50s"),
         ] {
             let error = settings(&[(name, value)]).err().unwrap().to_string();
             assert!(error.starts_with(name) && error.contains(remedy) && !error.contains("secret"), "{error}");

@@ -55,7 +55,8 @@ impl Wire {
         self.input.extend_from_slice(&bytes[skipped..]);
     }
 
-    /// Removes the next packet from the input, if it is complete. `max_size` excludes the fixed header.
+    /// Removes the next packet from the input, if it is complete. `max_size` excludes the fixed header, and
+    /// the topic and the identifier of a PUBLISH.
     pub(crate) fn decode(&mut self, max_size: usize) -> Result<Option<Packet>, DecodeError> {
         let header = match Header::decode(&self.input) {
             Err(error) if error.is_eof() => return Ok(None),
@@ -63,7 +64,11 @@ impl Wire {
         };
         let size = header.remaining_len as usize;
         if size > max_size {
-            return Err(DecodeError::TooLarge(size));
+            let topic_len = (&self.input[self.header_len()..]).try_get_u16().unwrap_or(u16::MAX);
+            let overhead = usize::from(topic_len) + if header.qos == QoS::Level0 { 2 } else { 4 };
+            if header.typ != PacketType::Publish || size - max_size > overhead {
+                return Err(DecodeError::TooLarge(size));
+            }
         }
 
         let Some(frame) = self.input.get(..self.header_len() + size) else { return Ok(None) };

@@ -120,6 +120,23 @@ fn refused_message_is_set_aside_and_retried() {
 }
 
 #[test]
+fn parked_message_needs_no_restart() {
+    let Some(mut gateway) = Gateway::start() else { return };
+    gateway.stop_broker();
+    gateway.start_broker("max_packet_size 1000");
+    gateway.deploy(&[], &[]);
+
+    let large = "x".repeat(2000);
+    publish(&gateway.address, &format!("-q 1 -t meters/1 -m {large}"));
+    gateway.until_metric("refused_messages", 1);
+
+    gateway.stop_broker();
+    gateway.start_broker("");
+    gateway.until_received("cloud", &large);
+    gateway.until_metric("refused_messages", 0);
+}
+
+#[test]
 fn queue_of_version_1_is_forwarded() {
     const FIXTURE: &[u8] = include_bytes!("../../fixtures/v3/mqtt-queue.tar.gz");
 

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use guest_support::net::{self, CHECK_PERIOD, Interest, Wakeup};
 use guest_support::server::Server as HttpServer;
 use husk_guest::{info, signals};
-use mqtt_proto::v3::Packet;
 
 use self::dial::Dial;
 use self::socket::{Interests, Listener};
@@ -75,15 +74,12 @@ impl Driver {
         let deadline = self.started.elapsed() + DRAIN_TIMEOUT;
         self.bridge.queue.commit(self.started.elapsed());
         self.step();
-        while self.bridge.upstream.is_connected() && self.bridge.queue.len() > 0 && self.started.elapsed() < deadline {
+        while self.bridge.upstream.has_work(&self.bridge.queue) && self.started.elapsed() < deadline {
             self.wait();
             self.step();
         }
 
-        self.bridge.queue.commit(self.started.elapsed());
-        if let Some(wire) = self.bridge.upstream.wire() {
-            wire.send(Packet::Disconnect);
-        }
+        self.bridge.stop(self.started.elapsed());
         self.write_uplink();
         info!("stopped with {} queued messages", self.bridge.queue.len());
     }
@@ -149,9 +145,11 @@ impl Driver {
             }
         }
 
+        let now = self.started.elapsed();
         for (id, client) in &mut self.bridge.local.clients {
             let stream = &self.clients[id];
             write(stream, &mut client.wire, &mut self.interests);
+            client.flushed(now);
             if self.listener.is_some() && client.wants_input(self.bridge.settings.max_packet_size) {
                 self.interests.push((stream.as_raw_fd(), Interest::Read));
             }
@@ -169,7 +167,7 @@ impl Driver {
             Uplink::Dialing(dial) => {
                 if let Some(stream) = dial.poll(&mut self.interests, now).map_err(Failure::Network)? {
                     self.uplink = Uplink::Up(stream);
-                    self.bridge.upstream.open(&self.bridge.queue, now);
+                    self.bridge.upstream.open(now);
                 }
             }
             Uplink::Up(stream) if wants_input => match net::ready(stream.read(&mut self.buffer)) {

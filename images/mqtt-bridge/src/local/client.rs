@@ -1,8 +1,8 @@
 //! The state and the limits of one local connection.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::time::Duration;
+use std::{fmt, io};
 
 use mqtt_proto::QosPid;
 use mqtt_proto::v3::Packet;
@@ -19,6 +19,9 @@ const MAX_HELD: usize = 64 << 10;
 const MAX_PENDING_ACKS: usize = 1024;
 /// Unsent output, in addition to one packet, above which a client's socket is not read.
 const MAX_OUTPUT: usize = 64 << 10;
+/// A client waits for its acknowledgements if it publishes within this time after them, this many times in a row.
+const LOCKSTEP_GAP: Duration = Duration::from_millis(20);
+const LOCKSTEP_ROUNDS: u32 = 3;
 
 /// The reason that a local connection ends.
 #[derive(Debug)]
@@ -33,6 +36,10 @@ pub(super) enum Close {
     UnexpectedPacket,
     InvalidTopic,
     InvalidClientId,
+    LoginRejected,
+    UsersUnreadable(io::Error),
+    ForeignSession,
+    Restricted(String),
 }
 
 impl fmt::Display for Close {
@@ -46,6 +53,14 @@ impl fmt::Display for Close {
             Self::QueueFull => "the queue has no room for its messages; restore the uplink or increase QUEUE_SIZE",
             Self::Undecodable(error) => return error.fmt(f),
             Self::UnexpectedPacket => "it sent a packet that MQTT does not allow in this state",
+            Self::LoginRejected => "its login is missing or wrong; use a key and its value from LOCAL_USERS_DIR",
+            Self::UsersUnreadable(cause) => {
+                return write!(f, "cannot read its password: {cause}; check LOCAL_USERS_DIR");
+            }
+            Self::ForeignSession => "its client ID belongs to another user's session; give each client its own",
+            Self::Restricted(topic) => {
+                return write!(f, "it may not publish to {topic:.200}; add its user to LOCAL_RESTRICT");
+            }
             Self::InvalidTopic => "a topic is empty or has control characters; use printable text",
             Self::InvalidClientId => "its client ID is invalid; use 1 to 256 bytes, or none with a clean session",
         })
@@ -68,6 +83,9 @@ pub(crate) struct Client {
     /// Acknowledgements, each with the position up to which the queue must be durable first.
     pending_acks: VecDeque<(u64, QosPid)>,
     stalled_since: Option<Duration>,
+    /// Time at which the driver wrote the last acknowledgement, or `None` until then.
+    acknowledged_at: Option<Duration>,
+    lockstep_rounds: u32,
 }
 
 impl Client {
@@ -91,11 +109,32 @@ impl Client {
         Some((message, qos_pid))
     }
 
+    /// Records that the output has been written. A commit can take long, so this is later than the poll.
+    pub(crate) fn flushed(&mut self, now: Duration) {
+        self.acknowledged_at.get_or_insert(now);
+    }
+
+    /// Returns whether the client publishes one message at a time, and waits for a commit.
+    pub(crate) fn is_in_lockstep(&self) -> bool {
+        self.lockstep_rounds >= LOCKSTEP_ROUNDS && !self.pending_acks.is_empty()
+    }
+
+    /// Returns the messages that wait for room in the queue.
+    pub(crate) fn held(&self) -> impl Iterator<Item = &Message> {
+        self.held.iter().map(|(message, _)| message)
+    }
+
     pub(super) fn held_count(&self) -> u64 {
         self.held.len() as u64
     }
 
     pub(super) fn acknowledge_at(&mut self, durable_end: u64, qos_pid: QosPid) {
+        if !self.pending_acks.is_empty() {
+            self.lockstep_rounds = 0;
+        } else {
+            let is_prompt = self.acknowledged_at.is_some_and(|time| self.received_at <= time + LOCKSTEP_GAP);
+            self.lockstep_rounds = if is_prompt { self.lockstep_rounds.saturating_add(1) } else { 0 };
+        }
         self.pending_acks.push_back((durable_end, qos_pid));
     }
 
@@ -105,6 +144,7 @@ impl Client {
         self.stalled_since = if has_drained { None } else { self.stalled_since.or(Some(now)) };
 
         while let Some((_, qos_pid)) = self.pending_acks.pop_front_if(|(needed, _)| *needed <= durable_end) {
+            self.acknowledged_at = None;
             match qos_pid {
                 QosPid::Level0 => {}
                 QosPid::Level1(pid) => self.wire.send(Packet::Puback(pid)),

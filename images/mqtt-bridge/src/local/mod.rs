@@ -1,29 +1,37 @@
 //! The MQTT server for local clients, without sockets or clocks.
 
+mod access;
 mod client;
+mod inbound;
 mod retained;
 mod session;
+mod store;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use guest_support::node;
 use husk_guest::warn;
 use mqtt_proto::v3::{Connack, Connect, ConnectReturnCode, Packet, Publish, Suback, Subscribe, SubscribeReturnCode};
 use mqtt_proto::{Error, QoS, QosPid};
 
 use self::client::{Client, Close};
+use self::inbound::Mirror;
 use self::retained::Retained;
 pub(crate) use self::session::{AckGuard, Delivery};
-use self::session::{MAX_BACKLOG, Session};
-use crate::message::{Message, is_portable_topic, matches, matches_any};
-use crate::queue::Queue;
+use self::session::{Audience, EVERYONE, Session, Tick};
+use self::store::{Store, Urgency};
+use crate::message::{Message, matches};
+use crate::queue::{Queue, Snapshot};
 use crate::settings::Settings;
 use crate::wire::DecodeError;
 
 /// Time after the start during which messages from the broker wait for a subscriber, whose pod may start later.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
 const MAX_CLIENT_ID: usize = 256;
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) type ConnectionId = u64;
 
@@ -35,6 +43,7 @@ pub(crate) struct Counters {
     pub(crate) slow_subscriber: u64,
     pub(crate) no_subscriber: u64,
     pub(crate) retained_full: u64,
+    pub(crate) not_forwarded: u64,
 }
 
 pub(crate) struct Server {
@@ -49,14 +58,16 @@ pub(crate) struct Server {
     /// Messages from the broker that wait for a subscriber during [`STARTUP_GRACE`].
     unclaimed: Vec<Delivery>,
     unclaimed_bytes: usize,
-    /// Whether a new subscription needs the broker's retained messages.
-    pub(crate) needs_retained: bool,
+    mirror: Mirror,
+    last_tick: Tick,
+    pub(crate) store: Store,
+    next_unrouted_warning: Duration,
     pub(crate) counters: Counters,
 }
 
 impl Server {
-    pub(crate) fn new(settings: Rc<Settings>) -> Self {
-        Self {
+    pub(crate) fn new(settings: Rc<Settings>, snapshot: Snapshot) -> Self {
+        let mut server = Self {
             settings,
             clients: BTreeMap::new(),
             closed: Vec::new(),
@@ -65,9 +76,23 @@ impl Server {
             retained: Retained::default(),
             unclaimed: Vec::new(),
             unclaimed_bytes: 0,
-            needs_retained: false,
+            mirror: Mirror::default(),
+            last_tick: 0,
+            store: Store::new(snapshot),
+            next_unrouted_warning: Duration::ZERO,
             counters: Counters::default(),
+        };
+
+        server.save(Duration::ZERO);
+        server
+    }
+
+    /// Stores the unacknowledged messages of all persistent sessions, before the bridge stops.
+    pub(crate) fn flush(&mut self, now: Duration) {
+        for client in self.clients.values_mut().filter(|client| client.session.is_persistent) {
+            client.session.suspend().into_iter().for_each(|guard| self.store.hold(guard));
         }
+        self.save(now);
     }
 
     /// Registers a new connection, unless there are too many.
@@ -94,32 +119,6 @@ impl Server {
         self.close(id, Close::Lost, queue, now);
     }
 
-    /// Passes a message from the broker to the local subscribers.
-    pub(crate) fn deliver_inbound(&mut self, delivery: Delivery, now: Duration) {
-        let message = &delivery.message;
-        let known = self.retained.get(&message.topic);
-        if known == Some(message) {
-            // The broker repeats its retained messages after each SUBSCRIBE.
-            return;
-        }
-
-        // MQTT 3.1.1 clears the retain flag of live messages, so an update looks like any other message.
-        let is_retained = message.retain || known.is_some();
-        if is_retained {
-            self.retained.set(&delivery, &mut self.counters.retained_full);
-        }
-
-        let mut sessions = self.clients.values().map(|client| &client.session).chain(&self.offline);
-        if is_retained || sessions.any(|session| session.granted_qos(&message.topic).is_some()) {
-            self.route(delivery);
-        } else if now < STARTUP_GRACE && self.unclaimed_bytes < MAX_BACKLOG {
-            self.unclaimed_bytes += message.footprint();
-            self.unclaimed.push(delivery);
-        } else {
-            self.counters.no_subscriber += 1;
-        }
-    }
-
     /// Applies the timeouts, and accepts the held messages for which the queue has room.
     pub(crate) fn poll(&mut self, queue: &mut Queue, now: Duration) {
         if now >= STARTUP_GRACE {
@@ -140,12 +139,35 @@ impl Server {
     /// Returns the time at which [`Self::poll`] and [`Self::transmit`] are next due without further input.
     pub(crate) fn next_timer(&self, now: Duration) -> Duration {
         let grace = if self.unclaimed.is_empty() { Duration::MAX } else { STARTUP_GRACE };
-        self.clients.values().map(|client| client.next_timer(now)).fold(grace, Duration::min)
+        self.clients.values().map(|client| client.next_timer(now)).fold(grace.min(self.store.due()), Duration::min)
     }
 
     pub(crate) fn transmit(&mut self, queue: &Queue, now: Duration) {
+        if now >= self.store.due() {
+            self.save(now);
+        }
+
         for client in self.clients.values_mut() {
             client.transmit(queue.durable_end(), now);
+        }
+    }
+
+    fn tick(&mut self) -> Tick {
+        self.last_tick += 1;
+        self.last_tick
+    }
+
+    fn sessions(&self) -> impl Iterator<Item = &Session> {
+        self.clients.values().map(|client| &client.session).chain(&self.offline)
+    }
+
+    fn has_subscriber(&self, topic: &str) -> bool {
+        self.sessions().any(|session| session.granted_qos(topic, &EVERYONE).is_some())
+    }
+
+    fn filters_changed(&mut self, id: ConnectionId) {
+        if self.client(id).session.is_persistent {
+            self.store.changed(Urgency::Prompt);
         }
     }
 
@@ -185,7 +207,11 @@ impl Server {
             Packet::Connect(connect) if !client.is_connected => self.connect(id, connect, queue, now)?,
             _ if !client.is_connected => return Err(Close::UnexpectedPacket),
             Packet::Publish(publish) => self.handle_publish(id, publish, queue, now)?,
-            Packet::Puback(pid) => client.session.acknowledge(pid, now),
+            Packet::Puback(pid) => {
+                if client.session.acknowledge(pid, now).is_some_and(|delivery| delivery.is_stored) {
+                    self.store.changed(Urgency::Prompt);
+                }
+            }
             Packet::Pubrel(pid) => {
                 client.session.unreleased.remove(&pid);
                 client.wire.send(Packet::Pubcomp(pid));
@@ -194,6 +220,7 @@ impl Server {
             Packet::Unsubscribe(request) => {
                 request.topics.iter().for_each(|filter| client.session.unsubscribe(filter));
                 client.wire.send(Packet::Unsuback(request.pid));
+                self.filters_changed(id);
             }
             Packet::Pingreq => client.wire.send(Packet::Pingresp),
             Packet::Disconnect => {
@@ -211,9 +238,15 @@ impl Server {
             self.client(id).wire.send(Connack::new(false, ConnectReturnCode::IdentifierRejected));
             return Err(Close::InvalidClientId);
         }
-        if connect.last_will.as_ref().is_some_and(|will| !is_portable_topic(&will.topic_name)) {
-            return Err(Close::InvalidTopic);
-        }
+        let user = self.admit(&connect).inspect_err(|reason| {
+            let code = match reason {
+                Close::UsersUnreadable(_) => ConnectReturnCode::ServerUnavailable,
+                _ => ConnectReturnCode::NotAuthorized,
+            };
+            let client = self.client(id);
+            client.session.client_id = name.into();
+            client.wire.send(Connack::new(false, code));
+        })?;
 
         if !name.is_empty()
             && let Some((&previous, _)) = self.clients.iter().find(|(_, client)| client.session.client_id == name)
@@ -222,53 +255,88 @@ impl Server {
         }
         let index = self.offline.iter().position(|session| session.client_id == name);
         let resumed = index.and_then(|index| self.offline.remove(index)).filter(|_| !connect.clean_session);
+        if index.is_some() {
+            self.store.changed(Urgency::Prompt);
+        }
 
         if self.clients.len() + self.offline.len() > self.settings.max_clients
             && let Some(oldest) = self.offline.pop_front()
         {
             warn!("discarded the session of {:?}: there are too many sessions; increase MAX_CLIENTS", oldest.client_id);
             self.counters.slow_subscriber += oldest.undelivered();
+            self.store.changed(Urgency::Prompt);
         }
 
         let client = self.client(id);
         client.is_connected = true;
         client.keep_alive = Duration::from_secs(connect.keep_alive.into());
-        client.will = connect.last_will.map(|will| Delivery {
-            message: Message { topic: will.topic_name, payload: will.message, retain: will.retain },
-            qos: will.qos,
-            guard: None,
+        client.will = connect.last_will.map(|will| {
+            Delivery::new(Message { topic: will.topic_name, payload: will.message, retain: will.retain }, will.qos)
         });
         client.wire.send(Connack::new(resumed.is_some(), ConnectReturnCode::Accepted));
 
         client.session = resumed.unwrap_or_default();
         client.session.client_id = name.into();
+        client.session.user = user;
         client.session.is_persistent = !connect.clean_session;
         client.session.resume(&mut client.wire, now);
         Ok(())
     }
 
+    /// Checks the login, the will and the owner of the session. Returns the user name.
+    fn admit(&self, connect: &Connect) -> Result<String, Close> {
+        let user = access::authenticate(&self.settings, connect)?;
+        if let Some(will) = &connect.last_will {
+            access::authorize(&self.settings, &user, &will.topic_name)?;
+        }
+
+        // The session of a user that no longer exists must not lock its client out.
+        let is_foreign = |session: &Session| {
+            let exists = |directory: &PathBuf| directory.join(&session.user).try_exists().unwrap_or(true);
+            !session.user.is_empty() && session.user != user && self.settings.users_dir.as_ref().is_some_and(exists)
+        };
+        let name = &*connect.client_id;
+        if !name.is_empty() && self.sessions().any(|session| session.client_id == name && is_foreign(session)) {
+            return Err(Close::ForeignSession);
+        }
+        Ok(user)
+    }
+
     fn subscribe(&mut self, id: ConnectionId, request: Subscribe) {
+        let tick = self.tick();
         let client = self.clients.get_mut(&id).expect("the connection is open");
         let mut codes = Vec::new();
+        let mut claimed = Vec::new();
 
         for (filter, qos) in &request.topics {
-            let code = client.session.subscribe(filter, *qos);
+            let code = client.session.subscribe(filter, *qos, tick);
             codes.push(code);
             if code == SubscribeReturnCode::Failure {
                 continue;
             }
 
-            self.needs_retained |= matches_any(&self.settings.subscribe, filter);
-            for delivery in self.unclaimed.extract_if(.., |delivery| matches(filter, &delivery.message.topic)) {
-                self.unclaimed_bytes -= delivery.message.footprint();
-                client.session.offer(&delivery, &mut self.counters.slow_subscriber);
+            if self.settings.topics.is_inbound(filter) {
+                self.mirror.due = Some(Duration::ZERO);
             }
+            claimed.extend(self.unclaimed.extract_if(.., |delivery| matches(filter, &delivery.message.topic)));
+
             for delivery in self.retained.matching(filter) {
-                client.session.offer(delivery, &mut self.counters.slow_subscriber);
+                let Message { topic, payload, .. } = &delivery.message;
+                let is_claimed =
+                    claimed.iter().any(|live| live.message.topic == *topic && live.message.payload == payload);
+                if !is_claimed && !self.mirror.doubtful.contains_key(topic) {
+                    client.session.offer(delivery, &EVERYONE, &mut self.counters.slow_subscriber);
+                }
             }
         }
-
         client.wire.send(Suback::new(request.pid, codes));
+
+        for delivery in claimed {
+            self.unclaimed_bytes -= delivery.message.footprint();
+            self.record_live(&delivery.message, None);
+            self.route(delivery, &(tick..Tick::MAX));
+        }
+        self.filters_changed(id);
     }
 
     fn handle_publish(
@@ -278,14 +346,10 @@ impl Server {
         queue: &mut Queue,
         now: Duration,
     ) -> Result<(), Close> {
-        if !is_portable_topic(&publish.topic_name) {
-            return Err(Close::InvalidTopic);
-        }
+        access::authorize(&self.settings, &self.clients[&id].session.user, &publish.topic_name)?;
 
         match publish.qos_pid {
-            QosPid::Level0 => {
-                self.publish(Delivery { message: publish.into(), qos: QoS::Level0, guard: None }, queue, now)
-            }
+            QosPid::Level0 => self.publish(Delivery::new(publish.into(), QoS::Level0), queue, now),
             qos_pid => {
                 self.client(id).hold(publish.into(), qos_pid);
                 self.accept_held(id, queue, now);
@@ -297,7 +361,7 @@ impl Server {
     /// Accepts a client's oldest held message if possible, and returns whether it did.
     fn accept_held(&mut self, id: ConnectionId, queue: &mut Queue, now: Duration) -> bool {
         let client = self.clients.get_mut(&id).expect("the connection is open");
-        let is_forwarded = |message: &Message| matches_any(&self.settings.forward, &message.topic);
+        let is_forwarded = |message: &Message| self.settings.topics.is_forwarded(&message.topic);
         let Some((message, qos_pid)) = client.take_held_if(|message| queue.has_room() || !is_forwarded(message)) else {
             return false;
         };
@@ -305,7 +369,7 @@ impl Server {
         let needs_commit = is_forwarded(&message);
         let is_duplicate = matches!(qos_pid, QosPid::Level2(pid) if !client.session.unreleased.insert(pid));
         if !is_duplicate {
-            self.publish(Delivery { message, qos: qos_pid.qos(), guard: None }, queue, now);
+            self.publish(Delivery::new(message, qos_pid.qos()), queue, now);
         }
 
         // A duplicate waits too, because its original may not be durable yet.
@@ -316,29 +380,56 @@ impl Server {
     /// Passes a local client's message to the queue and to the subscribers.
     fn publish(&mut self, mut delivery: Delivery, queue: &mut Queue, now: Duration) {
         self.counters.received += 1;
-        if matches_any(&self.settings.forward, &delivery.message.topic) {
+        if self.settings.topics.is_forwarded(&delivery.message.topic) {
             if queue.has_room() {
                 queue.push(delivery.message.clone(), now);
             } else {
                 self.counters.queue_full += 1;
             }
+        } else if !self.has_subscriber(&delivery.message.topic) {
+            self.report_unrouted(&delivery.message, now);
         }
 
         if std::mem::take(&mut delivery.message.retain) {
-            self.retained.set(&delivery, &mut self.counters.retained_full);
+            self.retained.set(&delivery, None, &mut self.counters.retained_full);
+            self.mirror.doubtful.remove(&delivery.message.topic);
+            self.store.changed(Urgency::Thrifty);
         }
-        self.route(delivery);
+        self.route(delivery, &EVERYONE);
     }
 
-    fn route(&mut self, mut delivery: Delivery) {
-        for client in self.clients.values_mut() {
-            client.session.offer(&delivery, &mut self.counters.slow_subscriber);
+    /// Reports a message on a `$` topic that is not forwarded and has no subscriber, which is rarely intended.
+    fn report_unrouted(&mut self, message: &Message, now: Duration) {
+        if !message.topic.starts_with('$') {
+            return;
         }
 
-        if delivery.qos != QoS::Level0 {
-            delivery.guard = None;
-            for session in &mut self.offline {
-                session.offer(&delivery, &mut self.counters.slow_subscriber);
+        self.counters.not_forwarded += 1;
+        if now >= self.next_unrouted_warning {
+            node::warn(&format!(
+                "a message on {:.200} is not forwarded: # does not match topics that start with $; add it to MQTT_FORWARD",
+                &*message.topic
+            ));
+            self.next_unrouted_warning = now + WARNING_INTERVAL;
+        }
+    }
+
+    fn route(&mut self, mut delivery: Delivery, audience: &Audience) {
+        for client in self.clients.values_mut() {
+            client.session.offer(&delivery, audience, &mut self.counters.slow_subscriber);
+        }
+        if delivery.qos == QoS::Level0 {
+            return;
+        }
+
+        let guard = delivery.guard.take();
+        delivery.is_stored = true;
+        for session in &mut self.offline {
+            if session.offer(&delivery, audience, &mut self.counters.slow_subscriber) {
+                match &guard {
+                    Some(guard) => self.store.hold(guard.clone()),
+                    None => self.store.changed(Urgency::Thrifty),
+                }
             }
         }
     }
@@ -346,14 +437,19 @@ impl Server {
     fn close(&mut self, id: ConnectionId, reason: Close, queue: &mut Queue, now: Duration) {
         let Some(mut client) = self.clients.remove(&id) else { return };
         if !matches!(reason, Close::Disconnected | Close::Lost) {
-            warn!("disconnected the client {:?}: {reason}", client.session.client_id);
+            let text = format!("disconnected the client {:?}: {reason}", client.session.client_id);
+            match reason {
+                Close::LoginRejected | Close::Restricted(_) => node::warn(&text),
+                _ => warn!("{text}"),
+            }
             self.counters.client_errors += 1;
         }
         self.counters.queue_full += client.held_count();
         self.closed.push((id, client.wire.output));
 
         if client.session.is_persistent {
-            client.session.suspend();
+            client.session.suspend().into_iter().for_each(|guard| self.store.hold(guard));
+            self.store.changed(Urgency::Thrifty);
             self.offline.push_back(client.session);
         } else {
             self.counters.slow_subscriber += client.session.undelivered();

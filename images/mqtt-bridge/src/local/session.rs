@@ -1,6 +1,7 @@
 //! The subscriptions of a local client, and the messages on their way to it.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,22 +20,45 @@ const MAX_FILTER_BYTES: usize = 32 << 10;
 /// Delays the acknowledgement of a message to the broker until all clones are dropped.
 pub(crate) type AckGuard = Rc<()>;
 
+/// A logical time, which orders subscriptions and messages from the broker.
+pub(super) type Tick = u64;
+/// The subscriptions that get a message, by the time at which they were made.
+pub(super) type Audience = Range<Tick>;
+pub(super) const EVERYONE: Audience = 0..Tick::MAX;
+
+struct Subscription {
+    filter: TopicFilter,
+    qos: QoS,
+    /// Times of the first and the latest SUBSCRIBE with this filter.
+    since: [Tick; 2],
+}
+
 /// A message for local subscribers.
 #[derive(Clone)]
 pub(crate) struct Delivery {
     pub(crate) message: Message,
     pub(crate) qos: QoS,
     pub(crate) guard: Option<AckGuard>,
+    /// Whether the message belongs on the claim, because its subscriber has been absent.
+    pub(crate) is_stored: bool,
+}
+
+impl Delivery {
+    pub(crate) fn new(message: Message, qos: QoS) -> Self {
+        Self { message, qos, guard: None, is_stored: false }
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Session {
     pub(super) client_id: String,
+    /// The verified user name, which is empty for an anonymous client.
+    pub(super) user: String,
     /// Whether the session outlives its connection.
     pub(super) is_persistent: bool,
     /// Identifiers of the accepted QoS 2 messages for which the client has not sent PUBREL.
     pub(super) unreleased: BTreeSet<Pid>,
-    filters: Vec<(TopicFilter, QoS)>,
+    filters: Vec<Subscription>,
     waiting: VecDeque<Delivery>,
     in_flight: VecDeque<(Pid, Delivery)>,
     backlog: usize,
@@ -44,38 +68,73 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn subscribe(&mut self, filter: &TopicFilter, qos: QoS) -> SubscribeReturnCode {
-        self.unsubscribe(filter);
+    pub(super) fn persistent(client_id: &str, user: &str) -> Self {
+        Self { client_id: client_id.into(), user: user.into(), is_persistent: true, ..Self::default() }
+    }
 
-        let bytes = self.filters.iter().map(|(known, _)| known.len()).sum::<usize>() + filter.len();
+    pub(super) fn subscribe(&mut self, filter: &TopicFilter, qos: QoS, tick: Tick) -> SubscribeReturnCode {
+        let granted = qos.min(QoS::Level1);
+        if let Some(known) = self.filters.iter_mut().find(|known| known.filter == *filter) {
+            known.qos = granted;
+            known.since[1] = tick;
+            return granted.into();
+        }
+
+        let bytes = self.filters.iter().map(|known| known.filter.len()).sum::<usize>() + filter.len();
         if !is_supported_filter(filter) || self.filters.len() >= MAX_FILTERS || bytes > MAX_FILTER_BYTES {
             return SubscribeReturnCode::Failure;
         }
 
-        let granted = qos.min(QoS::Level1);
-        self.filters.push((filter.clone(), granted));
+        self.filters.push(Subscription { filter: filter.clone(), qos: granted, since: [tick; 2] });
         granted.into()
     }
 
     pub(super) fn unsubscribe(&mut self, filter: &TopicFilter) {
-        self.filters.retain(|(known, _)| known != filter);
+        self.filters.retain(|known| known.filter != *filter);
     }
 
     /// Returns the highest QoS of the subscriptions that match a topic.
-    pub(super) fn granted_qos(&self, topic: &str) -> Option<QoS> {
-        self.filters.iter().filter(|(filter, _)| matches(filter, topic)).map(|(_, qos)| *qos).max()
+    pub(super) fn granted_qos(&self, topic: &str, audience: &Audience) -> Option<QoS> {
+        let addressed = self.filters.iter().filter(|known| known.since.iter().any(|tick| audience.contains(tick)));
+        addressed.filter(|known| matches(&known.filter, topic)).map(|known| known.qos).max()
     }
 
-    /// Queues a message if a subscription matches it. Increments `dropped` instead if the backlog is full.
-    pub(super) fn offer(&mut self, delivery: &Delivery, dropped: &mut u64) {
-        let Some(granted) = self.granted_qos(&delivery.message.topic) else { return };
+    /// Queues a message if a subscription matches it, and returns whether it did. A full backlog increments `dropped`.
+    pub(super) fn offer(&mut self, delivery: &Delivery, audience: &Audience, dropped: &mut u64) -> bool {
+        let Some(granted) = self.granted_qos(&delivery.message.topic, audience) else { return false };
         if self.backlog >= MAX_BACKLOG {
             *dropped += 1;
-            return;
+            return false;
         }
 
+        let qos = granted.min(delivery.qos);
         self.backlog += delivery.message.footprint();
-        self.waiting.push_back(Delivery { qos: granted.min(delivery.qos), ..delivery.clone() });
+        self.waiting.push_back(Delivery {
+            qos,
+            is_stored: delivery.is_stored && qos != QoS::Level0,
+            ..delivery.clone()
+        });
+        true
+    }
+
+    /// Queues a message from the claim.
+    pub(super) fn restore(&mut self, message: Message) {
+        self.backlog += message.footprint();
+        self.waiting.push_back(Delivery { is_stored: true, ..Delivery::new(message, QoS::Level1) });
+    }
+
+    pub(super) fn is_worth_storing(&self) -> bool {
+        self.is_persistent && (!self.filters.is_empty() || self.undelivered() > 0)
+    }
+
+    pub(super) fn filters(&self) -> impl Iterator<Item = (&TopicFilter, QoS)> {
+        self.filters.iter().map(|known| (&known.filter, known.qos))
+    }
+
+    /// Returns the messages that belong on the claim, oldest first.
+    pub(super) fn stored(&self) -> impl Iterator<Item = &Message> {
+        let all = self.in_flight.iter().map(|(_, delivery)| delivery).chain(&self.waiting);
+        all.filter(|delivery| delivery.is_stored).map(|delivery| &delivery.message)
     }
 
     /// Returns the time since which the oldest message in flight has been waiting for its acknowledgement.
@@ -103,21 +162,25 @@ impl Session {
         }
     }
 
-    pub(super) fn acknowledge(&mut self, pid: Pid, now: Duration) {
-        let Some(index) = self.in_flight.iter().position(|(known, _)| *known == pid) else { return };
+    /// Removes and returns a message in flight.
+    pub(super) fn acknowledge(&mut self, pid: Pid, now: Duration) -> Option<Delivery> {
+        let index = self.in_flight.iter().position(|(known, _)| *known == pid)?;
         if index == 0 {
             self.progressed_at = now;
         }
 
         self.backlog -= self.in_flight[index].1.message.footprint();
-        self.in_flight.remove(index);
+        self.in_flight.remove(index).map(|(_, delivery)| delivery)
     }
 
-    /// Releases the acknowledgements to the broker, so that an absent client does not delay the others.
-    pub(super) fn suspend(&mut self) {
+    /// Marks the messages for the claim, and returns their guards, so that an absent client does not delay the others.
+    pub(super) fn suspend(&mut self) -> Vec<AckGuard> {
+        let mut guards = Vec::new();
         for delivery in self.in_flight.iter_mut().map(|(_, delivery)| delivery).chain(&mut self.waiting) {
-            delivery.guard = None;
+            delivery.is_stored = delivery.qos != QoS::Level0;
+            guards.extend(delivery.guard.take());
         }
+        guards
     }
 
     /// Sends the unacknowledged messages again, on a new connection.

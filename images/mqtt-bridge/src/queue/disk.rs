@@ -14,6 +14,27 @@ pub(crate) enum FileId {
     /// The segment that starts with this sequence number.
     Segment(u64),
     Quarantined(Quarantined),
+    /// One of the two copies of a snapshot.
+    Snapshot(Subject, u8),
+    /// A former copy that could not be read or written.
+    FailedSnapshot(Subject, u8),
+}
+
+/// The contents of a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subject {
+    Sessions,
+    /// The parked messages that have been delivered.
+    Unparked,
+}
+
+impl Subject {
+    fn stem(self) -> &'static str {
+        match self {
+            Self::Sessions => "sessions-v1",
+            Self::Unparked => "unparked-v1",
+        }
+    }
 }
 
 /// A set of pages of a file, with one bit for each. The last bit stands for all further pages.
@@ -78,6 +99,10 @@ pub(crate) enum ReadError {
 pub(crate) struct Directory(PathBuf);
 
 impl Directory {
+    pub(crate) fn existing(path: &Path) -> Self {
+        Self(path.into())
+    }
+
     /// Opens a subdirectory of `parent`, and creates it durably if necessary.
     pub(crate) fn create(parent: &Path, name: &str) -> io::Result<Self> {
         let path = parent.join(name);
@@ -92,6 +117,8 @@ impl Directory {
     fn path(&self, file: FileId) -> PathBuf {
         match file {
             FileId::Checkpoint => self.0.join("checkpoint"),
+            FileId::Snapshot(subject, slot) => self.0.join(format!("{}.{slot}", subject.stem())),
+            FileId::FailedSnapshot(subject, slot) => self.0.join(format!("{}.{slot}.failed", subject.stem())),
             FileId::Segment(first) => self.0.join(format!("{first:020}.segment")),
             FileId::Quarantined(Quarantined { number, from, pages }) => {
                 self.0.join(format!("{number}-{from}-{pages:x}.unread"))
@@ -108,7 +135,9 @@ impl Disk for Directory {
             let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
             let other = Quarantined::parse(stem).map_or(FileId::Checkpoint, FileId::Quarantined);
             let file = stem.parse().map_or(other, FileId::Segment);
-            if path == self.path(file) {
+            let snapshots = [Subject::Sessions, Subject::Unparked]
+                .map(|subject| [0, 1].map(|slot| FileId::Snapshot(subject, slot)));
+            if let Some(&file) = [file].iter().chain(snapshots.as_flattened()).find(|file| path == self.path(**file)) {
                 files.push((file, fs::metadata(path)?.len() as usize));
             }
         }

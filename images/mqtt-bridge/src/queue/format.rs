@@ -45,7 +45,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub(super) fn stored_len(&self) -> usize {
+    pub(crate) fn stored_len(&self) -> usize {
         RECORD_HEADER + self.message.size()
     }
 

@@ -12,10 +12,13 @@ mod disk;
 mod fault_tests;
 mod faults;
 mod format;
+mod lookahead;
 mod quarantine;
 mod recovery;
 #[cfg(test)]
 pub(crate) mod simulated;
+mod snapshot;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -26,13 +29,14 @@ use std::time::Duration;
 
 use husk_guest::{error, info, warn};
 
-pub(crate) use self::disk::{Directory, Disk};
+pub(crate) use self::disk::{Directory, Disk, Subject};
 use self::disk::{FileId, PAGE, Pages};
 pub(crate) use self::format::Record;
 use self::format::{CHECKPOINT_LEN, Checkpoint, SLOT_CAPACITY};
 use self::quarantine::Quarantine;
 use self::recovery::Recovered;
 pub(crate) use self::recovery::await_checkpoint;
+pub(crate) use self::snapshot::Snapshot;
 use crate::message::Message;
 
 /// Size of the tail at which it is committed without waiting for the commit interval.
@@ -48,6 +52,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum WhenFull {
     Block,
     DropOldest,
+    /// The owner of the queue limits its size.
+    Grow,
 }
 
 #[derive(Clone, Copy)]
@@ -57,6 +63,8 @@ pub(crate) struct Options {
     pub(crate) when_full: WhenFull,
     /// Minimum time between two commits of small batches.
     pub(crate) commit_interval: Duration,
+    /// Time for which a new record is available for delivery before it is written. Without it, it is written first.
+    pub(crate) commit_delay: Option<Duration>,
 }
 
 #[derive(Default)]
@@ -107,14 +115,21 @@ pub(crate) struct Queue {
     tail_start: u64,
     /// Sequence number of the oldest undelivered record.
     cursor: u64,
-    /// Sequence number of the first record that is not durable.
+    /// Sequence number of the first record that is neither committed nor delivered.
     durable_end: u64,
     /// Sequence number of the next new record.
     end: u64,
     saved: Checkpoint,
+    /// The value of `durable_end` at the last commit.
+    saved_end: u64,
+    /// Arrival times of the newest records, as far as they are not durable.
+    arrivals: VecDeque<Duration>,
+    /// The part of the capacity that parked messages use.
+    lent: u64,
     committed_at: Duration,
     /// Whether the last commit failed.
     is_failing: bool,
+    is_disk_full: bool,
     read_retry_at: Option<Duration>,
     quarantine: Quarantine,
     quarantined_at_start: Range<u64>,
@@ -143,8 +158,12 @@ impl Queue {
             durable_end: checkpoint.tail_start,
             end,
             saved: checkpoint,
+            saved_end: end,
+            arrivals: VecDeque::new(),
+            lent: 0,
             committed_at: Duration::ZERO,
             is_failing: false,
+            is_disk_full: false,
             read_retry_at: None,
             quarantine,
             quarantined_at_start,
@@ -161,9 +180,9 @@ impl Queue {
         self.end - self.cursor
     }
 
-    /// Returns the size that counts towards the capacity.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.segment_bytes + self.tail_bytes as u64
+    /// Returns the sequence number of the oldest undelivered record.
+    pub(crate) fn start(&self) -> u64 {
+        self.cursor
     }
 
     /// Returns the value that [`Self::durable_end`] reaches when all messages so far are durable.
@@ -180,13 +199,15 @@ impl Queue {
         !self.quarantine.entries.is_empty()
     }
 
-    pub(crate) fn has_room(&self) -> bool {
-        !self.is_failing && (self.bytes() < self.options.capacity || self.options.when_full == WhenFull::DropOldest)
+    /// Returns whether [`Self::get`] returns `None` because of a read error.
+    pub(crate) fn is_read_failing(&self) -> bool {
+        self.read_retry_at.is_some()
     }
 
     /// Appends a message, which a later commit makes durable. The caller must check [`Self::has_room`].
     pub(crate) fn push(&mut self, message: Message, now: Duration) {
         self.append(message);
+        self.arrivals.push_back(now);
 
         if self.tail_bytes >= MAX_BATCH.min(self.segment_size()) {
             self.commit(now);
@@ -203,7 +224,7 @@ impl Queue {
         self.tail.push_back(record);
     }
 
-    /// Returns the first durable, undelivered record from a sequence number on, or `None` while the disk is failing.
+    /// Returns the first deliverable record from a sequence number on, or `None` while the disk is failing.
     pub(crate) fn get(&mut self, from: u64, now: Duration) -> Option<Record> {
         if self.read_retry_at.is_some_and(|time| now < time) {
             return None;
@@ -236,16 +257,19 @@ impl Queue {
 
     /// Returns the time of the next commit, if there is anything to commit.
     pub(crate) fn commit_due(&self) -> Option<Duration> {
+        let is_cursor_behind = self.saved.cursor < self.durable_cursor().min(self.saved_end);
         let delay = if self.is_failing {
             RETRY_INTERVAL
         } else if self.durable_end < self.end {
-            self.options.commit_interval
-        } else if self.saved.cursor < self.durable_cursor() || self.delivered_segment().is_some() {
+            let deadline =
+                self.arrivals.front().zip(self.options.commit_delay).map(|(arrival, delay)| *arrival + delay);
+            deadline.unwrap_or_default().saturating_sub(self.committed_at).max(self.options.commit_interval)
+        } else if is_cursor_behind || self.delivered_segment().is_some() {
             CURSOR_INTERVAL
         } else {
             return None;
         };
-        Some(self.committed_at + delay)
+        Some(self.committed_at + if is_cursor_behind { delay.min(CURSOR_INTERVAL) } else { delay })
     }
 
     /// Makes as many records durable as the disk allows, and saves the cursor.
@@ -276,6 +300,7 @@ impl Queue {
             _ => {}
         }
         self.is_failing = result.is_err();
+        self.is_disk_full = result.as_ref().is_err_and(disk::is_full);
         self.counters.disk_errors += u64::from(self.is_failing);
     }
 
@@ -332,10 +357,16 @@ impl Queue {
 
         self.has_checkpoint_file = true;
         self.saved = next;
-        self.durable_end = durable_end;
+        self.saved_end = durable_end;
+        self.set_durable_end(durable_end);
         self.counters.commits += 1;
         self.counters.written_bytes += PAGE as u64;
         Ok(())
+    }
+
+    fn set_durable_end(&mut self, durable_end: u64) {
+        self.durable_end = durable_end;
+        self.arrivals.drain(..self.arrivals.len().saturating_sub((self.end - durable_end) as usize));
     }
 
     /// Returns the number and the size of the oldest records of the tail that fit into `limit` bytes.
@@ -358,9 +389,10 @@ impl Queue {
     }
 
     fn find(&mut self, from: u64, now: Duration) -> io::Result<Option<Record>> {
+        let limit = if self.options.commit_delay.is_some() { self.end } else { self.durable_end };
         let start = self.segments.partition_point(|segment| segment.first <= from).saturating_sub(1);
         for index in start..self.segments.len() {
-            let end = self.segment_end(index).min(self.durable_end);
+            let end = self.segment_end(index).min(limit);
             if from >= end {
                 continue;
             }
@@ -373,7 +405,7 @@ impl Queue {
         }
 
         let found = self.tail.get(self.tail.partition_point(|record| record.sequence < from));
-        Ok(found.filter(|record| record.sequence < self.durable_end).cloned())
+        Ok(found.filter(|record| record.sequence < limit).cloned())
     }
 
     /// Returns the intact records of a segment, in order.
@@ -394,23 +426,6 @@ impl Queue {
         Ok(&self.cache.records)
     }
 
-    /// Drops the oldest segments while the queue exceeds its capacity.
-    fn evict(&mut self) {
-        while self.bytes() > self.options.capacity && self.segments.len() > 1 {
-            let end = self.segment_end(0).min(self.durable_end);
-            if end <= self.cursor {
-                // The segment could not be removed.
-                return;
-            }
-
-            if self.counters.evicted == 0 {
-                warn!("a queue is full and drops its oldest messages; increase QUEUE_SIZE to keep more");
-            }
-            self.counters.evicted += end - self.cursor;
-            self.advance(end);
-        }
-    }
-
     fn skip_damaged(&mut self, next_intact: u64) {
         if next_intact > self.cursor {
             let lost = self.count_lost(self.cursor..next_intact);
@@ -424,6 +439,7 @@ impl Queue {
 
     fn advance(&mut self, cursor: u64) {
         self.cursor = self.cursor.max(cursor);
+        self.set_durable_end(self.durable_end.max(cursor));
         self.trim_tail(cursor);
         self.remove_delivered_segments();
     }

@@ -56,6 +56,7 @@ pub(super) fn recover(disk: &dyn Disk) -> io::Result<Recovered> {
         match file {
             FileId::Checkpoint => checkpoint_len = len,
             FileId::Segment(first) => segments.push_back(Segment { first, len, ..Segment::default() }),
+            FileId::Snapshot(..) | FileId::FailedSnapshot(..) => {}
             FileId::Quarantined(name) => {
                 quarantine.register(name, len);
             }

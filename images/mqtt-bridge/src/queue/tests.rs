@@ -9,7 +9,7 @@ use crate::tests::{number, reading};
 
 const NOW: Duration = Duration::ZERO;
 pub(super) const OPTIONS: Options =
-    Options { capacity: 192 << 10, when_full: WhenFull::Block, commit_interval: Duration::ZERO };
+    Options { capacity: 192 << 10, when_full: WhenFull::Block, commit_interval: Duration::ZERO, commit_delay: None };
 
 pub(super) fn open(disk: &SimulatedDisk) -> Queue {
     Queue::open(Box::new(disk.clone()), OPTIONS).unwrap()

@@ -1,12 +1,8 @@
 //! The behaviour towards local clients.
 
-use mqtt_proto::v3::{LastWill, Publish, Unsubscribe};
+use mqtt_proto::v3::{LastWill, Unsubscribe};
 
 use super::*;
-
-fn persistent(name: &str) -> Connect {
-    Connect { clean_session: false, ..Connect::new(name.into(), 0) }
-}
 
 #[test]
 fn one_commit_precedes_all_acknowledgements() {

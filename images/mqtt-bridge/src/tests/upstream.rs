@@ -60,12 +60,12 @@ fn refused_messages_are_set_aside_and_can_be_retried() {
         rig.enqueue(&[9, 900, 900, 900, 9, 900]);
         rig.run(7200);
         assert_eq!(rig.first_arrivals(), [0, 4]);
-        assert_eq!((rig.bridge.refused.len(), rig.bridge.queue.len()), (3, 1), "the last message has no control yet");
+        assert_eq!((rig.bridge.parked().len(), rig.bridge.queue.len()), (4, 0));
 
         let mut rig = Rig::with_disks(&[("RETRY_REFUSED", "true")], rig.disks);
         rig.run(5);
-        assert_eq!(rig.delivered, [5, 1, 2, 3]);
-        assert_eq!(rig.bridge.refused.len(), 0);
+        assert_eq!(rig.delivered, [1, 2, 3, 5]);
+        assert_eq!(rig.bridge.parked().len(), 0);
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) enum Failure {
     Network(net::Error),
     Closed,
     Silent,
-    /// The broker responds to pings, but does not acknowledge the oldest message.
+    /// The broker responds to pings, but acknowledges no message.
     Unacknowledged,
     Rejected(ConnectReturnCode),
     Undecodable(DecodeError),

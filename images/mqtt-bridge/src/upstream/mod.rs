@@ -1,22 +1,31 @@
 //! The client of the upstream broker, without sockets or clocks.
 
 mod connection;
+mod echo;
 mod failure;
-mod refusal;
+mod outbox;
+mod pacer;
+mod presence;
+mod subscriptions;
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use husk_guest::{error, info, warn};
-use mqtt_proto::v3::{ConnectReturnCode, Packet, Suback, Subscribe, SubscribeReturnCode, Unsubscribe};
-use mqtt_proto::{Pid, QoS, TopicFilter};
+use guest_support::node;
+use husk_guest::{info, warn};
+use mqtt_proto::v3::{Connect, ConnectReturnCode, LastWill, Packet, Publish};
+use mqtt_proto::{QoS, QosPid, TopicFilter};
 
-use self::connection::{Connection, MAX_MESSAGE_PID, Phase};
+use self::connection::{Connection, Phase, request_pid};
 pub(crate) use self::failure::Failure;
-use self::refusal::{Mode, RefusalDetector};
+use self::outbox::Outbox;
+use self::presence::{Presence, status_pid};
+use self::subscriptions::Subscriptions;
+use crate::backlog::Backlog;
+use crate::credentials::Credential;
 use crate::local::{Delivery, Server};
-use crate::message::matches_any;
-use crate::queue::{Queue, Record};
+use crate::message::Message;
+use crate::queue::Queue;
 use crate::settings::Settings;
 use crate::wire::{DecodeError, Skipped, Wire};
 
@@ -25,10 +34,11 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// Speed of the slowest link for which the keep-alive is extended, in bytes per second.
 const MIN_LINK_SPEED: u64 = 20;
+/// Interval between the events for a rejected login.
+const EVENT_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(crate) struct Counters {
-    pub(crate) forwarded: u64,
     pub(crate) inbound: u64,
     pub(crate) failures: u64,
     pub(crate) too_large: u64,
@@ -36,10 +46,14 @@ pub(crate) struct Counters {
 
 pub(crate) struct Upstream {
     settings: Rc<Settings>,
-    /// Filters of earlier configurations, which the broker's session may still have.
-    obsolete_filters: Vec<TopicFilter>,
+    username: Credential,
+    password: Credential,
     connection: Option<Connection>,
-    detector: RefusalDetector,
+    pub(crate) backlog: Backlog,
+    outbox: Outbox,
+    subscriptions: Subscriptions,
+    presence: Presence,
+    next_event: Duration,
     /// The keep-alive for the next connection. It grows while a message takes longer than that to transmit.
     keep_alive: Duration,
     backoff: Duration,
@@ -51,13 +65,18 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
-    pub(crate) fn new(settings: Rc<Settings>, obsolete_filters: Vec<TopicFilter>, seed: u64) -> Self {
+    pub(crate) fn new(settings: Rc<Settings>, backlog: Backlog, obsolete_filters: Vec<TopicFilter>, seed: u64) -> Self {
         Self {
             keep_alive: settings.keep_alive,
-            settings,
-            obsolete_filters,
+            username: settings.username.clone(),
+            password: settings.password.clone(),
             connection: None,
-            detector: RefusalDetector::default(),
+            backlog,
+            outbox: Outbox::new(settings.clone()),
+            subscriptions: Subscriptions::new(settings.topics.remote_filters(), obsolete_filters),
+            presence: Presence::new(settings.status.as_ref().map(|status| status.online.clone())),
+            settings,
+            next_event: Duration::ZERO,
             backoff: Duration::ZERO,
             retry_at: Duration::ZERO,
             last_failure: String::new(),
@@ -71,8 +90,37 @@ impl Upstream {
     }
 
     /// Returns the time of the next attempt, ping or timeout. It has passed while an attempt is in progress.
-    pub(crate) fn next_timer(&self) -> Duration {
-        self.connection.as_ref().map_or(self.retry_at, |connection| connection.next_timer(self.settings.keep_alive))
+    pub(crate) fn next_timer(&self, queue: &Queue, local: &Server) -> Duration {
+        let Some(connection) = &self.connection else { return self.retry_at };
+        let liveness = connection.next_timer(self.settings.keep_alive);
+
+        if !self.is_connected() {
+            liveness
+        } else if self.has_work(queue) {
+            Duration::ZERO
+        } else {
+            liveness.min(self.backlog.next_retry()).min(self.subscriptions.next_timer(local)).min(self.presence.due)
+        }
+    }
+
+    /// Returns the exact time at which the rate limit allows a waiting message.
+    pub(crate) fn next_send(&self) -> Option<Duration> {
+        self.outbox.next_send()
+    }
+
+    /// Returns whether the broker is connected, and messages are unsent or in flight.
+    pub(crate) fn has_work(&self, queue: &Queue) -> bool {
+        self.is_connected() && (!self.outbox.is_empty() || self.backlog.has_unsent(queue))
+    }
+
+    /// Returns the current limit in messages per second.
+    pub(crate) fn rate_limit(&self) -> Option<f64> {
+        self.outbox.pacer.rate()
+    }
+
+    /// Returns the number of retransmissions.
+    pub(crate) fn resent(&self) -> u64 {
+        self.outbox.resent
     }
 
     pub(crate) fn is_connected(&self) -> bool {
@@ -85,9 +133,30 @@ impl Upstream {
     }
 
     /// Starts the MQTT handshake on a new socket.
-    pub(crate) fn open(&mut self, queue: &Queue, now: Duration) {
-        let mode = self.detector.initial_mode(queue.durable_end(), &mut self.rng);
-        self.connection = Some(Connection::new(&self.settings, self.keep_alive, mode, now));
+    pub(crate) fn open(&mut self, now: Duration) {
+        let will = self.settings.status.as_ref().map(|status| status.offline.clone());
+        let connect = Connect {
+            // With a persistent session, the broker keeps subscribed messages during an outage.
+            clean_session: self.subscriptions.is_empty(),
+            username: self.username.reload().map(Into::into),
+            password: self.password.reload().map(Into::into),
+            last_will: will
+                .map(|will| LastWill { retain: will.retain, ..LastWill::new(QoS::Level1, will.topic, will.payload) }),
+            ..Connect::new(self.settings.client_id.as_str().into(), 0)
+        };
+        self.connection = Some(Connection::new(connect, self.keep_alive, now));
+    }
+
+    /// Sends the last packets of a graceful stop.
+    pub(crate) fn disconnect(&mut self) {
+        let Some(connection) = &mut self.connection else { return };
+        connection.send_acks();
+
+        // DISCONNECT discards the will.
+        if let Some(status) = &self.settings.status {
+            connection.wire.send(status.offline.to_publish(QosPid::Level1(request_pid(0))));
+        }
+        connection.wire.send(Packet::Disconnect);
     }
 
     pub(crate) fn receive(
@@ -101,17 +170,7 @@ impl Upstream {
         connection.received_at = now;
         connection.wire.receive(bytes);
 
-        let result = self.handle_input(&mut connection, local, now);
-        while let Some(record) = connection.take_acknowledged(now) {
-            if !matches!(connection.mode, Mode::Control(_)) {
-                queue.release(record.sequence);
-                self.counters.forwarded += 1;
-                self.keep_alive = self.settings.keep_alive;
-            }
-            self.backoff = Duration::ZERO;
-            connection.mode = self.detector.delivered(&record, connection.mode);
-        }
-
+        let result = self.handle_input(&mut connection, queue, local, now);
         self.connection = Some(connection);
         result
     }
@@ -119,41 +178,46 @@ impl Upstream {
     /// Applies the timeouts, and sends whatever is due.
     pub(crate) fn poll(&mut self, queue: &mut Queue, local: &mut Server, now: Duration) -> Result<(), Failure> {
         let Some(connection) = &mut self.connection else { return Ok(()) };
-        connection.check_liveness(self.settings.keep_alive, now)?;
+        let is_established = connection.phase == Phase::Established;
+        let interval = self.settings.keep_alive;
+        let timeout = 2 * if is_established && !self.outbox.is_empty() { connection.keep_alive } else { interval };
+        connection.check_liveness(interval, timeout, now)?;
         connection.send_acks();
 
-        if connection.phase == Phase::Established {
-            if local.needs_retained && !connection.is_subscribing {
-                subscribe(connection, &self.settings.subscribe, local);
-            }
-            connection.forward(queue, self.settings.max_in_flight, now);
+        if is_established {
+            self.subscriptions.poll(connection, local, now);
+            self.presence.poll(connection, now);
+            self.outbox.check_timeouts(connection, &mut self.backlog, now)?;
+            self.outbox.send(connection, &mut self.backlog, queue, now);
         }
         Ok(())
     }
 
-    /// Ends the connection or the attempt, and schedules the next one. Returns the oldest record if the broker refuses it.
-    pub(crate) fn fail(&mut self, failure: &Failure, now: Duration) -> Option<Record> {
+    /// Ends the connection or the attempt, and schedules the next one.
+    pub(crate) fn fail(&mut self, failure: &Failure, now: Duration) {
         self.counters.failures += 1;
-        let text = failure.to_string();
-        if text != self.last_failure {
-            warn!("broker {}:{}: {text}", self.settings.host, self.settings.port);
-            self.last_failure = text;
+        let text = format!("broker {}:{}: {failure}", self.settings.host, self.settings.port);
+        if matches!(failure, Failure::Rejected(_)) && now >= self.next_event {
+            node::warn(&text);
+            self.next_event = now + EVENT_INTERVAL;
+        } else if text != self.last_failure {
+            warn!("{text}");
         }
+        self.last_failure = text;
 
-        let refused = self.connection.take().and_then(|connection| self.diagnose(&connection, failure, now));
-        if refused.is_some() {
-            self.backoff = Duration::ZERO;
-            return refused;
+        match self.connection.take() {
+            Some(connection) => self.diagnose(&connection, failure, now),
+            None => self.backlog.breakers.link_failed(),
         }
+        self.outbox.interrupt();
 
         // The jitter keeps a fleet from reconnecting all at once.
         self.backoff = (self.backoff * 2).max(INITIAL_BACKOFF).min(self.settings.max_backoff);
         self.retry_at = now + self.backoff * self.rng.u32(500..=1000) / 1000;
-        None
     }
 
-    /// Adapts the next connection to the way in which one has failed. Returns a record that the broker refuses.
-    fn diagnose(&mut self, connection: &Connection, failure: &Failure, now: Duration) -> Option<Record> {
+    /// Adapts the next connection to the way in which one has failed.
+    fn diagnose(&mut self, connection: &Connection, failure: &Failure, now: Duration) {
         if connection.received_at - connection.opened_at >= STABLE_AFTER {
             self.backoff = Duration::ZERO;
         }
@@ -162,22 +226,39 @@ impl Upstream {
             self.keep_alive = self.settings.keep_alive;
         }
 
-        let Some(record) = connection.oldest_in_flight() else {
-            self.detector.link_failed();
-            return None;
-        };
-        if matches!(failure, Failure::Silent) || connection.is_transfer_overdue(now) {
-            let longest_transfer = Duration::from_secs(record.message.size() as u64 / MIN_LINK_SPEED);
-            self.keep_alive = (connection.keep_alive * 2).min(self.settings.keep_alive + longest_transfer);
-            return None;
+        if let Failure::Unacknowledged = failure {
+            return;
         }
-        self.detector.failed(record, connection.mode).then(|| record.clone())
+
+        let Some(suspect) = self.outbox.suspect(&self.backlog, now) else { return self.backlog.breakers.link_failed() };
+        if suspect.is_proven {
+            self.backlog.breakers.link_failed();
+            self.outbox.pacer.connection_cut(now - connection.opened_at, connection.delivered, now);
+        }
+
+        // The broker's timer started at the previous packet, up to one keep-alive before the message.
+        if matches!(failure, Failure::Silent) || suspect.transit >= connection.keep_alive / 2 {
+            let longest_transfer = Duration::from_secs(suspect.size as u64 / MIN_LINK_SPEED);
+            self.keep_alive = (connection.keep_alive * 2).min(self.settings.keep_alive + longest_transfer);
+            if self.keep_alive > connection.keep_alive {
+                return;
+            }
+        }
+        if self.outbox.blame(&suspect, &mut self.backlog, now) {
+            self.backoff = Duration::ZERO;
+        }
     }
 
-    fn handle_input(&mut self, connection: &mut Connection, local: &mut Server, now: Duration) -> Result<(), Failure> {
+    fn handle_input(
+        &mut self,
+        connection: &mut Connection,
+        queue: &mut Queue,
+        local: &mut Server,
+        now: Duration,
+    ) -> Result<(), Failure> {
         loop {
             match connection.wire.decode(self.settings.max_packet_size) {
-                Ok(Some(packet)) => self.handle_packet(connection, packet, local, now)?,
+                Ok(Some(packet)) => self.handle_packet(connection, packet, queue, local, now)?,
                 Ok(None) => return Ok(()),
                 Err(error @ DecodeError::TooLarge(_)) => {
                     let Some(Skipped(pid)) = connection.wire.skip_publish()? else { return Ok(()) };
@@ -196,6 +277,7 @@ impl Upstream {
         &mut self,
         connection: &mut Connection,
         packet: Packet,
+        queue: &mut Queue,
         local: &mut Server,
         now: Duration,
     ) -> Result<(), Failure> {
@@ -205,11 +287,12 @@ impl Upstream {
                     return Err(Failure::Rejected(connack.code));
                 }
 
-                subscribe(connection, &self.settings.subscribe, local);
-                if connack.session_present && !self.obsolete_filters.is_empty() {
-                    // One attempt only, because a broker may close the connection over a filter that it now forbids.
-                    connection.wire.send(Unsubscribe::new(request_pid(2), std::mem::take(&mut self.obsolete_filters)));
+                self.subscriptions.subscribe(connection, local, now);
+                if connack.session_present {
+                    self.subscriptions.remove_obsolete(connection);
+                    self.outbox.echoes.resume(now);
                 }
+                self.presence.connected(connection, now);
                 connection.ping(now);
                 connection.phase = Phase::AwaitingPing;
             }
@@ -221,47 +304,45 @@ impl Upstream {
                 }
                 connection.phase = Phase::Established;
                 connection.ping_responses += 1;
+                self.outbox.echoes.expire(now);
             }
-            (_, Packet::Puback(pid)) => connection.mark_acknowledged(pid),
-            (_, Packet::Publish(publish)) if publish.qos_pid.qos() != QoS::Level2 => {
-                let guard = publish.qos_pid.pid().map(|pid| connection.defer_ack(pid));
-                self.counters.inbound += 1;
-                if matches_any(&self.settings.subscribe, &publish.topic_name) {
-                    local.deliver_inbound(Delivery { qos: publish.qos_pid.qos(), message: publish.into(), guard }, now);
+            (_, Packet::Puback(pid)) if pid == status_pid() => self.presence.acknowledge(),
+            (_, Packet::Puback(pid)) => {
+                if self.outbox.acknowledge(pid, &mut self.backlog, queue, now) {
+                    connection.delivered += 1;
+                    self.keep_alive = self.settings.keep_alive;
+                    self.backoff = Duration::ZERO;
                 }
             }
-            (_, Packet::Suback(suback)) => {
-                connection.is_subscribing = false;
-                self.log_denied_filters(&suback);
+            (_, Packet::Publish(publish)) if publish.qos_pid.qos() != QoS::Level2 => {
+                self.handle_publish(connection, publish, local, now)
             }
+            (_, Packet::Suback(suback)) => self.subscriptions.acknowledge(&suback, now),
             (_, Packet::Unsuback(_)) => {}
             _ => return Err(Failure::UnexpectedPacket),
         }
         Ok(())
     }
 
-    fn log_denied_filters(&self, suback: &Suback) {
-        for (filter, code) in self.settings.subscribe.iter().zip(&suback.topics) {
-            if *code == SubscribeReturnCode::Failure {
-                error!(
-                    "the broker denied the subscription to {filter}; allow it there, or remove it from MQTT_SUBSCRIBE"
-                );
-            }
+    fn handle_publish(&mut self, connection: &mut Connection, publish: Publish, local: &mut Server, now: Duration) {
+        let Publish { qos_pid, dup, .. } = publish;
+        let guard = qos_pid.pid().map(|pid| connection.defer_ack(pid));
+        self.counters.inbound += 1;
+
+        // Retained messages follow those that the broker has kept during an outage.
+        let remote = Message::from(publish);
+        if remote.retain || now - connection.opened_at < STABLE_AFTER {
+            self.subscriptions.received(now);
+        }
+
+        let Some(topic) = self.settings.topics.to_local(&remote.topic) else { return };
+        let delivery = Delivery { guard, ..Delivery::new(Message { topic, ..remote.clone() }, qos_pid.qos()) };
+        if remote.retain {
+            local.deliver_retained(delivery, &remote.topic);
+        } else if self.outbox.echoes.take(&remote, now) {
+            local.record_live(&delivery.message, qos_pid.pid());
+        } else {
+            local.deliver_live(delivery, qos_pid.pid(), dup, now);
         }
     }
-}
-
-/// Subscribes to the filters, which also makes the broker send their retained messages.
-fn subscribe(connection: &mut Connection, filters: &[TopicFilter], local: &mut Server) {
-    local.needs_retained = false;
-    if !filters.is_empty() {
-        let topics = filters.iter().map(|filter| (filter.clone(), QoS::Level1)).collect();
-        connection.wire.send(Subscribe::new(request_pid(1), topics));
-        connection.is_subscribing = true;
-    }
-}
-
-/// Returns a packet identifier that no message uses.
-fn request_pid(number: u16) -> Pid {
-    Pid::try_from(MAX_MESSAGE_PID + number).expect("not zero")
 }
