@@ -17,6 +17,7 @@ mod husk;
 mod image;
 mod kernel;
 mod kit;
+mod linker_lto;
 mod loader;
 mod machine;
 pub(crate) mod mcu;

@@ -58,7 +58,8 @@ const CROSS: &[Cross] = &[
         flags: &[],
         // The Cortex-A53 of a Raspberry Pi 3 has this erratum, which no emulator shows.
         link_flags: &["-Clink-arg=--fix-cortex-a53-843419"],
-        final_flags: &["-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog", MERGE_SIMILAR],
+        // They are in `linker_lto`.
+        final_flags: &[],
     },
     Cross {
         target: "riscv64gc-unknown-linux-musl",

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use super::board::Optimization;
 use super::cross::Cross;
 use super::strip::strip;
-use super::{Board, call_order};
+use super::{Board, call_order, linker_lto};
 use crate::run::{run_quietly, target_dir};
 use crate::sbom::{self, Features};
 use crate::small;
@@ -116,7 +116,9 @@ impl Program {
 
         // These flags trade speed for size. The compiler is not kept in RAM, and pods wait for it.
         let is_shrunk = self == Self::Husk && board.optimization == Optimization::Full;
-        if is_shrunk {
+        if is_shrunk && board.target.starts_with("aarch64") {
+            cargo.args(linker_lto::flags());
+        } else if is_shrunk {
             // Outlining everything would slow the interpreter of a 32-bit board down by 18 %.
             cargo.args((!board.target.starts_with("armv7")).then_some(small::OUTLINE_ALL));
             cargo.args(small::final_flags(&board.target)).args(cross.final_flags);
