@@ -217,7 +217,9 @@ impl Client {
         }
 
         let (head, incoming) = response.into_parts();
-        match head.status.is_server_error() {
+        // One of several servers may have an outdated client CA.
+        let is_rejected = head.status == StatusCode::UNAUTHORIZED && connection.peer.has_alternative;
+        match is_rejected || head.status.is_server_error() {
             true => connection.record_failure(),
             false => connection.record_success(),
         }

@@ -73,3 +73,21 @@ async fn server_that_hangs_after_the_handshake_is_left() {
     soon(client.with_timeout(Duration::from_secs(1)).get("/a")).await.expect_err("silence");
     assert_eq!(serving_port(&mut server, &client).await, server.link.port());
 }
+
+#[tokio::test]
+async fn server_that_fails_its_first_request_is_tried_last() {
+    for code in [401, 503] {
+        let mut server = Server::start().await;
+        let first = Link::to(server.link.port());
+        let (client, addresses) = joined(&server, &server.link.server());
+        addresses.set_servers(vec![first.server()]);
+
+        let respond = async { server.next().await.respond(code, &[], &json!({})) };
+        tokio::join!(client.get("/a"), respond).0.expect_err("a failure");
+        client.disconnect();
+
+        // This exceeds the first delay between dials.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(serving_port(&mut server, &client).await, server.link.port());
+    }
+}
