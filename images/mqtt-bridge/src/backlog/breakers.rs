@@ -18,6 +18,8 @@ const MAX_BREAKERS: usize = 1024;
 const MAX_ACCEPTED_TOPICS: usize = 4096;
 /// Number of breakers with the same first level at which the next one covers that level. Topics can contain unique IDs.
 const WIDEN_AFTER: usize = 32;
+/// Number of failed probes that rule out the link as the cause, if it carries other messages of that size.
+const CONCLUSIVE_PROBES: u32 = 8;
 /// Longest delay between two probes of a breaker, as a multiple of `MQTT_MAX_BACKOFF`.
 const MAX_DELAY_FACTOR: u32 = 120;
 const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
@@ -59,8 +61,8 @@ impl Breaker {
     fn next_probe(&self) -> u64 {
         let control = match self.probes % 4 {
             _ if self.failed_at.is_none() => None,
-            0 => self.smallest.map(|(sequence, _)| sequence),
-            2 => self.recent,
+            0 | 2 => self.smallest.map(|(sequence, _)| sequence),
+            3 => self.recent,
             _ => None,
         };
         control.unwrap_or(self.sample)
@@ -177,12 +179,21 @@ impl Breakers {
             self.accepted.pop_first();
         }
         self.accepted.insert(fingerprint(message.topic.as_bytes()), message.size());
-        self.open.iter().any(|breaker| breaker.topic == message.topic)
+
+        let mut is_affected = false;
+        for breaker in self.open.iter_mut().filter(|breaker| breaker.topic == message.topic) {
+            breaker.smallest = None;
+            is_affected = true;
+        }
+        is_affected
     }
 
     /// Restarts the back-off of the probes, because the link may have been the cause of their failures.
     pub(crate) fn link_failed(&mut self) {
-        self.open.iter_mut().for_each(|breaker| breaker.failures = 0);
+        let largest = self.accepted.values().copied().max().unwrap_or(0);
+        let doubtful =
+            self.open.iter_mut().filter(|breaker| breaker.size > largest * 5 / 4 || breaker.probes < CONCLUSIVE_PROBES);
+        doubtful.for_each(|breaker| breaker.failures = 0);
     }
 
     pub(super) fn next_timer(&self) -> Duration {
@@ -200,9 +211,9 @@ impl Breakers {
         self.paused_until = now + self.unit * if self.accepts_any() { 2 } else { 1 };
 
         if let Some(breaker) = self.open.iter_mut().find(|breaker| breaker.sample == sample) {
-            breaker.failed_at = Some(now);
+            // If a control has just succeeded, the next one may do so too.
+            breaker.probes = if breaker.failed_at.replace(now).is_some() { breaker.probes + 1 } else { 0 };
             breaker.failures += 1;
-            breaker.probes += 1;
             breaker.report();
         }
     }

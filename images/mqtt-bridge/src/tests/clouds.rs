@@ -35,10 +35,20 @@ fn rate_is_learned_from_missing_acknowledgements() {
 
 #[test]
 fn rate_is_learned_from_closed_connections() {
+    for (round_trip, rate) in [(20, ""), (100, ""), (20, "300")] {
+        let mut rig = Rig::new(&[("MQTT_MAX_RATE", rate)]);
+        rig.beyond_quota = Verdict::Close;
+        let seconds = drain(&mut rig, round_trip);
+        assert!(seconds < 118 && rig.connects.len() < 20, "{seconds} s, {} connections", rig.connects.len());
+    }
+}
+
+#[test]
+fn dropping_link_is_not_a_rate_limit() {
     let mut rig = Rig::new(&[]);
-    rig.beyond_quota = Verdict::Close;
-    let seconds = drain(&mut rig, 20);
-    assert!(seconds < 118 && rig.connects.len() < 20, "{seconds} s, {} connections", rig.connects.len());
+    rig.lifetime = Duration::from_secs(4);
+    assert!(drain(&mut rig, 250) < 200);
+    assert!(rig.delivered.is_sorted() && rig.bridge.upstream.rate_limit().is_none());
 }
 
 #[test]

@@ -50,7 +50,10 @@ fn missing(rig: &Rig, messages: &[Message], is_expected: impl Fn(&Message) -> bo
 
 #[test]
 fn every_acknowledged_message_arrives() {
-    for seed in 0..std::env::var("BRIDGE_SEEDS").map_or(8, |count| count.parse().unwrap()) {
+    let count = std::env::var("BRIDGE_SEEDS").map_or(4, |count| count.parse().unwrap());
+
+    // Seed 69 has messages just above and just below the size limit.
+    for seed in [69].into_iter().chain(0..count) {
         let mut rig = Rig::new(&[("COMMIT_DELAY", if seed % 2 == 0 { "" } else { "30s" })]);
         rig.link_speed = 1000;
         rig.message_cost = Duration::from_millis(100);

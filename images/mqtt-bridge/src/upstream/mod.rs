@@ -233,6 +233,8 @@ impl Upstream {
         let Some(suspect) = self.outbox.suspect(&self.backlog, now) else { return self.backlog.breakers.link_failed() };
         if suspect.is_proven {
             self.backlog.breakers.link_failed();
+        }
+        if suspect.is_proven && self.outbox.is_saturated() {
             self.outbox.pacer.connection_cut(now - connection.opened_at, connection.delivered, now);
         }
 

@@ -76,6 +76,8 @@ pub(super) struct Outbox {
     retired: VecDeque<(Pid, Duration)>,
     /// Whether a message waits for the pacer.
     is_paced: bool,
+    /// Whether the last attempt to add a message found the window full.
+    was_full: bool,
     pub(super) pacer: Pacer,
     pub(super) echoes: Echoes,
     pub(super) resent: u64,
@@ -92,6 +94,7 @@ impl Outbox {
             acknowledged_at: Duration::ZERO,
             retired: VecDeque::new(),
             is_paced: false,
+            was_full: false,
             echoes: Echoes::default(),
             resent: 0,
         }
@@ -99,6 +102,11 @@ impl Outbox {
 
     pub(super) fn is_empty(&self) -> bool {
         self.window.is_empty()
+    }
+
+    /// Returns whether the window or the pacer has limited the latest transmissions.
+    pub(super) fn is_saturated(&self) -> bool {
+        self.is_paced || self.was_full
     }
 
     /// Returns the time at which the pacer releases a waiting message.
@@ -237,7 +245,9 @@ impl Outbox {
     fn admit(&mut self, backlog: &mut Backlog, queue: &mut Queue, now: Duration) -> Option<usize> {
         // An ignored probe stays for a long time.
         let sizes = self.window.iter().filter(|entry| !entry.is_probe()).map(|entry| entry.remote.size());
-        if sizes.clone().count() >= self.settings.max_in_flight || sizes.sum::<usize>() >= MAX_IN_FLIGHT_BYTES {
+        self.was_full =
+            sizes.clone().count() >= self.settings.max_in_flight || sizes.sum::<usize>() >= MAX_IN_FLIGHT_BYTES;
+        if self.was_full {
             return None;
         }
 

@@ -17,16 +17,21 @@ const MIN_RATE: f64 = 0.5;
 const MAX_RATE: usize = 8192;
 /// Time after a loss during which the rate grows by 1 % per second of sending. Later, it grows by 10 %.
 const CAUTION: Duration = Duration::from_secs(30);
-/// A broker has a rate limit if it closes this many connections in a row, each within a second and after a burst.
-const MAX_CUT_BURSTS: u32 = 3;
+/// Number of short connections in a row after which a lower rate is tried, and the age up to which one is short.
+const MAX_CUTS: usize = 3;
+const SHORT_LIFETIME: Duration = Duration::from_secs(20);
+/// Minimum number of messages on such a connection.
+const MIN_BURST: usize = 5;
+/// Pause after a lower rate has not helped.
+const TRIAL_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(super) struct Pacer {
     configured: Option<f64>,
     byte_rate: Option<f64>,
     learned: Option<f64>,
-    /// Number of connections in a row that ended after one burst, and the rate that was learned from that.
-    cut_bursts: u32,
-    safe_rate: Option<f64>,
+    /// The numbers of messages that the last short connections delivered, before the rate was lowered.
+    cuts: Vec<usize>,
+    next_trial: Duration,
     slowed_at: Duration,
     budget: Budget,
     /// Times of the acknowledgements in the second before the latest one.
@@ -39,8 +44,8 @@ impl Pacer {
             configured: settings.max_rate,
             byte_rate: settings.max_byte_rate,
             learned: None,
-            cut_bursts: 0,
-            safe_rate: None,
+            cuts: Vec::new(),
+            next_trial: Duration::ZERO,
             slowed_at: Duration::ZERO,
             budget: Budget::new(BURST),
             acks: VecDeque::new(),
@@ -75,7 +80,6 @@ impl Pacer {
         let step = if now - self.slowed_at < CAUTION { 0.01 } else { 0.1 };
         let limit = self.configured.unwrap_or(MAX_RATE as f64);
         self.learned = self.learned.map(|rate| rate + step).filter(|rate| *rate < limit);
-        self.safe_rate = self.learned.and(self.safe_rate);
     }
 
     /// Reacts to the loss of a message, unless that was sent before the last reaction.
@@ -84,7 +88,7 @@ impl Pacer {
             return;
         }
         if self.learned.is_none() {
-            warn!("the broker drops messages, so the bridge slows down; set MQTT_MAX_RATE below the broker's limit");
+            warn!("messages get lost, so the bridge slows down; set MQTT_MAX_RATE below the broker's limit");
         }
 
         let estimate = match self.rate() {
@@ -95,21 +99,31 @@ impl Pacer {
         self.slowed_at = now;
     }
 
-    /// Reacts to a connection that has ended in the middle of ordinary messages. Some brokers enforce their limit so.
+    /// Reacts to a connection that has ended during a backlog. Some brokers enforce their limit in that way.
+    ///
+    /// A bad link has the same symptom. But there, a lower rate gets fewer messages through each connection, not more.
     pub(super) fn connection_cut(&mut self, lifetime: Duration, delivered: usize, now: Duration) {
-        self.cut_bursts = if delivered > 1 && lifetime < SECOND { self.cut_bursts + 1 } else { 0 };
+        if self.cuts.len() < MAX_CUTS {
+            if delivered >= MIN_BURST && lifetime < SHORT_LIFETIME && now >= self.next_trial {
+                self.cuts.push(delivered);
+            } else {
+                self.cuts.clear();
+            }
+        } else if self.learned.is_none() {
+            self.cuts.clear();
+        } else if self.cuts.iter().all(|before| delivered < before * 3 / 4) {
+            self.cuts.clear();
+            self.next_trial = now + TRIAL_INTERVAL;
+            self.undo();
+        }
 
-        // A bad link has the same symptom, so repeated cuts must not lower the rate any further.
-        if let Some((learned, safe)) = self.learned.zip(self.safe_rate) {
-            self.learned = Some(learned.min(safe));
-            self.slowed_at = now;
-        } else if self.cut_bursts >= MAX_CUT_BURSTS {
-            self.slow_down(now, delivered, now);
-            self.safe_rate = self.learned;
+        if self.cuts.len() == MAX_CUTS {
+            let average = delivered as f64 / lifetime.max(SECOND).as_secs_f64();
+            self.slow_down(now, average as usize, now);
         }
     }
 
-    /// Discards the learned rate, because the acknowledgements were late and not lost.
+    /// Discards the learned rate, because the rate was not the cause.
     pub(super) fn undo(&mut self) {
         self.learned = None;
     }
