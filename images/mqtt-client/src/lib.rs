@@ -9,4 +9,4 @@ mod client;
 pub mod link;
 pub mod settings;
 
-pub use client::{Buffer, Client, Options};
+pub use client::{Buffer, Client, Options, Timing};

@@ -1,6 +1,7 @@
 //! The client's settings in environment variables. An empty variable counts as unset.
 
 use crate::Options;
+use crate::client::trim;
 use crate::link::Address;
 
 /// A function that returns the value of an environment variable.
@@ -16,9 +17,21 @@ pub struct Error {
     pub expected: &'static str,
 }
 
-/// Returns the value of a variable, or `default` if it is unset.
+/// Returns the value of a variable, or `default` if it is unset. A value from a file loses its final line break.
 pub fn get(variables: Variables<'_>, name: &str, default: &str) -> String {
-    variables(name).filter(|text| !text.is_empty()).unwrap_or(default.to_owned())
+    variables(name).as_deref().map(trim).filter(|text| !text.is_empty()).unwrap_or(default).to_owned()
+}
+
+/// Returns the path for [`Client::with_password_file`](crate::Client::with_password_file).
+pub fn password_file(variables: Variables<'_>, options: &Options) -> Result<Option<String>, Error> {
+    let path = Some(get(variables, "MQTT_PASSWORD_FILE", "")).filter(|path| !path.is_empty());
+    if path.is_some() && (options.username.is_empty() || !options.password.is_empty()) {
+        return Err(Error {
+            name: "MQTT_PASSWORD_FILE",
+            expected: "a file only with MQTT_USERNAME and without MQTT_PASSWORD",
+        });
+    }
+    Ok(path)
 }
 
 /// Returns the broker's address and the client's options. `program` is the client ID of last resort.
@@ -74,6 +87,11 @@ fn broker(url: &str, tls: &str) -> Result<Address, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_from_files_are_trimmed() {
+        assert_eq!(get(&|_| Some("\u{feff}pass word \r\n".into()), "MQTT_PASSWORD", ""), "pass word ");
+    }
 
     #[test]
     fn tls_broker_must_be_declared() {

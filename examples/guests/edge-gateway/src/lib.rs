@@ -12,7 +12,6 @@
 
 mod calibrate;
 mod gateway;
-mod mqtt;
 mod outbox;
 mod publish;
 mod reading;
@@ -24,7 +23,8 @@ mod thermostat;
 
 use husk_guest::error;
 
-pub use publish::{StartTls, Transport};
+pub use mqtt_client::link::Transport;
+pub use publish::StartTls;
 pub use settings::TlsFiles;
 use settings::{Settings, USAGE};
 

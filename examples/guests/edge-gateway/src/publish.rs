@@ -1,18 +1,18 @@
 //! The `ship` subcommand with a broker: moves readings from the spool to the outbox, and publishes them from there.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::TcpStream;
-use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use bytes::Buf;
-use guest_support::net::{self, Interest};
+use guest_support::net::{self, Wakeup};
 use husk_guest::{error, info, signals, warn};
+use mqtt_client::link::{Address, TcpLink, Transport};
+use mqtt_client::{Client, Options, Timing};
 
-use crate::mqtt::{self, Session};
-use crate::outbox::Outbox;
+use crate::outbox::{Message, Outbox};
 use crate::settings::{Broker, Settings, TlsFiles};
 use crate::spool;
 
@@ -20,15 +20,10 @@ use crate::spool;
 const OUTBOX: &str = "outbox";
 /// Maximum time that a reading stays in the spool, where a power cut can lose it.
 const COLLECT_PERIOD: Duration = Duration::from_millis(250);
-/// Timeout for resolving the name of the broker.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of messages that await an acknowledgement.
+const MAX_IN_FLIGHT: usize = 16;
 /// Time allowed for the broker to acknowledge the last readings after a stop signal.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A non-blocking byte stream to the broker.
-pub trait Transport: Read + Write {}
-
-impl<T: Read + Write> Transport for T {}
 
 /// A function that wraps a non-blocking connection in TLS. Its second argument is the name of the server.
 pub type StartTls = fn(TcpStream, &str, &TlsFiles) -> Result<Box<dyn Transport>, String>;
@@ -43,28 +38,55 @@ pub(crate) fn run(settings: &Settings, broker: &Broker, start_tls: Option<StartT
         .and_then(|()| Outbox::open(&dir, settings.outbox_bytes))
         .map_err(|error| format!("{}: {error}", dir.display()))?;
     info!("publishing to {} on {}; readings in the outbox: {}", broker.topic, broker.url, outbox.len());
+
     let mut publisher = Publisher {
         settings,
         broker,
-        start_tls,
+        client: client(broker, start_tls),
         outbox,
+        in_flight: VecDeque::new(),
+        started: Instant::now(),
         next_collection: Instant::now(),
-        failures: 0,
-        last_error: String::new(),
         is_disk_failing: false,
+        is_outbox_unreadable: false,
         is_full: false,
     };
     let signal = loop {
-        if let Err(error) = publisher.connect_and_publish() {
-            publisher.back_off(error);
-        }
+        publisher.step()?;
         if let Some(signal) = signals::stop_requested() {
             break signal;
         }
     };
+
     publisher.collect();
+    let deadline = Instant::now() + FLUSH_TIMEOUT;
+    while publisher.client.is_connected() && publisher.outbox.len() > 0 && Instant::now() < deadline {
+        publisher.step()?;
+    }
+
+    publisher.client.disconnect();
     info!("{signal}: readings in the outbox: {}", publisher.outbox.len());
     Ok(())
+}
+
+fn client(broker: &Broker, start_tls: Option<StartTls>) -> Client {
+    let Broker { host, port, tls, client_id, username, password, keep_alive, max_backoff, .. } = broker.clone();
+    let mut link = TcpLink::new(Address { host: host.clone(), port }).with_connect_timeout(keep_alive);
+    if let Some((files, start_tls)) = tls.zip(start_tls) {
+        link = link.with_layer(Box::new(move |socket| start_tls(socket, &host, &files).map_err(io::Error::other)));
+    }
+
+    // Up to a quarter less, so that gateways do not all reconnect at once after an outage.
+    let jittered = |delay: Duration| delay - delay * u32::from(RandomState::new().hash_one(0) as u8) / 1024;
+    let timing = Timing {
+        keep_alive,
+        response_timeout: keep_alive,
+        min_backoff: jittered(max_backoff.min(Duration::from_secs(1))),
+        max_backoff: jittered(max_backoff),
+    };
+
+    // The client must drop nothing. `MAX_IN_FLIGHT` bounds its buffer.
+    Client::new(Box::new(link), Options { client_id, username, password, buffer_bytes: usize::MAX }).with_timing(timing)
 }
 
 /// Runs the `tail` subcommand, which prints the unacknowledged readings.
@@ -84,13 +106,13 @@ pub(crate) fn tail(settings: &Settings) -> Result<(), String> {
 struct Publisher<'a> {
     settings: &'a Settings,
     broker: &'a Broker,
-    start_tls: Option<StartTls>,
+    client: Client,
     outbox: Outbox,
+    /// The messages that the client has been given, from the oldest unacknowledged one.
+    in_flight: VecDeque<Message>,
+    started: Instant,
     next_collection: Instant,
-    /// Number of failed connections since the last one that worked.
-    failures: u32,
-    /// The last connection error that was logged.
-    last_error: String,
+    is_outbox_unreadable: bool,
     is_disk_failing: bool,
     is_full: bool,
 }
@@ -126,109 +148,55 @@ impl Publisher<'_> {
         fs::remove_file(file)
     }
 
-    /// Collects readings if that is due, and returns `false` after a stop signal. Every wait calls this function.
-    fn tick(&mut self) -> bool {
+    /// Makes progress, and waits until more is possible.
+    fn step(&mut self) -> Result<(), String> {
         if Instant::now() >= self.next_collection {
             self.collect();
         }
-        signals::stop_requested().is_none()
+
+        let mut wakeup = Wakeup::default();
+        let was_failing = self.client.is_failing();
+        self.client.advance(self.started.elapsed(), &mut wakeup);
+        if self.client.is_failing() && !was_failing {
+            warn!("{} is unavailable; keeping readings in the outbox and retrying", self.broker.url);
+        }
+
+        self.release_acknowledged();
+        if self.client.is_connected() && self.fill_window() > 0 {
+            return Ok(());
+        }
+
+        wakeup.within(self.next_collection.saturating_duration_since(Instant::now()));
+        net::wait_or_stop(&wakeup.descriptors, wakeup.timeout).map_err(|error| format!("cannot poll: {error}"))
     }
 
-    /// Logs a connection error unless it repeats the previous one, and waits until the next attempt is due.
-    fn back_off(&mut self, error: String) {
-        if error != self.last_error && signals::stop_requested().is_none() {
-            warn!("{}: {error}; keeping readings in the outbox and retrying", self.broker.url);
-            self.last_error = error;
-        }
-        self.failures = self.failures.saturating_add(1);
-        let random = RandomState::new().hash_one(self.failures) as u8;
-        let retry_at = Instant::now() + mqtt::backoff(self.failures, self.broker.max_backoff, random);
-        while self.tick() && Instant::now() < retry_at {
-            signals::wait_for_stop(retry_at.min(self.next_collection).saturating_duration_since(Instant::now()));
-        }
-    }
+    fn release_acknowledged(&mut self) {
+        // Payloads are unique, because each contains its sequence number.
+        let oldest = self.client.buffer.oldest();
+        let acknowledged = || self.in_flight.pop_front_if(|message| Some(message.payload.as_bytes()) != oldest);
+        let Some(last) = std::iter::from_fn(acknowledged).last() else { return };
 
-    /// Connects, and publishes until the connection fails or a stop signal arrives.
-    fn connect_and_publish(&mut self) -> Result<(), String> {
-        let broker = self.broker;
-        let started = Instant::now();
-        let addresses =
-            net::resolve(&broker.host, &mut || self.tick() && started.elapsed() < LOOKUP_TIMEOUT).map_err(|error| {
-                if matches!(error, net::Error::Cancelled) { net::Error::TEMPORARY_FAILURE } else { error }
-            });
-        let socket = addresses
-            .and_then(|addresses| {
-                net::connect(&addresses, broker.port, None, Some(broker.keep_alive), &mut || self.tick())
-            })
-            .map_err(|error| format!("cannot connect: {error}"))?;
-        let descriptor = socket.as_raw_fd();
-        let mut transport: Box<dyn Transport> = match broker.tls.as_ref().zip(self.start_tls) {
-            Some((files, start_tls)) => start_tls(socket, &broker.host, files)?,
-            None => Box::new(socket),
-        };
-        let mut session = Session::new(broker, Instant::now())?;
-        let mut stop_at = None;
-        loop {
-            if !self.tick() && stop_at.is_none() {
-                self.collect();
-                stop_at = Some(Instant::now() + FLUSH_TIMEOUT);
-            }
-            self.exchange(&mut session, &mut *transport)?;
-            if stop_at.is_some_and(|stop_at| self.outbox.len() == 0 || Instant::now() >= stop_at) {
-                session.disconnect()?;
-                return send(&mut session, &mut *transport).map_err(connection_failed);
-            }
-            // The window is smaller than a socket's buffer, so a blocked write is rare and can wait for the timeout.
-            let timeout = self.next_collection.saturating_duration_since(Instant::now());
-            net::wait_or_stop(&[(descriptor, Interest::Read)], timeout).map_err(connection_failed)?;
+        // A position that cannot be saved only causes duplicates after a restart.
+        let _ = self.outbox.acknowledge(last.sequence);
+        if self.outbox.len() == 0 && std::mem::take(&mut self.is_full) {
+            warn!("readings dropped from the full outbox: {}", std::mem::take(&mut self.outbox.dropped));
         }
     }
 
-    /// Processes the packets that have arrived and sends those that are due. Never blocks on the network.
-    fn exchange(&mut self, session: &mut Session<'_>, transport: &mut dyn Transport) -> Result<(), String> {
-        let was_connected = session.is_connected;
-        let mut buffer = [0; 1024];
-        match net::ready(transport.read(&mut buffer)).map_err(connection_failed)? {
-            Some(0) => return Err(connection_failed(io::ErrorKind::UnexpectedEof.into())),
-            Some(count) => session.receive(&buffer[..count], Instant::now())?,
-            None => {}
+    /// Passes messages from the outbox to the client, and returns their number.
+    fn fill_window(&mut self) -> usize {
+        let before = self.in_flight.len();
+        let next = self.in_flight.back().map_or(0, |message| message.sequence + 1);
+        let messages = self.outbox.read(next, MAX_IN_FLIGHT - before);
+        if let (Err(error), false) = (&messages, self.is_outbox_unreadable) {
+            error!("cannot read the outbox, retrying: {error}");
         }
-        if session.is_connected && !was_connected {
-            info!("connected to {}; readings in the outbox: {}", self.broker.url, self.outbox.len());
-            self.last_error.clear();
-        }
-        // A broker that accepts connections and then drops them does not reset the back-off.
-        if session.is_proven {
-            self.failures = 0;
-        }
-        if let Some(sequence) = session.take_acknowledged() {
-            // A position that cannot be saved only causes duplicates after a restart.
-            let _ = self.outbox.acknowledge(sequence);
-            if self.outbox.len() == 0 && std::mem::take(&mut self.is_full) {
-                warn!("readings dropped from the full outbox: {}", std::mem::take(&mut self.outbox.dropped));
-            }
-        }
-        let messages = self.outbox.read(session.next_sequence, session.window());
-        for message in messages.map_err(|error| format!("cannot read the outbox: {error}"))? {
-            session.publish(message, Instant::now())?;
-        }
-        session.keep_alive(Instant::now())?;
-        send(session, transport).map_err(connection_failed)
-    }
-}
+        self.is_outbox_unreadable = messages.is_err();
 
-/// Writes as much of the session's output as the transport accepts.
-fn send(session: &mut Session<'_>, transport: &mut dyn Transport) -> io::Result<()> {
-    if !session.output.is_empty() {
-        let count = net::ready(transport.write(&session.output))?;
-        session.output.advance(count.unwrap_or(0));
-    }
-    net::ready(transport.flush()).map(drop)
-}
-
-fn connection_failed(error: io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::UnexpectedEof => "the broker closed the connection".to_owned(),
-        _ => format!("the connection failed: {}", net::Error::Io(error)),
+        for message in messages.unwrap_or_default() {
+            self.client.publish(&self.broker.topic, &message.payload);
+            self.in_flight.push_back(message);
+        }
+        self.in_flight.len() - before
     }
 }

@@ -28,7 +28,7 @@ usage: edge-gateway calibrate | ship | run | tail      configured by environment
   MQTT_USERNAME= MQTT_PASSWORD=   credentials, if the broker requires them
   MQTT_CA_FILE=                   PEM file with the trusted certificates; required for mqtts
   MQTT_CERT_FILE= MQTT_KEY_FILE=  PEM files with a client certificate and its key
-  MQTT_KEEP_ALIVE=30s             time without a packet from the broker after which `ship` reconnects
+  MQTT_KEEP_ALIVE=30s             time without a response from the broker after which `ship` reconnects
   MQTT_MAX_BACKOFF=30s            maximum delay between connection attempts
   OUTBOX_BYTES=524288             maximum size of the unacknowledged readings in DATA/outbox";
 
@@ -112,8 +112,8 @@ impl Broker {
             tls,
             topic: text("MQTT_TOPIC", &format!("husk/{client_id}/readings")),
             client_id,
-            username: text("MQTT_USERNAME", ""),
-            password: text("MQTT_PASSWORD", ""),
+            username: text("MQTT_USERNAME", "").trim_end_matches(['\r', '\n']).to_owned(),
+            password: text("MQTT_PASSWORD", "").trim_end_matches(['\r', '\n']).to_owned(),
             keep_alive: time("MQTT_KEEP_ALIVE")?,
             max_backoff: time("MQTT_MAX_BACKOFF")?,
         };
@@ -186,11 +186,11 @@ fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, String> 
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
     /// Reads the settings from a list of variables. The first entry for a name applies.
-    pub(crate) fn read(set: &[(&str, &str)]) -> Result<Settings, String> {
+    fn read(set: &[(&str, &str)]) -> Result<Settings, String> {
         Settings::read(|name| set.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()))
     }
 

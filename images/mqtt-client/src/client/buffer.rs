@@ -16,6 +16,8 @@ pub struct Buffer {
     /// The messages, oldest first. The first `in_flight` have been sent on the current connection.
     messages: VecDeque<Publish>,
     in_flight: usize,
+    /// Index behind the last urgent message.
+    urgent_end: usize,
     capacity: usize,
     packet_id: u16,
     /// Size of the queued messages.
@@ -45,21 +47,45 @@ impl Buffer {
         self.in_flight > 0
     }
 
-    /// Adds a message. While the capacity is exceeded, drops the oldest message that is not in flight.
+    /// Returns the payload of the first unacknowledged message.
+    pub fn oldest(&self) -> Option<&[u8]> {
+        self.messages.front().map(|message| &message.payload[..])
+    }
+
     pub(super) fn push(&mut self, message: Publish) {
+        self.insert(self.len(), message);
+    }
+
+    /// Adds a message ahead of the unsent ones that are not urgent.
+    pub(super) fn push_urgent(&mut self, message: Publish) {
+        let index = self.urgent_end.max(self.in_flight);
+        self.urgent_end = index + 1;
+        self.insert(index, message);
+        self.urgent_end = self.urgent_end.min(self.len());
+    }
+
+    /// Inserts a message. While the capacity is exceeded, drops the oldest unsent message, and urgent ones last.
+    fn insert(&mut self, index: usize, message: Publish) {
         if size(&message) > self.capacity {
             self.dropped += 1;
             return;
         }
 
         self.bytes += size(&message);
-        self.messages.push_back(message);
+        self.messages.insert(index, message);
         while self.bytes > self.capacity
-            && let Some(oldest) = self.messages.remove(self.in_flight)
+            && self.remove(self.urgent_end.max(self.in_flight)).or_else(|| self.remove(self.in_flight)).is_some()
         {
-            self.bytes -= size(&oldest);
             self.dropped += 1;
         }
+    }
+
+    fn remove(&mut self, index: usize) -> Option<Publish> {
+        let message = self.messages.remove(index)?;
+        self.bytes -= size(&message);
+        self.in_flight -= usize::from(index < self.in_flight);
+        self.urgent_end -= usize::from(index < self.urgent_end);
+        Some(message)
     }
 
     /// Returns the next message to send, unless the window is full.
@@ -83,9 +109,7 @@ impl Buffer {
     }
 
     pub(super) fn acknowledge(&mut self, packet_id: u16) {
-        if let Some(message) = self.position(packet_id).and_then(|index| self.messages.remove(index)) {
-            self.in_flight -= 1;
-            self.bytes -= size(&message);
+        if self.position(packet_id).and_then(|index| self.remove(index)).is_some() {
             self.acknowledged += 1;
         }
     }

@@ -21,6 +21,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
+/// Number of response timeouts for which a broker that responds to pings may withhold an acknowledgement.
+const ACKNOWLEDGEMENT_TIMEOUTS: u32 = 3;
+
 /// Maximum size of a received packet. Larger ones are skipped.
 const MAX_PACKET: usize = 2048;
 
@@ -39,6 +42,19 @@ pub struct Options {
     pub buffer_bytes: usize,
 }
 
+/// The timers of a [`Client`].
+#[derive(Clone, Copy)]
+pub struct Timing {
+    /// The keep-alive of the connection. An idle client pings after half of it.
+    pub keep_alive: Duration,
+    /// Time without a response after which the client reconnects.
+    pub response_timeout: Duration,
+    /// Delay after the first failed connection, which doubles with each further one.
+    pub min_backoff: Duration,
+    /// Longest delay between two connections.
+    pub max_backoff: Duration,
+}
+
 #[derive(Debug, PartialEq, thiserror::Error)]
 enum Error {
     #[error(transparent)]
@@ -49,6 +65,8 @@ enum Error {
     Protocol,
     #[error("no response")]
     Timeout,
+    #[error("cannot read MQTT_PASSWORD_FILE: {0}; mount a Secret with at most 65535 bytes of text there")]
+    Password(std::io::ErrorKind),
 }
 
 impl From<mqttbytes::Error> for Error {
@@ -76,12 +94,17 @@ struct Session {
     last_sent: Duration,
     /// The time by which the broker must acknowledge a packet.
     deadline: Option<Duration>,
+    /// The time since which the client has been waiting for an acknowledgement.
+    waiting_since: Duration,
+    is_pinging: bool,
 }
 
 /// An MQTT client that buffers its messages until the broker has acknowledged them.
 pub struct Client {
     link: Box<dyn Link>,
     options: Options,
+    timing: Timing,
+    password_file: Option<String>,
     /// The unacknowledged messages.
     pub buffer: Buffer,
     /// The topic filter to subscribe to.
@@ -100,12 +123,34 @@ impl Client {
             link,
             buffer: Buffer::new(options.buffer_bytes),
             options,
+            timing: Timing {
+                keep_alive: KEEP_ALIVE,
+                response_timeout: RESPONSE_TIMEOUT,
+                min_backoff: MIN_BACKOFF,
+                max_backoff: MAX_BACKOFF,
+            },
+            password_file: None,
             filter: None,
             session: Session::default(),
             retry_at: Duration::ZERO,
             backoff: MIN_BACKOFF,
             logged: None,
         }
+    }
+
+    /// Replaces the default timers.
+    pub fn with_timing(self, timing: Timing) -> Self {
+        Self { timing, backoff: timing.min_backoff, ..self }
+    }
+
+    /// Reads the password from this file for each connection, so that a renewed token applies without a restart.
+    pub fn with_password_file(self, password_file: Option<String>) -> Self {
+        Self { password_file, ..self }
+    }
+
+    /// Returns whether the latest connection has failed, and no new one has been accepted yet.
+    pub fn is_failing(&self) -> bool {
+        self.logged.is_some()
     }
 
     /// Returns whether the broker has accepted the current connection.
@@ -115,8 +160,17 @@ impl Client {
 
     /// Buffers a message for delivery at QoS 1. A full buffer drops its oldest message.
     pub fn publish(&mut self, topic: &str, payload: &str) {
+        self.enqueue(topic, payload, Buffer::push);
+    }
+
+    /// Like [`publish`](Self::publish), but the message overtakes the backlog.
+    pub fn publish_urgent(&mut self, topic: &str, payload: &str) {
+        self.enqueue(topic, payload, Buffer::push_urgent);
+    }
+
+    fn enqueue(&mut self, topic: &str, payload: &str, push: fn(&mut Buffer, Publish)) {
         let before = self.buffer.dropped;
-        self.buffer.push(Publish::new(topic, QoS::AtLeastOnce, payload));
+        push(&mut self.buffer, Publish::new(topic, QoS::AtLeastOnce, payload));
 
         // One line for each doubling keeps a long outage from filling the log.
         if self.buffer.dropped.checked_ilog2() > before.checked_ilog2() {
@@ -142,7 +196,7 @@ impl Client {
             self.session = Session::default();
             self.buffer.rewind();
             self.retry_at = now + self.backoff;
-            self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
+            self.backoff = (2 * self.backoff).min(self.timing.max_backoff);
         }
 
         self.link.register(wakeup);
@@ -155,7 +209,7 @@ impl Client {
     /// Ends the back-off, for a last attempt to deliver the buffer.
     pub fn retry_now(&mut self) {
         self.retry_at = Duration::ZERO;
-        self.backoff = MIN_BACKOFF;
+        self.backoff = self.timing.min_backoff;
     }
 
     /// Ends the session cleanly.
@@ -170,8 +224,31 @@ impl Client {
     /// Returns the time of the next attempt, ping or timeout. A link that is being opened has its own timers.
     fn next_timer(&self, now: Duration) -> Option<Duration> {
         let retry = (now < self.retry_at).then_some(self.retry_at);
-        let ping = self.is_connected().then(|| self.session.last_sent + KEEP_ALIVE / 2);
+        let ping = self.is_connected().then(|| self.ping_time());
         [retry, ping, self.session.deadline].into_iter().flatten().min()
+    }
+
+    /// Returns the time of the next ping, which also distinguishes a late acknowledgement from a dead link.
+    fn ping_time(&self) -> Duration {
+        let idle = self.session.last_sent + self.timing.keep_alive / 2;
+        let deadline =
+            self.session.deadline.filter(|&deadline| !self.session.is_pinging && deadline < self.last_deadline());
+        deadline.map_or(idle, |deadline| idle.min(deadline.saturating_sub(self.timing.response_timeout / 2)))
+    }
+
+    /// Returns the time beyond which responses to pings do not extend the deadline.
+    fn last_deadline(&self) -> Duration {
+        self.session.waiting_since + ACKNOWLEDGEMENT_TIMEOUTS * self.timing.response_timeout
+    }
+
+    fn password(&self) -> Result<String, Error> {
+        let Some(path) = &self.password_file else { return Ok(self.options.password.clone()) };
+
+        let text = std::fs::read_to_string(path).map_err(|error| Error::Password(error.kind()))?;
+        if text.len() > u16::MAX.into() {
+            return Err(Error::Password(std::io::ErrorKind::FileTooLarge));
+        }
+        Ok(trim(&text).to_owned())
     }
 
     fn exchange(&mut self, now: Duration, messages: &mut Vec<Publish>) -> Result<(), Error> {
@@ -193,7 +270,10 @@ impl Client {
         let packets = self.next_packets(now)?;
         if !packets.is_empty() {
             self.session.last_sent = now;
-            self.session.deadline.get_or_insert(now + RESPONSE_TIMEOUT);
+            if self.session.deadline.is_none() {
+                self.session.deadline = Some(now + self.timing.response_timeout);
+                self.session.waiting_since = now;
+            }
             self.link.send(&packets)?;
         }
         Ok(())
@@ -209,28 +289,38 @@ impl Client {
             (Phase::AwaitingConnAck, Packet::ConnAck(ack)) => return Err(Error::Refused(ack.code)),
             (Phase::Connected, Packet::PubAck(ack)) => {
                 self.buffer.acknowledge(ack.pkid);
-                self.backoff = MIN_BACKOFF;
+                self.backoff = self.timing.min_backoff;
             }
             (Phase::Connected, Packet::SubAck(ack)) if ack.return_codes.contains(&SubscribeReasonCode::Failure) => {
                 warn!("broker: the subscription to write commands was refused; check the broker's access rules");
             }
             (Phase::Connected, Packet::SubAck(_)) => info!("broker: subscribed to write commands"),
             // A broker that responds only to pings must still run into the deadline.
-            (Phase::Connected, Packet::PingResp) if self.buffer.has_in_flight() => return Ok(()),
-            (Phase::Connected, Packet::PingResp) => {}
+            (Phase::Connected, Packet::PingResp) if self.buffer.has_in_flight() => {
+                if std::mem::take(&mut self.session.is_pinging) {
+                    self.session.deadline = Some(self.last_deadline().min(now + self.timing.response_timeout));
+                }
+                return Ok(());
+            }
+            (Phase::Connected, Packet::PingResp) => {
+                self.session.is_pinging = false;
+                self.backoff = self.timing.min_backoff;
+            }
             _ => return Err(Error::Protocol),
         }
 
-        self.session.deadline = self.buffer.has_in_flight().then_some(now + RESPONSE_TIMEOUT);
+        self.session.waiting_since = now;
+        self.session.deadline = self.buffer.has_in_flight().then_some(now + self.timing.response_timeout);
         Ok(())
     }
 
     fn next_packets(&mut self, now: Duration) -> Result<BytesMut, Error> {
         let mut packets = BytesMut::new();
         if self.session.phase == Phase::Opening {
-            let Options { client_id, username, password, .. } = &self.options;
+            let Options { client_id, username, .. } = &self.options;
+            let password = &self.password()?;
             let login = (!username.is_empty()).then(|| v4::Login::new(username, password));
-            let keep_alive = KEEP_ALIVE.as_secs() as u16;
+            let keep_alive = self.timing.keep_alive.as_secs() as u16;
             v4::Connect { keep_alive, clean_session: true, login, ..v4::Connect::new(client_id) }
                 .write(&mut packets)?;
             self.session.phase = Phase::AwaitingConnAck;
@@ -246,7 +336,8 @@ impl Client {
         while let Some(message) = self.buffer.next_unsent() {
             message.write(&mut packets)?;
         }
-        if packets.is_empty() && now >= self.session.last_sent + KEEP_ALIVE / 2 {
+        if (packets.is_empty() || self.session.deadline.is_some()) && now >= self.ping_time() {
+            self.session.is_pinging = true;
             v4::PingReq.write(&mut packets)?;
         }
         Ok(packets)
@@ -272,4 +363,9 @@ impl Session {
             }
         }
     }
+}
+
+/// Removes the byte order mark and the line break that an editor adds. Spaces may belong to a password.
+pub(crate) fn trim(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }

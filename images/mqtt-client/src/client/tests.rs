@@ -122,3 +122,68 @@ fn client_sleeps_until_its_next_timer() {
     assert_eq!(timeout(&mut broker, KEEP_ALIVE / 2), RESPONSE_TIMEOUT);
     assert_eq!(timeout(&mut broker, KEEP_ALIVE / 2 + RESPONSE_TIMEOUT), MIN_BACKOFF);
 }
+
+#[test]
+fn pings_extend_the_wait_for_an_acknowledgement_up_to_a_limit() {
+    let mut broker = Broker::new();
+    broker.client.publish("t", "a");
+    for second in 0..90 {
+        if broker.exchange(second, &[]) == [Packet::PingReq] {
+            broker.exchange(second, &[0xd0, 0]);
+        }
+        assert!(broker.client.is_connected());
+    }
+
+    broker.exchange(90, &[]);
+    assert_eq!(broker.client.logged, Some(Error::Timeout));
+}
+
+#[test]
+fn urgent_messages_overtake_and_outlast_the_backlog() {
+    let mut broker = Broker::new();
+    ["a", "b", "c"].iter().for_each(|payload| broker.client.publish("t", payload));
+    ["x", "y"].iter().for_each(|payload| broker.client.publish_urgent("t", payload));
+    broker.client.publish("t", "d");
+    assert_eq!(payloads(broker.exchange(1, &[])), ["x", "y", "d"]);
+}
+
+#[test]
+fn oldest_message_advances_only_without_gaps() {
+    let mut broker = Broker::new();
+    ["a", "b", "c"].iter().for_each(|payload| broker.client.publish("t", payload));
+    broker.exchange(1, &[]);
+
+    for (id, oldest) in [(2, "a"), (1, "c")] {
+        broker.exchange(1, &[0x40, 2, 0, id]);
+        assert_eq!(broker.client.buffer.oldest(), Some(oldest.as_bytes()));
+    }
+}
+
+#[test]
+fn refusals_and_invalid_packets_end_the_connection() {
+    for bytes in [CONNACK, &[0x40, 0], &[0, 0]] {
+        let mut broker = Broker::new();
+        broker.exchange(0, bytes);
+        assert_eq!(broker.client.logged, Some(Error::Protocol), "{bytes:?}");
+
+        broker.exchange(1, &[]);
+        broker.exchange(1, &[0x20, 2, 0, 5]);
+        assert!(broker.client.logged.unwrap().to_string().contains("MQTT_PASSWORD"));
+    }
+}
+
+#[test]
+fn password_file_is_read_for_each_connection() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut broker = Broker::new();
+    broker.client.options.username = "user".into();
+    broker.client.password_file = file.path().to_str().map(str::to_owned);
+
+    for (second, token) in [(0, "old"), (10, "new")] {
+        std::fs::write(file.path(), format!("{token}\n")).unwrap();
+        broker.exchange(second, &[0, 0]);
+
+        let login = Some(v4::Login::new("user", token));
+        assert!(matches!(&broker.exchange(second + 1, &[])[..], [Packet::Connect(connect)] if connect.login == login));
+    }
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 pub use guest_support::net::Wakeup;
 
-pub use self::tcp::{Address, TcpLink};
+pub use self::tcp::{Address, Layer, TcpLink, Transport};
 
 /// A failure of a link. The message names the peer.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]

@@ -1,8 +1,8 @@
 //! A TCP connection as a [`Link`]. Each attempt to open it resolves the name again and tries every address.
 
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, TcpStream};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
 
 use guest_support::net::{self, Interest, Lookup};
@@ -36,23 +36,52 @@ impl Address {
     }
 }
 
+/// A non-blocking byte stream.
+pub trait Transport: Read + Write {}
+
+impl<T: Read + Write> Transport for T {}
+
+/// A function that wraps each new connection, for example in TLS.
+pub type Layer = Box<dyn Fn(TcpStream) -> io::Result<Box<dyn Transport>>>;
+
 enum State {
     Closed,
     Resolving { lookup: Lookup, deadline: Duration },
     Connecting { stream: TcpStream, deadline: Duration, untried: std::vec::IntoIter<IpAddr> },
-    Open { stream: TcpStream, unsent: Vec<u8> },
+    Open { stream: Box<dyn Transport>, descriptor: RawFd, unsent: Vec<u8> },
 }
 
 /// A link to a TCP server.
 pub struct TcpLink {
     address: Address,
     state: State,
+    layer: Option<Layer>,
+    connect_timeout: Duration,
 }
 
 impl TcpLink {
     /// Creates a closed link.
     pub fn new(address: Address) -> Self {
-        Self { address, state: State::Closed }
+        Self { address, state: State::Closed, layer: None, connect_timeout: CONNECT_TIMEOUT }
+    }
+
+    /// Passes all traffic through a layer. That may buffer data, so the link is also polled while it is open.
+    pub fn with_layer(self, layer: Layer) -> Self {
+        Self { layer: Some(layer), ..self }
+    }
+
+    /// Sets the timeout for connecting to one address.
+    pub fn with_connect_timeout(self, connect_timeout: Duration) -> Self {
+        Self { connect_timeout, ..self }
+    }
+
+    fn opened(&self, stream: TcpStream) -> io::Result<State> {
+        let descriptor = stream.as_raw_fd();
+        let stream = match &self.layer {
+            Some(layer) => layer(stream)?,
+            None => Box::new(stream),
+        };
+        Ok(State::Open { stream, descriptor, unsent: Vec::new() })
     }
 
     fn next_state(&self, state: State, now: Duration) -> Result<State, net::Error> {
@@ -71,7 +100,7 @@ impl TcpLink {
             State::Connecting { stream, deadline, untried } => {
                 if net::wait(&[(stream.as_raw_fd(), Interest::Write)], Duration::ZERO)? {
                     match stream.take_error()? {
-                        None => Ok(State::Open { stream, unsent: Vec::new() }),
+                        None => Ok(self.opened(stream)?),
                         error => self.connect(untried, error, now),
                     }
                 } else if now >= deadline {
@@ -93,7 +122,7 @@ impl TcpLink {
     ) -> Result<State, net::Error> {
         while let Some(address) = untried.next() {
             match net::start_connect((address, self.address.port).into(), None) {
-                Ok(stream) => return Ok(State::Connecting { stream, deadline: now + CONNECT_TIMEOUT, untried }),
+                Ok(stream) => return Ok(State::Connecting { stream, deadline: now + self.connect_timeout, untried }),
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
@@ -113,7 +142,7 @@ impl Link for TcpLink {
     }
 
     fn receive(&mut self) -> Result<Vec<u8>, LinkError> {
-        let State::Open { stream, unsent } = &mut self.state else { return Ok(Vec::new()) };
+        let State::Open { stream, unsent, .. } = &mut self.state else { return Ok(Vec::new()) };
 
         let mut buffer = [0; 4096];
         match flush(stream, unsent).and_then(|()| net::ready(stream.read(&mut buffer))) {
@@ -124,7 +153,7 @@ impl Link for TcpLink {
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
-        let State::Open { stream, unsent } = &mut self.state else {
+        let State::Open { stream, unsent, .. } = &mut self.state else {
             return Err(self.error(io::Error::from(ErrorKind::NotConnected)));
         };
 
@@ -144,19 +173,24 @@ impl Link for TcpLink {
                 wakeup.descriptors.push((stream.as_raw_fd(), Interest::Write));
                 wakeup.within(CONNECT_CHECK_INTERVAL);
             }
-            State::Open { stream, unsent } => {
+            // During a handshake, unsent bytes wait for input although the socket is writable.
+            State::Open { descriptor, .. } if self.layer.is_some() => {
+                wakeup.descriptors.push((*descriptor, Interest::Read));
+                wakeup.within(CONNECT_CHECK_INTERVAL);
+            }
+            State::Open { descriptor, unsent, .. } => {
                 let interest = if unsent.is_empty() { Interest::Read } else { Interest::Write };
-                wakeup.descriptors.push((stream.as_raw_fd(), interest));
+                wakeup.descriptors.push((*descriptor, interest));
             }
         }
     }
 }
 
-fn flush(stream: &mut TcpStream, unsent: &mut Vec<u8>) -> io::Result<()> {
+fn flush(stream: &mut dyn Write, unsent: &mut Vec<u8>) -> io::Result<()> {
     while !unsent.is_empty()
         && let Some(count @ 1..) = net::ready(stream.write(unsent))?
     {
         unsent.drain(..count);
     }
-    Ok(())
+    net::ready(stream.flush()).map(drop)
 }
