@@ -1,37 +1,47 @@
 //! The main loop, which connects the buses, the broker, the map file and the HTTP server.
 
 use std::error::Error;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write as _};
 use std::net::TcpListener;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use guest_support::net;
 use guest_support::server::Server;
-use husk_guest::{error, info, signals, warn};
+use guest_support::{net, node};
+use husk_guest::{info, signals, warn};
 use mqtt_client::Client;
-use mqtt_client::link::{Link, TcpLink, Wakeup};
+use mqtt_client::link::{TcpLink, Wakeup};
 use mqttbytes::v4::Publish;
 
-use crate::bus::{Bus, Event, Outcome, WriteError};
+use crate::bus::{Event, Outcome, Reading, WriteError};
+use crate::buses::Buses;
 use crate::command::{Clocks, Commands};
-use crate::map::{Endpoint, Map, MapFile};
-use crate::message;
+use crate::commission::control::Control;
+use crate::map::{Device, Map, MapSource, Register};
+use crate::message::{Encoder, Timestamp};
 use crate::metrics::{self, Totals};
-use crate::serial::SerialLink;
 use crate::settings::{Output, Settings};
+use crate::stream::Streams;
+use crate::topics::Topics;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Time by which a reload may be early or late, so that it shares the wake-up of a poll.
 const RELOAD_SLACK: Duration = Duration::from_millis(100);
+
+/// Time for the reads in progress after a stop signal.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time for delivering the buffered messages after a stop signal.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until a stop signal arrives.
 pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
-    let mut file = MapFile::new(&settings.map_file, Some(husk_guest::devices::names()));
-    let map = file.load()?;
+    let claims = husk_guest::devices::names();
+    let opened = MapSource::open(&settings.map_file, &settings.state_dir, &claims, node::restart_count().unwrap_or(0));
+    let (mut source, map) = opened.inspect_err(|error| node::warn(&error.to_string()))?;
+
     let mut gateway = Gateway::new(settings)?;
+    gateway.totals.is_map_rejected = source.is_rejected();
     gateway.load(map);
 
     let mut last_reload = Instant::now();
@@ -40,7 +50,7 @@ pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
 
         if last_reload.elapsed() + RELOAD_SLACK >= RELOAD_INTERVAL {
             last_reload = Instant::now();
-            gateway.reload(&mut file);
+            gateway.reload(&mut source);
         }
     }
     Ok(gateway.stop()?)
@@ -49,10 +59,13 @@ pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
 struct Gateway {
     started: Instant,
     map: Map,
-    buses: Vec<Bus>,
+    buses: Buses,
     /// The MQTT client, or `None` if the readings go to standard output.
     client: Option<Client>,
-    topic_prefix: String,
+    topics: Topics,
+    encoder: Encoder,
+    streams: Streams,
+    control: Option<Control>,
     commands: Commands,
     server: Server,
     totals: Totals,
@@ -60,30 +73,36 @@ struct Gateway {
 
 impl Gateway {
     fn new(settings: Settings) -> io::Result<Self> {
-        let Settings { listen, output, broker, mqtt, topic_prefix, max_write_age, .. } = settings;
+        let listen = settings.listen;
         let listener = TcpListener::bind(listen)
             .map_err(|error| io::Error::other(format!("cannot listen on {listen}: {error}; change LISTEN")))?;
 
+        let control = Control::listen(&settings).inspect_err(|error| {
+            info!("`modbus read`, `scan` and `trace` are unavailable: {error}; make /tmp or STATE_DIR writable");
+        });
+
+        let Settings { output, broker, mqtt, password_file, topics, format, node, max_write_age, .. } = settings;
+        let connect = || Client::new(Box::new(TcpLink::new(broker)), mqtt).with_password_file(password_file);
         Ok(Self {
             started: Instant::now(),
             map: Map::new(),
-            buses: Vec::new(),
-            client: (output == Output::Mqtt).then(|| Client::new(Box::new(TcpLink::new(broker)), mqtt)),
-            topic_prefix,
+            buses: Buses::default(),
+            client: (output == Output::Mqtt).then(connect),
+            topics,
+            encoder: Encoder { format, node, run: RandomState::new().hash_one(0) as u32 },
+            streams: Streams::default(),
+            control: control.ok(),
             commands: Commands::new(max_write_age),
             server: Server::new(listener)?,
             totals: Totals::default(),
         })
     }
 
-    fn reload(&mut self, file: &mut MapFile) {
-        let Some(result) = file.reload() else { return };
-
-        self.totals.is_map_rejected = result.is_err();
-        match result {
-            Ok(map) => self.load(map),
-            Err(error) => error!("{error} (the previous map stays in use)"),
+    fn reload(&mut self, source: &mut MapSource) {
+        if let Some(map) = source.reload(self.started.elapsed()) {
+            self.load(map);
         }
+        self.totals.is_map_rejected = source.is_rejected();
     }
 
     fn load(&mut self, map: Map) {
@@ -92,20 +111,11 @@ impl Gateway {
         info!("loaded the map: devices={} registers={} writable={writable}", map.len(), registers.count());
 
         if let Some(client) = &mut self.client {
-            client.filter = (writable > 0).then(|| format!("{}/+/set", self.topic_prefix));
+            client.filter = (writable > 0).then(|| self.topics.command_filter());
         }
 
-        for device in &map {
-            if self.buses.iter().all(|bus| bus.endpoint != device.endpoint) {
-                let link: Box<dyn Link> = match &device.endpoint {
-                    Endpoint::Serial(name) => Box::new(SerialLink::new(name)),
-                    Endpoint::Tcp(address) => Box::new(TcpLink::new(address.clone())),
-                };
-                self.buses.push(Bus::new(device.endpoint.clone(), link));
-            }
-        }
-
-        self.buses.iter_mut().for_each(|bus| bus.configure(&map));
+        self.buses.configure(&map);
+        self.streams.configure(&map);
         self.map = map;
     }
 
@@ -114,21 +124,21 @@ impl Gateway {
         let mut wakeup = Wakeup { descriptors: Vec::new(), timeout };
         let began = Instant::now();
 
-        for index in 0..self.buses.len() {
-            for event in self.buses[index].advance(self.started.elapsed(), &mut wakeup) {
-                match event {
-                    Event::Reading(reading) => {
-                        self.publish(&reading.device.name, &message::reading(&reading, wall_time()))?
-                    }
-                    Event::Outcome(outcome) => self.report(&outcome)?,
-                }
+        for (endpoint, event) in self.buses.advance(self.started, &mut wakeup) {
+            match (event, &mut self.control) {
+                (Event::Reading(reading), _) => self.publish(reading)?,
+                (Event::Outcome(outcome), _) => self.report(&outcome),
+                (event, Some(control)) => control.observe(&endpoint, &event, self.started.elapsed()),
+                (_, None) => {}
             }
         }
-        self.buses.retain(|bus| !bus.is_finished());
+        if let Some(control) = &mut self.control {
+            control.advance(&self.map, &mut self.buses, self.started.elapsed(), &mut wakeup);
+        }
 
         let messages = self.client.as_mut().map(|client| client.advance(self.started.elapsed(), &mut wakeup));
         for message in messages.unwrap_or_default() {
-            self.dispatch(&message)?;
+            self.dispatch(&message);
             wakeup.within(Duration::ZERO);
         }
 
@@ -139,27 +149,28 @@ impl Gateway {
     }
 
     /// Passes a command to the bus of its device.
-    fn dispatch(&mut self, message: &Publish) -> io::Result<()> {
-        // An unknown device may belong to another pod, and an empty message only clears a retained one.
-        let name = message
-            .topic
-            .strip_prefix(&self.topic_prefix)
-            .and_then(|rest| rest.strip_prefix('/')?.strip_suffix("/set"));
-        let device = self.map.iter().find(|device| Some(&*device.name) == name);
-        let Some(device) = device.filter(|_| !message.payload.is_empty()) else { return Ok(()) };
+    fn dispatch(&mut self, message: &Publish) {
+        // An empty message only clears a retained one.
+        let Some(route) = self.topics.route(&message.topic).filter(|_| !message.payload.is_empty()) else { return };
 
-        match self.commands.admit(device, message, Clocks { uptime: self.started.elapsed(), wall: wall_time() }) {
-            Ok(write) => {
+        let values = |device: &Device, register: &Register| {
+            let poller = self.buses.pollers().find(|poller| poller.device.name == device.name)?;
+            poller.latest[poller.device.registers.iter().position(|other| other == register)?].clone()?.ok()
+        };
+
+        let now = self.clocks();
+        match self.commands.admit(&self.map, &route, message, &values, now) {
+            Some(Ok(write)) => {
+                let device = &write.device;
                 info!("{}: writing {:?} to {}", device.name, write.words, device.registers[write.register].name);
-                let bus = self.buses.iter_mut().find(|bus| bus.endpoint == device.endpoint);
-                bus.expect("each device of the map has a bus").write(write);
-                Ok(())
+                self.buses.get(&device.endpoint).write(write);
             }
-            Err(outcome) => self.report(&outcome),
+            Some(Err(outcome)) => self.report(&outcome),
+            None => {}
         }
     }
 
-    fn report(&mut self, outcome: &Outcome) -> io::Result<()> {
+    fn report(&mut self, outcome: &Outcome) {
         let (status, counter) = match outcome.result {
             Ok(()) => ("written", &mut self.totals.written),
             Err(WriteError::Rejected(_)) => ("rejected", &mut self.totals.rejected),
@@ -173,23 +184,37 @@ impl Gateway {
             warn!("{device}: write {status}: {error}");
         }
 
-        let payload = message::result(device, outcome.id.as_deref(), status, error.as_deref(), wall_time());
-        self.publish(&format!("{device}/result"), &payload)
+        let now = timestamp(self.clocks());
+        let payload = self.encoder.result(device, outcome.reply.id.as_deref(), status, error.as_deref(), now);
+        if let Some(client) = &mut self.client {
+            client.publish_urgent(&self.topics.result(device, &outcome.reply.request), &payload);
+        }
     }
 
-    fn publish(&mut self, subtopic: &str, payload: &str) -> io::Result<()> {
+    fn publish(&mut self, mut reading: Reading) -> io::Result<()> {
+        let now = self.clocks();
+        let Some(position) = self.streams.admit(&mut reading, now) else { return Ok(()) };
+
+        let payload = self.encoder.reading(&reading, &position, timestamp(now));
         let Some(client) = &mut self.client else { return io::stdout().write_all(format!("{payload}\n").as_bytes()) };
 
-        client.publish(&format!("{}/{subtopic}", self.topic_prefix), payload);
+        client.publish(&self.topics.reading(&reading.device.name), &payload);
         Ok(())
     }
 
-    /// Finishes the requests in progress, each within its timeout, and delivers the buffered messages.
+    fn clocks(&self) -> Clocks {
+        Clocks { uptime: self.started.elapsed(), wall: UNIX_EPOCH.elapsed().unwrap_or_default() }
+    }
+
+    /// Finishes the requests in progress, and delivers the buffered messages.
     fn stop(mut self) -> io::Result<()> {
+        self.control = None;
         self.map.clear();
-        self.buses.iter_mut().for_each(|bus| bus.configure(&self.map));
+        self.buses.configure(&self.map);
         self.client.iter_mut().for_each(Client::retry_now);
-        while !self.buses.is_empty() {
+
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while self.buses.is_writing() || (!self.buses.is_finished() && Instant::now() < deadline) {
             self.step(net::CHECK_PERIOD)?;
         }
 
@@ -211,7 +236,6 @@ impl Gateway {
     }
 }
 
-/// Returns the time since the Unix epoch.
-fn wall_time() -> Duration {
-    UNIX_EPOCH.elapsed().unwrap_or_default()
+fn timestamp(now: Clocks) -> Timestamp {
+    Timestamp { time: now.wall, is_synchronized: node::is_clock_synchronized() }
 }

@@ -5,7 +5,9 @@ use std::fmt::{Display, Write as _};
 use guest_support::http::Response;
 use mqtt_client::Client;
 
-use crate::bus::{Bus, Poller};
+use crate::bus::Poller;
+use crate::buses::Buses;
+use crate::message::Quoted;
 use crate::value::Value;
 
 /// The metrics that belong neither to a device nor to the broker.
@@ -17,13 +19,16 @@ pub(crate) struct Totals {
     pub(crate) failed: u64,
 }
 
-pub(crate) fn respond(path: &str, buses: &[Bus], client: Option<&Client>, totals: &Totals) -> Response {
-    let pollers: Vec<_> = buses.iter().flat_map(Bus::pollers).collect();
+pub(crate) fn respond(path: &str, buses: &Buses, client: Option<&Client>, totals: &Totals) -> Response {
+    let pollers: Vec<_> = buses.pollers().collect();
+
+    // Only a write could show whether a write-only device responds.
+    let has_nothing_to_poll = !pollers.is_empty() && pollers.iter().all(|poller| poller.is_write_only());
     match path {
         "/readyz" if client.is_some_and(|client| !client.is_connected()) => {
             Response::text(503, "the broker is not connected\n")
         }
-        "/readyz" if pollers.iter().all(|poller| poller.is_up != Some(true)) => {
+        "/readyz" if !has_nothing_to_poll && pollers.iter().all(|poller| poller.is_up != Some(true)) => {
             Response::text(503, "no device responds\n")
         }
         "/readyz" | "/healthz" => Response::text(200, "ok\n"),
@@ -41,7 +46,7 @@ pub(crate) fn respond(path: &str, buses: &[Bus], client: Option<&Client>, totals
     }
 }
 
-/// A page in the Prometheus text format. The map permits only names that need no escaping.
+/// A page in the Prometheus text format. Names have no control characters, so JSON's escaping suits the labels.
 #[derive(Default)]
 struct Page {
     text: String,
@@ -57,13 +62,13 @@ impl Page {
     }
 
     fn sample(&mut self, labels: &[(&str, &str)], value: &dyn Display) {
-        let labels: Vec<_> = labels.iter().map(|(name, value)| format!("{name}=\"{value}\"")).collect();
+        let labels: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={}", Quoted(value))).collect();
         let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
         let _ = writeln!(self.text, "{}{labels} {value}", self.family);
     }
 
     fn devices(&mut self, pollers: &[&Poller]) {
-        self.family("modbus_device_up", "Whether the device responded throughout its latest poll.");
+        self.family("modbus_device_up", "Whether the device responds with data for any register.");
         for Poller { device, is_up, .. } in pollers {
             self.sample(&[("device", &device.name)], &u8::from(*is_up == Some(true)));
         }
@@ -79,6 +84,11 @@ impl Page {
             ] {
                 self.sample(&[("device", &device.name), ("result", result)], &count);
             }
+        }
+
+        self.family("modbus_retries_total", "Repeated reads.");
+        for Poller { device, counters, .. } in pollers {
+            self.sample(&[("device", &device.name)], &counters.retries);
         }
 
         self.family("modbus_skipped_polls_total", "Polls omitted because of a back-off or a busy bus.");

@@ -7,6 +7,9 @@ use guest_support::duration;
 use mqtt_client::link::Address;
 use mqtt_client::settings::{self, Error};
 
+use crate::message::Format;
+use crate::topics::Topics;
+
 /// The destination of the readings.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Output {
@@ -20,7 +23,11 @@ pub(crate) struct Settings {
     pub(crate) output: Output,
     pub(crate) broker: Address,
     pub(crate) mqtt: mqtt_client::Options,
-    pub(crate) topic_prefix: String,
+    pub(crate) password_file: Option<String>,
+    pub(crate) topics: Topics,
+    pub(crate) format: Format,
+    pub(crate) node: Option<String>,
+    pub(crate) state_dir: String,
     pub(crate) max_write_age: Duration,
 }
 
@@ -37,7 +44,16 @@ impl Settings {
         };
 
         let (broker, mqtt) = settings::connection(variable, "modbus")?;
-        let topic_prefix = settings::topic_prefix(variable, "MQTT_TOPIC_PREFIX", "modbus")?;
+        let password_file = settings::password_file(variable, &mqtt)?;
+        let node = Some(get("NODE_NAME", "")).filter(|name| !name.is_empty());
+        let topics = Topics::from_variables(variable, node.as_deref())?;
+
+        let format = match get("PAYLOAD_FORMAT", "json").as_str() {
+            "json" => Format::Json,
+            "thingsboard" => Format::ThingsBoard,
+            "thingsboard-gateway" => Format::ThingsBoardGateway,
+            _ => return Err(invalid("PAYLOAD_FORMAT", "json, thingsboard or thingsboard-gateway")),
+        };
 
         let listen = get("LISTEN", "0.0.0.0:9502").parse().ok();
         let age = duration::parse(&get("MAX_WRITE_AGE", "10s")).ok().filter(|age| (1..=3600).contains(&age.as_secs()));
@@ -47,7 +63,11 @@ impl Settings {
             output,
             broker,
             mqtt,
-            topic_prefix,
+            password_file,
+            topics,
+            format,
+            node,
+            state_dir: get("STATE_DIR", "/var/lib/modbus"),
             max_write_age: age.ok_or(invalid("MAX_WRITE_AGE", "a duration from 1s to 1h"))?,
         })
     }
@@ -66,6 +86,12 @@ mod tests {
             ("MQTT_PASSWORD", "secret"),
             ("MQTT_TOPIC_PREFIX", "site/#"),
             ("BUFFER_BYTES", "1Mi"),
+            ("MQTT_PASSWORD_FILE", "/secret"),
+            ("MQTT_TOPIC", "{node}/a"),
+            ("MQTT_RESULT_TOPIC", "a/+"),
+            ("MQTT_COMMAND_TOPIC", "a/b{device}"),
+            ("MQTT_COMMAND_TOPIC", "modbus/#"),
+            ("PAYLOAD_FORMAT", "xml"),
             ("LISTEN", "80"),
             ("MAX_WRITE_AGE", "0"),
         ] {

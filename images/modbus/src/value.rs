@@ -1,6 +1,6 @@
 //! Converts between the 16-bit words of a device and values. A coil or a discrete input is one word, 0 or 1.
 
-use crate::map::{Kind, Order, Register};
+use crate::map::{BitField, Kind, Order, Register};
 
 /// The largest magnitude up to which an `f64` represents every integer.
 const MAX_EXACT: f64 = (1_u64 << 53) as f64;
@@ -27,21 +27,62 @@ pub(crate) enum EncodeError {
     Overflow,
     #[error("the register cannot hold the value exactly; round it to a step of {0}")]
     Inexact(f64),
+    #[error("the register's scale factor has not been read; send the command again when the device responds")]
+    UnknownScale,
 }
 
-/// Returns the value of a register's words, or `None` if it is NaN or infinite.
-pub(crate) fn decode(register: &Register, words: &[u16]) -> Option<Value> {
+/// The reason that the words of a register are not a value.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error("not a finite number")]
+    NotFinite,
+    #[error("not available")]
+    NotAvailable,
+    #[error("the scale factor is not from -10 to 10")]
+    ScaleFactor,
+}
+
+/// Returns the register with the value of its scale factor folded into its constant scale.
+pub(crate) fn with_factor(register: &Register, factor: &Value) -> Result<Register, DecodeError> {
+    let Value::Integer(exponent) = *factor else { return Err(DecodeError::ScaleFactor) };
+
+    // The cast also reads a factor correctly whose `type` was left at uint16.
+    match exponent as i16 {
+        i16::MIN => Err(DecodeError::NotAvailable),
+        exponent @ -10..=10 => {
+            Ok(Register { scale: register.scale * 10_f64.powi(exponent.into()), ..register.clone() })
+        }
+        _ => Err(DecodeError::ScaleFactor),
+    }
+}
+
+/// Returns the value of a register's words.
+pub(crate) fn decode(register: &Register, words: &[u16]) -> Result<Value, DecodeError> {
     let words = reorder(register, words.to_vec());
     let bits = words.iter().fold(0, |bits, &word| (bits << 16) | u64::from(word));
-    let integer = |raw: i128| if is_scaled(register) { scale(register, raw as f64) } else { Some(Value::Integer(raw)) };
+    if register.not_available.contains(&bits) {
+        return Err(DecodeError::NotAvailable);
+    }
+
+    convert(register, &words, bits).ok_or(DecodeError::NotFinite)
+}
+
+fn convert(register: &Register, words: &[u16], bits: u64) -> Option<Value> {
+    let integer =
+        |raw: i128| if register.is_scaled() { scale(register, raw as f64) } else { Some(Value::Integer(raw)) };
 
     match register.kind {
         Kind::Bool => Some(Value::Bool(bits != 0)),
         Kind::Bit(bit) => Some(Value::Bool((bits >> bit) & 1 == 1)),
-        Kind::Unsigned => integer(bits.into()),
-        Kind::Signed => {
-            let unused = 64 - 16 * register.count;
-            integer(((bits << unused).cast_signed() >> unused).into())
+        Kind::Unsigned | Kind::Signed => {
+            let field = register.bits.unwrap_or(BitField { lowest: 0, width: 16 * u32::from(register.count) });
+            let unused = 64 - field.width;
+            let top = (bits >> field.lowest) << unused;
+            integer(if register.kind == Kind::Signed {
+                (top.cast_signed() >> unused).into()
+            } else {
+                (top >> unused).into()
+            })
         }
         // Widening through the shortest decimal form gives 230.1 instead of 230.10000610351562.
         Kind::Float if register.count == 2 => scale(register, f32::from_bits(bits as u32).to_string().parse().ok()?),
@@ -93,7 +134,7 @@ fn number_bits(register: &Register, text: &str, number: f64) -> Result<u64, Enco
     }
 
     let integer = match text.parse::<i128>() {
-        Ok(integer) if !is_scaled(register) => integer,
+        Ok(integer) if !register.is_scaled() => integer,
         _ if raw.abs() >= MAX_EXACT => return Err(EncodeError::Overflow),
         // The tolerance covers the rounding error of the division.
         _ if (raw - raw.round()).abs() > 1e-6 + raw.abs() * 1e-15 => return Err(EncodeError::Inexact(register.scale)),
@@ -116,14 +157,10 @@ fn reorder(register: &Register, mut words: Vec<u16>) -> Vec<u16> {
     words
 }
 
-fn is_scaled(register: &Register) -> bool {
-    register.scale != 1.0 || register.offset != 0.0
-}
-
 fn scale(register: &Register, raw: f64) -> Option<Value> {
     let product = raw * register.scale;
     let number = Some(product + register.offset).filter(|number| number.is_finite())?;
-    if !is_scaled(register) || number == 0.0 {
+    if !register.is_scaled() || number == 0.0 {
         return Some(Value::Float(number));
     }
 
@@ -173,14 +210,35 @@ mod tests {
 
     #[test]
     fn bits_count_from_the_least_significant() {
-        assert_eq!(decode(&register("type: bit, bit: 9"), &[0x0200]), Some(Value::Bool(true)));
-        assert_eq!(decode(&register("type: bit, bit: 9"), &[0xfdff]), Some(Value::Bool(false)));
+        assert_eq!(decode(&register("type: bit, bit: 9"), &[0x0200]), Ok(Value::Bool(true)));
+        assert_eq!(decode(&register("type: bit, bit: 9"), &[0xfdff]), Ok(Value::Bool(false)));
+    }
+
+    #[test]
+    fn fields_patterns_and_spellings_decode() {
+        let cases: &[(&str, &[u16], &str)] = &[
+            ("bits: 4-7", &[0xabcd], "12"),
+            ("type: int16, bits: '15:8'", &[0xfe01], "-2"),
+            ("type: uint32, bits: 12..19, order: CDAB", &[0x3000, 0x0002], "35"),
+            ("type: uint64, bits: 63", &[0x8000, 0, 0, 0], "1"),
+            ("type: S32, notAvailable: standard", &[0x8000, 0], "not available"),
+            ("type: S32, notAvailable: standard", &[0xffff; 2], "-1"),
+            ("type: U64, notAvailable: standard, scale: 0.001", &[0xffff; 4], "not available"),
+            ("type: int32, order: CDAB, notAvailable: [-9, 0X7FFFFFFF]", &[0xffff, 0x7fff], "not available"),
+            ("type: float, notAvailable: 230.1", &[0x4366, 0x199a], "not available"),
+            ("data_type: FLOAT32, byte_order: CDAB, unit: V, description: L1", &[0x199a, 0x4366], "230.1"),
+            ("type: f32, count: 2, wordOrder: DC BA, interval: 5 min", &[0x9a19, 0x6643], "230.1"),
+        ];
+        for (fields, words, expected) in cases {
+            let result = decode(&register(fields), words);
+            assert_eq!(result.map_or_else(|error| error.to_string(), |value| value.to_string()), *expected, "{fields}");
+        }
     }
 
     #[test]
     fn nan_and_infinity_are_not_values() {
-        assert_eq!(decode(&register("type: float32"), &[0x7fc0, 0]), None);
-        assert_eq!(decode(&register("type: float32"), &[0x7f80, 0]), None);
+        assert_eq!(decode(&register("type: float32"), &[0x7fc0, 0]), Err(DecodeError::NotFinite));
+        assert_eq!(decode(&register("type: float32"), &[0x7f80, 0]), Err(DecodeError::NotFinite));
     }
 
     #[test]

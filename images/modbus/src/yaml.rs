@@ -102,7 +102,13 @@ impl Node {
         Error { line: self.line, message: message.into() }
     }
 
-    fn scalar(&self) -> Option<&str> {
+    /// Returns the value of a key, if this is a mapping that has it.
+    pub(crate) fn get(&self, name: &str) -> Option<&Self> {
+        let Content::Mapping(entries) = &self.content else { return None };
+        entries.as_chunks().0.iter().find_map(|[key, node]| is_same_word(name, key.scalar()?).then_some(node))
+    }
+
+    pub(crate) fn scalar(&self) -> Option<&str> {
         match &self.content {
             Content::Scalar(text) => Some(text),
             _ => None,
@@ -110,7 +116,12 @@ impl Node {
     }
 
     /// Returns the fields of a mapping whose keys are unique and all in `known`.
-    pub(crate) fn fields(&self, known: &[&str]) -> Result<Fields<'_>> {
+    pub(crate) fn fields(&self, known: &[&'static str]) -> Result<Fields<'_>> {
+        self.fields_with_aliases(known, &[])
+    }
+
+    /// Like [`fields`](Self::fields), with a table of other spellings for [`lookup`].
+    pub(crate) fn fields_with_aliases(&self, known: &[&'static str], aliases: &[(&str, &str)]) -> Result<Fields<'_>> {
         let Content::Mapping(entries) = &self.content else {
             return Err(self.error(format!("expected a mapping with the fields {}", known.join(", "))));
         };
@@ -118,9 +129,10 @@ impl Node {
         let mut fields = Fields { node: self, fields: Vec::new() };
         for [key, node] in entries.as_chunks().0 {
             let name = key.scalar().unwrap_or_default();
-            if !known.contains(&name) {
+            let find = |name: &str| known.iter().copied().find(|known| is_same_word(known, name));
+            let Some(name) = find(name).or_else(|| find(lookup(aliases, name)?)) else {
                 return Err(key.error(format!("unknown field {name:?}; use one of {}", known.join(", "))));
-            }
+            };
             if fields.get(name).is_some() {
                 return Err(key.error(format!("`{name}` is set twice; remove one")));
             }
@@ -178,6 +190,11 @@ impl<'a> Field<'a> {
         }
     }
 
+    /// Returns the entries of a list, or else the field itself.
+    pub(crate) fn items(self) -> Vec<Self> {
+        self.list().map_or_else(|_| vec![self], |nodes| nodes.iter().map(|node| Self { node, ..self }).collect())
+    }
+
     pub(crate) fn text(self) -> Result<&'a str> {
         self.node.scalar().ok_or_else(|| self.error("is a list or a mapping; use a single value"))
     }
@@ -188,11 +205,9 @@ impl<'a> Field<'a> {
         convert(text).ok_or_else(|| self.error(&format!("cannot be {text:?}; use {expected}")))
     }
 
-    /// Converts a decimal or hexadecimal integer. Leading zeros do not mean octal.
-    pub(crate) fn integer<T: TryFrom<u32> + PartialOrd + Display>(self, range: RangeInclusive<T>) -> Result<T> {
+    pub(crate) fn integer<T: TryFrom<i128> + PartialOrd + Display>(self, range: RangeInclusive<T>) -> Result<T> {
         self.parse(&format!("an integer from {} to {}", range.start(), range.end()), |text| {
-            let number = text.strip_prefix("0x").map_or_else(|| text.parse(), |digits| u32::from_str_radix(digits, 16));
-            T::try_from(number.ok()?).ok().filter(|number| range.contains(number))
+            T::try_from(integer(text)?).ok().filter(|number| range.contains(number))
         })
     }
 
@@ -200,11 +215,33 @@ impl<'a> Field<'a> {
         self.parse("a number such as 0.1", |text| text.parse().ok().filter(|number: &f64| number.is_finite()))
     }
 
-    /// Returns the value of the matching name, ignoring case.
+    /// Converts a scalar with [`lookup`].
     pub(crate) fn choice<T: Copy>(self, choices: &[(&str, T)]) -> Result<T> {
-        let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
-        self.parse(&format!("one of {}", names.join(", ")), |text| {
-            choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, value)| *value)
-        })
+        let names: Vec<_> = choices.iter().map(|(names, _)| main_name(names)).collect();
+        self.parse(&format!("one of {}", names.join(", ")), |text| lookup(choices, text))
     }
+}
+
+/// Parses a decimal or hexadecimal integer. Leading zeros do not mean octal.
+pub(crate) fn integer(text: &str) -> Option<i128> {
+    match text.strip_prefix("0x").or(text.strip_prefix("0X")).or(text.strip_suffix(['h', 'H'])) {
+        Some(digits) => u64::from_str_radix(digits, 16).ok().map(i128::from),
+        None => text.parse().ok(),
+    }
+}
+
+/// Returns the value for a word. Each key lists its spellings, separated by `|`.
+pub(crate) fn lookup<T: Copy>(choices: &[(&str, T)], word: &str) -> Option<T> {
+    choices.iter().find(|(names, _)| names.split('|').any(|name| is_same_word(name, word))).map(|(_, value)| *value)
+}
+
+/// Returns the first spelling in a key of [`lookup`].
+pub(crate) fn main_name(names: &str) -> &str {
+    names.split('|').next().unwrap_or(names)
+}
+
+/// Compares without regard to case and separators, so that `word_order` equals `wordOrder`.
+fn is_same_word(name: &str, typed: &str) -> bool {
+    let typed = typed.bytes().filter(|byte| !b" -_".contains(byte));
+    typed.map(|byte| byte.to_ascii_lowercase()).eq(name.bytes().map(|byte| byte.to_ascii_lowercase()))
 }

@@ -2,15 +2,18 @@
 
 Usage: device.py tcp ADDRESS | device.py rtu SYMLINK
 
-In RTU mode, SYMLINK is the client's serial port. Responses are damaged while the file SYMLINK.noise exists.
+In RTU mode, SYMLINK is the client's serial port. Responses are damaged while the file SYMLINK.noise exists, and
+every second read is lost while SYMLINK.loss exists. In TCP mode, port 4001 serves RTU frames.
 """
 
 import asyncio
+import itertools
 import os
 import sys
 import tty
 from pathlib import Path
 
+from pymodbus import FramerType
 from pymodbus.server import ModbusSerialServer, ModbusTcpServer
 from pymodbus.simulator import DataType, SimData, SimDevice
 
@@ -25,7 +28,10 @@ async def print_write(function, _start, address, _count, _registers, values):
 def device():
     coils = [SimData(0, values=[bit == 1 for bit in range(16)], datatype=DataType.BITS)]
     discrete = [SimData(0, values=[bit != 2 for bit in range(16)], datatype=DataType.BITS)]
-    holding = [SimData(100, values=[1013, 8, 600, 0, 0], datatype=DataType.REGISTERS)]
+    holding = [
+        SimData(100, values=[1013, 8, 600, 0, 0], datatype=DataType.REGISTERS),
+        SimData(200, values=[5000, 0x8000, 0, 0xFFFF, 0xABCD], datatype=DataType.REGISTERS),
+    ]
     inputs = [
         SimData(0, values=230.1, datatype=DataType.FLOAT32),
         SimData(2, values=-1500, datatype=DataType.INT32),
@@ -41,6 +47,7 @@ def null_modem(link):
     server, server_port = os.openpty()
     tty.setraw(client_port)
     tty.setraw(server_port)
+    losses = itertools.cycle([True, False])
 
     def forward_response():
         frame = bytearray(os.read(server, 256))
@@ -51,7 +58,8 @@ def null_modem(link):
     def forward_request():
         # As on a real bus, a request to an absent unit gets no response.
         frame = os.read(client, 256)
-        if frame[0] == 1:
+        is_lost = link.with_suffix(".loss").exists() and frame[1] <= 4 and next(losses)
+        if frame[0] == 1 and not is_lost:
             os.write(server, frame)
 
     asyncio.get_running_loop().add_reader(client, forward_request)
@@ -63,6 +71,8 @@ def null_modem(link):
 async def main(mode, target):
     if mode == "tcp":
         server = ModbusTcpServer(device(), address=(target, 502))
+        serial_server = ModbusTcpServer(device(), address=(target, 4001), framer=FramerType.RTU)
+        await serial_server.serve_forever(background=True)
     else:
         server = ModbusSerialServer(device(), port=null_modem(Path(target)))
 

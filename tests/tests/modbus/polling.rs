@@ -79,6 +79,31 @@ fn map_is_reloaded_unless_it_is_wrong() {
 }
 
 #[test]
+fn wrong_map_is_an_event_and_survives_a_power_cut() {
+    let Some(mut site) = Site::start() else { return };
+    for (state_dir, after_restart) in
+        [("/var/lib/modbus", "registers=9 writable=1"), ("/absent", "registers=8 writable=0")]
+    {
+        let manifest =
+            example_with(&format!("{{name: OUTPUT, value: stdout}}, {{name: STATE_DIR, value: {state_dir}}}"));
+        site.apply(&manifest);
+        site.until_logged(r#""voltage":230.1"#);
+        site.apply(&manifest.replace("float32", "flaot32"));
+        site.until_logged("flaot32");
+        site.world.event("modbus", "ContainerWarning", "flaot32");
+
+        site.world.kill();
+        site.world.start();
+        site.until_page("/metrics", r#"register="power"} -1500"#);
+        site.until_page("/metrics", "modbus_map_valid 0");
+        site.until_logged(after_restart);
+
+        site.world.delete("modbus");
+        site.world.wait_until_gone("modbus");
+    }
+}
+
+#[test]
 fn polling_continues_beside_dead_devices() {
     let Some(mut site) = Site::start() else { return };
     let _silent_device = TcpListener::bind("192.0.2.8:502").expect("bound");

@@ -5,13 +5,28 @@ use std::time::Duration;
 
 use mqtt_client::link::LinkError;
 
+use super::plan::Span;
 use crate::map::Device;
-use crate::value::{EncodeError, Value};
+use crate::value::{DecodeError, EncodeError, Value};
 use crate::yaml;
 
 pub(crate) enum Event {
     Reading(Reading),
     Outcome(Outcome),
+    /// The result of the [`Query`] of a session.
+    Answer(u64, Response),
+    /// A line of the frame trace, with the unit that it concerns.
+    Trace(Option<u8>, String),
+}
+
+/// The words that were read, which is none for other requests.
+pub(crate) type Response = Result<Vec<u16>, Failure>;
+
+/// A single read for commissioning, which affects neither readings nor metrics.
+pub(crate) struct Query {
+    pub(crate) session: u64,
+    pub(crate) device: Rc<Device>,
+    pub(crate) span: Span,
 }
 
 /// The result of one poll.
@@ -32,23 +47,29 @@ pub(crate) enum Failure {
     Busy,
     #[error("exception {} ({})", .0, exception_name(*.0))]
     Exception(u8),
-    #[error("not a finite number")]
-    NotFinite,
+    #[error(transparent)]
+    Value(#[from] DecodeError),
     #[error(transparent)]
     Link(#[from] LinkError),
 }
 
 impl Failure {
     /// Returns whether the device itself has responded. Exceptions 10 and 11 come from a gateway in front of it.
-    pub(super) fn is_from_device(&self) -> bool {
-        matches!(self, Self::Exception(..10 | 12..) | Self::NotFinite)
+    pub(crate) fn is_from_device(&self) -> bool {
+        matches!(self, Self::Exception(..10 | 12..) | Self::Value(_))
     }
 
-    pub(super) fn remedy(&self) -> &'static str {
+    /// Returns whether repeating the request may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        !self.is_from_device() || matches!(self, Self::Exception(5 | 6))
+    }
+
+    pub(crate) fn remedy(&self) -> &'static str {
         match self {
             Self::Timeout | Self::Exception(10 | 11) => "check the wiring, the baud rate, `unit` and `timeout`",
             Self::Invalid | Self::Busy => "check the wiring and the framing, and that the bus has no second client",
-            Self::Exception(_) | Self::NotFinite => "check `table`, `address` and `type` against the device's manual",
+            Self::Exception(5 | 6) => "raise `delay` or `interval`",
+            Self::Exception(_) | Self::Value(_) => "check `table`, `address` and `type` against the device's manual",
             Self::Link(_) => "check that it is connected",
         }
     }
@@ -69,27 +90,35 @@ fn exception_name(code: u8) -> &'static str {
     }
 }
 
+/// The parts of a command that its result repeats.
+#[derive(Clone, Default)]
+pub(crate) struct Reply {
+    pub(crate) id: Option<String>,
+    /// The last level of the command's topic.
+    pub(crate) request: String,
+}
+
 /// A validated write command.
 pub(crate) struct Write {
     pub(crate) device: Rc<Device>,
     /// Index into the device's registers.
     pub(crate) register: usize,
     pub(crate) words: Vec<u16>,
-    pub(crate) id: Option<String>,
+    pub(crate) reply: Reply,
     /// The time from which the write must not be sent.
     pub(crate) expires: Duration,
 }
 
 impl Write {
     pub(super) fn finish(self, result: Result<(), WriteError>) -> Event {
-        Event::Outcome(Outcome { device: self.device, id: self.id, result })
+        Event::Outcome(Outcome { device: self.device, reply: self.reply, result })
     }
 }
 
 /// The result of a write command.
 pub(crate) struct Outcome {
     pub(crate) device: Rc<Device>,
-    pub(crate) id: Option<String>,
+    pub(crate) reply: Reply,
     pub(crate) result: Result<(), WriteError>,
 }
 
@@ -108,6 +137,8 @@ pub(crate) enum WriteError {
 pub(crate) enum Rejection {
     #[error("invalid command: {}", .0.message)]
     Malformed(#[from] yaml::Error),
+    #[error("`device` is missing or differs from the topic; name the device to write to")]
+    WrongDevice,
     #[error("the message is retained; clear it, and publish commands without the retain flag")]
     Retained,
     #[error(
@@ -116,6 +147,8 @@ pub(crate) enum Rejection {
     Stale,
     #[error("`time` is not after the register's previous command and the container's start; send a new command")]
     Superseded,
+    #[error("the register has had this value with this `time` before; give each command an `id`, or a finer `time`")]
+    Ambiguous,
     #[error(transparent)]
     Value(#[from] EncodeError),
     #[error("too many writes are waiting for the device; send fewer commands")]

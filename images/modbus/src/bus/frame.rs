@@ -1,46 +1,73 @@
 //! Encodes a request, and finds its response among the received bytes.
 //!
-//! rmodbus builds the frames and verifies the CRC and the transaction ID. It does not compare a response's length, or
-//! the address that a write confirms, with the request, so this module does.
+//! rmodbus builds the reads and writes. It does not compare a response's length, or the address that a write confirms,
+//! with the request, so this module checks the responses.
 
 use rmodbus::ModbusProto;
 use rmodbus::client::ModbusRequest;
 
-use super::plan::Block;
-use super::{Failure, Write};
-use crate::map::{Device, Endpoint, Table, WriteFunction};
+use super::plan::Span;
+use super::{Failure, Response, Write};
+use crate::map::{Device, Table, WriteFunction};
 use crate::value;
 
 /// Length of a TCP frame's header before the unit: the transaction ID, the protocol ID and the length.
 const TCP_HEADER: usize = 6;
 const CRC: usize = 2;
 
+/// Length of the shortest RTU response, an exception.
+pub(super) const MIN_RESPONSE: usize = 3 + CRC;
+
 /// The bit that marks the function code of an exception response.
 const EXCEPTION: u8 = 0x80;
 
-/// The words that were read, which is none for a write.
-pub(super) type Response = Result<Vec<u16>, Failure>;
+/// Function 8 with the subfunction Return Query Data and two arbitrary bytes.
+const RETURN_QUERY_DATA: [u8; 5] = [8, 0, 0, 0xa5, 0x5a];
 
+#[derive(Clone, Copy, PartialEq)]
+enum Framing {
+    Rtu,
+    Tcp,
+    /// TCP with a server whose responses have a wrong length or unit in their header.
+    LenientTcp,
+}
+
+#[derive(Clone)]
 pub(super) struct Request {
-    codec: ModbusRequest,
+    framing: Framing,
     pub(super) bytes: Vec<u8>,
-    /// The table that the request reads, or `None` for a write.
-    reads: Option<Table>,
+    /// The addresses that the request reads, if it is a read.
+    pub(super) span: Option<Span>,
 }
 
 impl Request {
-    pub(super) fn read(device: &Device, block: &Block, transaction: u16) -> Self {
-        let generate = match block.table {
+    fn new(device: &Device, bytes: Vec<u8>, span: Option<Span>) -> Self {
+        let tcp = if device.checks_header { Framing::Tcp } else { Framing::LenientTcp };
+        Self { framing: if device.endpoint.is_rtu() { Framing::Rtu } else { tcp }, bytes, span }
+    }
+
+    pub(super) fn read(device: &Device, span: Span, transaction: u16) -> Self {
+        let generate = match span.table {
             Table::Coil => ModbusRequest::generate_get_coils,
             Table::Discrete => ModbusRequest::generate_get_discretes,
             Table::Holding => ModbusRequest::generate_get_holdings,
             Table::Input => ModbusRequest::generate_get_inputs,
         };
 
-        let mut codec = codec(device, transaction);
         let mut bytes = Vec::new();
-        generate(&mut codec, block.first, block.last - block.first + 1, &mut bytes).expect("a read fits into a frame");
-        Self { codec, bytes, reads: Some(block.table) }
+        generate(&mut codec(device, transaction), span.first, span.count(), &mut bytes)
+            .expect("a read fits into a frame");
+        Self::new(device, bytes, Some(span))
+    }
+
+    /// Returns an RTU request without an effect, whose response resembles that of no read or write.
+    pub(super) fn barrier(device: &Device) -> Self {
+        Self::new(device, with_crc(&[&[device.unit][..], &RETURN_QUERY_DATA].concat()), None)
+    }
+
+    /// Returns an RTU read from the broadcast address, which units ignore.
+    pub(super) fn echo_test(device: &Device) -> Self {
+        Self::new(device, with_crc(&[0, 3, 0, 0, 0, 1]), Some(Span { table: Table::Holding, first: 0, last: 0 }))
     }
 
     pub(super) fn write(write: &Write, transaction: u16) -> Self {
@@ -57,15 +84,44 @@ impl Request {
         };
 
         generated.expect("the map limits a value to one frame");
-        Self { codec, bytes, reads: None }
+        Self::new(&write.device, bytes, None)
+    }
+
+    /// Returns the request from its unit onwards.
+    fn body(&self) -> &[u8] {
+        if self.framing == Framing::Rtu { &self.bytes } else { &self.bytes[TCP_HEADER..] }
+    }
+
+    pub(super) fn function(&self) -> u8 {
+        self.body()[1]
+    }
+
+    /// Returns the bytes that follow the unit in a normal response, as far as the request determines them.
+    pub(super) fn signature(&self) -> Vec<u8> {
+        match self.span {
+            Some(span) => vec![self.function(), data_length(span) as u8],
+            // The response repeats the function, the address and the value or quantity.
+            None => self.body()[1..6].to_vec(),
+        }
+    }
+
+    /// Returns the length of a normal response on a serial line.
+    pub(super) fn response_length(&self) -> usize {
+        self.span.map_or(6, |span| 3 + data_length(span)) + CRC
     }
 
     /// Returns the response if `received` contains all of it. Noise and the frames of other requests are skipped.
     pub(super) fn find_response(&self, received: &[u8]) -> Option<Response> {
-        match self.codec.proto {
-            ModbusProto::TcpUdp => self.find_tcp(received),
-            _ => self.find_rtu(received),
+        match self.framing {
+            Framing::Rtu => self.find_rtu(received),
+            Framing::Tcp => self.find_tcp(received),
+            Framing::LenientTcp => self.find_lenient(received),
         }
+    }
+
+    /// Returns whether `checkHeader: false` would make `received` a response.
+    pub(super) fn has_wrong_header(&self, received: &[u8]) -> bool {
+        self.framing == Framing::Tcp && self.find_lenient(received).is_some()
     }
 
     fn find_tcp(&self, mut received: &[u8]) -> Option<Response> {
@@ -77,75 +133,90 @@ impl Request {
             let frame = received.split_off(..TCP_HEADER + usize::from(length))?;
             if frame[..2] == self.bytes[..2] {
                 let body = &frame[TCP_HEADER..];
-                let matches = self.body_length(&self.bytes[TCP_HEADER..], body) == Some(body.len());
-                return Some(if matches { self.decode(frame, body) } else { Err(Failure::Invalid) });
+                let matches = self.body_length(body) == Some(body.len()) && body[0] == self.body()[0];
+                return Some(if matches { self.decode(body) } else { Err(Failure::Invalid) });
             }
         }
     }
 
+    /// Finds a TCP frame by its transaction ID, its protocol ID and its signature.
+    fn find_lenient(&self, received: &[u8]) -> Option<Response> {
+        (0..received.len()).filter(|&start| received[start..].starts_with(&self.bytes[..4])).find_map(|start| {
+            let body = received.get(start + TCP_HEADER..)?;
+            Some(self.decode(body.get(..self.body_length(body)?)?))
+        })
+    }
+
     /// Finds a frame by its content, because USB adapters and the scheduler hide the pauses that delimit RTU frames.
     fn find_rtu(&self, received: &[u8]) -> Option<Response> {
-        for start in 0..received.len() {
+        for start in (0..received.len()).filter(|&start| received[start] == self.bytes[0]) {
             let rest = &received[start..];
-            let Some(length) = self.body_length(&self.bytes, rest) else { continue };
+            let Some(length) = self.body_length(rest) else { continue };
 
             // An incomplete frame ends the search, because its data could resemble a shorter frame.
-            let response = self.decode(rest.get(..length + CRC)?, &rest[..length]);
-            if response != Err(Failure::Invalid) {
-                return Some(response);
+            if rest.get(..length + CRC)? == with_crc(&rest[..length]) {
+                return Some(self.decode(&rest[..length]));
             }
         }
         None
     }
 
-    /// Returns the length from the unit to the end of the data, if `body` starts like a response to `request`.
-    fn body_length(&self, request: &[u8], body: &[u8]) -> Option<usize> {
-        if body.starts_with(&[request[0], request[1] | EXCEPTION]) {
-            return Some(3);
+    /// Returns the length from the unit to the end of the data, if `body` starts like a response from any unit.
+    fn body_length(&self, body: &[u8]) -> Option<usize> {
+        if *body.get(1)? == self.function() | EXCEPTION {
+            return Some(MIN_RESPONSE - CRC);
         }
 
-        // The response to a write repeats the unit, the function, the address and the value or quantity.
-        let Some(table) = self.reads else { return body.starts_with(&request[..6]).then_some(6) };
-
-        let bytes = if table.holds_bits() { self.codec.count.div_ceil(8) } else { 2 * self.codec.count };
-        body.starts_with(&[request[0], request[1], bytes as u8]).then_some(3 + usize::from(bytes))
+        body[1..].starts_with(&self.signature()).then(|| self.response_length() - CRC)
     }
 
-    fn decode(&self, frame: &[u8], body: &[u8]) -> Response {
-        use rmodbus::ErrorKind::{FrameBroken, FrameCRCError};
-
-        match self.codec.parse_ok(frame) {
-            Err(FrameBroken | FrameCRCError) => return Err(Failure::Invalid),
-            Err(_) => return Err(Failure::Exception(body[2])),
-            Ok(()) => {}
+    fn decode(&self, body: &[u8]) -> Response {
+        if body[1] & EXCEPTION != 0 {
+            return Err(Failure::Exception(body[2]));
         }
 
         let data = &body[3..];
         let bit = |index: u16| u16::from((data[usize::from(index / 8)] >> (index % 8)) & 1);
-        Ok(match self.reads {
-            Some(table) if table.holds_bits() => (0..self.codec.count).map(bit).collect(),
+        Ok(match self.span {
+            Some(span) if span.table.holds_bits() => (0..span.count()).map(bit).collect(),
             Some(_) => value::words(data),
             None => Vec::new(),
         })
     }
 }
 
+fn data_length(span: Span) -> usize {
+    usize::from(if span.table.holds_bits() { span.count().div_ceil(8) } else { 2 * span.count() })
+}
+
+pub(super) fn with_crc(body: &[u8]) -> Vec<u8> {
+    let shift = |crc: u16, _| (crc >> 1) ^ ((crc & 1) * 0xa001);
+    let crc = body.iter().fold(0xffff, |crc, &byte| (0..8).fold(crc ^ u16::from(byte), shift));
+    [body, &crc.to_le_bytes()].concat()
+}
+
+/// Formats bytes for a log or a trace, up to the length of the longest frame.
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let pairs: Vec<_> = bytes.iter().take(260).map(|byte| format!("{byte:02x}")).collect();
+    pairs.join(" ") + if pairs.len() < bytes.len() { " ..." } else { "" }
+}
+
 fn codec(device: &Device, transaction: u16) -> ModbusRequest {
-    match device.endpoint {
-        Endpoint::Serial(_) => ModbusRequest::new(device.unit, ModbusProto::Rtu),
-        Endpoint::Tcp(_) => ModbusRequest::new_tcp_udp(device.unit, transaction),
+    if device.endpoint.is_rtu() {
+        ModbusRequest::new(device.unit, ModbusProto::Rtu)
+    } else {
+        ModbusRequest::new_tcp_udp(device.unit, transaction)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bus::tests::with_crc;
     use crate::map::tests::device;
 
     fn request(endpoint: &str, last: u16) -> Request {
         let device = device(&format!("name: d, {endpoint}, registers: [{{name: r, table: holding, address: 0}}]"));
-        Request::read(&device, &Block { last, ..Block::from_register(&device, 0) }, 7)
+        Request::read(&device, Span { table: Table::Holding, first: 0, last }, 7)
     }
 
     #[test]
@@ -189,6 +260,18 @@ mod tests {
     }
 
     #[test]
+    fn wrong_header_is_recognised_and_can_be_accepted() {
+        for (length, unit) in [(4, 1), (6, 1), (5, 255)] {
+            let frame = [0, 7, 0, 0, 0, length, unit, 3, 2, 0, 42];
+            assert!(request("tcp: h", 0).has_wrong_header(&frame));
+
+            let lenient = request("tcp: h, checkHeader: false", 0);
+            assert_eq!(lenient.find_response(&frame), Some(Ok(vec![42])));
+            assert_eq!(lenient.find_response(&[&[0, 6], &frame[2..]].concat()), None);
+        }
+    }
+
+    #[test]
     fn largest_frames_are_supported() {
         let body = [&[1, 3, 250][..], &[1; 250]].concat();
         let words = Some(Ok(vec![0x0101; 125]));
@@ -197,7 +280,13 @@ mod tests {
 
         for (endpoint, length) in [("serial: bus", 255), ("tcp: h", 259)] {
             let device = device(&format!("name: d, {endpoint}, registers: [{{name: r, table: holding, address: 0}}]"));
-            let write = Write { device, register: 0, words: vec![0; 123], id: None, expires: Default::default() };
+            let write = Write {
+                device,
+                register: 0,
+                words: vec![0; 123],
+                reply: Default::default(),
+                expires: Default::default(),
+            };
             assert_eq!(Request::write(&write, 1).bytes.len(), length);
         }
     }

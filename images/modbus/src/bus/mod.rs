@@ -1,20 +1,29 @@
 //! The devices on one serial port or behind one TCP server, which handle one request at a time.
 
 mod event;
+mod faults;
 mod frame;
-mod health;
+mod line;
+mod outstanding;
 pub(crate) mod plan;
+mod poll;
 mod poller;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use husk_guest::warn;
 use mqtt_client::link::{Link, Wakeup};
 
-pub(crate) use self::event::{Event, Failure, Outcome, Reading, Rejection, Write, WriteError};
-use self::frame::{Request, Response};
+pub(crate) use self::event::{Event, Failure, Outcome, Query, Reading, Rejection, Reply, Response, Write, WriteError};
+use self::frame::{MIN_RESPONSE, hex};
+use self::line::Line;
+use self::outstanding::Outstanding;
 pub(crate) use self::poller::Poller;
+use self::schedule::{Job, Purpose};
 use crate::map::{Endpoint, Map};
 
 /// Maximum number of waiting writes for one device.
@@ -23,71 +32,62 @@ const MAX_WRITES: usize = 32;
 /// Interval at which waiting writes are checked for their expiry and for the end of a back-off.
 const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Number of received bytes without a response at which a request fails.
-const MAX_RECEIVED: usize = 2048;
-
 /// Ratio of the bus time that is reserved for responsive devices to the time spent on dead ones.
 const RESERVED_RATIO: u32 = 4;
 
-/// The purpose of a request.
-#[derive(Clone, Copy, PartialEq)]
-enum Job {
-    Poll,
-    /// A read that resynchronizes an RTU unit for a waiting write.
-    Probe,
-    /// The waiting write with this index.
-    Write(usize),
-}
-
 /// A request that has been sent.
 struct Transaction {
-    poller: usize,
     job: Job,
     write: Option<Write>,
-    request: Request,
     sent: Duration,
-    received: Vec<u8>,
+}
+
+/// The state of a unit ID, which outlasts changes to the map.
+#[derive(Default)]
+struct Unit {
+    outstanding: Outstanding,
+    /// The earliest time of the next write, if the previous one was unanswered.
+    write_retry_at: Option<Duration>,
 }
 
 pub(crate) struct Bus {
     pub(crate) endpoint: Endpoint,
-    link: Box<dyn Link>,
+    /// Whether the bus emits [`Event::Trace`].
+    pub(crate) is_traced: bool,
+    line: Line,
     pollers: Vec<Poller>,
+    units: BTreeMap<u8, Unit>,
     /// The devices that replace the current ones when the transaction ends.
     next_devices: Option<Map>,
     writes: Vec<Write>,
+    queries: Vec<Query>,
     events: Vec<Event>,
     transaction: Option<Transaction>,
+    /// The ID of the next transaction.
     transaction_id: u16,
-    previous_job: Job,
-    last_received: Duration,
-    /// The time since which a request has been waiting for silence.
-    waiting_since: Option<Duration>,
+    previous: Purpose,
     /// The time before which no dead device is retried.
     reserved_until: Duration,
-    /// Whether the TCP connection has already carried a response.
-    is_reused: bool,
-    /// Whether the serial adapter receives its own transmissions, as some two-wire adapters do.
-    has_echo: bool,
+    last_query: Duration,
 }
 
 impl Bus {
     pub(crate) fn new(endpoint: Endpoint, link: Box<dyn Link>) -> Self {
         Self {
+            line: Line::new(&endpoint, link),
             endpoint,
-            link,
+            is_traced: false,
             pollers: Vec::new(),
+            units: BTreeMap::new(),
             next_devices: None,
             writes: Vec::new(),
+            queries: Vec::new(),
             events: Vec::new(),
             transaction: None,
-            transaction_id: 0,
-            previous_job: Job::Poll,
-            last_received: Duration::ZERO,
-            waiting_since: None,
+            transaction_id: 1,
+            previous: Purpose::Poll,
             reserved_until: Duration::ZERO,
-            is_reused: false,
-            has_echo: false,
+            last_query: Duration::ZERO,
         }
     }
 
@@ -99,7 +99,12 @@ impl Bus {
 
     /// Returns whether the bus has no devices and no request in progress.
     pub(crate) fn is_finished(&self) -> bool {
-        self.pollers.is_empty() && self.next_devices.is_none()
+        self.pollers.is_empty() && self.next_devices.is_none() && self.queries.is_empty() && self.transaction.is_none()
+    }
+
+    /// Returns whether a write has been sent and has no result yet.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.write.is_some())
     }
 
     /// Returns the pollers of the devices that are in the current map.
@@ -116,24 +121,35 @@ impl Bus {
         }
     }
 
+    /// Queues a query, which results in one [`Event::Answer`].
+    pub(crate) fn query(&mut self, query: Query, now: Duration) {
+        if self.queries.is_empty() {
+            self.last_query = now;
+        }
+        self.queries.push(query);
+    }
+
     /// Makes progress without blocking.
     pub(crate) fn advance(&mut self, now: Duration, wakeup: &mut Wakeup) -> Vec<Event> {
         self.reject_writes(|write| now >= write.expires, || Rejection::Expired);
 
-        if let Some(response) = self.receive(now)
+        if let Some(Transaction { job, sent, .. }) = &self.transaction
+            && let Some(response) = self.line.receive(&job.request, *sent + job.timeout(), now)
             && let Some(transaction) = self.transaction.take()
         {
             self.complete(transaction, response, now);
         }
 
         if self.transaction.is_none() {
+            self.collect_readings(now);
             self.replace_devices(now);
+            self.collect_readings(now);
             self.start(now, wakeup);
         }
 
-        if let Some(transaction) = &self.transaction {
-            wakeup.within((transaction.sent + self.pollers[transaction.poller].device.timeout).saturating_sub(now));
-            self.link.register(wakeup);
+        if let Some(Transaction { job, sent, .. }) = &self.transaction {
+            wakeup.within((*sent + job.timeout()).saturating_sub(now));
+            self.line.register(wakeup);
         }
         if !self.writes.is_empty() {
             wakeup.within(WRITE_CHECK_INTERVAL);
@@ -158,166 +174,180 @@ impl Bus {
         }
     }
 
-    /// Returns the result of the transaction once it is known.
-    fn receive(&mut self, now: Duration) -> Option<Response> {
-        let transaction = self.transaction.as_mut()?;
-        match self.link.receive() {
-            Ok(bytes) if bytes.is_empty() => {}
-            Ok(bytes) => {
-                transaction.received.extend(bytes);
-                self.last_received = now;
-            }
-            Err(error) => return Some(Err(error.into())),
-        }
-
-        // The confirmation of a write can equal the request, so only reads reveal whether the adapter has an echo.
-        let mut received = &transaction.received[..];
-        if let Endpoint::Serial(_) = self.endpoint {
-            let sent = &transaction.request.bytes;
-            let echo = received.windows(sent.len()).position(|window| window == sent);
-            if transaction.write.is_none() && (echo.is_some() || !sent.starts_with(received)) {
-                self.has_echo = echo.is_some();
-            }
-
-            match echo {
-                Some(start) if self.has_echo => received = &received[start + sent.len()..],
-                // The start of an echo can be a valid response too.
-                None if self.has_echo && sent.starts_with(received) => received = &[],
-                _ => {}
-            }
-        }
-
-        let deadline = transaction.sent + self.pollers[transaction.poller].device.timeout;
-        let failure = if received.is_empty() { Failure::Timeout } else { Failure::Invalid };
-        let is_over = now >= deadline || received.len() >= MAX_RECEIVED;
-        transaction.request.find_response(received).or(is_over.then_some(Err(failure)))
-    }
-
-    fn complete(&mut self, transaction: Transaction, response: Response, now: Duration) {
-        let is_tcp = matches!(self.endpoint, Endpoint::Tcp(_));
-        match response {
-            // Servers close idle connections at any moment, so the read is repeated on a new one.
-            Err(Failure::Link(_)) if self.is_reused && transaction.job == Job::Poll => return self.close(),
-            Err(Failure::Link(_)) => self.close(),
-            // The connection may be half-open, or in the middle of a frame.
-            Err(Failure::Timeout | Failure::Invalid) if is_tcp => self.close(),
-            _ => self.is_reused = is_tcp,
-        }
-
-        let poller = &mut self.pollers[transaction.poller];
-        poller.counters.record(&response);
-        if response.as_ref().is_err_and(|failure| !failure.is_from_device()) {
-            poller.health.fail(&poller.device, transaction.sent, now);
-            if poller.health.is_dead() {
-                self.reserved_until = now + RESERVED_RATIO * (now - transaction.sent).min(poller.device.timeout);
-            }
-            if transaction.job != Job::Poll {
-                poller.restart();
-            }
-        } else if !poller.health.accept(&poller.device, now) {
-            return;
-        }
-
-        if let Some(write) = transaction.write {
-            self.events.push(write.finish(response.map(drop).map_err(WriteError::Failed)));
-        } else if transaction.job == Job::Poll {
-            self.events.extend(poller.process(response, now).map(Event::Reading));
-        }
-    }
-
-    /// Returns the next request: its earliest time, its poller and its purpose.
-    fn next_job(&self, now: Duration) -> Option<(Duration, usize, Job)> {
-        let is_shared = self.pollers.iter().any(|poller| poller.is_up == Some(true));
-        let earliest = |poller: &Poller, due: Duration| {
-            if is_shared && poller.health.is_dead() { due.max(self.reserved_until) } else { due }
-        };
-
-        // Among the dead devices, whose earliest times are equal, the one that has waited longest goes first.
-        let polls = self.pollers.iter().enumerate();
-        let (index, poller) = polls.min_by_key(|(_, poller)| (earliest(poller, poller.due()), poller.due()))?;
-        let poll = (earliest(poller, poller.due()), index, Job::Poll);
-
-        let write = self.writes.iter().enumerate().find_map(|(position, write)| {
-            let index = self.pollers.iter().position(|poller| poller.device.unit == write.device.unit)?;
-            let poller = &self.pollers[index];
-            let job = if poller.health.is_synchronized() { Job::Write(position) } else { Job::Probe };
-            (earliest(poller, poller.health.not_before) <= now).then_some((now, index, job))
-        });
-
-        // Writes and reads alternate, so that neither starves the other.
-        write.filter(|_| self.previous_job == Job::Poll || poll.0 > now).or(Some(poll))
+    fn collect_readings(&mut self, now: Duration) {
+        self.events.extend(self.pollers.iter_mut().filter_map(|poller| poller.advance(now)).map(Event::Reading));
     }
 
     fn start(&mut self, now: Duration, wakeup: &mut Wakeup) {
-        let waiting_since = self.waiting_since.take().unwrap_or(now);
-        let Some((due, index, job)) = self.next_job(now) else { return };
-        if due > now {
-            return wakeup.within(due - now);
-        }
+        let job = match self.next_job(now) {
+            Ok(job) => job,
+            Err(time) => {
+                self.line.waiting_since = None;
+                return wakeup.within(time.saturating_sub(now));
+            }
+        };
 
-        let ready = self.prepare_link(index, waiting_since, now, wakeup);
+        let ready = self.line.prepare(&job.device, now, wakeup);
+        let stray = std::mem::take(&mut self.line.stray);
+        if !stray.is_empty() {
+            self.trace(None, &|| format!("? {}", hex(&stray)));
+            self.record_unexpected(stray.len(), now);
+        }
         if ready == Ok(false) {
             return;
         }
 
         self.transaction_id = self.transaction_id.wrapping_add(1);
-        self.previous_job = job;
-        let poller = &self.pollers[index];
-        let write = if let Job::Write(position) = job { Some(self.writes.remove(position)) } else { None };
-        let request = match &write {
-            Some(write) => Request::write(write, self.transaction_id),
-            None => Request::read(&poller.device, poller.next_block(), self.transaction_id),
-        };
+        self.previous = job.purpose;
+        let write = if let Purpose::Write(position) = job.purpose { Some(self.writes.remove(position)) } else { None };
+        if let Err(failure) = ready.and_then(|_| self.line.send(&job.request)) {
+            self.fail_unsent(Transaction { job, write, sent: now }, failure, now);
+            return wakeup.within(Duration::ZERO);
+        }
 
-        let result = ready.and_then(|_| Ok(self.link.send(&request.bytes)?));
-        let transaction = Transaction { poller: index, job, write, request, sent: now, received: Vec::new() };
-        match result {
-            Ok(()) => self.transaction = Some(transaction),
-            Err(failure) => {
-                self.complete(transaction, Err(failure), now);
-                wakeup.within(Duration::ZERO);
+        self.trace(Some(job.device.unit), &|| {
+            let meaning =
+                job.request.span.map_or(format!("function {}", job.request.function()), |span| span.to_string());
+            format!("> {} ({meaning})", hex(&job.request.bytes))
+        });
+        if let Some(outstanding) = self.outstanding(&job) {
+            outstanding.record_request(&job.request, job.timeout(), now);
+        }
+        self.transaction = Some(Transaction { job, write, sent: now });
+    }
+
+    fn fail_unsent(&mut self, transaction: Transaction, failure: Failure, now: Duration) {
+        let job = &transaction.job;
+        let response = Err(failure.clone());
+        self.trace(Some(job.device.unit), &|| format!("! {failure}"));
+        self.line.record(&response);
+        self.count(job, &response);
+
+        match self.poller(job) {
+            Some(poller) if job.purpose == Purpose::Poll => poller.process_unsent(failure, now),
+            _ => self.deliver(transaction, response, now),
+        }
+    }
+
+    fn complete(&mut self, transaction: Transaction, response: Response, now: Duration) {
+        let job = &transaction.job;
+        let is_trusted = self.verify(job, &response, now);
+        if self.is_traced {
+            let verdict = response.as_ref().map_or_else(Failure::to_string, |_| "ok".to_owned());
+            let note = if is_trusted { "" } else { ", discarded because it may be late" };
+            let milliseconds = (now - transaction.sent).as_millis();
+            let line = format!("< {} ({verdict} after {milliseconds} ms{note})", hex(&self.line.received));
+            self.events.push(Event::Trace(Some(job.device.unit), line));
+        }
+
+        // Servers close idle connections at any moment, so the read is repeated on a new one.
+        let was_idle = self.line.is_reused && matches!(response, Err(Failure::Link(_))) && transaction.write.is_none();
+
+        // A scan expects silence, and must not cost the pollers their connection.
+        if !matches!((job.purpose, &response), (Purpose::Query(_), Err(Failure::Timeout))) {
+            self.line.record(&response);
+        }
+        if !was_idle {
+            self.count(job, &response);
+            if is_trusted || transaction.write.is_some() {
+                self.deliver(transaction, response, now);
             }
         }
     }
 
-    /// Discards unrequested input, and returns whether the link is open and has been silent for long enough.
-    fn prepare_link(
-        &mut self,
-        poller: usize,
-        since: Duration,
-        now: Duration,
-        wakeup: &mut Wakeup,
-    ) -> Result<bool, Failure> {
-        let stray = self.link.receive();
-        match &stray {
-            Ok(bytes) if bytes.is_empty() => {}
-            Ok(_) => self.last_received = now,
-            // Reconnecting to a server that closes each new connection needs the back-off.
-            Err(error) if !self.is_reused => return Err(error.clone().into()),
-            Err(_) => self.close(),
-        }
+    /// Returns `false` if the response may belong to an earlier request.
+    fn verify(&mut self, job: &Job, response: &Response, now: Duration) -> bool {
+        let echo = if self.line.has_echo == Some(true) { job.request.bytes.len() } else { 0 };
+        let length = match response {
+            Ok(_) => job.request.response_length(),
+            Err(Failure::Exception(_)) => MIN_RESPONSE,
+            Err(_) => 0,
+        };
+        self.record_unexpected(self.line.received.len().saturating_sub(echo + length), now);
 
-        if !self.link.open(now)? {
-            self.link.register(wakeup);
-            return Ok(false);
+        let Some(outstanding) = self.outstanding(job) else { return true };
+        if length == 0 {
+            outstanding.record_silence();
+            return true;
         }
-
-        let device = &self.pollers[poller].device;
-        let silent_at = self.last_received + device.delay;
-        if now >= silent_at && stray.unwrap_or_default().is_empty() {
-            return Ok(true);
-        }
-        if now > since + device.delay + device.timeout {
-            return Err(Failure::Busy);
-        }
-
-        self.waiting_since = Some(since);
-        wakeup.within(silent_at.saturating_sub(now));
-        Ok(false)
+        outstanding.accept(&job.request, response, job.timeout(), now)
     }
 
-    fn close(&mut self) {
-        self.link.close();
-        self.is_reused = false;
+    fn record_unexpected(&mut self, bytes: usize, now: Duration) {
+        if bytes >= MIN_RESPONSE {
+            self.units.values_mut().for_each(|unit| unit.outstanding.prolong(now));
+        }
+    }
+
+    /// Updates the metrics, and logs the bytes of an invalid response each time that their number has doubled.
+    fn count(&mut self, job: &Job, response: &Response) {
+        let is_counted = matches!(job.purpose, Purpose::Poll | Purpose::Write(_) | Purpose::WriteProbe);
+        let Some(poller) = self.poller(job).filter(|_| is_counted) else { return };
+        poller.counters.record(response);
+
+        if *response == Err(Failure::Invalid) && poller.counters.invalid.is_power_of_two() {
+            let received = &self.line.received;
+            let remedy = if job.request.has_wrong_header(received) {
+                "its header has a wrong length or unit; set `checkHeader: false` to accept that"
+            } else {
+                "run `modbus trace` to see all frames"
+            };
+            warn!(
+                "{}: invalid response [{}] to [{}]; {remedy}",
+                job.device.name,
+                hex(received),
+                hex(&job.request.bytes)
+            );
+        }
+    }
+
+    /// Passes a result to the origin of its request.
+    fn deliver(&mut self, Transaction { job, write, sent }: Transaction, response: Response, now: Duration) {
+        let is_silent = response.as_ref().is_err_and(|failure| !failure.is_from_device());
+        let reserved_until = now + RESERVED_RATIO * (now - sent).min(job.timeout());
+        let unit = self.units.entry(job.device.unit).or_default();
+
+        match job.purpose {
+            Purpose::Poll => {
+                let Some((poller, span)) = self.poller(&job).zip(job.request.span) else { return };
+                poller.process(span, response, now);
+                if is_silent && poller.is_unresponsive() {
+                    self.reserved_until = reserved_until;
+                }
+            }
+            Purpose::Barrier => unit.outstanding.record_barrier(&response, now),
+            Purpose::EchoTest if self.line.has_echo.is_some() => {}
+            Purpose::EchoTest | Purpose::WriteProbe | Purpose::Write(_) => {
+                if is_silent && unit.write_retry_at.is_some() {
+                    self.reserved_until = reserved_until;
+                }
+                unit.write_retry_at = is_silent.then_some(now + job.device.timeout);
+
+                if let Some(poller) = self.poller(&job).filter(|poller| poller.is_write_only()) {
+                    poller.is_up = Some(response.is_ok());
+                }
+                self.events.extend(write.map(|write| write.finish(response.map(drop).map_err(WriteError::Failed))));
+            }
+            Purpose::Query(session) => {
+                self.queries.retain(|query| query.session != session);
+                self.last_query = now;
+                self.events.push(Event::Answer(session, response));
+            }
+        }
+    }
+
+    fn poller(&mut self, job: &Job) -> Option<&mut Poller> {
+        self.pollers.iter_mut().find(|poller| poller.device.unit == job.device.unit)
+    }
+
+    fn outstanding(&mut self, job: &Job) -> Option<&mut Outstanding> {
+        let is_tracked = self.endpoint.is_rtu() && job.purpose != Purpose::EchoTest;
+        is_tracked.then(|| &mut self.units.entry(job.device.unit).or_default().outstanding)
+    }
+
+    fn trace(&mut self, unit: Option<u8>, line: &dyn Fn() -> String) {
+        if self.is_traced {
+            self.events.push(Event::Trace(unit, line()));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::map::{Device, Table};
+use crate::map::{Device, Register, Table};
 
 /// The registers of a device that have the same interval. Each poll of a group results in one reading.
 pub(crate) struct Group {
@@ -12,56 +12,125 @@ pub(crate) struct Group {
 }
 
 /// The addresses that one request reads.
-pub(crate) struct Block {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Span {
     pub(crate) table: Table,
     pub(crate) first: u16,
     pub(crate) last: u16,
-    /// Indices into the device's registers.
-    pub(crate) registers: Vec<usize>,
 }
 
-impl Block {
-    pub(super) fn from_register(device: &Device, index: usize) -> Self {
-        let register = &device.registers[index];
-        let last = register.address + (register.count - 1);
-        Self { table: register.table, first: register.address, last, registers: vec![index] }
+impl Span {
+    pub(super) fn from_register(register: &Register) -> Self {
+        Self { table: register.table, first: register.address, last: register.address + (register.count - 1) }
     }
 
-    /// Returns whether the block may grow to include `next`, which does not start before it.
-    fn can_merge(&self, next: &Self, device: &Device) -> bool {
-        self.table == next.table
-            && next.first.saturating_sub(self.last) <= device.max_gap + 1
-            && next.last - self.first < device.max_count.min(self.table.max_count())
+    pub(super) fn count(self) -> u16 {
+        self.last - self.first + 1
+    }
+
+    pub(super) fn contains(self, other: Self) -> bool {
+        self.table == other.table && self.first <= other.first && other.last <= self.last
+    }
+
+    /// Returns the span that covers both, if one request can read it.
+    fn join(self, other: Self, device: &Device) -> Option<Self> {
+        let joined = Self { first: self.first.min(other.first), last: self.last.max(other.last), ..self };
+        let fits = joined.last - joined.first < device.max_count.min(self.table.max_count());
+        (self.table == other.table && fits).then_some(joined)
     }
 }
 
-impl fmt::Display for Block {
+impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}-{}", self.table.name(), self.first, self.last)
     }
 }
 
+/// A read, which consists of parts that are split only as a last resort.
+#[derive(Clone)]
+pub(crate) struct Block {
+    pub(crate) span: Span,
+    parts: Vec<Part>,
+}
+
+/// A register together with its scale factor, or a scale factor that is read apart from its register.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Part {
+    span: Span,
+    /// Index into the device's registers, or `None` for a scale factor.
+    register: Option<usize>,
+}
+
+impl Block {
+    /// Returns the indices of the registers whose values this block provides.
+    pub(crate) fn registers(&self) -> impl Iterator<Item = usize> {
+        self.parts.iter().filter_map(|part| part.register)
+    }
+
+    /// Returns smaller reads for the same registers, or none if all of them need the whole span.
+    pub(super) fn split(&self, device: &Device) -> Vec<Self> {
+        if self.parts.iter().any(|part| part.span != self.span) {
+            let (left, right) = self.parts.split_at(self.parts.len() / 2);
+            return [merge(left, device), merge(right, device)].concat();
+        }
+
+        let mut parts: Vec<_> = self.registers().flat_map(|index| separate_parts(device, index)).collect();
+        if parts.iter().any(|part| part.span == self.span) {
+            return Vec::new();
+        }
+
+        parts.sort();
+        let blocks = parts.chunk_by(|left, right| left.span == right.span).flat_map(|same| merge(same, device));
+        blocks.collect()
+    }
+}
+
 /// Returns the groups of a device. No value spans two requests, because it could change between them.
 pub(crate) fn groups(device: &Device) -> Vec<Group> {
-    let mut registers: Vec<_> = device.registers.iter().enumerate().collect();
-    registers.sort_by_key(|(_, register)| (register.interval, register.table, register.address));
+    let mut registers: Vec<_> =
+        device.registers.iter().enumerate().filter(|(_, register)| register.is_readable).collect();
+    registers.sort_by_key(|(_, register)| register.interval);
 
     let mut groups = Vec::new();
     for members in registers.chunk_by(|(_, left), (_, right)| left.interval == right.interval) {
-        let mut blocks: Vec<Block> = Vec::new();
-        for &(index, _) in members {
-            let next = Block::from_register(device, index);
-            match blocks.last_mut().filter(|block| block.can_merge(&next, device)) {
-                Some(block) => {
-                    block.last = block.last.max(next.last);
-                    block.registers.push(index);
-                }
-                None => blocks.push(next),
-            }
-        }
-        groups.push(Group { interval: members[0].1.interval, blocks });
+        let mut parts: Vec<_> = members.iter().flat_map(|&(index, _)| joined_parts(device, index)).collect();
+        parts.sort();
+        groups.push(Group { interval: members[0].1.interval, blocks: merge(&parts, device) });
     }
     groups
+}
+
+fn separate_parts(device: &Device, index: usize) -> Vec<Part> {
+    let register = &device.registers[index];
+    let mut parts = vec![Part { span: Span::from_register(register), register: Some(index) }];
+    parts.extend(register.scale_factor.iter().map(|factor| Part { span: Span::from_register(factor), register: None }));
+    parts
+}
+
+/// Returns the parts for a register. It shares one with its scale factor if possible, because both change together.
+fn joined_parts(device: &Device, index: usize) -> Vec<Part> {
+    let parts = separate_parts(device, index);
+    match parts[..] {
+        [value, factor] => value.span.join(factor.span, device).map_or(parts, |span| vec![Part { span, ..value }]),
+        _ => parts,
+    }
+}
+
+/// Merges sorted parts within the device's limits.
+fn merge(parts: &[Part], device: &Device) -> Vec<Block> {
+    let mut blocks: Vec<Block> = Vec::new();
+    for &part in parts {
+        if let Some(block) = blocks.last_mut()
+            && part.span.first.saturating_sub(block.span.last) <= device.max_gap + 1
+            && let Some(span) = block.span.join(part.span, device)
+        {
+            block.span = span;
+            block.parts.push(part);
+        } else {
+            blocks.push(Block { span: part.span, parts: vec![part] });
+        }
+    }
+    blocks
 }
 
 #[cfg(test)]
@@ -77,6 +146,9 @@ mod tests {
             ("maxGap: 200", &["0", "124", "124, type: int32"], "input 0-124, input 124-125"),
             ("maxCount: 3", &["0, type: int32", "2, type: int32"], "input 0-1, input 2-3"),
             ("maxGap: 9", &["0", "1, table: coil", "2, interval: 1h"], "coil 1-1, input 0-0, input 2-2"),
+            ("maxGap: 0", &["0, scaleFactor: r1", "4", "6"], "input 0-4, input 6-6"),
+            ("maxGap: 0", &["0, scaleFactor: r1", "400, interval: 1h"], "input 0-0, input 400-400, input 400-400"),
+            ("maxGap: 0", &["0", "1, table: coil, writable: true, readable: false"], "input 0-0"),
             ("maxGap: 0", &["010", "0xffff"], "input 10-10, input 65535-65535"),
         ];
         for (limit, addresses, expected) in cases {
@@ -84,7 +156,8 @@ mod tests {
                 addresses.iter().zip(0..).map(|(rest, n)| format!("{{name: r{n}, address: {rest}}}")).collect();
             let device = device(&format!("name: d, tcp: h, table: input, {limit}, registers: [{}]", list.join(",")));
 
-            let blocks: Vec<_> = groups(&device).iter().flat_map(|group| &group.blocks).map(Block::to_string).collect();
+            let blocks: Vec<_> =
+                groups(&device).iter().flat_map(|group| &group.blocks).map(|block| block.span.to_string()).collect();
             assert_eq!(blocks.join(", "), *expected);
         }
     }

@@ -1,19 +1,33 @@
-//! The polling schedule of one device, and the assembly of its readings.
+//! The polling schedule of one device, and its reaction to failures.
+//!
+//! An unanswered read is repeated. If it stays unanswered, probes of other addresses decide whether the block or the
+//! whole device is at fault, and only that backs off.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use husk_guest::{info, warn};
 
-use super::frame::Response;
-use super::health::Health;
-use super::plan::{self, Block, Group};
-use super::{Failure, Reading};
+use super::faults::Faults;
+use super::plan::{self, Block, Group, Span};
+use super::poll::Poll;
+use super::{Failure, Reading, Response};
 use crate::map::Device;
-use crate::value::{self, Value};
+use crate::value::{DecodeError, Value};
 
 /// Maximum time until an unanswered poll is repeated, so that a long interval does not prolong an outage.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Step by which the pause grows before each repetition of a read that failed without a timeout.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Number of unanswered probes after which a device is dead.
+const PROBES: u32 = 2;
+
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+
+/// Maximum back-off, in timeouts of the device.
+const MAX_BACKOFF_TIMEOUTS: u32 = 30;
 
 /// Numbers of requests by result, and of polls that did not take place.
 #[derive(Clone, Copy, Default)]
@@ -23,6 +37,7 @@ pub(crate) struct Counters {
     pub(crate) timeout: u64,
     pub(crate) invalid: u64,
     pub(crate) unreachable: u64,
+    pub(crate) retries: u64,
     pub(crate) skipped_polls: u64,
 }
 
@@ -32,7 +47,7 @@ impl Counters {
             Ok(_) => &mut self.ok,
             Err(Failure::Exception(_)) => &mut self.exception,
             Err(Failure::Timeout) => &mut self.timeout,
-            Err(Failure::Invalid | Failure::Busy | Failure::NotFinite) => &mut self.invalid,
+            Err(Failure::Invalid | Failure::Busy | Failure::Value(_)) => &mut self.invalid,
             Err(Failure::Link(_)) => &mut self.unreachable,
         } += 1;
     }
@@ -43,18 +58,35 @@ struct Schedule {
     due: Duration,
 }
 
+#[derive(Clone)]
+enum Health {
+    Alive,
+    /// The current block has ended with this failure, and probes are being sent.
+    Suspect(Failure),
+    /// Each poll starts with one probe, and ends if that is unanswered.
+    Dead,
+}
+
 pub(crate) struct Poller {
     pub(crate) device: Rc<Device>,
     pub(crate) counters: Counters,
-    /// Whether the device responded throughout its latest poll, or `None` before the first.
+    /// Whether the device returns data for any register, or `None` before the first poll.
     pub(crate) is_up: Option<bool>,
     /// The latest result of each register.
     pub(crate) latest: Vec<Option<Result<Value, Failure>>>,
-    pub(super) health: Health,
-    /// The groups in the order in which they are due. The first one is being polled.
+    /// The latest read to which the device has responded.
+    pub(super) answered: Option<Span>,
+    health: Health,
+    /// Number of consecutive failures in the current state of health.
+    failures: u32,
+    /// Number of unanswered probes since the latest response.
+    probes: usize,
+    not_before: Duration,
+    faults: Faults,
+    /// The groups in the order in which they are due.
     schedules: Vec<Schedule>,
-    /// Index of the next block of the first group.
-    position: usize,
+    /// The poll of the first group, once it has started.
+    poll: Option<Poll>,
 }
 
 impl Poller {
@@ -63,9 +95,14 @@ impl Poller {
             counters: Counters::default(),
             is_up: None,
             latest: vec![None; device.registers.len()],
-            health: Health::new(&device, now),
+            answered: None,
+            health: Health::Alive,
+            failures: 0,
+            probes: 0,
+            not_before: now,
+            faults: Faults::default(),
             schedules: plan::groups(&device).into_iter().map(|group| Schedule { group, due: now }).collect(),
-            position: 0,
+            poll: None,
             device,
         }
     }
@@ -75,94 +112,228 @@ impl Poller {
         if self.device == device {
             return Self { device, ..self };
         }
-        Self { counters: self.counters, health: self.health, is_up: self.is_up, ..Self::new(device, now) }
+        Self { counters: self.counters, is_up: self.is_up, ..Self::new(device, now) }
     }
 
-    pub(super) fn due(&self) -> Duration {
-        self.schedules[0].due.max(self.health.not_before)
+    pub(crate) fn is_write_only(&self) -> bool {
+        self.schedules.is_empty()
     }
 
-    pub(super) fn next_block(&self) -> &Block {
-        &self.schedules[0].group.blocks[self.position]
-    }
-
-    /// Starts the current poll again, so that a reading does not mix values from before and after a back-off.
-    pub(super) fn restart(&mut self) {
-        self.position = 0;
-    }
-
-    /// Processes the response for [`next_block`](Self::next_block). Returns the reading if that ends the poll.
-    pub(super) fn process(&mut self, response: Response, now: Duration) -> Option<Reading> {
-        match response {
-            Err(failure) if !failure.is_from_device() => return Some(self.abort(&failure, now)),
-            Err(failure @ Failure::Exception(2 | 3)) if self.next_block().registers.len() > 1 => self.split(&failure),
-            response => self.store(&response),
+    /// Returns whether the next read is likely to occupy the bus for a timeout.
+    pub(super) fn is_unresponsive(&self) -> bool {
+        match self.health {
+            Health::Alive => self.answered.is_none() && self.failures >= 2,
+            Health::Suspect(_) => self.answered.is_none(),
+            Health::Dead => true,
         }
-        if self.position < self.schedules[0].group.blocks.len() {
-            return None;
-        }
-
-        self.health.failures = 0;
-        if self.is_up.replace(true) != Some(true) {
-            info!("{}: the device responds", self.device.name);
-        }
-        Some(self.finish(now))
     }
 
-    /// Fails the rest of the poll without sending its requests, each of which would occupy the bus for a timeout.
-    fn abort(&mut self, failure: &Failure, now: Duration) -> Reading {
-        if self.is_up.replace(false) != Some(false) {
-            warn!("{}: cannot read {}: {failure}; {}", self.device.name, self.next_block(), failure.remedy());
+    /// Returns the earliest time of the next read.
+    pub(super) fn due(&self) -> Option<Duration> {
+        Some(self.schedules.first()?.due.max(self.not_before))
+    }
+
+    /// Starts a poll that is due, and passes over the blocks that back off. Returns the reading if none remains.
+    pub(super) fn advance(&mut self, now: Duration) -> Option<Reading> {
+        if self.poll.is_none() && self.due()? <= now {
+            self.poll = Some(Poll::new(&self.schedules[0].group, now));
         }
 
-        for &index in self.schedules[0].group.blocks[self.position..].iter().flat_map(|block| &block.registers) {
-            self.latest[index] = Some(Err(failure.clone()));
+        let poll = self.poll.as_mut()?;
+        while let Some(block) = poll.current() {
+            let failure = self.faults.active(block.span, now).filter(|_| matches!(self.health, Health::Alive))?;
+            poll.split_or_fail(&self.device, failure.clone());
         }
         self.finish(now)
     }
 
-    /// Replaces a merged read that the device rejects, so that one wrong address does not hide its neighbours.
-    fn split(&mut self, failure: &Failure) {
-        let block = self.next_block();
-        warn!("{}: cannot read {block}: {failure}; reading these registers separately", self.device.name);
-
-        let parts: Vec<_> = block.registers.iter().map(|&index| Block::from_register(&self.device, index)).collect();
-        self.schedules[0].group.blocks.splice(self.position..=self.position, parts);
+    /// Returns the next read of the poll in progress.
+    pub(super) fn next_span(&self) -> Option<Span> {
+        let current = self.poll.as_ref()?.current()?.span;
+        Some(if matches!(self.health, Health::Alive) { current } else { self.probe(current) })
     }
 
-    fn store(&mut self, response: &Response) {
-        let block = &self.schedules[0].group.blocks[self.position];
-        for &index in &block.registers {
-            let register = &self.device.registers[index];
-            let result = response.as_ref().map_err(Failure::clone).and_then(|words| {
-                let words = &words[usize::from(register.address - block.first)..][..register.count.into()];
-                value::decode(register, words).ok_or(Failure::NotFinite)
-            });
-
-            if let Err(failure) = &result
-                && self.latest[index].as_ref() != Some(&result)
-            {
-                warn!("{}: {}: {failure}; {}", self.device.name, register.name, failure.remedy());
+    /// Returns a read that tests the device. Probes rotate, because a device may ignore any part of its map.
+    fn probe(&self, current: Span) -> Span {
+        let turn = self.probes / 2;
+        let is_useful = |span: &Span| *span != current || matches!(self.health, Health::Dead);
+        let candidates: Vec<_> = match self.answered.filter(is_useful) {
+            _ if self.probes % 2 == 1 => {
+                let registers = self.device.registers.iter().rev().filter(|register| register.is_readable);
+                registers.map(Span::from_register).filter(is_useful).collect()
             }
-            self.latest[index] = Some(result);
-        }
-        self.position += 1;
+            Some(answered) => return answered,
+            None => self.blocks().map(|block| block.span).filter(is_useful).collect(),
+        };
+        turn.checked_rem(candidates.len()).map_or(current, |index| candidates[index])
     }
 
-    fn finish(&mut self, now: Duration) -> Reading {
-        let Schedule { group, due } = self.schedules.remove(0);
-        let indices = group.blocks.iter().flat_map(|block| &block.registers);
-        let results = indices.filter_map(|&index| Some((index, self.latest[index].clone()?))).collect();
+    fn blocks(&self) -> impl Iterator<Item = &Block> {
+        self.schedules.iter().flat_map(|schedule| &schedule.group.blocks)
+    }
 
-        // Polls stay on their grid, and the missed ones are not made up for.
-        let skipped = now.saturating_sub(due).as_nanos() / group.interval.as_nanos();
+    /// Processes the result of the read of [`next_span`](Self::next_span).
+    pub(super) fn process(&mut self, span: Span, response: Response, now: Duration) {
+        let Some(current) = self.poll.as_ref().and_then(Poll::current).map(|block| block.span) else { return };
+        if let Err(failure) = &response
+            && !failure.is_from_device()
+        {
+            return self.process_silence(current, failure.clone(), now);
+        }
+
+        self.answered = Some(span);
+        self.probes = 0;
+        match std::mem::replace(&mut self.health, Health::Alive) {
+            Health::Alive => {}
+            _ if span == current => self.failures = 0,
+            Health::Suspect(failure) => return self.settle(Err(failure), now),
+            Health::Dead => return self.failures = 0,
+        }
+
+        match response {
+            Err(failure) if failure.is_transient() && self.failures < self.retries(current) => {
+                self.retry(&failure, now)
+            }
+            response => self.settle(response, now),
+        }
+    }
+
+    /// Processes the failure to send a request, which no choice of addresses can avoid.
+    pub(super) fn process_unsent(&mut self, failure: Failure, now: Duration) {
+        // A server with a single connection may not have noticed the end of the previous one.
+        let was_reachable = matches!(self.health, Health::Alive) && self.answered.is_some();
+        if was_reachable && failure != Failure::Busy && self.failures < self.device.retries.min(2) {
+            self.retry(&failure, now);
+        } else {
+            self.abort(&failure, now);
+        }
+    }
+
+    fn process_silence(&mut self, current: Span, failure: Failure, now: Duration) {
+        self.probes = self.probes.wrapping_add(usize::from(!matches!(self.health, Health::Alive)));
+        match self.health {
+            Health::Alive if self.failures < self.retries(current) => self.retry(&failure, now),
+            Health::Alive if self.device.registers.len() > 1 => {
+                self.health = Health::Suspect(failure);
+                self.failures = 0;
+                self.not_before = now;
+            }
+            Health::Suspect(_) if self.failures + 1 < PROBES => self.retry(&failure, now),
+            _ => self.abort(&failure, now),
+        }
+    }
+
+    /// Returns the number of repetitions for a read. Addresses that the device seems to ignore get none.
+    fn retries(&self, span: Span) -> u32 {
+        let has_worked = |index: usize| matches!(self.latest[index], Some(Ok(_)));
+        let is_doubtful = self.poll.as_ref().is_some_and(|poll| {
+            poll.has_silent_block && poll.current().is_some_and(|block| !block.registers().all(has_worked))
+        });
+        if is_doubtful || self.faults.is_silent(span) { 0 } else { self.device.retries }
+    }
+
+    fn retry(&mut self, failure: &Failure, now: Duration) {
+        self.failures += 1;
+        self.counters.retries += 1;
+
+        // Even without a pause, this lets the devices that are due by now go first.
+        self.not_before = now + if *failure == Failure::Timeout { Duration::ZERO } else { RETRY_PAUSE * self.failures };
+    }
+
+    /// Ends the current block of a device that is alive.
+    fn settle(&mut self, response: Response, now: Duration) {
+        self.failures = 0;
+        let Some(poll) = &mut self.poll else { return };
+        let Some(block) = poll.current() else { return };
+        let span = block.span;
+
+        match response {
+            Err(failure) if !failure.is_from_device() => {
+                poll.has_silent_block = true;
+                poll.is_worth_repeating |= self.faults.record(span, &failure, self.device.timeout, now);
+                poll.split_or_fail(&self.device, failure);
+            }
+            Err(failure @ Failure::Exception(2..=4)) if !block.split(&self.device).is_empty() => {
+                let is_outermost = !self.faults.covers(span);
+                if self.faults.record(span, &failure, self.device.timeout, now) && is_outermost {
+                    warn!("{}: cannot read {span}: {failure}; reading it in parts for now", self.device.name);
+                }
+                poll.split_or_fail(&self.device, failure);
+            }
+            response => {
+                self.faults.clear(span);
+                poll.is_worth_repeating |= response.as_ref().is_err_and(Failure::is_transient);
+                poll.store(response);
+            }
+        }
+    }
+
+    /// Fails the rest of the poll without sending its requests, each of which would occupy the bus for a timeout.
+    fn abort(&mut self, failure: &Failure, now: Duration) {
+        let Some(poll) = &mut self.poll else { return };
+        if !matches!(std::mem::replace(&mut self.health, Health::Dead), Health::Dead) {
+            self.failures = 0;
+            if let Some(block) = poll.current() {
+                warn!("{}: cannot read {}: {failure}; {}", self.device.name, block.span, failure.remedy());
+            }
+        }
+
+        let timeouts = 2_u32.saturating_pow(self.failures).min(MAX_BACKOFF_TIMEOUTS);
+        self.not_before = now + (self.device.timeout * timeouts).min(MAX_BACKOFF);
+        self.failures = self.failures.saturating_add(1);
+
+        poll.is_worth_repeating = true;
+        while poll.current().is_some() {
+            poll.store(Err(failure.clone()));
+        }
+    }
+
+    fn finish(&mut self, now: Duration) -> Option<Reading> {
+        let poll = self.poll.take()?;
+        let is_alive = matches!(self.health, Health::Alive);
+        let results = poll.results(&self.device);
+        for (index, result) in &results {
+            let previous = self.latest[*index].replace(result.clone());
+            if let Err(failure) = result
+                && is_alive
+                && previous.as_ref() != Some(result)
+            {
+                self.log(*index, failure);
+            }
+        }
+
+        let has_data = self.latest.iter().any(|result| matches!(result, Some(Ok(_) | Err(Failure::Value(_)))));
+        let is_up = is_alive && has_data;
+        if self.is_up.replace(is_up) != Some(true) && is_up {
+            info!("{}: the device responds", self.device.name);
+        }
+
+        self.reschedule(&poll, now);
+        Some(Reading { device: self.device.clone(), results })
+    }
+
+    fn log(&self, index: usize, failure: &Failure) {
+        let register = &self.device.registers[index];
+        let remedy = match failure {
+            Failure::Value(DecodeError::NotAvailable) => return,
+            _ if failure.is_from_device() => failure.remedy(),
+            _ => "the device responds for other registers, so check `table` and `address`",
+        };
+
+        let hint = register.table.address_hint(register.address).map(|hint| format!(" ({hint})"));
+        warn!("{}: {}: {failure}; {remedy}{}", self.device.name, register.name, hint.unwrap_or_default());
+    }
+
+    /// Keeps polls on their grid. A poll may start late, but an interval that passes without a start is skipped.
+    fn reschedule(&mut self, poll: &Poll, now: Duration) {
+        let Schedule { group, due } = self.schedules.remove(0);
+        let skipped = poll.started.saturating_sub(due).as_nanos() / group.interval.as_nanos();
         let due = due + Duration::from_nanos_u128(group.interval.as_nanos() * (skipped + 1));
-        let due = if self.is_up == Some(true) { due } else { due.min(now + RETRY_INTERVAL) };
+        let due = if poll.is_worth_repeating { due.min(now + RETRY_INTERVAL) } else { due };
         self.counters.skipped_polls += skipped as u64;
+        self.not_before = self.not_before.max(now);
 
         let place = self.schedules.partition_point(|other| other.due <= due);
         self.schedules.insert(place, Schedule { group, due });
-        self.position = 0;
-        Reading { device: self.device.clone(), results }
     }
 }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 
 use super::Map;
-use super::parse::parse;
+use super::parse::{Mode, parse};
 use crate::yaml;
 
 const MAX_BYTES: usize = 256 << 10;
@@ -36,9 +36,22 @@ impl MapFile {
         Self { path: path.to_owned(), claims, content: read(path), is_changed: false }
     }
 
+    pub(super) fn bytes(&self) -> Result<&[u8], Error> {
+        self.content.as_deref().map_err(|kind| Error::Unreadable(self.path.clone(), *kind))
+    }
+
     /// Parses the content of the latest read.
     pub(crate) fn load(&self) -> Result<Map, Error> {
-        let bytes = self.content.as_ref().map_err(|kind| Error::Unreadable(self.path.clone(), *kind))?;
+        self.parse(Mode::Strict)
+    }
+
+    /// Returns the valid entries of a wrong map, if it has any.
+    pub(super) fn salvage(&self) -> Option<Map> {
+        self.parse(Mode::Salvage).ok().filter(|map| !map.is_empty())
+    }
+
+    fn parse(&self, mode: Mode) -> Result<Map, Error> {
+        let bytes = self.bytes()?;
         if bytes.len() > MAX_BYTES {
             return Err(Error::TooLarge(self.path.clone()));
         }
@@ -50,8 +63,8 @@ impl MapFile {
             return Err(invalid(yaml::Error { line, message: "found a NUL byte; save the file as UTF-8".to_owned() }));
         }
 
-        // All valid fields are ASCII, so the encoding of comments does not matter.
-        parse(&String::from_utf8_lossy(bytes), self.claims.as_deref()).map_err(invalid)
+        // Names reject the replacement character, and the encoding of comments does not matter.
+        parse(&String::from_utf8_lossy(bytes), self.claims.as_deref(), mode).map_err(invalid)
     }
 
     /// Reads the file again. Returns each new content once, after two equal reads, to skip a half-written file.

@@ -1,16 +1,16 @@
 use std::fs;
 
-use super::parse::parse;
+use super::parse::{Mode, parse};
 use super::*;
 
 /// Returns the device with these fields.
 pub(crate) fn device(fields: &str) -> Rc<Device> {
-    parse(&format!("devices: [{{{fields}}}]"), None).expect(fields).remove(0)
+    parse(&format!("devices: [{{{fields}}}]"), None, Mode::Strict).expect(fields).remove(0)
 }
 
 #[track_caller]
 fn assert_rejected(text: &str, line: usize, message: &str) {
-    let error = parse(text, Some(&["serial.husk.dev/bus".to_owned()])).expect_err(text);
+    let error = parse(text, Some(&["serial.husk.dev/bus".to_owned()]), Mode::Strict).expect_err(text);
     assert!(error.line == line && error.message.contains(message), "{text}\n{error}");
 }
 
@@ -21,7 +21,7 @@ fn wrong_register_is_reported_with_its_line() {
         ("type: int16", "`address` is missing"),
         ("address: 1, address: 2", "set twice"),
         ("address: 65535, type: int32", "0 to 65534"),
-        ("address: 1, type: float", "float32"),
+        ("address: 1, type: int", "float32"),
         ("address: 1, type: string", "`count` is missing"),
         ("address: 1, bit: 3", "`type: bit`"),
         ("address: 1, type: bit, bit: 16", "0 to 15"),
@@ -33,6 +33,17 @@ fn wrong_register_is_reported_with_its_line() {
         ("address: 1, scale: nan", "a number"),
         ("address: 1, interval: 500", "with a unit"),
         ("address: 1, writable: true, min: 2, max: 1", "swap"),
+        ("address: 400001", "`table: holding` and `address: 0`"),
+        ("address: 1, unit: 2", "unit ID"),
+        ("address: 1, bits: 8-16", "within 0-15"),
+        ("address: 1, bits: 0-3, writable: true", "whole holding"),
+        ("address: 1, notAvailable: 0x10000", "register's type"),
+        ("address: 1, scaleFactor: r", "int16 register"),
+        ("address: 1, readable: false", "`writable: true`"),
+        ("address: 1, deadband: -1", "positive"),
+        ("address: 1, heartbeat: 1m", "onChange"),
+        ("address: 1, order: CDAB, wordOrder: big", "contradicts"),
+        ("address: 1, type: u16, data_type: u32", "set twice"),
         ("address: ]", "invalid syntax"),
     ] {
         let text =
@@ -88,4 +99,29 @@ fn each_change_is_loaded_once() {
     assert!(change(b"devices: []\n\0").unwrap_err().contains("line 2: found a NUL"));
     assert!(change(&vec![b'#'; 300_000]).unwrap_err().contains("256 KiB"));
     assert_eq!(change(b"\xef\xbb\xbf# \xb0C\r\ndevices: []\r\n---\r\n"), Ok(Vec::new()));
+}
+
+#[test]
+fn wrong_map_does_not_stop_a_restart() {
+    const GOOD: &str = "devices: [{name: d, tcp: h, table: holding, registers: [{name: a, address: 0, writable: true},
+        {name: f, address: 1, type: int16}, {name: b, address: 2, scaleFactor: f}]}]";
+
+    let directory = tempfile::tempdir().unwrap();
+    let state = directory.path().to_str().unwrap();
+    let path = format!("{state}/map.yaml");
+    let open = |restarts| MapSource::open(&path, state, &[], restarts);
+
+    // Without a copy, a new pod fails, and a restarted one reads the valid registers.
+    fs::write(&path, GOOD.replace("int16", "itn16")).unwrap();
+    assert!(open(0).is_err());
+    let (mut source, partial) = open(1).unwrap();
+    assert!(source.is_rejected() && matches!(partial[0].registers[..], [Register { address: 0, writable: None, .. }]));
+
+    fs::write(&path, GOOD).unwrap();
+    let good = (0..2).find_map(|_| source.reload(Duration::ZERO)).unwrap();
+    assert!(!source.is_rejected());
+
+    fs::write(&path, "devices: [").unwrap();
+    assert!((0..2).all(|_| source.reload(Duration::ZERO).is_none()) && source.is_rejected());
+    assert!((0..3).all(|restarts| open(restarts).unwrap().1 == good));
 }

@@ -1,21 +1,19 @@
 //! Tests of a bus in virtual time, against simulated units in which each register contains its own address.
+//! A value with a scale factor is always 500.
+
+mod noise;
 
 use std::rc::Rc;
 
 use mqtt_client::link::fake::FakeLink;
 
+use super::frame::with_crc;
 use super::*;
 use crate::map::Device;
 use crate::map::tests::device;
 use crate::value::Value;
 
 const STEP_MS: u64 = 10;
-
-pub(super) fn with_crc(body: &[u8]) -> Vec<u8> {
-    let shift = |crc: u16, _| (crc >> 1) ^ ((crc & 1) * 0xa001);
-    let crc = body.iter().fold(0xffff, |crc, &byte| (0..8).fold(crc ^ u16::from(byte), shift));
-    [body, &crc.to_le_bytes()].concat()
-}
 
 /// Returns a device with two requests whose responses differ only in their data.
 fn meter(unit: u8, fields: &str) -> Rc<Device> {
@@ -27,11 +25,18 @@ fn rtu(unit: u8) -> Rc<Device> {
     meter(unit, "serial: bus, interval: 200ms")
 }
 
+type Quirk = Box<dyn FnMut(&[u8], Vec<u8>) -> Option<Vec<u8>>>;
+
 struct Simulation {
     bus: Bus,
     map: Map,
     wire: FakeLink,
     has_echo: bool,
+    /// Changes or drops the response to a request.
+    quirk: Quirk,
+    /// Number of values in the readings.
+    values: usize,
+    answers: Vec<Response>,
     now: u64,
     /// Responses with their arrival times. They arrive in order.
     responses: Vec<(u64, Vec<u8>)>,
@@ -52,6 +57,9 @@ impl Simulation {
             map,
             wire,
             has_echo: false,
+            quirk: Box::new(|_, body| Some(body)),
+            values: 0,
+            answers: Vec::new(),
             now: 0,
             responses: Vec::new(),
             requests: Vec::new(),
@@ -70,22 +78,32 @@ impl Simulation {
 
     /// Runs for `milliseconds`, and asserts that no value is wrong. `latency` returns a unit's time to respond.
     fn run(&mut self, milliseconds: u64, mut latency: impl FnMut(u8) -> Option<u64>) {
+        self.values = 0;
         self.complete.clear();
         self.requests.clear();
 
+        let mut wake_at = Duration::ZERO;
         for _ in 0..milliseconds / STEP_MS {
             self.now += STEP_MS;
             if self.responses.first().is_some_and(|(time, _)| *time <= self.now) {
                 self.wire.borrow_mut().incoming.extend(self.responses.remove(0).1);
             }
 
+            let now = Duration::from_millis(self.now);
+            if now < wake_at && self.wire.borrow().incoming.is_empty() {
+                continue;
+            }
+
             let mut wakeup = Wakeup { descriptors: Vec::new(), timeout: Duration::MAX };
-            for event in self.bus.advance(Duration::from_millis(self.now), &mut wakeup) {
+            for event in self.bus.advance(now, &mut wakeup) {
                 match event {
                     Event::Reading(reading) => self.check(reading),
                     Event::Outcome(outcome) => self.outcomes.push(outcome.result),
+                    Event::Answer(_, response) => self.answers.push(response),
+                    Event::Trace(..) => {}
                 }
             }
+            wake_at = now.saturating_add(wakeup.timeout);
 
             let request = std::mem::take(&mut self.wire.borrow_mut().sent);
             if !request.is_empty() {
@@ -99,7 +117,9 @@ impl Simulation {
             self.complete.push(reading.device.unit);
         }
         for (index, result) in reading.results {
+            self.values += usize::from(result.is_ok());
             match result {
+                Ok(Value::Float(scaled)) => assert_eq!(scaled, 500.0),
                 Ok(value) => assert_eq!(value, Value::Integer(reading.device.registers[index].address.into())),
                 Err(failure) => self.failures.push(failure),
             }
@@ -114,19 +134,30 @@ impl Simulation {
         let is_tcp = matches!(self.bus.endpoint, Endpoint::Tcp(_));
         let request = if is_tcp { &frame[6..] } else { &frame[..6] };
         let body = match *request {
-            [unit, 3, 0, address @ ..100, 0, 1] => vec![unit, 3, 2, 0, address],
+            [unit, 3, 0, first, 0, count] if first + count <= 100 => [unit, 3, 2 * count]
+                .into_iter()
+                .chain((first..first + count).flat_map(|address| [0, address]))
+                .collect(),
             [unit, 3, ..] => vec![unit, 0x83, 2],
             _ => request.to_vec(),
         };
 
+        self.requests.push(request.to_vec());
+        let Some(body) = (self.quirk)(request, body) else { return };
+
         let response = if is_tcp { [&frame[..5], &[body.len() as u8], &body].concat() } else { with_crc(&body) };
         self.responses.extend(latency(request[0]).map(|latency| (self.now + latency, response)));
-        self.requests.push(request.to_vec());
     }
 
     fn write(&mut self) {
         let expires = Duration::from_millis(self.now + 2000);
-        self.bus.write(Write { device: self.map[0].clone(), register: 0, words: vec![1], id: None, expires });
+        self.bus.write(Write {
+            device: self.map[0].clone(),
+            register: 0,
+            words: vec![1],
+            reply: Default::default(),
+            expires,
+        });
     }
 
     fn sent_writes(&self) -> usize {
@@ -148,13 +179,16 @@ fn polls_neither_drift_nor_catch_up() {
 
 #[test]
 fn late_responses_never_become_readings() {
-    for device in [rtu(1), meter(1, "tcp: h, interval: 200ms")] {
+    let without_barrier = meter(1, "serial: bus, interval: 200ms, resync: pause");
+    for device in
+        [rtu(1), without_barrier, meter(1, "rtuOverTcp: h, interval: 200ms"), meter(1, "tcp: h, interval: 200ms")]
+    {
         for lateness in (110..3000).step_by(30) {
             for late_requests in [0..1, 1..2, 1..3, 1..99] {
                 let mut simulation = Simulation::running(vec![device.clone()]);
                 let mut numbers = 0..;
                 simulation.run(6000, |_| Some(if late_requests.contains(&numbers.next()?) { lateness } else { 20 }));
-                assert!(!simulation.failures.is_empty());
+                assert!(simulation.bus.pollers[0].counters.timeout > 0);
 
                 simulation.run(8000, |_| Some(20));
                 assert!(!simulation.complete.is_empty(), "no recovery from {lateness} ms");
