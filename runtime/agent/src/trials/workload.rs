@@ -137,8 +137,12 @@ impl Workload {
             record["good"]["kept"]["objects"] = progress.kept["objects"].clone();
 
             // A later pod of the good version means that the rollout was undone.
-            if !subject.is_replica() && text(&pod["metadata"]["creationTimestamp"]) >= text(&record["failed"]["at"]) {
-                record::remove(record, &["failed"]);
+            let is_undone = text(&pod["metadata"]["creationTimestamp"]) >= text(&record["failed"]["at"]);
+            match record.get_mut("failed").filter(|_| is_undone) {
+                // The cluster may still have the failed pods.
+                Some(failed) if subject.is_replica() => record::remove(failed, &["unprepared"]),
+                Some(_) => record::remove(record, &["failed"]),
+                None => {}
             }
         }
         live.store(objects, &progress.kept).await?;

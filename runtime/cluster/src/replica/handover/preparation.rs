@@ -16,11 +16,13 @@ use crate::json::uid_of;
 
 /// Maximum delay between two attempts, as for a kubelet's pulls.
 const MAX_DELAY: Duration = Duration::from_secs(300);
+/// Duration of an attempt after which the failure of the previous one is no longer reported.
+const FAILURE_EXPIRY: Duration = Duration::from_secs(45);
 
 /// The progress of a preparation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::replica) enum Stage {
-    /// The first attempt has not ended.
+    /// The first attempt, or a long one, has not ended.
     Running,
     /// The last attempt has failed for this reason.
     Failed(String),
@@ -87,7 +89,16 @@ async fn prepare(context: Arc<Context>, replica: Value, stage: watch::Sender<Sta
 
     loop {
         // A download may take days. The pull has its own timeouts.
-        match idle(preparer(replica.clone())).await {
+        let mut attempt = preparer(replica.clone());
+        let result = tokio::select! {
+            result = &mut attempt => result,
+            () = pause(FAILURE_EXPIRY) => {
+                set(Stage::Running);
+                idle(attempt).await
+            }
+        };
+
+        match result {
             Ok(_ready) => {
                 set(Stage::Ready);
                 return idle(std::future::pending()).await;
