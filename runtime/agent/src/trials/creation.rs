@@ -62,5 +62,5 @@ pub(crate) async fn note_refusal(objects: &Objects, pod: &Value, cause: &str) ->
 
 fn key(pod: &Value) -> Option<Key> {
     let pod = view::Pod::new(pod);
-    trial::local_policy(pod.meta()).and_then(|_| record::key(pod.meta(), pod.spec()))
+    trial::policy(pod.meta()).and_then(|_| record::key(pod.meta(), pod.spec()))
 }

@@ -109,8 +109,7 @@ impl Progress {
 
         let can_revert = trial::has_fallback(record) && !is_good;
         // Unchanged code that is unready after a reboot probably waits for its network.
-        let is_new = record["good"]["version"] != trial::version(meta) || !can_revert;
-        let needs_readiness = policy.is_explicit && is_new;
+        let needs_readiness = record["good"]["version"] != trial::version(meta) || !can_revert;
         let is_exhausted = !self.count_start(record, meta) && can_revert && needs_readiness;
 
         let attempt = self.attempt.get_or_insert_with(|| Attempt::new(policy, &seen, now));
@@ -164,6 +163,8 @@ impl Progress {
         if seen.activity == Activity::Ready && !self.is_good(record, meta) {
             record::set_good(record, pod, &self.kept);
             record::remove(record, &["candidate", "failed"]);
+        } else if seen.activity == Activity::Unready && !self.is_good(record, meta) {
+            self.count_start(record, meta);
         }
         Outcome::Committed
     }

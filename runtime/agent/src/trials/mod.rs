@@ -233,5 +233,11 @@ fn records() -> Scope {
 pub(crate) async fn last_good_pods(objects: &husk_apiserver::Objects) -> Result<Vec<Value>, StorageError> {
     let mut all = Vec::from_iter(objects.read_all(&records()).await?.iter().map(Object::to_value));
     all.retain(|it| trial::has_fallback(it) && (it["candidate"].is_object() || it["failed"].is_object()));
-    Ok(all.iter().map(|record| record["good"]["pod"].clone()).collect())
+
+    for record in &mut all {
+        let mut pod = record["good"]["pod"].take();
+        pod["metadata"]["annotations"][trial::KEPT] = record["good"]["kept"].to_string().into();
+        *record = pod;
+    }
+    Ok(all)
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use husk_api::internal::trial::{self, KEPT_OBJECTS, TRIAL};
 use husk_api::internal::view;
-use husk_api::replica::HAND_OVER;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{Memory, Objects, SECRETS, Scope};
 use serde_json::{Value, json};
@@ -17,6 +16,25 @@ const READY: &str = "ready";
 const UNREADY: &str = "unready";
 const CRASHED: &str = "CrashLoopBackOff";
 
+fn pod(version: &str, state: &str, restarts: u64) -> Value {
+    let is_ready = state == READY;
+    let state = match state {
+        READY | UNREADY => json!({"running": {}}),
+        reason => json!({"waiting": {"reason": reason}}),
+    };
+
+    json!({
+        "metadata": {
+            "uid": version, "labels": {"controller-revision-hash": version}, "annotations": {TRIAL: "true"},
+        },
+        "spec": {},
+        "status": {
+            "conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }}],
+            "containerStatuses": [{"name": "c", "ready": is_ready, "restartCount": restarts, "state": state}],
+        },
+    })
+}
+
 /// A node on which version `1` is committed.
 struct Node {
     record: Value,
@@ -24,41 +42,20 @@ struct Node {
     seconds: u64,
     /// The version of the pod's Secret.
     secret: &'static str,
-    annotation: &'static str,
 }
 
 impl Node {
     fn new() -> Self {
-        let mut node =
-            Self { record: json!({}), progress: Progress::default(), seconds: 0, secret: "a", annotation: TRIAL };
+        let mut node = Self { record: json!({}), progress: Progress::default(), seconds: 0, secret: "a" };
         assert_eq!(node.after(0, "1", READY, 0), Outcome::OnTrial);
         assert_eq!(node.after(60, "1", READY, 0), Outcome::Committed);
         node
     }
 
-    fn pod(&self, version: &str, state: &str, restarts: u64) -> Value {
-        let is_ready = state == READY;
-        let state = match state {
-            READY | UNREADY => json!({"running": {}}),
-            reason => json!({"waiting": {"reason": reason}}),
-        };
-
-        json!({
-            "metadata": {
-                "uid": version, "labels": {"controller-revision-hash": version}, "annotations": {self.annotation: "true"},
-            },
-            "spec": {},
-            "status": {
-                "conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }}],
-                "containerStatuses": [{"name": "c", "ready": is_ready, "restartCount": restarts, "state": state}],
-            },
-        })
-    }
-
     fn after(&mut self, seconds: u64, version: &str, state: &str, restarts: u64) -> Outcome {
         self.seconds += seconds;
         let now = self.seconds * 1000;
-        let pod = self.pod(version, state, restarts);
+        let pod = pod(version, state, restarts);
         let live = json!({"objects": {"secrets/s": self.secret}, "images": {}});
 
         let policy = trial::policy(view::meta(&pod)).expect("a policy");
@@ -95,7 +92,7 @@ fn successive_bad_versions_return_to_the_same_good_one() {
         assert_eq!(node.after(seconds - 1, version, first, 0), Outcome::OnTrial);
         assert!(matches!(node.after(1, version, last, restarts), Outcome::Reverted(_)), "{version}");
 
-        assert!(trial::is_rejected(&node.record, view::meta(&node.pod(version, READY, 0))));
+        assert!(trial::is_rejected(&node.record, view::meta(&pod(version, READY, 0))));
         assert_eq!(node.record["failed"]["unprepared"] == true, version >= "5");
         assert_eq!(node.fallback(), "1a");
     }
@@ -160,11 +157,16 @@ fn changed_secret_is_on_trial_from_the_next_start() {
 }
 
 #[test]
-fn hand_over_alone_tolerates_an_unready_pod() {
-    let mut node = Node { annotation: HAND_OVER, ..Node::new() };
-    node.after(0, "2", UNREADY, 0);
-    assert_eq!(node.after(9000, "2", UNREADY, 0), Outcome::OnTrial);
-    assert!(matches!(node.after(10, "2", CRASHED, 2), Outcome::Reverted(_)));
+fn pod_without_a_trial_keeps_the_configuration_of_its_start() {
+    let mut node = Node::new();
+    for (version, state) in [("2", READY), ("3", UNREADY)] {
+        let pod = pod(version, state, 0);
+        let [first, later] = [version, "later"].map(|id| json!({"objects": {"secrets/s": id}}));
+
+        node.progress.accept(&mut node.record, &pod, &first);
+        node.progress.accept(&mut node.record, &pod, &later);
+        assert_eq!(record::started_with(&node.record, view::meta(&pod)), Some(first));
+    }
 }
 
 #[test]
@@ -182,7 +184,7 @@ fn failed_first_version_is_no_fallback() {
 #[test]
 fn remaining_old_pod_is_not_a_new_version() {
     let mut node = Node::new();
-    let pods = ["2", "1"].map(|version| Object::from_value(&node.pod(version, READY, 0)));
+    let pods = ["2", "1"].map(|version| Object::from_value(&pod(version, READY, 0)));
 
     for _ in 0..3 {
         assert_eq!(node.progress.subject(&node.record, &pods).map(Object::uid), Some("2"));

@@ -50,7 +50,7 @@ pub(super) struct Workload {
 pub(super) fn takes_part(pod: &Object) -> bool {
     let meta = pod.meta();
     let has_hand_over = pod.is_replica() && meta.annotations().contains_key(husk_api::replica::HAND_OVER);
-    trial::local_policy(meta).is_some() || has_hand_over || trial::is_held(meta) || trial::is_restored(meta)
+    trial::policy(meta).is_some() || has_hand_over || trial::is_held(meta) || trial::is_restored(meta)
 }
 
 impl Workload {
@@ -126,7 +126,7 @@ impl Workload {
         let is_held = trial::is_held(subject.meta());
         let current = record::started_with(record, subject.meta()).filter(|_| is_held).unwrap_or(current);
 
-        let outcome = match trial::local_policy(subject.meta()) {
+        let outcome = match trial::policy(subject.meta()) {
             Some(policy) => progress.observe(record, &pod, &current, policy, now),
             None => progress.accept(record, &pod, &current),
         };
@@ -255,7 +255,7 @@ async fn enforce(
 
 /// Returns the condition that a pod should have, if it is known.
 fn condition(pod: &Object, outcome: Option<&Outcome>) -> Option<Value> {
-    let outcome = outcome.filter(|_| trial::local_policy(pod.meta()).is_some() && is_unfinished(pod));
+    let outcome = outcome.filter(|_| trial::policy(pod.meta()).is_some() && is_unfinished(pod));
     let (reason, message) = match (pod.meta().annotations().get(RESTORED), outcome) {
         (Some(cause), _) => (REVERTED, cause),
         (None, Some(Outcome::Committed)) if trial::is_ready(pod.pod_status()) => {

@@ -14,7 +14,7 @@ use husk_core::reasons;
 use serde_json::Value;
 
 use crate::duration::parse_signed;
-use crate::replica::{CONFIG_SOURCE, HAND_OVER, HELD, has_replica_mark};
+use crate::replica::{CONFIG_SOURCE, HELD, has_replica_mark};
 use crate::untyped::items;
 use crate::view;
 
@@ -57,25 +57,17 @@ pub struct Policy {
     pub settle: Duration,
     /// The time within which it must become ready.
     pub deadline: Duration,
-    /// Whether the pod asks for a trial. One that asks only for a hand-over is not reverted for being unready.
-    pub is_explicit: bool,
 }
 
-/// Returns the terms for a pod or a template in a cluster. A mistyped value counts as the default, which is safer than
+/// Returns the terms for a pod or a template. A mistyped value counts as the default, which is safer than
 /// no trial.
 pub fn policy(meta: view::ObjectMeta<'_>) -> Option<Policy> {
     let annotations = meta.annotations();
-    let explicit = annotations.get(TRIAL);
-    explicit.or(annotations.get(HAND_OVER)).filter(|value| !is_off(value))?;
+    let value = annotations.get(TRIAL).filter(|value| !is_off(value))?;
 
-    let settle = explicit.and_then(duration).unwrap_or(DEFAULT_SETTLE);
+    let settle = duration(value).unwrap_or(DEFAULT_SETTLE);
     let deadline = annotations.get(DEADLINE).and_then(duration).unwrap_or(settle.max(DEFAULT_DEADLINE));
-    Some(Policy { settle, deadline, is_explicit: explicit.is_some() })
-}
-
-/// Like [`policy`], for a pod in the node's store. Only a replica has a hand-over.
-pub fn local_policy(meta: view::ObjectMeta<'_>) -> Option<Policy> {
-    policy(meta).filter(|policy| policy.is_explicit || has_replica_mark(meta))
+    Some(Policy { settle, deadline })
 }
 
 /// Returns the problem with the value of an annotation of the trial, if it has one.
@@ -217,21 +209,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::replica::HAND_OVER;
 
     #[test]
     fn annotations_give_the_policy() {
         for (annotations, expected) in [
             (json!({}), None),
-            (json!({TRIAL: "true"}), Some((60, 120, true))),
-            (json!({TRIAL: "soon"}), Some((60, 120, true))),
-            (json!({TRIAL: "10m"}), Some((600, 600, true))),
-            (json!({TRIAL: "5s", DEADLINE: "9s"}), Some((5, 9, true))),
-            (json!({HAND_OVER: "2m"}), Some((60, 120, false))),
+            (json!({TRIAL: "true"}), Some((60, 120))),
+            (json!({TRIAL: "soon"}), Some((60, 120))),
+            (json!({TRIAL: "10m"}), Some((600, 600))),
+            (json!({TRIAL: "5s", DEADLINE: "9s"}), Some((5, 9))),
+            (json!({HAND_OVER: "2m"}), None),
             (json!({HAND_OVER: "true", TRIAL: "false"}), None),
-            (json!({HAND_OVER: "0s"}), None),
+            (json!({TRIAL: "0s"}), None),
         ] {
             let found = policy(view::ObjectMeta::new(&json!({"annotations": annotations})));
-            let found = found.map(|it| (it.settle.as_secs(), it.deadline.as_secs(), it.is_explicit));
+            let found = found.map(|it| (it.settle.as_secs(), it.deadline.as_secs()));
             assert_eq!(found, expected, "{annotations}");
         }
     }
