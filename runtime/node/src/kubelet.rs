@@ -434,8 +434,13 @@ pub async fn verify_without(kubelet: &Kubelet, pod: &Pod, removal: &KeyRemoval) 
     let Some(spec) = &pod.spec else { return Ok(()) };
     for container in spec.init_containers.as_deref().unwrap_or_default().iter().chain(&spec.containers) {
         let name = container.image.as_deref().unwrap_or_default();
-        let verified = kubelet.deps.images.verify_without(name, removal, kubelet.deps.pull_secrets(pod).0).await;
-        verified.map_err(|failure| format!("image {name}: {failure}"))?;
+        // The tag of a held or restored pod may have moved to another image.
+        let kept = crate::references::pinned(&pod.metadata, "images", name);
+        for name in [Some(name), kept.as_deref()] {
+            let Some(name) = name else { continue };
+            let verified = kubelet.deps.images.verify_without(name, removal, kubelet.deps.pull_secrets(pod).0).await;
+            verified.map_err(|failure| format!("image {name}: {failure}"))?;
+        }
     }
     Ok(())
 }
