@@ -117,6 +117,7 @@ impl Program {
         // These flags trade speed for size. The compiler is not kept in RAM, and pods wait for it.
         let is_shrunk = self == Self::Husk && board.optimization == Optimization::Full;
         if is_shrunk && board.target.starts_with("aarch64") {
+            linker_lto::check_compiler(&cargo)?;
             cargo.args(linker_lto::flags());
         } else if is_shrunk {
             // Outlining everything would slow the interpreter of a 32-bit board down by 18 %.
