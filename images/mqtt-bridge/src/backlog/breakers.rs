@@ -4,7 +4,7 @@
 //! message cannot be told apart. Each opens a breaker, which parks similar messages without an attempt. Rare probes send
 //! the message that failed, the *sample*, or another parked one, a *control*. Delivering the sample closes the breaker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use guest_support::node;
@@ -80,7 +80,7 @@ impl Breaker {
 pub(crate) struct Breakers {
     open: Vec<Breaker>,
     /// Size of the largest acknowledged message, by the fingerprint of its topic.
-    accepted: BTreeMap<u64, usize>,
+    accepted: BTreeMap<u64, u64>,
     /// The value of `MQTT_MAX_BACKOFF`, from which all delays derive.
     unit: Duration,
     /// Earliest time of any probe, which limits the cost of many breakers.
@@ -95,7 +95,9 @@ impl Breakers {
     }
 
     pub(crate) fn topic_count(&self) -> usize {
-        BTreeSet::from_iter(self.open.iter().map(|breaker| &breaker.topic)).len()
+        let is_first =
+            |index: &usize| self.open[..*index].iter().all(|earlier| earlier.topic != self.open[*index].topic);
+        (0..self.open.len()).filter(is_first).count()
     }
 
     /// Returns whether there is a topic on which the broker is known to accept messages.
@@ -178,7 +180,7 @@ impl Breakers {
         if accepted == 0 && self.accepted.len() >= MAX_ACCEPTED_TOPICS {
             self.accepted.pop_first();
         }
-        self.accepted.insert(fingerprint(message.topic.as_bytes()), message.size());
+        self.accepted.insert(fingerprint(message.topic.as_bytes()), message.size() as u64);
 
         let mut is_affected = false;
         for breaker in self.open.iter_mut().filter(|breaker| breaker.topic == message.topic) {
@@ -190,7 +192,7 @@ impl Breakers {
 
     /// Restarts the back-off of the probes, because the link may have been the cause of their failures.
     pub(crate) fn link_failed(&mut self) {
-        let largest = self.accepted.values().copied().max().unwrap_or(0);
+        let largest = self.accepted.values().max().map_or(0, |size| *size as usize);
         let doubtful =
             self.open.iter_mut().filter(|breaker| breaker.size > largest * 5 / 4 || breaker.probes < CONCLUSIVE_PROBES);
         doubtful.for_each(|breaker| breaker.failures = 0);
@@ -266,7 +268,7 @@ impl Breakers {
     }
 
     fn accepted_size(&self, message: &Message) -> usize {
-        self.accepted.get(&fingerprint(message.topic.as_bytes())).copied().unwrap_or(0)
+        self.accepted.get(&fingerprint(message.topic.as_bytes())).map_or(0, |size| *size as usize)
     }
 }
 

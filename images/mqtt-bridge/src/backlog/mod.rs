@@ -3,7 +3,7 @@
 mod breakers;
 mod parked;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -55,11 +55,11 @@ pub(crate) struct Backlog {
     progress: BTreeMap<u64, Progress>,
     next_queued: u64,
     /// The unsent records of the queue that match `MQTT_PRIORITY`, up to `inspected`.
-    urgent: BTreeSet<u64>,
+    urgent: VecDeque<u64>,
     inspected: u64,
     /// Position of the search for parked records that no breaker holds.
     next_parked: u64,
-    parked_in_flight: BTreeSet<u64>,
+    parked_in_flight: VecDeque<u64>,
     is_probing: bool,
     /// The end of the parked records when a retained message overtook them, by the fingerprint of its topic.
     superseded: BTreeMap<u64, u64>,
@@ -78,10 +78,10 @@ impl Backlog {
             parked,
             progress: BTreeMap::new(),
             next_queued: 0,
-            urgent: BTreeSet::new(),
+            urgent: VecDeque::new(),
             inspected: 0,
             next_parked: 0,
-            parked_in_flight: BTreeSet::new(),
+            parked_in_flight: VecDeque::new(),
             is_probing: false,
             superseded: BTreeMap::new(),
             has_delivered: false,
@@ -130,7 +130,7 @@ impl Backlog {
             return self.take_queued(queue, now);
         };
 
-        self.parked_in_flight.insert(item.record.sequence);
+        self.parked_in_flight.push_back(item.record.sequence);
         self.clear_outdated_retain(&mut item.record);
         Some(item)
     }
@@ -149,7 +149,7 @@ impl Backlog {
             return;
         }
 
-        self.parked_in_flight.remove(&record.sequence);
+        self.parked_in_flight.retain(|sequence| *sequence != record.sequence);
         self.supersede(&record.message, record.sequence);
         if let Source::Probe(sample) = source {
             self.is_probing = false;
@@ -178,7 +178,7 @@ impl Backlog {
     /// Parks a message, and returns its sequence number among the parked ones.
     pub(crate) fn park(&mut self, Item { record, source }: &Item, now: Duration) -> u64 {
         if *source != Source::Queue {
-            self.parked_in_flight.remove(&record.sequence);
+            self.parked_in_flight.retain(|sequence| *sequence != record.sequence);
             if *source == Source::Parked || !self.breakers.holds(record) {
                 self.next_parked = self.next_parked.min(record.sequence);
             }
@@ -199,16 +199,18 @@ impl Backlog {
 
     fn find_urgent(&mut self, queue: &Queue) {
         let unsent = self.next_queued.max(queue.start());
-        while self.urgent.first().is_some_and(|first| *first < unsent) {
-            self.urgent.pop_first();
+        while self.urgent.front().is_some_and(|first| *first < unsent) {
+            self.urgent.pop_front();
         }
         if self.urgent.len() + self.progress.len() >= MAX_URGENT {
             return;
         }
 
         self.inspected = queue.inspect(self.inspected.max(unsent), |record| {
-            if matches_any(&self.settings.priority, &record.message.topic) {
-                self.urgent.insert(record.sequence);
+            // An interrupted commit can leave second copies behind.
+            let is_new = self.urgent.back().is_none_or(|last| *last < record.sequence);
+            if is_new && matches_any(&self.settings.priority, &record.message.topic) {
+                self.urgent.push_back(record.sequence);
             }
         });
         self.has_yielded |= self.inspected < queue.end();
@@ -216,9 +218,9 @@ impl Backlog {
 
     fn take_urgent(&mut self, queue: &mut Queue, now: Duration) -> Option<Item> {
         loop {
-            let sequence = *self.urgent.first()?;
+            let sequence = *self.urgent.front()?;
             let record = queue.get(sequence, now)?;
-            self.urgent.pop_first();
+            self.urgent.pop_front();
 
             if record.sequence == sequence && sequence >= self.next_queued && !self.breakers.covers(&record.message) {
                 self.progress.insert(sequence, Progress::InFlight);

@@ -407,7 +407,7 @@ impl Server {
         self.counters.not_forwarded += 1;
         if now >= self.next_unrouted_warning {
             node::warn(&format!(
-                "a message on {:.200} is not forwarded: # does not match topics that start with $; add it to MQTT_FORWARD",
+                "a message on {:.200} is not forwarded: # does not match a leading $; add it to MQTT_FORWARD",
                 &*message.topic
             ));
             self.next_unrouted_warning = now + WARNING_INTERVAL;

@@ -131,8 +131,10 @@ impl Server {
         };
 
         // With a fixed order, a client that merely reconnects causes no write.
-        let mut sessions = Vec::from_iter(self.sessions().filter(|session| session.is_worth_storing()));
-        sessions.sort_by_key(|session| &session.client_id);
+        let mut sessions: Vec<&Session> = Vec::new();
+        for session in self.sessions().filter(|session| session.is_worth_storing()) {
+            sessions.insert(sessions.partition_point(|other| other.client_id < session.client_id), session);
+        }
         for session in sessions {
             put(b'S', 0, &session.client_id, session.user.as_bytes());
             session.filters().for_each(|(filter, qos)| put(b'F', qos as u64, filter, &[]));

@@ -92,7 +92,8 @@ impl Pacer {
         }
 
         let estimate = match self.rate() {
-            Some(rate) => (throughput as f64).clamp(rate / 2.0, rate),
+            // `clamp` would link the formatting of floats for its panic.
+            Some(rate) => (throughput as f64).max(rate / 2.0).min(rate),
             None => (throughput as f64).max(MIN_INITIAL_RATE),
         };
         self.learned = Some((0.9 * estimate).max(MIN_RATE).min(self.configured.unwrap_or(f64::MAX)));
