@@ -94,7 +94,7 @@ impl Commands {
             }
         });
 
-        // A rejected command may be sent again once its cause is gone.
+        // A copy of a rejected command must not take effect. Once it is too old for that, it gets a result again.
         if !message.retain {
             self.seen.truncate(MAX_SEEN - 1);
             self.seen.push_front((fingerprint, if result.is_ok() { Duration::MAX } else { now.uptime + self.max_age }));

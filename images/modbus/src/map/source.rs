@@ -14,6 +14,8 @@ use super::{Map, MapFile};
 /// Name of the copy in the state directory.
 const COPY: &str = "last-good-map.yaml";
 
+const PREVIOUS_MAP: &str = "the previous map stays in use";
+
 /// Interval at which the event about a wrong map is repeated, because events expire.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -22,6 +24,8 @@ const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct MapSource {
     file: MapFile,
     copy: String,
+    /// The copy, while it is needed but could not be loaded.
+    awaited_copy: Option<MapFile>,
     /// The mistake in the file.
     problem: Option<String>,
     warn_at: Duration,
@@ -35,6 +39,7 @@ impl MapSource {
         let mut source = Self {
             file: MapFile::new(path, Some(claims.to_vec())),
             copy: format!("{state_dir}/{COPY}"),
+            awaited_copy: None,
             problem: None,
             warn_at: Duration::ZERO,
             unsaved: None,
@@ -47,8 +52,11 @@ impl MapSource {
                 map
             }
             Err(error) => {
-                let copy = MapFile::new(&source.copy, Some(claims.to_vec())).load().ok();
-                let fallback = copy.map(|map| (map, "the previous map stays in use")).or_else(|| {
+                let file = MapFile::new(&source.copy, Some(claims.to_vec()));
+                let copy = file.load().ok();
+                source.awaited_copy = copy.is_none().then_some(file);
+
+                let fallback = copy.map(|map| (map, PREVIOUS_MAP)).or_else(|| {
                     // A new pod must fail, so that its rollout stops.
                     let map = source.file.salvage().filter(|_| restarts > 0)?;
                     Some((map, "only the valid entries are polled, and none is writable"))
@@ -74,18 +82,27 @@ impl MapSource {
         match &result {
             Some(Ok(_)) => self.accept(),
             Some(Err(error)) => {
-                self.problem = Some(format!("{error} (the previous map stays in use)"));
+                self.problem = Some(format!("{error} ({PREVIOUS_MAP})"));
                 self.warn_at = now;
             }
             None => {}
         }
 
         self.maintain(now);
-        result?.ok()
+        result.and_then(Result::ok).or_else(|| self.recover_copy())
+    }
+
+    /// Returns the saved map once a read error has passed.
+    fn recover_copy(&mut self) -> Option<Map> {
+        let map = self.awaited_copy.as_mut()?.reload()?.ok()?;
+        self.awaited_copy = None;
+        self.problem = self.file.load().err().map(|error| format!("{error} ({PREVIOUS_MAP})"));
+        Some(map)
     }
 
     fn accept(&mut self) {
         self.problem = None;
+        self.awaited_copy = None;
         self.unsaved = self.file.bytes().ok().map(<[u8]>::to_vec);
         self.save_at = Duration::ZERO;
     }

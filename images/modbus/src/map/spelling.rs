@@ -77,7 +77,10 @@ pub(super) fn orders(fields: &Fields<'_>, words: Order, bytes: Order) -> Result<
 /// Converts the name of a device, which is a level of its topics.
 pub(super) fn device_name(field: Field<'_>) -> Result<String> {
     field.parse("1 to 63 letters, digits, spaces, `-`, `_` or `.`", |text| {
-        let is_valid = is_name(text, 63) && text.chars().all(|c| c.is_alphanumeric() || " -_.".contains(c));
+        // macOS may store an accent as a separate character.
+        let is_accent = |c| matches!(c, '\u{300}'..='\u{36f}');
+        let is_valid =
+            is_name(text, 63) && text.chars().all(|c| c.is_alphanumeric() || is_accent(c) || " -_.".contains(c));
         is_valid.then(|| text.to_owned())
     })
 }

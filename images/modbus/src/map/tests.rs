@@ -124,4 +124,21 @@ fn wrong_map_does_not_stop_a_restart() {
     fs::write(&path, "devices: [").unwrap();
     assert!((0..2).all(|_| source.reload(Duration::ZERO).is_none()) && source.is_rejected());
     assert!((0..3).all(|restarts| open(restarts).unwrap().1 == good));
+
+    // A copy that cannot be read at the start is used later.
+    let copy = directory.path().join("last-good-map.yaml");
+    fs::write(&path, GOOD.replace("int16", "itn16")).unwrap();
+    fs::remove_file(&copy).unwrap();
+    let (mut source, _) = open(1).unwrap();
+    fs::write(&copy, GOOD).unwrap();
+    assert_eq!((0..2).find_map(|_| source.reload(Duration::ZERO)), Some(good));
+}
+
+#[test]
+fn names_may_have_spaces_and_accents() {
+    for name in ["Zähler 1", "Za\u{308}hler"] {
+        let device =
+            device(&format!("name: {name}, tcp: h, registers: [{{name: {name} (°C), table: coil, address: 0}}]"));
+        assert_eq!(device.name, name);
+    }
 }

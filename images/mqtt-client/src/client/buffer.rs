@@ -59,9 +59,8 @@ impl Buffer {
     /// Adds a message ahead of the unsent ones that are not urgent.
     pub(super) fn push_urgent(&mut self, message: Publish) {
         let index = self.urgent_end.max(self.in_flight);
-        self.urgent_end = index + 1;
+        self.urgent_end = index + usize::from(size(&message) <= self.capacity);
         self.insert(index, message);
-        self.urgent_end = self.urgent_end.min(self.len());
     }
 
     /// Inserts a message. While the capacity is exceeded, drops the oldest unsent message, and urgent ones last.
