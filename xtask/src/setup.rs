@@ -45,7 +45,6 @@ const TEST_PACKAGES: &[&str] = &[
     "mount",
     "nodejs",
     "openssl",
-    "openssl",
     "procps",
     "python3",
     "systemd",

@@ -58,6 +58,9 @@ fn mistakes_in_a_map_are_reported() {
     let alone = check(&[&config_map]);
     assert!(alone.code == 0 && alone.err.contains("flaot32"), "{alone:?}");
 
-    let other = "image: example.com/modbus, volumeMounts: [{name: v, mountPath: /etc/modbus}]";
+    let mirrored = check(&[&EXAMPLE.replace("float32", "flaot32").replace("image: ", "image: example.com/")]);
+    assert!(mirrored.code == 0 && mirrored.err.contains("flaot32"), "{mirrored:?}");
+
+    let other = "image: example.com/other, volumeMounts: [{name: v, mountPath: /etc/modbus}]";
     assert_clean(&[&config_map, &pod("p", "p", "volumes: [{name: v, configMap: {name: m}}]", other)]);
 }

@@ -39,7 +39,7 @@ enum Origin {
     File,
     /// A container reads the map, and has limits for these resources.
     Mounted(Vec<String>),
-    /// No pod in the manifests uses the ConfigMap, so it may belong to another program.
+    /// The map may belong to another program: no pod uses it, or its `modbus` is not the built-in image.
     Presumed,
 }
 
@@ -59,10 +59,10 @@ fn validate(_: &Map) -> anyhow::Result<Verdict> {
 pub(super) fn from_file(path: &Path) -> Option<Map> {
     // A pipe can be read only once.
     let content = path.is_file().then(|| fs::read(path).ok())??;
-    let text = String::from_utf8_lossy(&content).replace('\u{feff}', "");
+    let text = String::from_utf8_lossy(&content).replace('\u{feff}', "").to_ascii_lowercase();
 
-    // The YAML is not parsed, because its syntax may be the mistake.
-    let json: Value = text.parse().unwrap_or_default();
+    // The lines are searched too, because the syntax may be the mistake.
+    let json: Value = husk_api::parse_settings(&text).unwrap_or_default();
     let has = |key: &str| json.get(key).is_some() || text.lines().any(|line| line.starts_with(&format!("{key}:")));
     let location = file_problem(path, String::new());
     (has("devices") && !has("kind")).then_some(Map { content, location, origin: Origin::File })
@@ -80,11 +80,17 @@ pub(super) fn from_objects(objects: &[Located<'_>]) -> Vec<Map> {
         used.extend(sources.map(|source| (source.kind, entry.namespace.as_str(), source.name.to_owned())));
 
         for container in items(&spec["initContainers"]).chain(items(&spec["containers"])) {
-            if container["image"] == IMAGE
-                && !has_own_image(path)
-                && let Some(map) = mounted(objects, &entry.namespace, &spec, container)
-                && !maps.contains(&map)
-            {
+            let image = container["image"].as_str().unwrap_or_default();
+            let name = image.rsplit('/').next().and_then(|last| last.split([':', '@']).next());
+            if name != Some(IMAGE) {
+                continue;
+            }
+
+            let Some(mut map) = mounted(objects, &entry.namespace, &spec, container) else { continue };
+            if image != IMAGE || has_own_image(path) {
+                map.origin = Origin::Presumed;
+            }
+            if !maps.contains(&map) {
                 maps.push(map);
             }
         }
