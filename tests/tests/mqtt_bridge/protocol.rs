@@ -24,7 +24,8 @@ fn example_serves_ordinary_clients() {
         gateway.until_received("local", payload);
     }
     assert_eq!(gateway.until_received("cloud", &large), cases.map(|(_, payload)| payload));
-    assert_eq!([first_message(&bridge, "#"), first_message(BROKER, "#")], ["retained"; 2]);
+    assert_eq!([first_message(&bridge, "#"), first_message(BROKER, "meters/#")], ["retained"; 2]);
+    assert_eq!(first_message(BROKER, "status/edge-7"), "online");
 
     let mut dying = client("mosquitto_sub", &bridge, "-t # --will-topic meters/status --will-payload gone");
     dying.stdout(std::fs::File::create(gateway.site.path("dying")).expect("a file"));
