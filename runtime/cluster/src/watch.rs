@@ -1,5 +1,7 @@
 //! Follows a collection by listing and then watching it, like client-go's reflector.
 
+mod muting;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,8 @@ use hyper::Method;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::muting::Muter;
+use self::muting::{MUTED_DURATION, Muted};
 use crate::backoff::pause;
 use crate::client::{Body, MAX_BODY_BYTES, too_large};
 use crate::json::without_managed_fields;
@@ -60,6 +64,7 @@ struct Target {
     is_metered: bool,
     is_compact: bool,
     resumes: bool,
+    muter: Muter,
     filter: Option<Arc<ListFilter>>,
 }
 
@@ -73,7 +78,15 @@ impl Watcher {
             "" => format!("{path}?"),
             _ => format!("{path}?fieldSelector={}&", encode(field_selector)),
         };
-        Self::start(Target { client, prefix, is_metered: false, is_compact: false, resumes: false, filter: None })
+        Self::start(Target {
+            client,
+            prefix,
+            is_metered: false,
+            is_compact: false,
+            resumes: false,
+            muter: Muter::default(),
+            filter: None,
+        })
     }
 
     /// Selects longer watches without bookmarks, which cause less traffic while nothing changes.
@@ -85,6 +98,11 @@ impl Watcher {
     #[doc(hidden)]
     pub fn compact(self) -> Self {
         Self::start(Target { is_compact: true, ..self.target })
+    }
+
+    /// Accepts the requests of `muter`.
+    pub(crate) fn muted_by(self, muter: Muter) -> Self {
+        Self::start(Target { muter, ..self.target })
     }
 
     /// Omits objects from lists while their pages arrive, which limits the memory that a large collection needs.
@@ -152,6 +170,7 @@ struct Position {
     listed: Instant,
     /// The cluster in which the version may be used on another connection, if the watcher resumes.
     cluster: Option<Arc<Credentials>>,
+    muted: Option<Muted>,
 }
 
 impl Reflector {
@@ -195,7 +214,17 @@ impl Reflector {
     /// Performs one request, or reads one event.
     async fn advance(&mut self) -> Result<Option<WatchEvent>, Error> {
         if let State::Watching(position, stream) = &mut self.state {
-            if let Some(event) = stream.next().await? {
+            let event = tokio::select! {
+                biased;
+                event = stream.next() => event?,
+                Some(name) = self.target.muter.accept(), if position.muted.is_none() => {
+                    position.muted = Some(Muted::Requested(name));
+                    self.end_stream();
+                    return Ok(None);
+                }
+            };
+
+            if let Some(event) = event {
                 return position.interpret(event);
             }
             if !self.end_stream() {
@@ -214,7 +243,19 @@ impl Reflector {
         let current = *self.target.client.connections().borrow();
         match &mut self.state {
             State::Opening(position) if position.connection == current => {
-                let stream = self.target.watch(&position.version).await?;
+                if let Some(Muted::Unchecked(name)) = &position.muted
+                    && self.target.has_object(name).await?
+                {
+                    self.state = State::Listing;
+                    return Ok(None);
+                }
+
+                let muted = match position.muted.take() {
+                    Some(Muted::Requested(name)) => Some(name),
+                    _ => None,
+                };
+                let stream = self.target.watch(&position.version, muted.as_deref()).await?;
+                position.muted = muted.map(Muted::Unchecked);
                 if stream.body.connection() == current {
                     self.change_state(|position| State::Watching(position, stream));
                 }
@@ -255,14 +296,26 @@ impl Reflector {
 }
 
 impl Target {
-    async fn watch(&self, version: &str) -> Result<Box<Stream>, Error> {
+    /// Returns the prefix with a further condition for the name in its field selector.
+    fn narrowed(&self, operator: &str, name: &str) -> String {
+        format!("{}{}&", self.prefix.trim_end_matches('&'), encode(&format!(",metadata.name{operator}{name}")))
+    }
+
+    async fn has_object(&self, name: &str) -> Result<bool, Error> {
+        let list = self.client.get(self.narrowed("=", name).trim_end_matches('&')).await?;
+        Ok(list["items"][0].is_object())
+    }
+
+    async fn watch(&self, version: &str, muted: Option<&str>) -> Result<Box<Stream>, Error> {
         let (duration, bookmarks) = match self.is_metered || has_metered_interface() {
+            _ if muted.is_some() => (MUTED_DURATION, ""),
             true => (jitter(METERED_WATCH_DURATION, 1.0), ""),
             false => (jitter(WATCH_DURATION, 1.0), "&allowWatchBookmarks=true"),
         };
         let version = encode(version);
         let seconds = duration.as_secs();
-        let path = format!("{}watch=true&resourceVersion={version}&timeoutSeconds={seconds}{bookmarks}", self.prefix);
+        let prefix = muted.map_or_else(|| self.prefix.clone(), |name| self.narrowed("!=", name));
+        let path = format!("{prefix}watch=true&resourceVersion={version}&timeoutSeconds={seconds}{bookmarks}");
 
         let client = if self.is_compact { self.client.compact() } else { self.client.clone() };
         let body = client.send(Method::GET, &path, None).await?;
@@ -319,7 +372,10 @@ impl Target {
                 None => {
                     let cluster = client.credentials().borrow().clone().filter(|_| self.resumes);
                     let version = version.to_owned();
-                    return Ok((objects, Position { version, connection, listed: Instant::now(), cluster }));
+                    return Ok((
+                        objects,
+                        Position { version, connection, listed: Instant::now(), cluster, muted: None },
+                    ));
                 }
             }
         }

@@ -24,7 +24,7 @@ fn metered_rollout_has_few_writes() {
     plant.release(2, &["old"]);
     let device = plant.add_device("pump-1", &json!({"cluster": {"metered": true, "leaseInterval": "5m"}}));
     plant.deploy("1", "true", json!({}));
-    plant.wait_for_ready("1", 1);
+    let old = plant.wait_for_ready("1", 1).remove(0);
 
     let bytes_before = device.link.bytes();
     let patches_before = patches(&plant, "pods");
@@ -39,6 +39,14 @@ fn metered_rollout_has_few_writes() {
     report(&format!("a metered rollout: {bytes} bytes with the API server, {statuses} statuses"));
     assert!(bytes < 26_000 + 9000 * statuses, "{bytes} bytes with {statuses} statuses");
     assert_eq!(plant.fleet.plane.get("/api/v1/events?fieldSelector=reason=Started")["items"], json!([]));
+
+    // The watch leaves the old name out for a while. The second pod takes it past the creation of the first.
+    let name = old["metadata"]["name"].as_str().expect("a name");
+    let spec = json!({"nodeName": "pump-1", "containers": [{"name": "meter", "image": plant.image("2")}]});
+    for name in [name, "later"] {
+        plant.fleet.plane.create(PODS, &json!({"metadata": {"name": name}, "spec": spec}));
+    }
+    plant.fleet.ready_pod(name);
 }
 
 #[test]

@@ -26,6 +26,7 @@ use crate::context::{Context, Task, log_failure, publish};
 use crate::json::{Name, has_finished, is_outdated, is_terminal, is_terminating, name_in, name_of, uid_of};
 use crate::node::reservation;
 use crate::report::pacing::Pacer;
+use crate::watch::Muter;
 use crate::{WatchEvent, mirror};
 
 /// Delay before the node's pods are listed again after a failure.
@@ -45,6 +46,7 @@ pub(super) struct PodLoop {
     pub(super) pacers: BTreeMap<Name, Pacer>,
     /// The uid of the pod whose deletion the node has confirmed last.
     pub(super) last_deleted: Option<String>,
+    pub(super) muter: Muter,
     pub(super) dependencies: Dependencies,
     /// Whether `dependencies` may not match `remote`.
     has_new_references: bool,
@@ -69,6 +71,7 @@ impl PodLoop {
             waiting: BTreeSet::new(),
             pacers: BTreeMap::new(),
             last_deleted: None,
+            muter: Muter::default(),
             dependencies: Dependencies::default(),
             has_new_references: false,
             needs_pruning: true,
@@ -82,8 +85,9 @@ impl PodLoop {
         let selector = format!("spec.nodeName={}", self.context.config.node_name);
         // The watch has its own task, because an unread stream could stall the requests on the same connection.
         let (sender, events) = mpsc::unbounded_channel();
+        let muter = self.muter.clone();
         let _watching = Task::spawn("cluster-pod-watch", &self.context, move |context| {
-            let mut watcher = context.watcher("/api/v1/pods", &selector).compact();
+            let mut watcher = context.watcher("/api/v1/pods", &selector).compact().muted_by(muter.clone());
             let sender = sender.clone();
             async move { while sender.send(watcher.next().await).is_ok() {} }
         });

@@ -212,9 +212,21 @@ impl PodLoop {
         Ok(())
     }
 
+    /// Returns whether a pod's name ends with its deletion, and a successor takes the watch past the muted events.
+    fn is_worth_muting(&self, remote: &Value) -> bool {
+        let meta = view::meta(remote);
+        meta.owner_references().any(|owner| owner.kind() == "DaemonSet")
+            && meta.finalizers().is_empty()
+            && self.remote.keys().filter(|(_, other)| other == meta.name()).count() == 1
+    }
+
     async fn delete(&mut self, name: &Name, remote: &Value) -> Result<(), Error> {
         // The watch delivers the pod once more before its removal, which needs no second request.
         if self.last_deleted.as_deref() != Some(uid_of(remote)) {
+            if self.context.config.is_metered() && self.is_worth_muting(remote) {
+                self.muter.mute(&name.1).await;
+            }
+
             let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid_of(remote)}});
             let deleted = match self.context.client.metadata_only().delete(&object_path("pods", name), &options).await {
                 Err(error) if error.is_not_found() || error.is_conflict() => Value::Null,

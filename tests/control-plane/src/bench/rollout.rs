@@ -53,11 +53,12 @@ pub(crate) fn publish(cluster: &Cluster, husk: &Path) -> Process {
 
 /// Runs a version on one node, in a DaemonSet that is named after the node, and waits until it is ready.
 ///
-/// The pod has a service account token if the node's name ends in `token`.
+/// The end of the node's name gives the pod a service account `token` or a `trial`.
 pub(crate) fn deploy(cluster: &Cluster, node: &str, version: u32) {
     let labels = json!({"app": node});
+    let annotation = if node.ends_with("trial") { "husk.dev/trial" } else { "husk.dev/hand-over" };
     let template = json!({
-        "metadata": {"labels": labels, "annotations": {"husk.dev/hand-over": "true"}},
+        "metadata": {"labels": labels, "annotations": {annotation: "true"}},
         "spec": {
             "runtimeClassName": "husk",
             "automountServiceAccountToken": node.ends_with("token"),

@@ -13,7 +13,7 @@ use crate::rollout;
 use crate::uplink::{self, SERVER, Uplink};
 
 /// The name and the flags of each node. The relay listens on its default port.
-const NODES: [(&str, &[&str]); 7] = [
+const NODES: [(&str, &[&str]); 8] = [
     ("default", &[]),
     ("metered", &["--metered"]),
     ("metered-relay", &["--metered", "--relay", "192.0.2.1:10270"]),
@@ -21,12 +21,13 @@ const NODES: [(&str, &[&str]); 7] = [
     ("crashing", &["--metered"]),
     ("rollout", &["--metered"]),
     ("rollout-token", &["--metered"]),
+    ("rollout-trial", &["--metered"]),
 ];
 /// Positions in [`NODES`]. The nodes before `CRASHING` are idle.
 const METERED: usize = 1;
 const LONG_LEASE: usize = 3;
 const CRASHING: usize = 4;
-const ROLLOUTS: [usize; 2] = [5, 6];
+const ROLLOUTS: [usize; 3] = [5, 6, 7];
 /// Time in which a new version becomes ready, and the time in which its trial then ends. Both are multiples of the lease
 /// interval, so that the idle node that is subtracted has as many renewals.
 const ROLLOUT_PHASES: [Duration; 2] = [Duration::from_millis(30_600), Duration::from_millis(61_200)];
@@ -119,7 +120,7 @@ fn measure_rollouts(cluster: &Cluster, uplinks: &[Uplink; NODES.len()]) {
     let deploy = || ROLLOUTS.iter().for_each(|node| rollout::deploy(cluster, NODES[*node].0, 2));
     let phases = [count(uplinks, ROLLOUT_PHASES[0], deploy), count(uplinks, ROLLOUT_PHASES[1], || {})];
 
-    println!("\n| One-line change, metered | Until it is ready, kB | Until its trial has ended, kB |\n|---|---|---|");
+    println!("\n| One-line change, metered | First 30 s, kB | Total, kB |\n|---|---|---|");
     for node in ROLLOUTS {
         let [ready, trial] = phases.map(|counts| kilobytes(&counts, node) - kilobytes(&counts, METERED));
         println!("| {} | {ready:.1} | {:.1} |", NODES[node].0, ready + trial);
