@@ -125,6 +125,12 @@ impl ControlPlane {
         }
 
         self.write_certificates(others);
+        self.restart();
+    }
+
+    /// Restarts all programs but etcd. A controller manager that is still starting would exit without its API server.
+    pub fn restart(&self) {
+        self.processes.lock().expect("no panic").retain(|(name, _)| *name == "etcd");
         self.start_apiserver();
         self.start_controllers();
     }

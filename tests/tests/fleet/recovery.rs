@@ -64,8 +64,7 @@ fn same_token_replaces_an_expired_certificate() {
     fs::write(world.data.join("cluster/kubeconfig"), kubeconfig).expect("written");
 
     // The API server caches a token's authentication.
-    plane.stop_apiserver();
-    plane.start_apiserver();
+    plane.restart();
     world.start();
     wait_for_log(&world, "rejects the bootstrap token");
     readmit(plane, &token);
@@ -88,8 +87,7 @@ fn cross_signed_ca_recovers_a_node_that_missed_the_rotation() {
     let recipe = page.split("```").find_map(|block| block.strip_prefix("sh\n").filter(|it| it.contains("old-ca.key")));
     run(Command::new("sh").current_dir(plane.dir()).args(["-ec", recipe.expect("a recipe")]));
 
-    plane.stop_apiserver();
-    plane.start_apiserver();
+    plane.restart();
     readmit(plane, &token);
 
     wait_for("the new CA", || {

@@ -193,11 +193,12 @@ impl SettingsSync {
         self.managed.merge(&state).map_err(Failure::Refused)?;
 
         self.verify_images(state.active()).await.map_err(Failure::Waiting)?;
-        if state.needs_restart()
-            && let Some(trial) = &mut state.trial
-        {
-            trial.lease_seconds = Some(self.lease_seconds);
-            trial.expected = self.expected_health().await.map_err(|error| Failure::Waiting(error.to_string()))?;
+        if state.needs_restart() {
+            let expected = self.expected_health(&state).await.map_err(|error| Failure::Waiting(error.to_string()))?;
+            if let Some(trial) = &mut state.trial {
+                trial.expected = expected;
+                trial.lease_seconds = Some(self.lease_seconds);
+            }
         }
 
         if serde_json::to_vec(&state).is_ok_and(|text| text.len() > MAX_STATE_BYTES) {

@@ -9,8 +9,6 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Number of seconds after a crash for which a pod does not count as healthy.
-const CRASH_MEMORY_SECONDS: i64 = 600;
 /// The exit codes of containers that have ended with their agent.
 const STOPPED: [i64; 3] = [0, 137, 143];
 /// The reasons for which a pod fails regardless of the settings.
@@ -28,9 +26,9 @@ pub(crate) struct Expected {
 }
 
 impl Expected {
-    /// Records the health of a Node and its pods.
-    pub(crate) fn new(node: &Value, mut pods: Vec<Arc<Value>>, now: Timestamp) -> Self {
-        pods.retain(|pod| health(pod).is_some_and(|health| health.is_ready) && !has_crashed_recently(pod, now));
+    /// Records the health of a Node and its pods. A pod that has crashed after the Unix time `since` is not healthy.
+    pub(crate) fn new(node: &Value, mut pods: Vec<Arc<Value>>, since: i64) -> Self {
+        pods.retain(|pod| health(pod).is_some_and(|health| health.is_ready) && !has_crashed(pod, since));
         Self {
             workloads: Baseline::new(&observe(&pods)),
             pods: pods.iter().map(|pod| text(&pod["metadata"]["uid"]).to_owned()).collect(),
@@ -40,10 +38,15 @@ impl Expected {
 
     /// Returns the number of restarts of the required pods, or else the first regression.
     pub(crate) fn compare(&self, node: &Value, pods: &[Arc<Value>]) -> Result<u64, String> {
-        match pressures(node, "True").find(|kind| self.absent_pressures.iter().any(|absent| absent == kind)) {
+        match self.new_pressure(node) {
             Some(kind) => Err(format!("the node has {kind}")),
             None => self.workloads.compare(&observe(pods)),
         }
+    }
+
+    /// Returns a pressure condition that the node did not have before.
+    pub(crate) fn new_pressure<'a>(&self, node: &'a Value) -> Option<&'a str> {
+        pressures(node, "True").find(|kind| self.absent_pressures.iter().any(|absent| absent == kind))
     }
 
     /// Returns the cause if the node has evicted or rejected this pod, and it was healthy before.
@@ -79,13 +82,13 @@ fn pressures<'a>(node: &'a Value, status: &'a str) -> impl Iterator<Item = &'a s
 }
 
 /// A crashing pod is Ready between its crashes, and would fail the trial of any settings.
-fn has_crashed_recently(pod: &Value, now: Timestamp) -> bool {
+fn has_crashed(pod: &Value, since: i64) -> bool {
     items(&pod["status"]["containerStatuses"]).iter().any(|container| {
         let exit = &container["lastState"]["terminated"];
         let is_crash =
             exit["reason"] == "OOMKilled" || exit["exitCode"].as_i64().is_some_and(|code| !STOPPED.contains(&code));
         let finished = text(&exit["finishedAt"]).parse::<Timestamp>();
-        is_crash && finished.is_ok_and(|at| now.as_second() - at.as_second() < CRASH_MEMORY_SECONDS)
+        is_crash && finished.is_ok_and(|at| at.as_second() > since)
     })
 }
 
@@ -96,7 +99,7 @@ mod tests {
     use super::*;
 
     fn pod(ready: &str, last_exit: i32) -> Value {
-        let exit = json!({"exitCode": last_exit, "finishedAt": "1970-01-01T00:00:00Z"});
+        let exit = json!({"exitCode": last_exit, "finishedAt": "1970-01-01T00:00:05Z"});
         json!({
             "metadata": {"namespace": "a", "name": "meter", "uid": "1"},
             "status": {
@@ -106,8 +109,8 @@ mod tests {
         })
     }
 
-    fn expected(pod: Value, second: i64) -> Expected {
-        Expected::new(&Value::Null, vec![pod.into()], Timestamp::from_second(second).expect("in range"))
+    fn expected(pod: Value, since: i64) -> Expected {
+        Expected::new(&Value::Null, vec![pod.into()], since)
     }
 
     #[test]
@@ -116,7 +119,7 @@ mod tests {
             (pod("True", 137), 1, true),
             (pod("False", 137), 1, false),
             (pod("True", 1), 1, false),
-            (pod("True", 1), CRASH_MEMORY_SECONDS, true),
+            (pod("True", 1), 5, true),
         ] {
             let result = expected(before.clone(), second).compare(&Value::Null, &[pod("False", 0).into()]);
             assert_eq!(result.is_err(), is_required, "{before}");
@@ -126,8 +129,7 @@ mod tests {
     #[test]
     fn only_new_pressure_counts() {
         let node = |status: &str| json!({"status": {"conditions": [{"type": "DiskPressure", "status": status}]}});
-        let after =
-            |before| Expected::new(&node(before), Vec::new(), Timestamp::UNIX_EPOCH).compare(&node("True"), &[]);
+        let after = |before| Expected::new(&node(before), Vec::new(), 0).compare(&node("True"), &[]);
         assert_eq!([after("False"), after("True")], [Err("the node has DiskPressure".into()), Ok(0)]);
     }
 

@@ -22,15 +22,25 @@ const MAX_PROBE_DELAY: Duration = Duration::from_secs(15);
 const MIN_SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Time after the agent's start in which pods that are not Ready are assumed to be starting.
 const START_TIME: Duration = Duration::from_secs(60);
+/// The longest back-off of a container, in seconds.
+const MAX_BACKOFF_SECONDS: u64 = 300;
+/// Time after a crash for which a pod does not count as healthy.
+const CRASH_MEMORY: Duration = Duration::from_secs(600);
 
 impl SettingsSync {
     /// Returns the health that the node must regain after its restart.
-    pub(super) async fn expected_health(&self) -> Result<Expected, StorageError> {
+    pub(super) async fn expected_health(&self, state: &State) -> Result<Expected, StorageError> {
+        // Reverted settings may have left a healthy pod in a back-off that is about as long as a trial.
+        let backoff = state.reverted.as_ref().map_or(0, |_| state.active().document.trial_seconds);
+        let start_time = START_TIME + Duration::from_secs(backoff.min(MAX_BACKOFF_SECONDS));
+
         loop {
             let (node, pods) = self.local_objects().await?;
             // A node that was off receives its document before its pods are Ready.
-            if self.started.elapsed() >= START_TIME || !pods.iter().any(|pod| is_starting(pod)) {
-                return Ok(Expected::new(&node, pods, jiff::Timestamp::now()));
+            if self.started.elapsed() >= start_time || !pods.iter().any(|pod| is_starting(pod)) {
+                // A crash before the agent's start may have been caused by other settings.
+                let memory = self.started.elapsed().min(CRASH_MEMORY).as_secs() as i64;
+                return Ok(Expected::new(&node, pods, jiff::Timestamp::now().as_second() - memory));
             }
             idle(sleep(POLL_INTERVAL)).await;
         }
@@ -85,8 +95,11 @@ impl SettingsSync {
         let mut trial = Trial::new(limit.as_millis() as u64, settle.as_millis() as u64);
         loop {
             let objects = self.local_objects().await.map_err(|error| error.to_string());
+            // The condition lasts for minutes, in which the node would evict pods.
+            let has_pressure = objects.as_ref().is_ok_and(|(node, _)| expected.new_pressure(node).is_some());
+            let unhealthy = if has_pressure { Health::Failed } else { Health::Unhealthy };
             let result = objects.and_then(|(node, pods)| expected.compare(&node, &pods));
-            let health = result.as_ref().map_or(Health::Unhealthy, |&restarts| Health::Healthy { restarts });
+            let health = result.as_ref().map_or(unhealthy, |&restarts| Health::Healthy { restarts });
 
             match trial.observe(start.elapsed().as_millis() as u64, health) {
                 Verdict::Unproven | Verdict::Settling => sleep(POLL_INTERVAL).await,
