@@ -68,7 +68,8 @@ pub(crate) struct Bus {
     previous: Purpose,
     /// The time before which no dead device is retried.
     reserved_until: Duration,
-    last_query: Duration,
+    /// The time from which a query may delay a poll.
+    query_turn: Duration,
 }
 
 impl Bus {
@@ -87,7 +88,7 @@ impl Bus {
             transaction_id: 1,
             previous: Purpose::Poll,
             reserved_until: Duration::ZERO,
-            last_query: Duration::ZERO,
+            query_turn: Duration::ZERO,
         }
     }
 
@@ -122,10 +123,7 @@ impl Bus {
     }
 
     /// Queues a query, which results in one [`Event::Answer`].
-    pub(crate) fn query(&mut self, query: Query, now: Duration) {
-        if self.queries.is_empty() {
-            self.last_query = now;
-        }
+    pub(crate) fn query(&mut self, query: Query) {
         self.queries.push(query);
     }
 
@@ -330,7 +328,7 @@ impl Bus {
             }
             Purpose::Query(session) => {
                 self.queries.retain(|query| query.session != session);
-                self.last_query = now;
+                self.query_turn = reserved_until;
                 self.events.push(Event::Answer(session, response));
             }
         }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::frame::Request;
-use super::{Bus, Poller, RESERVED_RATIO};
+use super::{Bus, Poller};
 use crate::map::{Device, Resync};
 
 /// The purpose of a request.
@@ -137,7 +137,7 @@ impl Bus {
         let request = Request::read(&query.device, query.span, self.transaction_id);
         let job = Job { purpose: Purpose::Query(query.session), device: query.device.clone(), request };
 
-        let turn = self.last_query + RESERVED_RATIO * job.timeout();
+        let turn = self.query_turn;
         if now + job.timeout() <= poll_at || turn <= now { self.synchronized(job, now) } else { Err(turn) }
     }
 }

@@ -84,7 +84,7 @@ impl Session {
             }
         };
 
-        buses.get(&device.endpoint).query(Query { session: self.id, device, span }, now);
+        buses.get(&device.endpoint).query(Query { session: self.id, device, span });
         self.is_waiting = true;
         wakeup.within(Duration::ZERO);
     }

@@ -162,11 +162,23 @@ fn queries_cost_no_poll_and_no_connection() {
         let mut simulation = Simulation::running(vec![meter(1, &format!("{endpoint}, interval: 200ms"))]);
         for unit in 1..=20 {
             let span = Span { table: Table::Holding, first: 77, last: 77 };
-            simulation.bus.query(Query { session: unit.into(), device: meter(unit, endpoint), span }, Duration::ZERO);
+            simulation.bus.query(Query { session: unit.into(), device: meter(unit, endpoint), span });
         }
 
         simulation.run(10_000, |unit| (unit <= 2).then_some(0));
         assert_eq!(simulation.answers[..3], [Ok(vec![77]), Ok(vec![77]), Err(Failure::Timeout)]);
         assert_eq!((simulation.answers.len(), simulation.complete.len(), simulation.wire.borrow().closes), (20, 50, 0));
     }
+}
+
+#[test]
+fn long_timeout_does_not_delay_a_query() {
+    let mut simulation = simulation("tcp: h, interval: 1s, timeout: 60s", [1]);
+    for session in 0..3 {
+        let span = Span { table: Table::Holding, first: 7, last: 7 };
+        simulation.bus.query(Query { session, device: simulation.map[0].clone(), span });
+    }
+
+    simulation.run(500, |_| Some(0));
+    assert_eq!((simulation.answers.len(), simulation.complete.len()), (3, 1));
 }
