@@ -35,6 +35,7 @@ const SLOW: &[(&str, &str, &[&str])] = &[
             "bad_pods::",
             "clocks::",
             "compat::data::killed_",
+            "compat::trial::",
             "compiled_code::",
             "configuration::open_file_limit_",
             "cut_pulls::",

@@ -13,6 +13,8 @@ use super::record;
 
 /// Number of restarts of one container that a trial tolerates.
 const MAX_RESTARTS: u64 = 2;
+/// Number of restarts of a restored pod that show that its configuration was not the cause. They take minutes.
+const MAX_RESTORED_RESTARTS: u64 = 5;
 /// Time for which a pod may be unable to start. Its ConfigMap or its claim may be applied just after it.
 const MAX_BLOCKED_MS: u64 = 20_000;
 /// Maximum number of runs of the agent in one trial, in case the new version crashes the node.
@@ -240,6 +242,17 @@ impl Attempt {
             verdict => verdict,
         }
     }
+}
+
+/// Returns whether unchanged code also crashes with its earlier configuration, which may hold revoked credentials.
+pub(super) fn has_reverted_in_vain(record: &Value, pods: &[Object]) -> bool {
+    let crashes = |pod: &Object| {
+        let seen = Observation::new(pod.pod_status());
+        seen.activity == Activity::Exited && seen.max_restarts >= MAX_RESTORED_RESTARTS
+    };
+
+    record["failed"]["version"] == record["good"]["version"]
+        && pods.iter().any(|pod| trial::is_restored(pod.meta()) && !pod.is_terminating() && crashes(pod))
 }
 
 pub(super) fn is_unfinished(pod: &Object) -> bool {

@@ -8,7 +8,7 @@ use husk_apiserver::internal::Object;
 use husk_apiserver::{Memory, Objects, SECRETS, Scope};
 use serde_json::{Value, json};
 
-use super::decision::{MAX_STARTS, Outcome, Progress};
+use super::decision::{MAX_STARTS, Outcome, Progress, has_reverted_in_vain};
 use super::kept::{self, Adoptions, Live};
 use super::record;
 
@@ -148,6 +148,12 @@ fn changed_secret_is_on_trial_from_the_next_start() {
     node.after(1, "1", "CreateContainerConfigError", 0);
     assert!(matches!(node.after(20, "1", "CreateContainerConfigError", 0), Outcome::Reverted(_)));
     assert_eq!(node.fallback(), "1a");
+
+    for (state, restarts, expected) in [(READY, 9, false), (CRASHED, 1, false), (CRASHED, 5, true)] {
+        let mut restored = record::restored(&node.record);
+        restored["status"] = pod("1", state, restarts)["status"].take();
+        assert_eq!(has_reverted_in_vain(&node.record, &[Object::from_value(&restored)]), expected);
+    }
 
     node.secret = "c";
     node.after(1, "1", UNREADY, 0);

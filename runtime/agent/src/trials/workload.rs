@@ -16,7 +16,7 @@ use husk_util::internal::Backoff;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::decision::{Outcome, Progress, is_unfinished};
+use super::decision::{Outcome, Progress, has_reverted_in_vain, is_unfinished};
 use super::kept::{self, Adoptions, Live};
 use super::record;
 use crate::node::LocalNode;
@@ -84,7 +84,7 @@ impl Workload {
         let mut record = before.clone();
         prepare_record(services, &mut record, &pods, stopped).await?;
 
-        // A verdict that cannot be stored must be reached again, so the progress changes only after the write.
+        // A verdict that cannot be stored must be reached again, so it changes the progress only after the write.
         let mut progress = self.progress.clone();
         let subject = progress.subject(&record, &pods).filter(|pod| takes_part(pod) && !waits_for_room(pod, &pods));
         let mut outcome = None;
@@ -95,6 +95,9 @@ impl Workload {
             self.adoptions.clear();
         }
 
+        if outcome == Some(Outcome::OnTrial) {
+            self.progress = progress.clone();
+        }
         if record != before {
             let expected = stored.map_or(Expected::Absent, |stored| Expected::Revision(stored.revision()));
             objects.storage(&self.key.resource).write(&self.key, expected, record.clone()).await?;
@@ -145,8 +148,11 @@ impl Workload {
                 None => {}
             }
         }
-        live.store(objects, &progress.kept).await?;
-        Ok(outcome)
+        match live.store(objects, &progress.kept).await {
+            // Only a commit needs the copies. A store without room for them must not prevent a revert.
+            Err(error) if outcome == Outcome::Committed => Err(error),
+            _ => Ok(outcome),
+        }
     }
 
     /// Continues to fetch the images of a version that has never started, because a slow link does not make it bad.
@@ -199,7 +205,7 @@ async fn prepare_record(
         let ids = Live::read(objects, &record["failed"]["pod"]).await?.ids();
         // The removal of an object repairs nothing.
         let is_new = |(path, id): (&String, &Value)| id != "" && record["failed"]["objects"][path] != *id;
-        if ids.as_object().into_iter().flatten().any(is_new) {
+        if ids.as_object().into_iter().flatten().any(is_new) || has_reverted_in_vain(record, pods) {
             record::retry(record);
         }
     }

@@ -20,7 +20,7 @@ use husk_api::replica::{HAND_OVER, HELD, is_replica};
 use husk_apiserver::PODS;
 use husk_apiserver::internal::Object;
 use serde_json::Value;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::preparation::{Preparations, Stage};
 use self::rules::{is_held, is_other_of_same_workload, is_sibling, is_successor, may_hold, patience};
@@ -38,6 +38,8 @@ const OUTAGE_TAINTS: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubern
 const MAX_TAINTED_TIME: Duration = Duration::from_secs(600);
 /// Maximum interval at which the owner of a blocked rollout is read again.
 const MAX_OWNER_INTERVAL: Duration = Duration::from_secs(900);
+/// Maximum time by which reading the new template delays the deletion of a pod without a hand-over.
+const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which a pod is reconciled while it waits for a step of another pod of its workload.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -97,7 +99,7 @@ impl PodLoop {
             return Ok(Handling::Done);
         }
 
-        let wait = self.patience_for(name, remote, local, &record).await?;
+        let wait = self.patience_for(name, remote, local, &record).await;
         // A cluster that was restored from a backup may have a held pod again.
         let is_wanted = wait.is_some() || (is_held(local) && (!is_same || is_terminating(remote)));
         if !is_wanted
@@ -139,36 +141,32 @@ impl PodLoop {
     }
 
     /// Returns the time for which a replica waits for a successor, if it is to be held from now on.
-    async fn patience_for(
-        &mut self,
-        name: &Name,
-        remote: &Value,
-        local: &Value,
-        record: &Value,
-    ) -> Result<Option<Duration>, Error> {
+    async fn patience_for(&mut self, name: &Name, remote: &Value, local: &Value, record: &Value) -> Option<Duration> {
         // A replica on trial either starts or is replaced by one that does.
         let is_prepared = self.hand_overs.preparations.stage(uid_of(local)) == Some(Stage::Ready)
             || trials::is_on_trial(record, local);
         if !self.can_hand_over() || is_held(local) || !rules::is_worth_holding(local, is_prepared) {
-            return Ok(None);
+            return None;
         }
         if uid_of(remote) != uid_of(local) {
-            return Ok(patience(local).filter(|_| !self.hand_overs.deleted.contains(name)));
+            return patience(local).filter(|_| !self.hand_overs.deleted.contains(name));
         }
         if may_hold(remote, local, is_prepared) {
-            return Ok(patience(remote));
+            return patience(remote);
         }
         if !rules::is_ordinary_deletion(remote) || view::meta(remote).annotations().contains_key(HAND_OVER) {
-            return Ok(None);
+            return None;
         }
 
         // In the rollout that first asks for a hand-over, only the new template has the annotation.
         if let Some(successor) = self.remote.values().find(|pod| is_successor(local, pod)) {
-            return Ok(patience(successor));
+            return patience(successor);
         }
-        match owner::read(&self.context, local).await {
-            Err(error) if error.is_transient() => Err(error),
-            owner => Ok(patience(&owner.unwrap_or_default()["spec"]["template"])),
+
+        // This pod has not asked for a hand-over, so an outage must not keep it running.
+        match timeout(TEMPLATE_TIMEOUT, owner::read(&self.context, local)).await {
+            Ok(Ok(owner)) => patience(&owner["spec"]["template"]),
+            _ => None,
         }
     }
 

@@ -13,6 +13,7 @@ mod journal;
 mod otlp;
 mod packed;
 mod saved_logs;
+mod trial;
 
 use husk_test_support::husk::container;
 use husk_test_support::world::World;

@@ -31,18 +31,21 @@ fn cut_power(world: &mut World) {
 fn bad_releases_are_reverted() {
     let mut world = start();
     apply(&world, &secret("pass"));
-    for (name, _) in mistakes() {
+    let mut all = mistakes();
+    all.push(("priority", json!({"priorityClassName": "typo"})));
+
+    for (name, _) in &all {
         apply(&world, &workload("DaemonSet", name, "1", &json!({})));
     }
-    for (name, mistake) in mistakes() {
+    for (name, mistake) in &all {
         runs(&mut world, name, "1", "True");
-        apply(&world, &workload("DaemonSet", name, "2", &mistake));
+        apply(&world, &workload("DaemonSet", name, "2", mistake));
     }
 
     for _ in 0..2 {
-        for (name, _) in mistakes() {
-            // A standalone node runs a pod whose account does not exist.
-            let (release, state) = if name == "account" { ("2", "True") } else { ("1", "Reverted") };
+        for &(name, _) in &all {
+            // A standalone node runs a pod whose account or RuntimeClass does not exist.
+            let (release, state) = if matches!(name, "account" | "class") { ("2", "True") } else { ("1", "Reverted") };
             runs(&mut world, name, release, state);
         }
         cut_power(&mut world);
