@@ -32,7 +32,7 @@ const DENIED_TOPIC: &str = "modbus/other/meter";
 type Setting = Option<(&'static str, &'static str)>;
 
 const PACED: Setting = Some(("MQTT_MAX_RATE", "95"));
-const DELAYED: Setting = Some(("COMMIT_DELAY", "30s"));
+const DELAYED: Setting = Some(("COMMIT_DELAY", "50s"));
 
 #[derive(Clone, Copy, PartialEq)]
 enum Case {
