@@ -12,7 +12,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 const ENGINE: &str = "compat internal preflight engine instance host code limits error spec";
 /// The parts of the engine's `host`, from top to bottom. Only `linker` can name the whole state in `guest`.
 const HOST: &str = "linker guest wasi fs sockets http dialer mailbox lifecycle clocks config_store logging preview1 random peripherals \
-                    buffers net stdio p3 signal abi";
+                    buffers net stdio p3 signal wall_clock abi";
 /// The modules of `husk-init`, from top to bottom.
 const INIT: &str = "internal supervise console provision update network storage time system settings journal paths";
 
