@@ -15,7 +15,7 @@ use crate::settings::Settings;
 use crate::upstream::{Failure, Upstream};
 
 /// Minimum time between commits of parked messages, for which no publisher waits.
-const PARK_INTERVAL: Duration = Duration::from_secs(1);
+const PARK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time from which early commits can borrow. On average, they are no more frequent than the commit interval allows.
 const COMMIT_BURST: Duration = Duration::from_secs(1000);
 /// Interval between polls while work is unfinished, such as a connection attempt or a read that has failed.

@@ -52,6 +52,26 @@ fn dropping_link_is_not_a_rate_limit() {
 }
 
 #[test]
+fn late_wake_ups_cost_little_and_keep_the_limit() {
+    let mut rig = Rig::new(&[("MQTT_MAX_RATE", "95")]);
+    rig.enqueue(&[100; 3000]);
+
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut times = Vec::new();
+    while rig.now.as_secs() < 36 {
+        let sent_at = rig.now;
+        rig.now += Duration::from_millis(rng.u64(..100));
+        rig.serve_uplink().unwrap();
+        times.resize(rig.delivered.len(), sent_at);
+        rig.bridge.receive_upstream(&std::mem::take(&mut rig.broker.output), rig.now);
+        rig.bridge.poll(rig.now);
+    }
+
+    assert_eq!(times.len(), 3000);
+    assert!(times.windows(96).all(|window| window[95] - window[0] >= Duration::from_secs(1)));
+}
+
+#[test]
 fn byte_rate_is_limited() {
     let mut rig = Rig::new(&[("MQTT_MAX_BYTE_RATE", "1k")]);
     rig.enqueue(&[4980; 20]);

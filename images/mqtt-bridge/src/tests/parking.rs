@@ -91,7 +91,7 @@ fn parked_messages_are_dropped_only_for_other_topics() {
         deny(&mut rig, "debug", || Verdict::Close);
         while rig.bridge.queue.has_room() {
             rig.push(on("debug", 1, 990));
-            rig.run(1);
+            rig.run(6);
         }
         rig.run(600);
         assert!(rig.bridge.parked().len() > 250 && rig.bridge.parked().evicted == 0);

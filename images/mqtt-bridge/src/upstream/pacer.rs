@@ -10,7 +10,9 @@ use crate::settings::Settings;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Lateness of a wake-up that costs no throughput.
-const BURST: Duration = Duration::from_millis(20);
+const BURST: Duration = Duration::from_millis(500);
+/// The same for the byte rate, which is not also counted per second.
+const BYTE_BURST: Duration = Duration::from_millis(20);
 /// Limits of the learned rate, in messages per second. A single loss in light traffic yields the first.
 const MIN_INITIAL_RATE: f64 = 10.0;
 const MIN_RATE: f64 = 0.5;
@@ -34,6 +36,9 @@ pub(super) struct Pacer {
     next_trial: Duration,
     slowed_at: Duration,
     budget: Budget,
+    byte_budget: Budget,
+    /// Times of the transmissions in the last second, newest first. A burst must not exceed the rate within it.
+    sends: VecDeque<Duration>,
     /// Times of the acknowledgements in the second before the latest one.
     acks: VecDeque<Duration>,
 }
@@ -48,6 +53,8 @@ impl Pacer {
             next_trial: Duration::ZERO,
             slowed_at: Duration::ZERO,
             budget: Budget::new(BURST),
+            byte_budget: Budget::new(BYTE_BURST),
+            sends: VecDeque::new(),
             acks: VecDeque::new(),
         }
     }
@@ -58,7 +65,9 @@ impl Pacer {
     }
 
     pub(super) fn available_at(&self) -> Duration {
-        self.budget.available_at()
+        let oldest = self.rate().and_then(|rate| self.sends.get(rate.ceil() as usize - 1));
+        let second_ends = oldest.map_or(Duration::ZERO, |time| *time + SECOND);
+        self.budget.available_at().max(self.byte_budget.available_at()).max(second_ends)
     }
 
     /// Returns the number of messages that the broker acknowledged in its last active second.
@@ -67,8 +76,15 @@ impl Pacer {
     }
 
     pub(super) fn sent(&mut self, bytes: usize, now: Duration) {
-        let for_bytes = self.byte_rate.map_or(0.0, |rate| bytes as f64 / rate);
-        self.budget.spend(Duration::from_secs_f64(self.rate().map_or(0.0, f64::recip).max(for_bytes)), now);
+        if let Some(rate) = self.byte_rate {
+            self.byte_budget.spend(Duration::from_secs_f64(bytes as f64 / rate), now);
+        }
+
+        if let Some(rate) = self.rate() {
+            self.budget.spend(Duration::from_secs_f64(rate.recip()), now);
+            self.sends.truncate(self.sends.partition_point(|time| now - *time < SECOND).min(MAX_RATE));
+            self.sends.push_front(now);
+        }
     }
 
     pub(super) fn acknowledged(&mut self, now: Duration) {
