@@ -32,7 +32,8 @@ fn bad_releases_are_reverted() {
     let mut world = start();
     apply(&world, &secret("pass"));
     let mut all = mistakes();
-    all.push(("priority", json!({"priorityClassName": "typo"})));
+    // Admission rejects this pod.
+    all.push(("priority", json!({"priorityClassName": "system-node-critical", "priority": 1})));
 
     for (name, _) in &all {
         apply(&world, &workload("DaemonSet", name, "1", &json!({})));
