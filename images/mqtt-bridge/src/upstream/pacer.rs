@@ -9,10 +9,10 @@ use crate::budget::Budget;
 use crate::settings::Settings;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Lateness of a wake-up that costs no throughput.
-const BURST: Duration = Duration::from_millis(500);
-/// The same for the byte rate, which is not also counted per second.
-const BYTE_BURST: Duration = Duration::from_millis(20);
+/// Time by which messages may be early. Larger bursts exceed a broker's limit when the link's delay varies.
+const BURST: Duration = Duration::from_millis(20);
+/// Lateness of a wake-up that the following messages make up for.
+const MAX_LATENESS: Duration = Duration::from_millis(100);
 /// Limits of the learned rate, in messages per second. A single loss in light traffic yields the first.
 const MIN_INITIAL_RATE: f64 = 10.0;
 const MIN_RATE: f64 = 0.5;
@@ -53,7 +53,7 @@ impl Pacer {
             next_trial: Duration::ZERO,
             slowed_at: Duration::ZERO,
             budget: Budget::new(BURST),
-            byte_budget: Budget::new(BYTE_BURST),
+            byte_budget: Budget::new(BURST),
             sends: VecDeque::new(),
             acks: VecDeque::new(),
         }
@@ -81,7 +81,10 @@ impl Pacer {
         }
 
         if let Some(rate) = self.rate() {
-            self.budget.spend(Duration::from_secs_f64(rate.recip()), now);
+            let is_continuous = self.sends.front().is_some_and(|last| now - *last < SECOND);
+            let start = if is_continuous { now.saturating_sub(MAX_LATENESS) } else { now };
+            self.budget.spend(Duration::from_secs_f64(rate.recip()), start);
+
             self.sends.truncate(self.sends.partition_point(|time| now - *time < SECOND).min(MAX_RATE));
             self.sends.push_front(now);
         }
