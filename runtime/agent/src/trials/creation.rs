@@ -30,8 +30,14 @@ pub(crate) async fn substitute(objects: &Objects, pod: &Value) -> Option<Value> 
         restored["metadata"][field] = old[field].take();
     }
 
-    // Admission sets these again.
-    record::remove(&mut restored["spec"], &["priority", "preemptionPolicy", "overhead"]);
+    // Admission sets these again, from classes that may have changed.
+    let spec = &mut restored["spec"];
+    if spec["priorityClassName"].is_string() {
+        record::remove(spec, &["priority", "preemptionPolicy"]);
+    }
+    if spec["runtimeClassName"].is_string() {
+        record::remove(spec, &["overhead"]);
+    }
     Some(restored)
 }
 

@@ -32,8 +32,12 @@ fn bad_releases_are_reverted() {
     let mut world = start();
     apply(&world, &secret("pass"));
     let mut all = mistakes();
+    apply(
+        &world,
+        &json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 9}),
+    );
     // Admission rejects this pod.
-    all.push(("priority", json!({"priorityClassName": "system-node-critical", "priority": 1})));
+    all.push(("priority", json!({"priorityClassName": "high", "priority": 1})));
 
     for (name, _) in &all {
         apply(&world, &workload("DaemonSet", name, "1", &json!({})));
