@@ -37,7 +37,7 @@ fn metered_rollout_has_few_writes() {
     let bytes = device.link.bytes() - bytes_before;
     let statuses = (patches(&plant, "pods") - patches_before).max(1);
     report(&format!("a metered rollout: {bytes} bytes with the API server, {statuses} statuses"));
-    assert!(bytes < 26_000 + 9000 * statuses, "{bytes} bytes with {statuses} statuses");
+    assert!(bytes < 21_000 + 9000 * statuses, "{bytes} bytes with {statuses} statuses");
     assert_eq!(plant.fleet.plane.get("/api/v1/events?fieldSelector=reason=Started")["items"], json!([]));
 
     // The watch leaves the old name out for a while. The second pod takes it past the creation of the first.
