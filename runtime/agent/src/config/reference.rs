@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn page_lists_every_husk_variable() {
         // These are for the build, for this test module and for guests.
-        const OTHERS: [&str; 4] = ["HUSK_COMMIT", "HUSK_REVISION", "HUSK_UPDATE_DOCS", "HUSK_TLS"];
+        const OTHERS: [&str; 5] = ["HUSK_COMMIT", "HUSK_REVISION", "HUSK_UPDATE_DOCS", "HUSK_SERIAL", "HUSK_TLS"];
 
         let crates = fs::read_dir(runtime_dir()).expect("a directory").map(|entry| entry.expect("an entry").path());
         let Source(source) =
