@@ -239,7 +239,8 @@ mod tests {
         fs::write(&obstacle, "").expect("written");
 
         let mut pod = Pod::default();
-        pod.metadata.uid = Some("u-2".into());
+        // No directory can have this name, which rules out the tmpfs.
+        pod.metadata.uid = Some("u".repeat(256));
         let object = PodObject::new(pod, &Default::default());
         let dir = AccountDir::new(&object, Arc::new(Accounts::default()), &MemoryVolumes::none(), temp.path());
 
