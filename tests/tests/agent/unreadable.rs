@@ -79,7 +79,8 @@ fn damaged_owner_keeps_its_dependents_until_it_is_deleted() {
     for (name, ..) in cases {
         deploy(&mut world, name);
     }
-    world.kill();
+    // A kill could undo the controllers' last pass, and a damaged Deployment would not repeat it.
+    assert_eq!(world.terminate(), Some(0));
     for (name, body, _) in cases {
         store_body(&world, ["deployments.apps", "default", name], body);
     }
