@@ -177,3 +177,27 @@ fn lease_interval_beyond_the_grace_period_is_reverted() {
     sign(&plant, 1, "configuration: overrides.yaml, trialSeconds: 40");
     assert_stops(&plant, "", "reverted: ");
 }
+
+#[test]
+fn long_outage_during_a_trial_does_not_stall_the_rollout() {
+    let controller_args = ["--node-monitor-grace-period=15s", "--node-monitor-period=1s"].map(String::from).to_vec();
+    let Some(plant) = Plant::start(Options { controller_args, ..Options::default() }) else { return };
+    let settings = json!({"cluster": {"leaseInterval": "1s"}});
+    let mut canary = plant.add_device("pump-1", &settings);
+    let _other = plant.add_device("pump-2", &settings);
+    wait_for("the reports", || plant.status().iter().all(|node| node["settings"] == 0).then_some(()));
+
+    plant.write("overrides.yaml", "maxPods: 42");
+    sign(&plant, 1, "configuration: overrides.yaml, trialSeconds: 40");
+    let mut command = plant.command(&format!("{CONFIGURE} --retry-time 1s --timeout 3m"));
+    let rollout = std::thread::spawn(move || command.output().expect("husk starts"));
+    wait_for("the trial", || (report(&plant)["settings"]["phase"] == "Trial").then_some(()));
+    canary.world.kill();
+
+    let output = rollout.join().expect("the rollout");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && text.contains("finished: 1 of 2 done, 0 failed, 1 offline"), "{text}");
+
+    canary.start();
+    wait_for("the canary to follow", || (report(&plant)["settings"]["phase"] == "Committed").then_some(()));
+}

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -91,6 +92,10 @@ impl Change for Published {
 
     fn withdrawal(&self) -> Value {
         json!({SETTINGS: null})
+    }
+
+    fn trial_time(&self) -> Option<Duration> {
+        Some(Duration::from_secs(self.document.trial_seconds))
     }
 
     fn is_retrying(&self, node: &Node) -> bool {

@@ -84,6 +84,16 @@ struct Seen {
     line: String,
     busy_since: Option<Instant>,
     failing_since: Option<Instant>,
+    /// The time since which it has been offline in the middle of the change.
+    silent_since: Option<Instant>,
+}
+
+impl Seen {
+    fn reset_timers(&mut self) {
+        self.busy_since = None;
+        self.failing_since = None;
+        self.silent_since = None;
+    }
 }
 
 struct Run<'a, T> {
@@ -126,7 +136,7 @@ impl Rollout {
                 Err(error) if error.code() != Some(401) && (error.is_transient() || error.is_not_found()) => {
                     outage.get_or_insert_with(|| err(format_args!("{error}; retrying")));
                     // The nodes are not to blame for this time.
-                    run.seen.values_mut().for_each(|seen| (seen.busy_since, seen.failing_since) = (None, None));
+                    run.seen.values_mut().for_each(Seen::reset_timers);
                 }
                 Err(error) => {
                     return Err(error).context("the rollout is interrupted; run the same command to resume it");
@@ -220,6 +230,16 @@ impl<T: Target> Run<'_, T> {
             }
             _ => seen.failing_since = None,
         }
+
+        // A node that the change has cut off returns after its trial, so a longer silence is an ordinary outage.
+        let is_silent = !member.is_online && matches!(member.state, State::Changing(_));
+        seen.silent_since = is_silent.then(|| seen.silent_since.unwrap_or(now));
+        if let (Some(since), Some(trial)) = (seen.silent_since, self.target.trial_time())
+            && now - since >= trial.saturating_add(self.flags.retry_time)
+        {
+            member.state = State::Requested("no result of its trial".into());
+        }
+
         seen.busy_since = member.is_busy().then(|| seen.busy_since.unwrap_or(now));
         if seen.busy_since.is_some_and(|since| now - since >= self.flags.timeout) {
             member.state = State::Failed(format!("it did not finish within {:?}", self.flags.timeout));

@@ -1,5 +1,7 @@
 //! The interface between a rollout and the objects that it changes.
 
+use std::time::Duration;
+
 use husk_cluster::{Client, Error, Patch, encode};
 use serde_json::{Value, json};
 
@@ -19,6 +21,11 @@ pub(in crate::fleet) trait Target {
 
     /// Returns whether a node can act on a request now.
     fn is_online(&self, node: &Node) -> bool;
+
+    /// Returns the time within which a node undoes a change that has cut it off, if that is known.
+    fn trial_time(&self) -> Option<Duration> {
+        None
+    }
 
     /// Requests the change of these nodes.
     async fn request(&mut self, nodes: &[&Node]) -> Result<(), Error>;
@@ -49,6 +56,11 @@ pub(in crate::fleet) trait Change {
 
     /// Returns the annotations that withdraw the request.
     fn withdrawal(&self) -> Value;
+
+    /// See [`Target::trial_time`].
+    fn trial_time(&self) -> Option<Duration> {
+        None
+    }
 
     /// Returns the annotations that a node needs next, while it works on the request.
     fn follow_up(&self, _node: &Node) -> Option<Value> {
@@ -93,6 +105,10 @@ impl Target for Annotations<'_> {
 
     fn is_online(&self, node: &Node) -> bool {
         node.is_online()
+    }
+
+    fn trial_time(&self) -> Option<Duration> {
+        self.change.trial_time()
     }
 
     async fn request(&mut self, nodes: &[&Node]) -> Result<(), Error> {
