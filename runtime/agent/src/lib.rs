@@ -40,6 +40,7 @@ cfg_if::cfg_if! {
         #[cfg(feature = "pull")]
         mod otlp;
         mod pod_sync;
+        mod provisioning;
         mod restart;
         mod sources;
         mod state;
@@ -82,7 +83,11 @@ pub mod internal {
     #[cfg(target_os = "linux")]
     pub use crate::managed::{Managed, check_overrides};
     #[cfg(target_os = "linux")]
+    pub use crate::provisioning::{CREDENTIAL_FILES, check_credentials, merge_files, serial_ports};
+    #[cfg(target_os = "linux")]
     pub use crate::restart::REBOOT_MESSAGE;
+    #[cfg(target_os = "linux")]
+    pub use crate::sources::static_pods::check_pod_file;
     #[cfg(target_os = "linux")]
     pub use crate::state::protected_files::protect_keys;
 }

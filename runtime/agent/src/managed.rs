@@ -126,9 +126,8 @@ impl Managed {
     }
 
     fn merge_text(&self, overrides: &str) -> Result<Configuration, String> {
-        let as_json = |text: &str| Ok::<_, InvalidConfiguration>(Settings::parse(text)?.json_mut().take());
         let mut merged = match &self.config_file {
-            Some(path) => parse_file(path, as_json).map_err(|error| error.to_string())?,
+            Some(path) => read_as_json(path)?,
             None => Value::Null,
         };
 
@@ -208,8 +207,14 @@ pub fn check_overrides(text: &str) -> Result<Value, String> {
     }
 }
 
+/// Parses a configuration file without decoding it.
+pub(crate) fn read_as_json(path: &Path) -> Result<Value, String> {
+    let as_json = |text: &str| Ok::<_, InvalidConfiguration>(Settings::parse(text)?.json_mut().take());
+    parse_file(path, as_json).map_err(|error| error.to_string())
+}
+
 /// Merges mappings by key. Any other value replaces the old one.
-fn override_by(own: &mut Value, overrides: Value) {
+pub(crate) fn override_by(own: &mut Value, overrides: Value) {
     match (own, overrides) {
         (_, Value::Null) => {}
         (Value::Object(own), Value::Object(fields)) => {

@@ -238,6 +238,8 @@ fn program(name: &str, bytes: &[u8]) -> Result<Program, Error> {
 
 fn loader_files(kit: &Kit, signer: Option<&Signer>) -> Result<Files, Error> {
     let mut files = kit.tree(parts::LOADER);
+    // Init merges a config.yaml only on a card with this file, so that an update does not change its meaning.
+    files.insert("FEATURES".into(), b"merge-config\n".to_vec());
     let Some(signer) = signer else { return Ok(files) };
 
     for (name, content) in files.iter_mut().filter(|(name, _)| name.ends_with(".EFI")) {

@@ -1,8 +1,10 @@
-//! A minimal command prompt on the serial console, for inspecting a board on site.
+//! A minimal command prompt on the screen and the serial port, for inspecting a board on site.
 
+pub(crate) mod overview;
+pub(crate) mod ports;
 mod selftest;
+pub(crate) mod status_file;
 
-use std::io::BufRead as _;
 use std::path::PathBuf;
 use std::process::Child;
 use std::sync::mpsc::Sender;
@@ -38,16 +40,19 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts a thread that reads console commands. There is no authentication: physical access implies full control.
 pub(crate) fn watch(sender: &Sender<Event>) {
+    let Some(terminals) = journal::terminals::get() else { return };
     let sender = sender.clone();
     thread::spawn(move || {
-        let (stdin, mut foreground) = (std::io::stdin().lock(), ForegroundCommand(None));
-        for line in stdin.split(b'\n').map_while(Result::ok) {
+        let mut foreground = ForegroundCommand(None);
+        loop {
+            let line = terminals.read_line();
             foreground.finish();
             // Plugging in a cable can produce bytes that are not UTF-8.
             let line = String::from_utf8_lossy(&line);
             let args: Vec<&str> = line.split_whitespace().collect();
             match args.join(" ").as_str() {
                 "" | "status" => {
+                    journal::logging::problems().iter().for_each(out);
                     foreground.run(&["get", "nodes"]);
                     foreground.run(&["get", "pods", "-A"]);
                 }

@@ -2,7 +2,9 @@
 //! that exited.
 
 pub(crate) mod logging;
+mod screen;
 pub(crate) mod stdio;
+pub(crate) mod terminals;
 
 use std::collections::VecDeque;
 use std::fmt::{Display, Write as _};
@@ -16,7 +18,8 @@ use std::{mem, thread};
 
 use husk_node::host::storage::PROBLEM_FILE;
 
-pub(crate) use self::logging::log;
+use self::logging::Change;
+pub(crate) use self::logging::{log, problem};
 use self::stdio::err;
 use crate::paths::DATA;
 
@@ -80,6 +83,7 @@ pub(crate) fn is_unwritable() -> bool {
 /// Publishes why changes are not saved, for the Node's conditions and the status page. `None` means that they are.
 pub(crate) fn publish_problem(message: Option<&str>) {
     let _ = message.map_or_else(|| fs::remove_file(PROBLEM_FILE), |message| fs::write(PROBLEM_FILE, message));
+    Change::Likely.signal();
 }
 
 /// Forwards an agent's log to the console. Saves its lines about failed pods, and its last lines, which contain any
@@ -90,6 +94,7 @@ pub(crate) fn forward_agent_log(log: impl Read + Send + 'static) {
         for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line).into_owned();
             err(&line);
+            Change::Possible.signal();
             if failures.admit(&line, Instant::now()) {
                 append("agent", line);
                 continue;

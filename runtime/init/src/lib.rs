@@ -18,12 +18,13 @@ mod time;
 mod update;
 
 use std::convert::Infallible;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use husk_node::host::storage::problem as storage_problem;
 
-use self::journal::{log, logging};
+use self::console::ports::{self, Ports};
+use self::journal::{log, terminals};
 use self::paths::{CONFIG, DATA};
 use self::provision::setup::Setup;
 use self::provision::{hostname, join};
@@ -57,16 +58,18 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
         return Err(NotProcessOne);
     }
     mounts::system();
-    logging::open_console();
+    // Without a console, the standard streams stay as they are.
+    let _ = terminals::open();
     let (version, busy) = (env!("CARGO_PKG_VERSION"), clock::cpu_seconds().unwrap_or_default());
     log(format_args!("husk {version} on {}; kernel boot CPU time {busy:.2} s", std::env::consts::ARCH));
     let watchdog = Watchdog::start();
     let mut board = Board::read(board_file);
     modules::load(modules::BOOT_ORDER);
-    let (data, setup) = open_card(&board, &watchdog);
+    let (data, setup, declared) = open_card(&board, &watchdog);
 
     spares::await_unreadable_settings();
     let working = board.override_by_data_partition();
+    let ports = Ports::assign(&board, declared);
     watchdog.configure(&board.watchdog());
     clock::set();
     for dir in ["pods", "bundles", "trust.d"] {
@@ -79,14 +82,18 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     network::start(&board, working);
     journal_writer::start();
 
-    let config = settings::agent_config(&|error| log(format_args!("{error}; falling back to {CONFIG}")));
+    let config = settings::agent_config(&|error| {
+        let text = format!("{error}; falling back to {CONFIG}");
+        log(&text);
+        journal::problem("config", Some(text));
+    });
     setup.into_iter().for_each(|setup| setup.finish(&config, &watchdog));
     vault::end_provisioning();
     join::from_data_partition(&config);
     spares::protect();
     update::start(board.update.unwrap_or_default(), data);
 
-    let power = supervise::run(&board, &config, data, &watchdog);
+    let power = supervise::run(&board, &config, data, &ports, &watchdog);
     update::stop();
     journal::write();
     clock::save();
@@ -99,13 +106,15 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     power.switch()
 }
 
-/// Mounts the slot and the data, and takes the files of the settings partition. Returns that partition if it is usable.
-fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>) {
+/// Mounts the slot and the data, and takes the files of the settings partition. Returns that partition if it is usable,
+/// and the serial ports that it declares if the data partition is not.
+fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>, Vec<PathBuf>) {
     // Such an image does not know its hardware, so even the card and the watchdog need their drivers found first.
     let is_generic = modules::has_early_drivers();
     if is_generic {
         modules::serve_requests();
         card::discover(Duration::from_secs(board.data.wait_seconds), watchdog);
+        ports::reserve_early(&provision::config::declared_ports());
         system_slot::mount_running(watchdog);
         watchdog.provide_device();
     }
@@ -115,6 +124,7 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>) {
         system_slot::mount_running(watchdog);
     }
 
+    let declared = if data == Mounted::Partition { Vec::new() } else { provision::config::declared_ports() };
     let mut setup = Setup::open();
     if data == Mounted::Partition {
         setup.iter_mut().for_each(Setup::take_reset_request);
@@ -132,5 +142,5 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>) {
         Mounted::Partition => setup.iter_mut().for_each(Setup::import_files),
         _ => setup.take().into_iter().for_each(|setup| setup.refuse(&storage_problem().unwrap_or_default())),
     }
-    (data, setup)
+    (data, setup, declared)
 }

@@ -12,7 +12,9 @@ use husk_agent::{Configuration, ConfigurationError};
 use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, spare};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::sections::{Check, InterfaceEntry, Network, RouteEntry, Time, Update, UsbJoin, Vlan, Wifi};
+pub(crate) use self::sections::{
+    Check, Console, InterfaceEntry, Network, RouteEntry, Time, Update, UsbJoin, Vlan, Wifi,
+};
 use crate::journal::log;
 use crate::paths::{CONFIG, DATA};
 
@@ -98,6 +100,10 @@ pub(crate) struct Board {
     /// The join files that are accepted from USB drives. Default: `Unused`.
     pub(crate) usb_join: Option<UsbJoin>,
     pub(crate) update: Option<Update>,
+    /// The terminals of the console. A port that is declared as a peripheral is never one of them. Default: `All`.
+    pub(crate) console: Option<Console>,
+    /// Whether a keyboard can enter commands. The screen shows the overview either way. Default: `true`.
+    pub(crate) keyboard: Option<bool>,
 }
 
 /// The partition that holds persistent data.
@@ -216,7 +222,14 @@ impl Board {
         self.watchdog = overrides.watchdog.or(self.watchdog.take());
         self.usb_join = overrides.usb_join.or(self.usb_join);
         self.update = overrides.update.or(self.update);
+        self.console = overrides.console.or(self.console);
+        self.keyboard = overrides.keyboard.or(self.keyboard);
         true
+    }
+
+    /// Returns whether the console may use a screen.
+    pub(crate) fn uses_screen(&self) -> bool {
+        !matches!(self.console, Some(Console::Serial | Console::None))
     }
 
     /// Returns the watchdog configuration, or its default.

@@ -13,7 +13,10 @@ use husk_util::internal::Backoff;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::console;
+use crate::console::ports::Ports;
+use crate::console::status_file::StatusFile;
+use crate::console::{self, overview};
+use crate::journal::logging::Change;
 use crate::journal::{self, log};
 use crate::provision::usb;
 use crate::settings::Board;
@@ -46,8 +49,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// needs any.
 const OPEN_FILES: u64 = 1 << 20;
 
+/// The reason of a shutdown that leaves no time for a self-test.
+const POWER_FAILURE: &str = "power failure";
+
 /// Supervises the agent until the board must shut down. Returns whether to power off or reboot.
-pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchdog) -> Power {
+pub(crate) fn run(board: &Board, config: &Path, data: Mounted, ports: &Ports, watchdog: &Watchdog) -> Power {
     let limit = Rlimit { current: Some(OPEN_FILES), maximum: Some(OPEN_FILES) };
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         log(format_args!("cannot raise the open file limit: {error}"));
@@ -66,12 +72,20 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
     let reboot_after = Duration::from_secs(board.watchdog().reboot_after_seconds.into());
     let mut last_healthy = Instant::now();
     let mut stalls = StallMonitor::default();
+    let overview = board.uses_screen().then(overview::start).flatten();
+    let mut status_file = StatusFile::new();
     let (power, reason) = loop {
         match events.recv_timeout(POLL_INTERVAL) {
             Ok(Event::Shutdown(power, reason)) => break (power, reason),
-            Ok(Event::ChildExited) => agent.reap().into_iter().for_each(|status| agent.schedule_restart(status)),
+            Ok(Event::ChildExited) => {
+                if let Some(status) = agent.reap() {
+                    ports.release_declared();
+                    agent.schedule_restart(status);
+                }
+            }
             Ok(Event::Ready) => {
                 (agent.last_heartbeat, agent.is_healthy) = (Instant::now(), true);
+                ports.reassign();
                 // Wait until the agent is ready, because it creates the data directory.
                 if let Some(restart_agent) = restart_agent.take() {
                     usb::watch(config.to_owned(), board.usb_join.unwrap_or_default(), restart_agent);
@@ -88,11 +102,18 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
                 }
             }
             Ok(Event::Heartbeat) => agent.last_heartbeat = Instant::now(),
+            // The agent is stopping by itself, and may start again with other settings in the same process.
+            Ok(Event::ExtendTimeout(_)) => ports.release_declared(),
             // The senders live as long as this process, so the channel never disconnects.
-            Ok(Event::ExtendTimeout(_)) | Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
+            Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
         }
         agent.poll(Instant::now());
         watchdog.report_progress();
+
+        let change = Change::take();
+        status_file.iter_mut().for_each(|file| file.poll(change, agent.is_healthy));
+        overview.iter().filter(|_| change.is_some()).for_each(thread::Thread::unpark);
+
         // The board is unattended, so reboot it automatically. That recovers a stalled SD card and replays the file
         // system journal.
         let of_card = data.problem().or_else(retry::reason);
@@ -105,6 +126,12 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
         }
     };
     log(format_args!("{reason}: stopping pods and shutting down"));
+    if let Some(mut file) = status_file {
+        if power == Power::Off && reason != POWER_FAILURE {
+            file.flush();
+        }
+        file.close(watchdog);
+    }
     agent.stop(&events, watchdog);
     power
 }
@@ -230,7 +257,7 @@ fn watch_signals(sender: &Sender<Event>) {
         // Ctrl-Alt-Del.
         (SignalKind::interrupt(), Event::Shutdown(Power::Reboot, "Ctrl-Alt-Del")),
         (SignalKind::user_defined2(), Event::Shutdown(Power::Off, "USR2")),
-        (SignalKind::from_raw(libc::SIGPWR), Event::Shutdown(Power::Off, "power failure")),
+        (SignalKind::from_raw(libc::SIGPWR), Event::Shutdown(Power::Off, POWER_FAILURE)),
     ]);
     trap_ctrl_alt_del();
     let sender = sender.clone();

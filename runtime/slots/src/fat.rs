@@ -1,5 +1,6 @@
 //! Locates data in a FAT16 file system without mounting it, because a mount changes its bytes.
 
+pub(crate) mod pristine;
 pub(crate) mod write;
 
 use std::io;
@@ -39,7 +40,13 @@ impl Geometry {
 
 /// Returns the number of bytes up to the end of the last used cluster of a file system image.
 pub fn used_size(image: &impl Disk) -> io::Result<u64> {
-    let geometry = Geometry::read(image, 0)?;
+    used_size_at(image, 0)
+}
+
+/// Like [`used_size`], for the file system at byte `start` of a disk.
+#[doc(hidden)]
+pub fn used_size_at(image: &impl Disk, start: u64) -> io::Result<u64> {
+    let geometry = Geometry::read(image, start)?;
     let (mut clusters, mut first_unused) = (0, 0);
     for index in 0..geometry.table_size / SECTOR_SIZE {
         for entry in image.read_sector(geometry.table + index * SECTOR_SIZE)?.chunks_exact(2) {
@@ -49,7 +56,7 @@ pub fn used_size(image: &impl Disk) -> io::Result<u64> {
             }
         }
     }
-    Ok(geometry.cluster_offset(first_unused))
+    Ok(geometry.cluster_offset(first_unused) - start)
 }
 
 /// Finds a file by its 8.3 name in the root directory of the file system at byte `start`. Returns the offset of its
@@ -79,7 +86,8 @@ pub fn read(disk: &impl Disk, start: u64, name: &[u8; 11], limit: usize) -> Opti
 
 /// Like [`read`], with the cause of a failure. Damage is reported as `InvalidData`, or as `UnexpectedEof` if it points
 /// beyond the disk.
-pub(crate) fn try_read(disk: &impl Disk, start: u64, name: &[u8; 11], limit: usize) -> io::Result<Vec<u8>> {
+#[doc(hidden)]
+pub fn try_read(disk: &impl Disk, start: u64, name: &[u8; 11], limit: usize) -> io::Result<Vec<u8>> {
     let geometry = Geometry::read(disk, start)?;
     let found = find(disk, start, name)?.filter(|(_, size)| geometry.cluster_size > 0 && *size <= limit as u64);
     let (offset, size) = found.ok_or_else(|| invalid("the file is missing or damaged"))?;

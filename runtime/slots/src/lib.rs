@@ -10,6 +10,7 @@ pub mod fat;
 #[cfg(test)]
 mod faulty_disk;
 mod gpt;
+mod identity;
 pub mod layout;
 mod partitions;
 mod state;
@@ -24,10 +25,13 @@ pub use self::state::BootState;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::boot_guard::{BootGuard, KERNEL_FILE, LABEL_FILE, label, label_offset, write_label};
-    pub use crate::fat::read as read_fat_file;
+    pub use crate::fat::pristine::Pristine;
+    pub use crate::fat::used_size_at as fat_used_size;
     pub use crate::fat::write::{FatFile, image as fat_image};
+    pub use crate::fat::{read as read_fat_file, try_read as try_read_fat_file};
+    pub use crate::identity::{DiskId, IMAGE_TABLES_END};
     pub use crate::partitions::{
-        CARD_SIZE, LARGE_SLOT_SIZE, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, grow,
+        CARD_SIZE, LARGE_SLOT_SIZE, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, grow, grow_with_sectors,
     };
 
     /// Name of the file that identifies a build. It is in the root of the slot, and in `/etc/husk` of the initramfs.
@@ -68,6 +72,11 @@ fn update(disk: &impl Disk, offset: u64, sector: &Sector) -> io::Result<()> {
         return Ok(());
     }
     disk.write_sector(offset, sector)
+}
+
+/// Calls [`update`] for each sector, in order.
+fn update_all(disk: &impl Disk, sectors: &[(u64, Sector)]) -> io::Result<()> {
+    sectors.iter().try_for_each(|(offset, sector)| update(disk, *offset, sector))
 }
 
 fn crc32(bytes: &[u8]) -> u32 {

@@ -11,7 +11,8 @@ use serde_json::{Map, Value};
 /// Maximum size of a description in bytes.
 const MAX_SIZE: u64 = 1 << 20;
 /// The fields that go into `board.yaml`.
-const BOARD_FIELDS: [&str; 7] = ["hostname", "network", "time", "update", "usbJoin", "watchdog", "wifi"];
+const BOARD_FIELDS: [&str; 9] =
+    ["console", "hostname", "keyboard", "network", "time", "update", "usbJoin", "watchdog", "wifi"];
 
 /// A description whose paths have been resolved. docs/reference/card.md explains the fields.
 #[derive(Default, Deserialize)]

@@ -1,36 +1,62 @@
-//! Logging to the console, the only output that is available from boot to shutdown.
+//! Init's messages and problems. Both signal that the state of the board may have changed, so nothing has to poll it.
 
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions};
-use std::io::Write as _;
-use std::os::fd::AsRawFd as _;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Mutex, PoisonError};
 
-use rustix::termios::{InputModes, LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use super::stdio::err;
 
-/// Connects the standard streams to the console, in case the kernel could not.
-pub(crate) fn open_console() {
-    let Ok(console) = OpenOptions::new().read(true).write(true).open("/dev/console") else { return };
-    for standard in 0..=2 {
-        // SAFETY: both are file descriptor numbers, and nothing in this process owns the standard ones yet.
-        let _ = unsafe { libc::dup2(console.as_raw_fd(), standard) };
-    }
-    ignore_noise(&console);
+static PROBLEMS: Mutex<Vec<(&str, String)>> = Mutex::new(Vec::new());
+static CHANGE: AtomicU8 = AtomicU8::new(0);
+
+/// The strength of a sign that the state of the board has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// The agent has logged a line.
+    Possible = 1,
+    /// Init has logged a line, or has changed the network.
+    Likely = 2,
 }
 
-/// Makes the console immune to line noise, since a disconnected serial line can receive any byte. Noise must not stop
-/// output and block writers (Ctrl-S), end the input (Ctrl-D), or power off the board (a break followed by a `SysRq`
-/// key).
-fn ignore_noise(console: &File) {
-    let _ = fs::write("/proc/sys/kernel/sysrq", "0");
-    let Ok(mut settings) = tcgetattr(console) else { return };
-    settings.input_modes -= InputModes::IXON;
-    settings.local_modes -= LocalModes::ISIG;
-    settings.special_codes[SpecialCodeIndex::VEOF] = libc::_POSIX_VDISABLE;
-    let _ = tcsetattr(console, OptionalActions::Now, &settings);
+impl Change {
+    pub(crate) fn signal(self) {
+        CHANGE.fetch_max(self as u8, Ordering::Relaxed);
+    }
+
+    /// Returns the strongest sign since the last call.
+    pub(crate) fn take() -> Option<Self> {
+        match CHANGE.swap(0, Ordering::Relaxed) {
+            0 => None,
+            1 => Some(Self::Possible),
+            _ => Some(Self::Likely),
+        }
+    }
 }
 
 /// Writes a line to the console and also to the journal, because the console may be unattended.
 pub(crate) fn log(line: impl Display) {
-    super::append("init", &line);
-    let _ = writeln!(std::io::stderr().lock(), "init: {line}");
+    log_line(&line);
+}
+
+fn log_line(line: &dyn Display) {
+    super::append("init", line);
+    err(format_args!("init: {line}"));
+    Change::Likely.signal();
+}
+
+/// Sets or clears the problems of one part of init, one per line, for the screen and `status.txt`.
+pub(crate) fn problem(key: &'static str, text: Option<String>) {
+    let mut problems = PROBLEMS.lock().unwrap_or_else(PoisonError::into_inner);
+    problems.retain(|(other, _)| *other != key);
+    problems.extend(text.map(|text| (key, text)));
+    Change::Likely.signal();
+}
+
+/// Returns the problems of the data partition and of init.
+pub(crate) fn problems() -> Vec<String> {
+    let mut lines = Vec::from_iter(husk_node::host::storage::problem());
+    for (_, text) in PROBLEMS.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        text.lines().for_each(|line| lines.push(line.into()));
+    }
+    lines
 }

@@ -3,12 +3,22 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
-/// Writes a line to standard output.
+use super::terminals;
+
+/// Writes a line to the console, or to standard output in a child process.
 pub(crate) fn out(line: impl Display) {
-    let _ = writeln!(io::stdout(), "{line}");
+    write(&mut io::stdout(), &line);
 }
 
-/// Writes a line to standard error.
+/// Writes a line to the console, or to standard error in a child process.
 pub(crate) fn err(line: impl Display) {
-    let _ = writeln!(io::stderr(), "{line}");
+    write(&mut io::stderr(), &line);
+}
+
+fn write(stream: &mut dyn Write, line: &dyn Display) {
+    let line = format!("{line}\n");
+    match terminals::get() {
+        Some(terminals) => terminals.write(line.as_bytes()),
+        None => drop(stream.write_all(line.as_bytes())),
+    }
 }

@@ -15,6 +15,7 @@ use super::settings::Settings;
 use super::trial::Trial;
 use super::{Event, messages, netlink, selection, wifi};
 use crate::journal::log;
+use crate::journal::logging::Change;
 use crate::network::link::Link;
 use crate::network::resolv_conf::{self, ResolvConf};
 use crate::settings::{Proof, Working};
@@ -338,6 +339,7 @@ impl Manager {
             let _ = if is_metered { std::fs::write(METERED_FILE, "") } else { std::fs::remove_file(METERED_FILE) };
             let _ = self.time_client.send(Uplink { is_up: state.0.has_uplink(), servers: state.1.clone() });
             self.published = Some(state);
+            Change::Likely.signal();
         }
     }
 

@@ -4,34 +4,33 @@
 
 use std::fs;
 use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use husk_agent::Configuration;
+use husk_agent::internal::{CREDENTIAL_FILES, check_credentials, check_pod_file};
 use husk_images::bundle::Trust;
 use husk_images::internal::digest;
 use husk_util::internal::{Durability, FileMode, Replacement, read_file_limited, spare};
-use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 
-use crate::journal::log;
+use crate::journal::{self, log};
 use crate::network;
 use crate::paths::{self, DATA};
-use crate::provision::join;
+use crate::provision::partition::{self, Mount, STATUS, make_writable, path};
+use crate::provision::{config, join};
 use crate::settings::{self, Board};
-use crate::storage::{card, reset, vault};
+use crate::storage::{reset, vault};
 use crate::system::child;
 use crate::system::watchdog::Watchdog;
 
-const MOUNT_POINT: &str = "/run/setup";
-const FLAGS: MountFlags =
-    MountFlags::NOSUID.union(MountFlags::NODEV).union(MountFlags::NOEXEC).union(MountFlags::NOATIME);
 const REPORT: &str = "report.txt";
 /// The name of a file while it is overwritten. Under its own name, the next boot would import the zeros.
 const ERASING: &str = ".erasing";
 /// The file on the data partition with the digests of the files that were imported and left in place.
 const IMPORTED: &str = "imported-settings";
 /// Names that are no mistake: Husk's own, and those of Windows.
-const IGNORED: [&str; 4] = ["readme.txt", REPORT, "system volume information", "$recycle.bin"];
+const IGNORED: [&str; 7] =
+    ["readme.txt", REPORT, STATUS, "install", "install.txt", "system volume information", "$recycle.bin"];
 /// Maximum size of a file other than a bundle in bytes, and of a child's message.
 const MAX_FILE_SIZE: u64 = 4 << 20;
 const MAX_MESSAGE_SIZE: u64 = 2000;
@@ -40,27 +39,30 @@ const MAX_MESSAGE_SIZE: u64 = 2000;
 pub(crate) struct Setup {
     /// The files, by their paths in it.
     files: Vec<String>,
+    /// The files that can be imported only once the configuration and the host name are known.
+    deferred: Vec<String>,
     /// The lines of [`IMPORTED`], before and after this import.
     imported: (String, String),
     problems: Vec<String>,
+    _mount: Mount,
 }
 
 impl Setup {
     /// Mounts the partition, if the card has one.
     pub(crate) fn open() -> Option<Self> {
-        let device = card::partition(|partitions| partitions.settings.as_ref())?;
-        let _ = fs::create_dir_all(MOUNT_POINT);
-        // Most boots find nothing new, and do not write.
-        if let Err(error) = mount(&device, MOUNT_POINT, "vfat", FLAGS | MountFlags::RDONLY, c"shortname=lower,utf8") {
-            log(format_args!("{}: cannot mount the settings partition: {error}; format it as FAT", device.display()));
-            return None;
-        }
+        let device = partition::device()?;
+        let mount = partition::mount().inspect_err(|error| {
+            let text = format!("{}: cannot mount the settings partition: {error}; format it as FAT", device.display());
+            log(&text);
+            journal::problem(REPORT, Some(text));
+        });
+        let mount = mount.ok()?;
 
         let mut files = Vec::new();
-        for name in names(&path("")).filter(|name| !IGNORED.contains(&name.to_lowercase().as_str())) {
+        for name in names(&path("")).filter(|name| !IGNORED.contains(&name.to_ascii_lowercase().as_str())) {
             match path(&name).is_dir() {
-                true => files.extend(names(&path(&name)).map(|inner| format!("{}/{inner}", name.to_lowercase()))),
-                false => files.push(name.to_lowercase()),
+                true => files.extend(names(&path(&name)).map(|inner| format!("{}/{inner}", name.to_ascii_lowercase()))),
+                false => files.push(name.to_ascii_lowercase()),
             }
         }
         files.sort();
@@ -68,12 +70,29 @@ impl Setup {
         if path(ERASING).exists() {
             let _ = make_writable().and_then(|()| finish_erasing());
         }
-        Some(Self { files, imported: Default::default(), problems: Vec::new() })
+        Some(Self { files, deferred: Vec::new(), imported: Default::default(), problems: Vec::new(), _mount: mount })
     }
 
-    /// Passes a request for a factory reset on to the data partition. Editors may have given it an extension.
+    /// Returns the text of a request, which is then not imported. An editor may have added `.txt` to its name.
+    pub(crate) fn read(&mut self, name: &str) -> Option<String> {
+        self.files.retain(|file| !is_request(file, name));
+        let file = spellings(name).into_iter().find(|file| path(file).is_file())?;
+
+        let text = read_file(&file).and_then(|bytes| {
+            husk_api::decode_text(&bytes).map(String::from).map_err(|error| format!("the file {error}"))
+        });
+        text.map_err(|cause| self.note(&file, Err(cause))).ok()
+    }
+
+    /// Overwrites and removes a request.
+    pub(crate) fn remove(&mut self, name: &str) -> Result<(), String> {
+        self.files.retain(|file| !is_request(file, name));
+        spellings(name).iter().filter(|file| path(file).is_file()).try_for_each(|file| erase(file))
+    }
+
+    /// Passes a request for a factory reset on to the data partition.
     pub(crate) fn take_reset_request(&mut self) {
-        let requests: Vec<_> = self.files.extract_if(.., |name| name.starts_with(reset::REQUEST)).collect();
+        let requests: Vec<_> = self.files.extract_if(.., |name| is_request(name, reset::REQUEST)).collect();
         for name in requests {
             // A request that could not be removed would erase the data at every boot.
             let taken = make_writable().and_then(|()| fs::remove_file(path(&name))).and_then(|()| {
@@ -88,37 +107,53 @@ impl Setup {
     pub(crate) fn import_files(&mut self) {
         let is_closed = settings::is_verified() && !vault::is_unprovisioned();
         self.imported.0 = fs::read_to_string(Path::new(DATA).join(IMPORTED)).unwrap_or_default();
+        let credentials = check_complete_credentials();
 
         for name in std::mem::take(&mut self.files) {
-            let needs_child = name == join::FILE || name.starts_with("bundles/");
-            let content = if needs_child { Ok(Vec::new()) } else { read_file_limited(&path(&name), MAX_FILE_SIZE) };
+            let is_deferred = name == join::FILE || name.starts_with("bundles/") || name.starts_with("pods/");
+            let content = if is_deferred { Ok(Vec::new()) } else { check_name(&name).and_then(|()| read_file(&name)) };
             let line = format!("{} {name}\n", digest(content.as_deref().unwrap_or_default()));
 
-            if self.imported.0.contains(&line) {
+            if let Err(cause) = content {
+                self.note(&name, Err(cause));
+            } else if self.imported.0.contains(&line) {
                 self.imported.1 += &line;
             } else if is_closed && !content.as_ref().is_ok_and(|content| grants_nothing(&name, content)) {
                 self.note(&name, Err("a verified board takes this only at its first boot; add a factory reset".into()));
-            } else if needs_child {
-                self.files.push(name);
+            } else if is_deferred {
+                self.deferred.push(name);
+            } else if name.starts_with("credentials/") && credentials.is_err() {
+                self.note(&name, credentials.clone());
             } else {
-                let result = content.map_err(|error| error.to_string()).and_then(|content| import(&name, &content));
+                let result = content.and_then(|content| import(&name, &content));
                 self.imported.1 += if result.is_ok() && path(&name).exists() { &line } else { "" };
                 self.note(&name, result);
             }
         }
     }
 
-    /// Submits the bundles and the join file, and closes the partition.
+    /// Submits the manifests, the bundles and the join file, and closes the partition.
     ///
     /// It must run before init starts to reap children, because it needs their exit status.
     pub(crate) fn finish(mut self, config: &Path, watchdog: &Watchdog) {
-        // The pods of a bundle would make the board keep its default name.
-        self.files.sort_by_key(|name| name != join::FILE);
-        for name in std::mem::take(&mut self.files) {
-            let command =
-                if name == join::FILE { join::prepare(&path(&name), config) } else { import_bundle(&name, config) };
-            let result = run(command, watchdog).and_then(|()| erase(&name));
-            self.note(&name, result);
+        let (managed, own) = settings::managed();
+        let in_force = managed.configuration(own);
+
+        // The pods of a bundle would make the board keep its default name. Manifests are meant to.
+        let deferred = std::mem::take(&mut self.deferred);
+        for kind in ["pods/", join::FILE, "bundles/"] {
+            for name in deferred.iter().filter(|name| name.starts_with(kind)) {
+                let result = match kind {
+                    "pods/" => import_pod_file(name, &in_force),
+                    join::FILE => run(join::prepare(&path(name), config), watchdog),
+                    _ => run(import_bundle(name, config), watchdog),
+                };
+                self.note(name, result.and_then(|()| erase(name)));
+            }
+        }
+
+        if let Some(warning) = config::warning(&in_force).filter(|_| config.starts_with(DATA)) {
+            self.note(config::FILE, Err(warning));
         }
 
         let (before, after) = &self.imported;
@@ -134,7 +169,8 @@ impl Setup {
         self.close();
     }
 
-    fn note(&mut self, name: &str, result: Result<(), String>) {
+    /// Logs that a file was used, or adds the reason why it was not to the report.
+    pub(crate) fn note(&mut self, name: &str, result: Result<(), String>) {
         match result {
             Ok(()) => log(format_args!("settings partition: took {name}")),
             Err(cause) => self.problems.push(format!("{name}: {cause}")),
@@ -146,18 +182,32 @@ impl Setup {
         let report: String = self.problems.iter().map(|problem| format!("{problem}\r\n")).collect();
 
         if fs::read(path(REPORT)).unwrap_or_default() != report.as_bytes() {
-            let write =
-                |()| if report.is_empty() { fs::remove_file(path(REPORT)) } else { fs::write(path(REPORT), &report) };
-            if let Err(error) = make_writable().and_then(write) {
+            let written = match report.is_empty() {
+                true => make_writable().and_then(|()| fs::remove_file(path(REPORT))),
+                false => partition::write(REPORT, &report),
+            };
+            if let Err(error) = written {
                 log(format_args!("settings partition: cannot write {REPORT}: {error}"));
             }
         }
-        let _ = unmount(MOUNT_POINT, UnmountFlags::empty());
+        journal::problem(REPORT, Some(report));
     }
 }
 
-fn path(name: &str) -> PathBuf {
-    Path::new(MOUNT_POINT).join(name)
+/// Returns the names that a request may have. Windows hides the extension that Notepad adds.
+fn spellings(request: &str) -> [String; 2] {
+    [request.into(), format!("{request}.txt")]
+}
+
+fn is_request(name: &str, request: &str) -> bool {
+    matches!(name.strip_prefix(request), Some("" | ".txt"))
+}
+
+fn read_file(name: &str) -> Result<Vec<u8>, String> {
+    if path(name).is_dir() {
+        return Err("subdirectories are not read; move its files up one level".into());
+    }
+    read_file_limited(&path(name), MAX_FILE_SIZE).map_err(|error| error.to_string())
 }
 
 /// Returns the names in a directory, without the hidden ones that macOS adds.
@@ -166,33 +216,88 @@ fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).filter(|name| !name.starts_with('.'))
 }
 
-fn make_writable() -> io::Result<()> {
-    Ok(mount_remount(MOUNT_POINT, FLAGS, c"")?)
+/// Rejects a name, other than those of deferred files, under which nothing would read the file.
+fn check_name(name: &str) -> Result<(), String> {
+    match name.split_once('/') {
+        None if name == "board.yaml" || name == config::FILE => Ok(()),
+        Some(("credentials" | "trust.d", _)) => Ok(()),
+        _ => Err("the board does not know this name; README.txt lists those that it does".into()),
+    }
+}
+
+/// Checks a whole set of credentials, so that a broken one does not replace one that works.
+fn check_complete_credentials() -> Result<(), String> {
+    let dir = path("credentials");
+    if !CREDENTIAL_FILES.iter().all(|name| dir.join(name).exists()) {
+        return Ok(());
+    }
+    check_credentials(&dir).map_err(|error| format!("{error}; copy the directory from `husk kubeconfig` again"))
+}
+
+/// Returns whether the configuration names the copy of a file, such as a CA's certificate.
+fn is_referenced(name: &str) -> bool {
+    let config = fs::read(settings::agent_config(&drop)).unwrap_or_default();
+    husk_api::decode_text(&config).is_ok_and(|text| text.contains(&format!("{DATA}/{name}")))
 }
 
 /// Returns whether a file changes only what anyone on site could change through the network.
 fn grants_nothing(name: &str, content: &[u8]) -> bool {
-    name == "board.yaml" && Board::decode(content, Path::new(name)).ok().is_none_or(|board| board.usb_join.is_none())
+    if name != "board.yaml" {
+        return false;
+    }
+
+    let stored = fs::read(Path::new(DATA).join(name)).unwrap_or_default();
+    let stored = Board::decode(&stored, Path::new(name)).unwrap_or_default();
+    let Ok(board) = Board::decode(content, Path::new(name)) else { return true };
+    board.usb_join.is_none() && (board.console, board.keyboard) == (stored.console, stored.keyboard)
 }
 
 /// Checks and stores a file, and erases it if it may hold a secret.
 fn import(name: &str, content: &[u8]) -> Result<(), String> {
-    let is_secret = match name.split_once('/').map_or(name, |(dir, _)| dir) {
+    let (kind, file) = name.split_once('/').unwrap_or((name, ""));
+    let mut content = content.to_vec();
+
+    let is_secret = match kind {
         "config.yaml" | "trust.d" if settings::is_verified() => {
             return Err("a verified board has this in its signed system; put it into an update".into());
         }
-        "board.yaml" => network::check_settings(&Board::decode(content, Path::new(name))?)?.wifi.is_some(),
+        "board.yaml" => network::check_settings(&Board::decode(&content, Path::new(name))?)?.wifi.is_some(),
         "config.yaml" => {
-            let proxies = Configuration::read(&path(name)).map_err(|error| error.to_string())?.husk.network;
+            let (config, complete) = config::complete(&content)?;
+            content = complete;
+
+            let proxies = config.husk.network;
             [proxies.http_proxy, proxies.https_proxy].iter().flatten().any(|url| url.contains('@'))
         }
         "trust.d" => Trust::read(&[path(name)]).1.first().map_or(Ok(false), |problem| Err(problem.to_string()))?,
-        "credentials" | "pods" if name.contains('/') => true,
-        _ => return Err("the board does not know this name; README.txt lists those that it does".into()),
+        _ => true,
     };
+    store(name, &content).map_err(|error| format!("cannot store it: {error}"))?;
 
-    store(name, content).map_err(|error| format!("cannot store it: {error}"))?;
-    if is_secret { erase(name) } else { Ok(()) }
+    // The copy is made in any case, because a later settings document may name it.
+    let remedy = match kind {
+        "trust.d" if !file.to_ascii_lowercase().ends_with(".pem") => Some("end the name of a key with .pem"),
+        "credentials" if !CREDENTIAL_FILES.contains(&file) => Some("the API needs tls.crt, tls.key and tokens"),
+        _ => None,
+    };
+    match remedy {
+        Some(remedy) if !is_referenced(name) => Err(format!("no setting uses this file; {remedy}")),
+        _ if is_secret => erase(name),
+        _ => Ok(()),
+    }
+}
+
+/// Stores a file of `pods/` if the agent will use it. A broken manifest must not replace one that works.
+fn import_pod_file(name: &str, config: &Configuration) -> Result<(), String> {
+    let content = read_file(name)?;
+    let system = rustix::system::uname();
+    let host = system.nodename().to_string_lossy();
+    let node_name = config.husk.node_name.as_deref().unwrap_or(&host);
+
+    if !is_referenced(name) {
+        check_pod_file(&path(name), &content, node_name, &config.gates().0)?;
+    }
+    store(name, &content).map_err(|error| format!("cannot store it: {error}"))
 }
 
 fn store(name: &str, content: &[u8]) -> io::Result<()> {
@@ -242,4 +347,43 @@ fn run(mut command: Command, watchdog: &Watchdog) -> Result<(), String> {
     let mut message = Vec::new();
     let _ = io::Seek::rewind(&mut errors).and_then(|()| errors.take(MAX_MESSAGE_SIZE).read_to_end(&mut message));
     Err(String::from_utf8_lossy(&message).split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exact_name_resets() {
+        assert!(spellings(reset::REQUEST).iter().all(|name| is_request(name, reset::REQUEST)));
+        for suffix in ["-instructions.pdf", ".pdf", ".txt.bak", ".txt.txt", "/notes.txt", " (1).txt", "~"] {
+            let name = format!("factory-reset{suffix}");
+            assert!(!is_request(&name, reset::REQUEST) && check_name(&name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn file_and_directory_are_not_confused() {
+        for name in ["board.yaml/old", "config.yaml/old", "trust.d", "credentials", "pods"] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn unusable_pod_file_is_rejected() {
+        let pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: a, image: x}]}}";
+        let gates = Configuration::default().gates().0;
+
+        for (name, content, is_used) in [
+            ("A.YAML", pod, true),
+            ("map.json", r#"{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}"#, true),
+            ("a.wasm", "", true),
+            ("a.yaml.txt", pod, false),
+            ("a.yaml", &pod[..40], false),
+            ("a.yaml", pod.replace("name: a,", "name: A_,").as_str(), false),
+        ] {
+            let result = check_pod_file(&path(name), content.as_bytes(), "husk", &gates);
+            assert_eq!(result.is_ok(), is_used, "{name}: {result:?}");
+        }
+    }
 }

@@ -150,6 +150,19 @@ impl Default for Update {
     }
 }
 
+/// The terminals of the console.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(crate) enum Console {
+    /// The screen and the serial port.
+    All,
+    /// Only the serial port.
+    Serial,
+    /// Only the screen.
+    Screen,
+    /// Neither.
+    None,
+}
+
 /// The join files that are accepted from USB drives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) enum UsbJoin {

@@ -8,7 +8,7 @@ use std::sync::mpsc::Sender;
 
 use rustix::system::{RebootCommand, reboot};
 
-use crate::journal::log;
+use crate::journal::{log, terminals};
 use crate::system::event::Event;
 
 /// The `tryboot` flag of a Raspberry Pi's firmware, from `boards/linux/modules/rpi-tryboot`.
@@ -28,6 +28,7 @@ pub(crate) enum Power {
 impl Power {
     /// Powers off or reboots. Never returns, because the kernel panics if PID 1 exits.
     pub(crate) fn switch(self) -> ! {
+        terminals::flush();
         let command = match self {
             Self::Off => RebootCommand::PowerOff,
             Self::Reboot => RebootCommand::Restart,

@@ -48,6 +48,12 @@ pub(crate) fn local_node() -> Option<Value> {
     list.pointer_mut("/items/0").map(Value::take)
 }
 
+/// Returns the agent's response, with a list as a Table, or null if there is none.
+pub(crate) fn agent_json(socket: &Path, path: &str) -> Value {
+    let body = get_with(socket, path, "Accept: application/json;as=Table;v=v1;g=meta.k8s.io,application/json\r\n");
+    serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default()
+}
+
 /// Returns whether an interface has a link and an address. A saved lease does not count, because it would let a system
 /// with a broken DHCP client pass its trial.
 fn is_connected(interface: &uplink::InterfaceStatus) -> bool {
@@ -56,9 +62,13 @@ fn is_connected(interface: &uplink::InterfaceStatus) -> bool {
 
 /// Returns the body of a successful response. With HTTP/1.0, it is not chunked and ends with the connection.
 fn get(socket: &Path, path: &str) -> Option<Vec<u8>> {
+    get_with(socket, path, "")
+}
+
+fn get_with(socket: &Path, path: &str, headers: &str) -> Option<Vec<u8>> {
     let (mut stream, mut response) = (UnixStream::connect(socket).ok()?, Vec::new());
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).ok()?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n{headers}\r\n").as_bytes()).ok()?;
     stream.take(MAX_RESPONSE).read_to_end(&mut response).ok()?;
     let head = response.windows(4).position(|window| window == b"\r\n\r\n")?;
     let is_ok = response.split(|byte| *byte == b' ').nth(1) == Some(b"200".as_slice());

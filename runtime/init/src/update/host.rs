@@ -47,7 +47,7 @@ pub(super) fn configuration() -> Configuration {
     managed.configuration(own)
 }
 
-pub(super) fn agent_socket() -> PathBuf {
+pub(crate) fn agent_socket() -> PathBuf {
     configuration().husk.socket.unwrap_or_else(husk_agent::default_socket)
 }
 

@@ -43,6 +43,7 @@ use crate::sources::objects::Publisher;
 use crate::trials::Substitutes;
 
 pub use self::problem::ManifestProblem;
+pub use self::scan::check_pod_file;
 
 /// Maximum number of problems that are logged at once. [`StaticPods::problems`] has all of them.
 const MAX_LOGGED: usize = 20;

@@ -21,6 +21,11 @@ pub(super) fn is_manifest(name: &OsStr) -> bool {
     name.to_str().is_some() && !is_hidden(name) && has_extension(name, &MANIFEST_EXTENSIONS)
 }
 
+/// Returns whether a manifest may name the file as its image.
+pub(super) fn is_image(name: &OsStr) -> bool {
+    has_extension(name, &IMAGE_EXTENSIONS)
+}
+
 /// Returns a problem for each entry of `dir` that is ignored, although a user may expect it to be read.
 pub(super) fn ignored(dir: &Path, names: &[OsString]) -> Vec<Problem> {
     let mut names: Vec<_> = names.iter().filter(|name| !is_hidden(name)).collect();
@@ -37,7 +42,7 @@ pub(super) fn ignored(dir: &Path, names: &[OsString]) -> Vec<Problem> {
                 has_manifests(&path).then_some("subdirectories are not read; move its manifests up one level")
             }
             Ok(entry) if is_manifest(name) => (!entry.is_file()).then_some("it is not a regular file; replace it"),
-            Ok(_) if has_extension(name, &IMAGE_EXTENSIONS) => None,
+            Ok(_) if is_image(name) => None,
             Ok(_) if name.to_str().is_none() => Some("its name is not UTF-8; rename it"),
             Ok(_) => {
                 Some("its name does not end with .yaml, .yml or .json; rename it, or move it out of the directory")

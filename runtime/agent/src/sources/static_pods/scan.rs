@@ -362,6 +362,23 @@ impl ManifestSource {
     }
 }
 
+/// Checks that an agent would use a file in its manifest directory. The error is the first problem.
+pub fn check_pod_file(path: &Path, bytes: &[u8], node_name: &str, gates: &Gates) -> Result<(), String> {
+    let name = path.file_name().unwrap_or_default();
+    if names::is_image(name) {
+        return Ok(());
+    }
+    if !is_manifest(name) {
+        return Err("its name does not end with .yaml, .yml or .json; rename it".into());
+    }
+
+    let file = name.to_string_lossy();
+    let path = Path::new(name);
+    let read = |text: String| objects::file::read(&Source { text: &text, path, file: &file }, node_name, gates);
+    let contents = text(bytes, path).and_then(read);
+    contents.map(drop).map_err(|problems| problems.first().map(Problem::to_string).unwrap_or_default())
+}
+
 /// Reads a file, stopping one byte past the maximum size of a manifest.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let limit = u64::try_from(husk_api::MAX_BYTES).unwrap_or(u64::MAX);
