@@ -29,6 +29,9 @@ pub const DIGEST: Range<usize> = 16..48;
 /// Byte range of the signature, which covers all bytes before it.
 pub const SIGNATURE: Range<usize> = 48..112;
 
+/// Number of bytes that are hashed in one step.
+const STEP: usize = 2048;
+
 /// The reason why a bundle is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[expect(missing_docs, reason = "the error messages document the variants")]
@@ -65,10 +68,26 @@ impl<'a> Bundle<'a> {
     /// # Errors
     /// Fails if the bytes are not a bundle or are corrupt.
     pub fn read(bytes: &'a [u8]) -> Result<Self, BundleError> {
+        Self::read_in_steps(bytes, None, &mut || {})
+    }
+
+    /// Like [`verify`](Self::verify), or without a key like [`read`](Self::read), and calls `pause` between the steps.
+    #[doc(hidden)]
+    pub fn read_in_steps(bytes: &'a [u8], key: Option<&[u8]>, pause: &mut dyn FnMut()) -> Result<Self, BundleError> {
         let header = header(bytes)?;
+        if let Some(key) = key {
+            check_signature(header, key)?;
+        }
+
         let read_u32 = |at: usize| u32::from_le_bytes(core::array::from_fn(|byte| header[at + byte])) as usize;
         let body = bytes.get(SIGNATURE.end..read_u32(8)).ok_or(BundleError::Truncated)?;
-        if Sha256::digest(body)[..] != header[DIGEST] {
+        let mut hash = Sha256::new();
+        for part in body.chunks(STEP) {
+            pause();
+            hash.update(part);
+        }
+
+        if hash.finalize()[..] != header[DIGEST] {
             return Err(BundleError::Digest);
         }
         let code = bytes.get(read_u32(12)..read_u32(8)).ok_or(BundleError::Malformed)?;
@@ -80,19 +99,30 @@ impl<'a> Bundle<'a> {
     /// # Errors
     /// Fails if the signature is missing or invalid, and otherwise like [`read`](Self::read).
     pub fn verify(bytes: &'a [u8], key: &[u8]) -> Result<Self, BundleError> {
-        let (signed, signature) = header(bytes)?.split_at(SIGNATURE.start);
-        if signature.iter().all(|byte| *byte == 0) {
-            return Err(BundleError::Unsigned);
-        }
-        let verify = || VerifyingKey::try_from(key)?.verify_strict(signed, &Signature::from_slice(signature)?);
-        verify().map_err(|_| BundleError::Signature)?;
-        Self::read(bytes)
+        Self::read_in_steps(bytes, Some(key), &mut || {})
+    }
+
+    /// Returns the address after the bundle's last byte.
+    #[doc(hidden)]
+    pub fn end_address(&self) -> usize {
+        self.code.as_ptr_range().end.addr()
     }
 
     /// Returns the code of a module.
     pub fn code(&self, module: Module) -> Option<&'a [u8]> {
         self.code.get(module.offset as usize..)?.get(..module.length as usize)
     }
+}
+
+#[inline(never)]
+fn check_signature(header: &[u8], key: &[u8]) -> Result<(), BundleError> {
+    let (signed, signature) = header.split_at(SIGNATURE.start);
+    if signature.iter().all(|byte| *byte == 0) {
+        return Err(BundleError::Unsigned);
+    }
+
+    let verify = || VerifyingKey::try_from(key)?.verify_strict(signed, &Signature::from_slice(signature)?);
+    verify().map_err(|_| BundleError::Signature)
 }
 
 fn header(bytes: &[u8]) -> Result<&[u8], BundleError> {

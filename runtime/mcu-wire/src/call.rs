@@ -40,6 +40,10 @@ pub enum PeripheralCall {
 
 const WASI: &str = "wasi_snapshot_preview1";
 
+/// Module and name of WASI's `random_get`, and its type. It is not in [`CALLS`], because [`Call`] is exhaustive.
+#[doc(hidden)]
+pub const RANDOM_GET: ((&str, &str), &str) = ((WASI, "random_get"), "ii:i");
+
 /// Module, name and type of each host function. In a type, `i` is an `i32`, `I` is an `i64`, and the results follow the
 /// colon.
 pub const CALLS: &[(&str, &str, &str, Call)] = &[

@@ -27,6 +27,12 @@ impl<'a, T: Serialize + Deserialize<'a>> List<'a, T> {
         let mut rest = self.0;
         core::iter::from_fn(move || postcard::from_bytes(next_item(&mut rest)?).ok())
     }
+
+    /// Returns an iterator over the bytes of the items.
+    pub(crate) fn encoded(&self) -> impl Iterator<Item = &'a [u8]> + use<'a, T> {
+        let mut rest = self.0;
+        core::iter::from_fn(move || next_item(&mut rest))
+    }
 }
 
 fn next_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {

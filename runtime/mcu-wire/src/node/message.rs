@@ -111,6 +111,14 @@ pub struct Resident {
     pub state: State,
 }
 
+impl Resident {
+    /// Returns the entry for a place that holds a further sector of the pod before it. A gateway that predates such
+    /// pods neither writes to this place nor tries to free it.
+    pub const fn continuation(place: u8) -> Self {
+        Self { place, serial: 0, state: State::Leaving(0) }
+    }
+}
+
 /// The state of a pod in a place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {

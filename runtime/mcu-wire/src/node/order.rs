@@ -51,6 +51,7 @@ impl Order {
     }
 
     /// Returns whether `key` has signed the order.
+    #[inline(never)]
     pub fn is_signed_by(&self, key: &[u8], signature: &[u8]) -> bool {
         let verify = || VerifyingKey::try_from(key)?.verify_strict(&self.message(), &Signature::from_slice(signature)?);
         verify().is_ok()
