@@ -10,6 +10,7 @@ mod requests;
 mod scheduler;
 mod slots;
 mod state;
+mod time;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -27,13 +28,14 @@ use husk_mcu_wire::manifest::{self, MAX_PODS, Manifest};
 use husk_mcu_wire::message::{NodeEvent, Subject};
 use husk_mcu_wire::{Board, Ring};
 
+use self::devices::Peripherals;
 use self::node::Gateway;
 use self::pods::{Container, Pod, Process, share};
 use self::slots::{Slots, UpdateState};
 use self::state::WriteBudget;
 use crate::engine::{self, Programs};
 use crate::heap::Heap;
-use crate::{Hardware, NodeHardware};
+use crate::{Chip, Hardware, NodeHardware};
 
 /// Maximum sleep time in milliseconds. Only the watchdog needs this wake-up: all other deadlines have a timer.
 const MAX_SLEEP_MS: u64 = 1000;
@@ -61,6 +63,7 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
         board: &'static Board,
         hardware: Hardware<'a>,
         node_hardware: NodeHardware<'a>,
+        chip: &'a mut dyn Chip,
         heap: &'static mut [u8],
         pool: &'static mut [u8],
     ) -> ! {
@@ -71,6 +74,7 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
         heap.within(|| {
             let mut agent = Agent {
                 board,
+                peripherals: Peripherals::start(chip, board, hardware.flash),
                 hardware,
                 heap,
                 pool: pool.as_mut_ptr() as usize,
@@ -107,6 +111,7 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
 pub(crate) struct Agent<'a> {
     pub(crate) board: &'static Board,
     pub(crate) hardware: Hardware<'a>,
+    pub(crate) peripherals: Peripherals<'a>,
     pub(crate) heap: &'static Heap,
     /// Start address of the memory pool.
     pub(crate) pool: usize,
@@ -273,13 +278,7 @@ impl Agent<'_> {
                 ignore_requests_until = self.listen(&mut reader) + self.hardware.clock.now();
             }
             self.tend_node();
-            let now = self.now();
-            if self.node.next_wake().is_some_and(|due| due <= now) {
-                self.node.advance(now);
-            }
-            let next_process_wake = self.poll_processes();
-            let had_actions = self.execute_actions();
-            self.save_records();
+            let (had_actions, next_process_wake) = self.tend_pods();
             self.advance_update();
             if !self.run_slice() && !had_actions {
                 ignore_requests_until = 0;
@@ -288,6 +287,19 @@ impl Agent<'_> {
                 );
             }
         }
+    }
+
+    /// Does all that must precede a slice. Returns whether the core had actions, and the next wake-up of a process.
+    fn tend_pods(&mut self) -> (bool, Option<Instant>) {
+        let now = self.now();
+        if self.node.next_wake().is_some_and(|due| due <= now) {
+            self.node.advance(now);
+        }
+
+        let next_process_wake = self.poll_processes();
+        let had_actions = self.execute_actions();
+        self.save_records();
+        (had_actions, next_process_wake)
     }
 
     fn sleep(&mut self, until: Option<Instant>) {

@@ -1,5 +1,6 @@
 //! The wasmtime engine and its modules, which are loaded in place in flash.
 
+mod failure;
 #[cfg_attr(feature = "unmetered-benchmark", path = "engine/fuel_benchmark.rs")]
 mod fuel;
 pub(crate) mod instance;
@@ -8,11 +9,14 @@ use alloc::boxed::Box;
 use alloc::string::ToString as _;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::num::NonZeroUsize;
 
 use husk_mcu_wire::Board;
 use husk_mcu_wire::bundle::Bundle;
+use husk_mcu_wire::node::Extension;
 use wasmtime::{Config, Engine, ExternType, InstancePre, Linker, Module, WasmFeatures};
 
+use self::failure::{CAN_TRACE, MAX_FRAMES};
 use self::instance::{Import, RegionProvider};
 use crate::Processor;
 use crate::heap::Heap;
@@ -38,7 +42,9 @@ pub(crate) unsafe fn load(
     let _ = unsafe {
         let mut work = || {
             let modules = bundle.manifest.modules.iter().map(|module| bundle.code(module).unwrap_or_default());
-            let linked = link(board, fuel::is_required(&bundle.manifest), modules.clone().count(), &mut { modules });
+            let extension = |index| Extension::for_module(bundle.manifest.pods, index);
+            let count = modules.clone().count();
+            let linked = link(board, fuel::is_required(&bundle.manifest), count, &mut { modules }, &extension);
             loaded = linked.map(|all| &*all.leak()).map_err(|error| &*error.root_cause().to_string().leak());
         };
         heap.within(|| processor.attempt(None, &mut work))
@@ -46,7 +52,7 @@ pub(crate) unsafe fn load(
     loaded
 }
 
-/// Loads the code of `count` modules into a new engine.
+/// Loads the code of `count` modules. Consecutive ones share an engine if `extension` returns the same for their indices.
 ///
 /// # Safety
 /// The code must be trusted, and must not change until the result is dropped.
@@ -55,10 +61,18 @@ pub(crate) unsafe fn link(
     consume_fuel: bool,
     count: usize,
     modules: &mut dyn Iterator<Item = &'static [u8]>,
+    extension: &dyn Fn(usize) -> Extension,
 ) -> wasmtime::Result<Vec<Program>> {
-    let engine = engine(board, consume_fuel)?;
-    let mut programs = Vec::with_capacity(count);
+    let mut programs: Vec<Program> = Vec::with_capacity(count);
+    let mut previous = Extension::default();
     for code in modules {
+        let wanted = extension(programs.len());
+        let engine = match programs.last() {
+            Some(last) if wanted == previous => last.module().engine().clone(),
+            _ => engine(board, consume_fuel, wanted)?,
+        };
+        previous = wanted;
+
         // SAFETY: guaranteed by the caller.
         let module = unsafe { Module::deserialize_raw(&engine, code.into())? };
         // Use one linker per module, so that the next module can reuse its memory.
@@ -80,13 +94,14 @@ pub(crate) unsafe fn link(
 /// Creates an engine with the settings that `husk-mcu-host` compiles for. Code compiled with other settings is
 /// rejected.
 #[inline(never)]
-fn engine(board: &Board, consume_fuel: bool) -> wasmtime::Result<Engine> {
+fn engine(board: &Board, consume_fuel: bool, extension: Extension) -> wasmtime::Result<Engine> {
     let mut config = Config::new();
     config.consume_fuel(consume_fuel).wasm_custom_page_sizes(true);
     config.wasm_features(WasmFeatures::SIMD | WasmFeatures::RELAXED_SIMD, false);
     config.signals_based_traps(false).memory_init_cow(false);
     config.memory_reservation(0).memory_guard_size(0).memory_reservation_for_growth(0);
-    config.debug_symbols(false).wasm_backtrace_max_frames(None).max_wasm_stack(board.wasm_stack);
+    config.debug_symbols(false).max_wasm_stack(board.wasm_stack.saturating_add(extension.stack as usize));
+    config.wasm_backtrace_max_frames(NonZeroUsize::new(MAX_FRAMES).filter(|_| CAN_TRACE && extension.is_traced));
     config.with_host_memory(Arc::new(RegionProvider)).with_host_stack(Arc::new(RegionProvider));
     Engine::new(&config)
 }

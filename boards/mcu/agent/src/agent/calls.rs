@@ -8,21 +8,25 @@ use husk_core::Instant;
 use husk_core::io::{Outcome, Trap};
 use husk_mcu_wire::call::Call;
 use husk_mcu_wire::message::Line;
+use husk_mcu_wire::pins::BusCall;
 
-use crate::agent::devices;
 use crate::agent::pods::Role;
+use crate::agent::time::{Clocks, deadline_after};
 use crate::agent::{Agent, millis};
 use crate::engine::instance::{HostCall, Import, Termination};
 use crate::memory::{BadAddress, Memory};
 
 /// Maximum number of output bytes accepted per write.
 const MAX_WRITE_BYTES: usize = 96;
+/// Maximum number of random bytes per iteration of the main loop, because the CPU waits for the generator.
+const MAX_RANDOM_BYTES: u32 = 32;
 /// Maximum size of a mailbox message in bytes.
 const MAX_MESSAGE_BYTES: u32 = 64;
 
 /// WASI error codes.
 const BADF: i32 = 8;
-const NOTSUP: i32 = 58;
+const IO: i32 = 29;
+pub(crate) const NOTSUP: i32 = 58;
 /// `husk:mailbox` error codes.
 const EMPTY: i32 = -1;
 const NO_RECIPIENT: i32 = -2;
@@ -56,14 +60,46 @@ impl Agent<'_> {
             return Ok(CallResult::Waits(None));
         };
         let HostCall { call, arguments: [a, b, c, d], wide } = pending;
-        #[cfg_attr(not(feature = "node"), expect(clippy::infallible_destructuring_match))]
         let call = match call {
             Import::Own(call) => call,
+            Import::Bus(call) => {
+                let mut pending = pending;
+                let memory = &mut instance.memory();
+                let answer =
+                    self.peripherals.serve_bus(container.spec.devices, call, &mut pending.arguments, memory)?;
+                instance.shared.pending_call = Some(pending);
+
+                let timeout = u64::try_from(wide).ok().filter(|_| call == BusCall::SerialRead);
+                let is_due =
+                    timeout.is_some_and(|ms| deadline_after(process.paused_at, Duration::from_millis(ms)) <= now);
+                let Some(answer) = answer.or(is_due.then_some(0)) else {
+                    // The serial port's interrupt does not end a sleep.
+                    return Ok(CallResult::Waits(Some(now + Duration::from_millis(1))));
+                };
+
+                let share = live.share;
+                self.queue.spend(self.now(), share, self.now() - now);
+                return Ok(CallResult::Answered(answer));
+            }
+            Import::Random => {
+                let length = b.min(MAX_RANDOM_BYTES);
+                let filled = self.peripherals.fill_random(&mut instance.memory().bytes(a, b)?[..length as usize]);
+                instance.shared.pending_call = Some(HostCall { arguments: [a + length, b - length, 0, 0], ..pending });
+
+                let share = live.share;
+                self.queue.spend(self.now(), share, self.now() - now);
+                return Ok(match filled {
+                    Ok(()) if length < b => CallResult::Waits(Some(now)),
+                    Ok(()) => CallResult::Answered(0),
+                    Err(_) => CallResult::Answered(IO),
+                });
+            }
             #[cfg(feature = "node")]
             Import::Net(_) => return self.wait_for_gateway(index),
         };
 
         let (mut memory, is_main) = (instance.memory(), process.role == Role::Main);
+        let clocks = Clocks { hardware: self.hardware.clock, now, epoch: self.gateway.epoch() };
         let on_timeout = |answer| match u64::try_from(wide)
             .ok()
             .map(|ms| deadline_after(process.paused_at, Duration::from_millis(ms)))
@@ -76,7 +112,7 @@ impl Agent<'_> {
             Call::Args => strings(&mut memory, process.command.arguments, a, b)?,
             Call::EnvironSizes => write_string_sizes(&mut memory, container.spec.env, a, b)?,
             Call::Environ => strings(&mut memory, container.spec.env, a, b)?,
-            Call::Time => memory.put(c, &now.as_nanos().to_le_bytes()).map(|()| 0)?,
+            Call::Time => clocks.read(&mut memory, a, c)?,
             Call::Write if !matches!(a, 1 | 2) => BADF,
             Call::Write => {
                 let text = accepted_output(&mut memory, b, c)?;
@@ -88,7 +124,13 @@ impl Agent<'_> {
                 }
                 memory.put(d, &(text.len() as u32).to_le_bytes()).map(|()| 0)?
             }
-            Call::Poll => return sleep(&mut memory, pending.arguments, process.paused_at, now),
+            Call::Poll => {
+                let (result, busy) = clocks.sleep(&mut memory, pending.arguments, process.paused_at)?;
+                if let Some(busy) = busy {
+                    self.queue.spend(now, live.share, busy);
+                }
+                return Ok(result);
+            }
             Call::Yield => 0,
             Call::Exit => return Ok(CallResult::Ended((Outcome::Code(a.cast_signed()), String::new()))),
             Call::SignalNext | Call::SignalWait => match live.signal.take_if(|_| is_main) {
@@ -120,21 +162,13 @@ impl Agent<'_> {
             },
             Call::Device(call) => {
                 let (share, claims) = (live.share, container.spec.devices);
-                let all = self.board.devices.iter().copied().zip(&mut *self.hardware.devices).enumerate();
-                let claimed = all.filter(|(at, _)| claims >> at & 1 == 1).map(|(_, device)| device);
-                let answer = devices::serve(claimed, call, pending.arguments, &mut memory)?;
+                let answer = self.peripherals.serve(claims, call, pending.arguments, &mut memory)?;
                 // The CPU busy-waits on a bus, so charge that time to the container.
                 self.queue.spend(self.now(), share, self.now() - now);
                 answer
             }
         }))
     }
-}
-
-/// Returns the deadline of a wait. Adds 1 ms, because the current clock tick may be nearly over and a wait must not end
-/// early.
-fn deadline_after(start: Instant, wait: Duration) -> Instant {
-    if wait.is_zero() { start } else { start + wait + Duration::from_millis(1) }
 }
 
 /// Implements `args_sizes_get` and `environ_sizes_get` for a list of NUL-terminated strings.
@@ -167,21 +201,4 @@ fn accepted_output(
         }
     }
     Ok(text)
-}
-
-/// Implements `poll_oneoff` for a single clock subscription, the only supported kind.
-fn sleep(memory: &mut Memory<'_>, arguments: [u32; 4], start: Instant, now: Instant) -> Result<CallResult, BadAddress> {
-    let [subscription, event, count, done] = arguments;
-    let [data_low, data_high, tag, _, _, _, low, high, _, _, flags, _] = memory.record(subscription, 0)?;
-    if count != 1 || tag as u8 != 0 {
-        return Ok(CallResult::Answered(NOTSUP));
-    }
-    let nanos = u64::from(high) << 32 | u64::from(low);
-    let due =
-        if flags & 1 == 1 { Instant::from_nanos(nanos) } else { deadline_after(start, Duration::from_nanos(nanos)) };
-    if now < due {
-        return Ok(CallResult::Waits(Some(due)));
-    }
-    memory.put(event, [data_low, data_high, 0, 0, 0, 0, 0, 0].map(u32::to_le_bytes).as_flattened())?;
-    memory.put(done, &1_u32.to_le_bytes()).map(|()| CallResult::Answered(0))
 }

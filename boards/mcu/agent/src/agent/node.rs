@@ -11,7 +11,9 @@ mod sockets;
 use alloc::vec::Vec;
 
 use embedded_storage_async::nor_flash::NorFlashErrorKind;
-use husk_mcu_wire::frame::{Frame, MAX_FRAME, Reader};
+use husk_mcu_wire::frame::{Frame, MAX_FRAME, Reader, checksum};
+use husk_mcu_wire::message::Cause;
+use husk_mcu_wire::node::v3::{self, MAX_BOOTS};
 use husk_mcu_wire::node::{self, FIRST_PLACE, Hello, Identity, MAX_PLACES, Refusal, Request, Response};
 use sequential_storage::Error;
 use serde::{Deserialize, Serialize};
@@ -30,6 +32,9 @@ const UPLINK_INTERVAL_MS: u64 = 5;
 /// Size in bytes below which the rest of the pool is not worth a heap.
 const MIN_HEAP: usize = 1024;
 
+/// Time for which busy guests run between two steps of long work, in ticks of the clock.
+const GUEST_TURN_MS: u64 = 2;
+
 /// The persistent state. It is one entry of the log, so a power cut leaves the old set of pods or the new one.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Table {
@@ -46,6 +51,10 @@ pub(crate) struct Gateway<'a> {
     /// `None` unless the board has been flashed as a node.
     identity: Option<Identity>,
     table: Table,
+    /// The causes of the latest boots, newest first. They follow the table in its entry, where older firmware ignores them.
+    boots: [Option<Cause>; MAX_BOOTS],
+    /// Unix time at node time 0, in nanoseconds.
+    epoch: Option<u64>,
     /// The memory for the pods in places, and for their engines.
     heap: Option<&'static Heap>,
     /// The places that are not free, oldest first.
@@ -66,6 +75,8 @@ impl<'a> Gateway<'a> {
             hardware,
             identity: None,
             table: Table::default(),
+            boots: [None; _],
+            epoch: None,
             heap: None,
             places: Vec::new(),
             should_admit: false,
@@ -93,6 +104,11 @@ impl<'a> Gateway<'a> {
         }
     }
 
+    /// Returns the Unix time at node time 0 in nanoseconds, if the gateway has set the clock since the boot.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        self.epoch
+    }
+
     /// Returns the maximum time of a sleep in milliseconds, if the node needs one.
     pub(crate) fn poll_interval(&self) -> Option<u64> {
         let has_uplink = self.identity.is_some_and(|identity| identity.gateway_address.is_some());
@@ -115,13 +131,16 @@ impl Agent<'_> {
             return;
         };
         self.gateway.identity = Some(identity);
-        self.gateway.table = self.fetch(TABLE).and_then(|bytes| postcard::from_bytes(bytes).ok()).unwrap_or_default();
+        self.read_table();
         self.start_firmware_trial();
 
-        // The uplink derives its ephemeral keys from the number of the boot, so it must not use one that may repeat.
+        let mut seed = [0; _];
+        let is_seeded = self.gateway.hardware.uplink.is_some() && self.peripherals.fill_random(&mut seed).is_ok();
+
+        // The number of the boot is a part of the uplink's ephemeral keys, and of its TCP ports.
         let table = Table { boot: self.gateway.table.boot.wrapping_add(1), ..self.gateway.table };
         match (self.save_table(table), &mut self.gateway.hardware.uplink) {
-            (Ok(()), Some(uplink)) => uplink.start(&identity, table.boot),
+            (Ok(()), Some(uplink)) => uplink.start(&identity, table.boot, is_seeded.then_some(seed)),
             (_, uplink) => *uplink = None,
         }
 
@@ -129,6 +148,35 @@ impl Agent<'_> {
         // SAFETY: the bundle does not use this part of the pool.
         self.gateway.heap = (free.len() >= MIN_HEAP).then(|| unsafe { Heap::at(free) });
         self.open_places();
+    }
+
+    /// Loads the table, and adds the cause of this boot.
+    fn read_table(&mut self) {
+        let (table, rest) =
+            self.fetch(TABLE).and_then(|bytes| postcard::take_from_bytes(bytes).ok()).unwrap_or_default();
+        self.gateway.boots = postcard::from_bytes(rest).unwrap_or_default();
+        self.gateway.table = table;
+
+        self.gateway.boots.copy_within(..MAX_BOOTS - 1, 1);
+        self.gateway.boots[0] = Some(self.hardware.cause);
+    }
+
+    /// Runs the guests between two steps of long work. It serves no request, and neither adds nor releases a place.
+    #[inline(never)]
+    fn yield_to_guests(&mut self) {
+        self.hardware.watchdog.feed();
+        // At boot, node time is not valid until the pods have been restored.
+        if self.node.pods().next().is_none() {
+            return;
+        }
+
+        let end = self.hardware.clock.now() + GUEST_TURN_MS;
+        while self.hardware.clock.now() < end {
+            let (had_actions, _) = self.tend_pods();
+            if !self.run_slice() && !had_actions {
+                break;
+            }
+        }
     }
 
     /// Does the node's share of one iteration of the main loop.
@@ -160,13 +208,18 @@ impl Agent<'_> {
         }
     }
 
-    /// Handles a request of version 2, and returns the frame of its response.
+    /// Handles a request of version 2 or 3, and returns the frame of its response.
     #[inline(never)]
     pub(crate) fn response_to_gateway<'a>(
         &mut self,
         frame: Frame<'_>,
         line: &'a mut [u8; MAX_FRAME],
     ) -> Option<&'a [u8]> {
+        if frame.version == v3::VERSION {
+            let response = v3::read(frame).ok_or(Refusal::NotUnderstood).and_then(|request| self.serve_v3(request));
+            return v3::write(frame.sequence, &response.unwrap_or_else(v3::Response::Refused), line);
+        }
+
         let response = node::read(frame).ok_or(Refusal::NotUnderstood).and_then(|request| self.serve_gateway(request));
         node::write(frame.sequence, &response.unwrap_or_else(Response::Refused), line)
     }
@@ -189,6 +242,27 @@ impl Agent<'_> {
         Ok(Response::Done)
     }
 
+    fn serve_v3(&mut self, request: v3::Request) -> Result<v3::Response, Refusal> {
+        self.gateway.identity.ok_or(Refusal::NoIdentity)?;
+        Ok(match request {
+            v3::Request::ErasePage { area, offset } => {
+                let page = self.erase_page(area, offset as usize)?;
+                v3::Response::Erased { start: page.start as u32, end: page.end as u32 }
+            }
+            v3::Request::Checksum { length, .. } if length > v3::MAX_CHECKED => return Err(Refusal::NotUnderstood),
+            v3::Request::Checksum { area, offset, length } => {
+                v3::Response::Checksum(checksum(self.part(area, offset as usize, length as usize)?.1))
+            }
+            v3::Request::Usage => v3::Response::Usage(self.usage()),
+            v3::Request::Boots => v3::Response::Boots(self.gateway.boots.into_iter().flatten().collect()),
+            v3::Request::SetTime { unix_millis } => {
+                self.gateway.epoch =
+                    unix_millis.checked_mul(1_000_000).and_then(|unix| unix.checked_sub(self.now().as_nanos()));
+                v3::Response::Done
+            }
+        })
+    }
+
     fn hello(&self, identity: &Identity) -> Hello {
         Hello {
             id: identity.id,
@@ -209,15 +283,16 @@ impl Agent<'_> {
     }
 
     fn save_table(&mut self, table: Table) -> Result<(), FlashError> {
-        self.store(TABLE, &|_, buffer| write(&table, buffer))?;
+        let entry = (table, self.gateway.boots);
+        self.store(TABLE, &|_, buffer| write(&entry, buffer))?;
         self.gateway.table = table;
         Ok(())
     }
 
     /// Writes the table to a log that has just been erased.
     pub(crate) fn rewrite_table(&mut self) -> Result<(), Error<NorFlashErrorKind>> {
-        let table = self.gateway.table;
-        self.gateway.identity.map_or(Ok(()), |_| self.append(TABLE, &|_, buffer| write(&table, buffer)))
+        let entry = (self.gateway.table, self.gateway.boots);
+        self.gateway.identity.map_or(Ok(()), |_| self.append(TABLE, &|_, buffer| write(&entry, buffer)))
     }
 
     fn is_running(&self, serial: u32) -> bool {

@@ -1,6 +1,8 @@
 //! Handles requests from the serial line. Anyone with access to the line may read state, delete pods and reset the
 //! board, but only signed bundles run.
 
+use alloc::vec::Vec;
+
 use husk_core::Input;
 use husk_mcu_wire::Ring;
 use husk_mcu_wire::admission::Admission;
@@ -41,7 +43,7 @@ impl Agent<'_> {
     /// Handles a request, and returns the frame of its response.
     pub(crate) fn response_to<'a>(&mut self, frame: Frame<'_>, line: &'a mut [u8; MAX_FRAME]) -> Option<&'a [u8]> {
         #[cfg(feature = "node")]
-        if frame.version == husk_mcu_wire::node::VERSION {
+        if matches!(frame.version, husk_mcu_wire::node::VERSION | husk_mcu_wire::node::v3::VERSION) {
             return self.response_to_gateway(frame, line);
         }
 
@@ -129,7 +131,7 @@ impl Agent<'_> {
 
     fn summary(&self) -> Summary {
         Summary {
-            board: self.board.name.into(),
+            board: self.peripherals.model().into(),
             version: env!("CARGO_PKG_VERSION").into(),
             now: millis(self.now()),
             booted: self.booted,
@@ -141,15 +143,8 @@ impl Agent<'_> {
         }
     }
 
-    fn bundle_summary(&self, manifest: &Manifest<'_>) -> Running {
-        let mut admission = Admission::new(self.board, self.engine_heap);
-        let pods = (0..MAX_PODS as u8).zip(manifest.pods.iter()).map(|(number, wanted)| {
-            match (admission.admit(&wanted, &mut |_, _| {}), self.pod(number)) {
-                (Err(rejection), _) if !self.slots.is_deleted(number) => PodAdmissionState::Rejected(rejection),
-                (_, Ok(pod)) if self.node.status(&pod.uid).is_some() => PodAdmissionState::Admitted(pod.revision),
-                _ => PodAdmissionState::Gone,
-            }
-        });
+    /// Returns the usage of each running container.
+    pub(crate) fn usage(&self) -> Vec<Usage> {
         let usage = self.processes.iter().filter(|process| process.role == Role::Main).filter_map(|process| {
             let container = &self.containers[process.container];
             Some(Usage {
@@ -159,6 +154,18 @@ impl Agent<'_> {
                 memory: process.instance.as_ref()?.shared.size as u32,
             })
         });
+        usage.collect()
+    }
+
+    fn bundle_summary(&self, manifest: &Manifest<'_>) -> Running {
+        let mut admission = Admission::new(self.board, self.engine_heap);
+        let pods = (0..MAX_PODS as u8).zip(manifest.pods.iter()).map(|(number, wanted)| {
+            match (admission.admit(&wanted, &mut |_, _| {}), self.pod(number)) {
+                (Err(rejection), _) if !self.slots.is_deleted(number) => PodAdmissionState::Rejected(rejection),
+                (_, Ok(pod)) if self.node.status(&pod.uid).is_some() => PodAdmissionState::Admitted(pod.revision),
+                _ => PodAdmissionState::Gone,
+            }
+        });
         Running {
             name: manifest.name.into(),
             slot: self.slots.active,
@@ -166,7 +173,7 @@ impl Agent<'_> {
             is_settled: self.update_state == UpdateState::Settled,
             fuel_per_second: self.fuel_per_second,
             pods: pods.collect(),
-            usage: usage.collect(),
+            usage: self.usage(),
             memory: admission.memory() as u32,
         }
     }

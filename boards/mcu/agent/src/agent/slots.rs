@@ -7,9 +7,9 @@
 use husk_core::internal::{self as shared, Health, Verdict};
 use husk_core::status::{ConditionStatus, Phase};
 use husk_core::{Input, reasons};
+use husk_mcu_wire::Slot;
 use husk_mcu_wire::bundle::{Bundle, BundleError};
 use husk_mcu_wire::message::{Cause, NodeEvent, Refusal};
-use husk_mcu_wire::{SECTOR, Slot};
 use serde::{Deserialize, Serialize};
 
 use crate::FlashError;
@@ -105,7 +105,7 @@ impl Agent<'_> {
         // SAFETY: the key and the active slot are never written, and no reference into the other slot is kept.
         let [bytes, key] = [self.board.slot(slot), self.board.key()].map(|at| unsafe { self.hardware.flash.bytes(at) });
         let bundle = Bundle::verify(bytes, key)?;
-        if bundle.manifest.board == self.board.name { Ok(bundle) } else { Err(BundleError::OtherBoard) }
+        if bundle.manifest.board == self.peripherals.model() { Ok(bundle) } else { Err(BundleError::OtherBoard) }
     }
 
     pub(crate) fn begin_upload(&mut self, length: usize) -> Result<(), Refusal> {
@@ -118,10 +118,8 @@ impl Agent<'_> {
         // Erasing is slow enough that the client may retry, so do not erase twice.
         if self.upload != Some(0) {
             self.upload = None;
-            for at in slot.step_by(SECTOR) {
-                self.hardware.watchdog.feed();
-                self.hardware.flash.erase(at)?;
-            }
+            self.hardware.watchdog.feed();
+            self.hardware.flash.erase_page(slot.start)?;
         }
         self.upload = Some(0);
         Ok(())
@@ -133,6 +131,12 @@ impl Agent<'_> {
             _ if end > slot.len() => Err(Refusal::TooBig),
             Some(written) if written == end => Ok(()),
             Some(written) if written == offset => {
+                // Each further page is erased when the upload reaches it, so the guests run in between.
+                let page = offset.max(1).next_multiple_of(self.hardware.flash.page_size());
+                if page < end {
+                    self.hardware.flash.erase_page(slot.start + page)?;
+                }
+
                 self.upload = Some(end);
                 Ok(self.hardware.flash.write(slot.start + offset, bytes)?)
             }

@@ -12,13 +12,14 @@ use core::task::{Context, Poll, Waker};
 
 use husk_core::io::{Outcome, Trap};
 use husk_mcu_wire::admission::{GUARD, Region};
-use husk_mcu_wire::call::Call;
+use husk_mcu_wire::call::{Call, RANDOM_GET};
 use husk_mcu_wire::message::Cause;
 use wasmtime::{
     Caller, LinearMemory, MemoryCreator, MemoryType, ResourceLimiter, StackCreator, StackMemory, Store, Val,
 };
 
 use crate::Processor;
+use crate::engine::failure::Failure;
 use crate::engine::{Program, fuel};
 use crate::heap::Heap;
 use crate::memory::Memory;
@@ -34,6 +35,10 @@ pub(crate) type Termination = (Outcome, String);
 pub(crate) enum Import {
     /// The board performs it.
     Own(Call),
+    /// The board performs it on an SPI bus, the ADC or the serial port.
+    Bus(husk_mcu_wire::pins::BusCall),
+    /// WASI's `random_get`.
+    Random,
     /// The gateway performs it.
     #[cfg(feature = "node")]
     Net(husk_mcu_wire::node::net::Function),
@@ -41,9 +46,15 @@ pub(crate) enum Import {
 
 impl Import {
     pub(crate) fn named(module: &str, name: &str) -> Option<Self> {
+        if (module, name) == RANDOM_GET.0 {
+            return Some(Self::Random);
+        }
         #[cfg(feature = "node")]
         if let Some((function, _)) = husk_mcu_wire::node::net::Function::named(module, name) {
             return Some(Self::Net(function));
+        }
+        if let Some((call, _)) = husk_mcu_wire::pins::BusCall::named(module, name) {
+            return Some(Self::Bus(call));
         }
         Call::named(module, name).map(|(call, _)| Self::Own(call))
     }
@@ -75,7 +86,7 @@ pub(crate) struct Shared {
 }
 
 /// Future that runs an instance. Yields the exit code or the trap; `Err(None)` is an engine error other than a trap.
-type InstanceFuture = Pin<Box<dyn Future<Output = Result<i32, Option<wasmtime::Trap>>>>>;
+type InstanceFuture = Pin<Box<dyn Future<Output = Result<i32, Option<Failure>>>>>;
 
 /// A module instance. It must be released with [`end`](Self::end).
 pub(crate) struct Instance {
@@ -111,7 +122,7 @@ impl Instance {
         // On failure the future stays `None`, which the first slice reports.
         let _ = instance.enter(processor, &mut |future| {
             *future = Some(ManuallyDrop::new(Box::pin(async move {
-                run_guest(program, function, fuel, slice).await.map_err(|error| error.downcast_ref().copied())
+                run_guest(program, function, fuel, slice).await.map_err(|error| Failure::from_error(&error))
             })));
         });
         instance
@@ -126,14 +137,16 @@ impl Instance {
             }
         });
         let limit = self.shared.region.memory.len();
+        // The capture of a deep trace continues until an allocation fails.
+        let has_trace = matches!(polled, Poll::Ready(Err(Some(failure))) if failure.has_trace());
         let (trap, message) = match (entered, polled, self.shared.denied_size) {
             (Ok(()), Poll::Pending, _) => return Ok(self.fuel_consumed()),
             (Ok(()), Poll::Ready(Ok(code)), _) => return Err((Outcome::Code(code), String::new())),
             (Err(Cause::StackOverflow), ..) => (Trap::Fault, "fiber stack overflow".into()),
             (.., Some(wanted)) => (Trap::OutOfMemory, format!("requested {wanted} bytes of memory, limit is {limit}")),
-            _ if self.heap.ran_out.get() => (Trap::OutOfMemory, "engine heap exhausted".into()),
+            _ if self.heap.ran_out.get() && !has_trace => (Trap::OutOfMemory, "engine heap exhausted".into()),
             (Err(cause), ..) => (Trap::Fault, cause.to_string()),
-            (_, Poll::Ready(Err(Some(trap))), _) => (kind_of(trap), trap.to_string()),
+            (_, Poll::Ready(Err(Some(failure))), _) => (failure.kind(), failure.message()),
             _ => (Trap::Unreachable, "engine error".into()),
         };
         Err((Outcome::Trap(trap), message))
@@ -187,17 +200,6 @@ impl Instance {
 
 fn guard(region: &Region) -> *mut [u32; GUARD / 4] {
     region.heap.end as *mut _
-}
-
-/// Classifies a trap in the same way as on gateways (STATE-07).
-fn kind_of(trap: wasmtime::Trap) -> Trap {
-    use wasmtime::Trap::*;
-    match trap {
-        IntegerOverflow | IntegerDivisionByZero | BadConversionToInteger => Trap::Arithmetic,
-        StackOverflow | MemoryOutOfBounds | TableOutOfBounds | IndirectCallToNull | BadSignature => Trap::Fault,
-        OutOfFuel => Trap::OutOfFuel,
-        _ => Trap::Unreachable,
-    }
 }
 
 // The code below runs in the instance's region.

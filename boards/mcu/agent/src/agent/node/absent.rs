@@ -27,6 +27,10 @@ impl<'a> Gateway<'a> {
 
     pub(crate) fn forget(&mut self, _: u8) {}
 
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        None
+    }
+
     pub(crate) fn poll_interval(&self) -> Option<u64> {
         None
     }

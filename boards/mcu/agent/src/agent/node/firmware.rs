@@ -57,13 +57,18 @@ impl Agent<'_> {
     #[inline(never)]
     pub(super) fn check_staged_firmware(&mut self, digest: &[u8]) -> Result<(), Refusal> {
         self.hardware.watchdog.feed();
-        // SAFETY: the flash is not written in this function.
+        // SAFETY: neither range is written in this function.
         let [bytes, key] = [self.staging_area()?, self.board.key()].map(|at| unsafe { self.hardware.flash.bytes(at) });
-        let update = Bundle::verify(bytes, key).map_err(Refusal::Bundle)?;
+        let update =
+            Bundle::read_in_steps(bytes, Some(key), &mut || self.yield_to_guests()).map_err(Refusal::Bundle)?;
+
+        // The bytes after the update may be those of an earlier firmware.
+        let size = u32::from_le_bytes(core::array::from_fn(|at| bytes[MAGIC.len() + 1 + at]));
+        let keeps_pins = self.peripherals.are_kept_by(&bytes[..size as usize]);
 
         match update.manifest.board.strip_prefix(FIRMWARE) {
             _ if bytes[DIGEST] != *digest => Err(Refusal::Bundle(BundleError::Digest)),
-            Some(board) if board == self.board.name => Ok(()),
+            Some(board) if board == self.board.name && keeps_pins => Ok(()),
             _ => Err(Refusal::Bundle(BundleError::OtherBoard)),
         }
     }

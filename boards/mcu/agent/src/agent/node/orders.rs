@@ -20,13 +20,15 @@ impl Agent<'_> {
             _ if self.update_state == UpdateState::ShuttingDown => Err(Refusal::Busy),
             Area::Firmware => self.staging_area(),
             Area::Place(index) if usize::from(index) >= node::places(self.board) => Err(Refusal::NotFound),
-            Area::Place(index) if self.gateway.places.iter().any(|place| place.index == index) => Err(Refusal::Busy),
+            Area::Place(index) if self.gateway.places.iter().any(|place| place.indices().contains(&index)) => {
+                Err(Refusal::Busy)
+            }
             Area::Place(index) => Ok(node::place(self.board, index.into())),
         }
     }
 
     /// Returns the position and the content of a part of an unused area.
-    fn part(&self, area: Area, offset: usize, length: usize) -> Result<(usize, &[u8]), Refusal> {
+    pub(super) fn part(&self, area: Area, offset: usize, length: usize) -> Result<(usize, &[u8]), Refusal> {
         let range = self.unused(area)?;
         // SAFETY: the range is in the flash, which is not changed while the agent is borrowed.
         let all = unsafe { self.hardware.flash.bytes(range.clone()) };
@@ -34,14 +36,27 @@ impl Agent<'_> {
         Ok((range.start + offset, content))
     }
 
+    /// Erases the sector that holds `offset`.
     pub(super) fn erase(&mut self, area: Area, offset: usize) -> Result<(), Refusal> {
-        let (at, content) = self.part(area, offset / SECTOR * SECTOR, SECTOR)?;
+        for page in (0..SECTOR).step_by(self.hardware.flash.page_size()) {
+            self.erase_page(area, offset / SECTOR * SECTOR + page)?;
+            self.yield_to_guests();
+        }
+        Ok(())
+    }
+
+    /// Erases the page that holds `offset`, and returns its range in the area.
+    pub(super) fn erase_page(&mut self, area: Area, offset: usize) -> Result<Range<usize>, Refusal> {
+        let size = self.hardware.flash.page_size();
+        let start = offset / size * size;
+        let (at, content) = self.part(area, start, size)?;
+
         // Erasing is slow enough that the gateway may ask again.
         if !is_erased(content) {
             self.hardware.watchdog.feed();
-            self.hardware.flash.erase(at)?;
+            self.hardware.flash.erase_page(at)?;
         }
-        Ok(())
+        Ok(start..start + size)
     }
 
     pub(super) fn write(&mut self, area: Area, offset: usize, bytes: &[u8]) -> Result<(), Refusal> {

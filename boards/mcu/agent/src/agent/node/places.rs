@@ -8,13 +8,15 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 use core::ptr::NonNull;
 
 use husk_core::spec::ProbeKind;
+use husk_mcu_wire::SECTOR;
 use husk_mcu_wire::admission::{Admission, GUARD, Rejection, Resource};
 use husk_mcu_wire::bundle::{ALIGNMENT, Bundle, BundleError};
 use husk_mcu_wire::manifest::{self, Command, MAX_PODS};
-use husk_mcu_wire::node::{self, FIRST_PLACE, Problem, Resident, State};
+use husk_mcu_wire::node::{self, Extension, FIRST_PLACE, Problem, Resident, State};
 
 use crate::agent::slots::UpdateState;
 use crate::agent::{Agent, decode_spec};
@@ -31,6 +33,8 @@ const SPEC_HEAP: [usize; 3] = [1536, 1024, 16];
 /// A place that is not free.
 pub(super) struct Place {
     pub(super) index: u8,
+    /// Number of places that the bundle takes, from `index` on.
+    pub(super) span: u8,
     pub(super) serial: u32,
     pub(super) bundle: Result<Bundle<'static>, BundleError>,
     /// Serial of a pod that must have ended first.
@@ -67,7 +71,7 @@ impl Block {
         Some(Self { heap, start: NonNull::new(heap.within(|| unsafe { alloc(layout) }))?, layout })
     }
 
-    fn addresses(&self) -> core::ops::Range<usize> {
+    fn addresses(&self) -> Range<usize> {
         self.start.addr().get()..self.start.addr().get() + self.layout.size()
     }
 }
@@ -80,6 +84,10 @@ impl Drop for Block {
 }
 
 impl Place {
+    pub(super) fn indices(&self) -> Range<u8> {
+        self.index..self.index + self.span
+    }
+
     pub(super) fn entry(&self) -> Option<manifest::Pod<'static>> {
         self.bundle.ok()?.manifest.pods.iter().next().filter(|entry| entry.object.len() <= MAX_OBJECT)
     }
@@ -102,11 +110,20 @@ impl Agent<'_> {
         }
     }
 
+    /// Reads the bundle that starts in a place. It may extend up to the next pod, so no two ever share a sector.
     pub(super) fn open_place(&mut self, index: u8, serial: u32) -> Place {
-        self.hardware.watchdog.feed();
-        // SAFETY: a place is not written while it is listed.
-        let bundle = Bundle::read(unsafe { self.hardware.flash.bytes(node::place(self.board, index.into())) });
-        Place { index, serial, bundle, replaces: None, stage: Stage::Waiting, is_forgotten: false }
+        let count = node::places(self.board);
+        let is_taken = |at: &usize| {
+            self.gateway.table.pods[*at] != 0 || self.gateway.places.iter().any(|place| usize::from(place.index) == *at)
+        };
+        let next = (usize::from(index) + 1..count).find(is_taken).unwrap_or(count);
+        let range = node::place(self.board, index.into()).start..node::place(self.board, next).start;
+
+        // SAFETY: the bundle refers only to its own places, which are not written while it is listed.
+        let bytes = unsafe { self.hardware.flash.bytes(range) };
+        let bundle = Bundle::read_in_steps(bytes, None, &mut || self.yield_to_guests());
+        let span = bundle.map_or(1, |bundle| (bundle.end_address() - bytes.as_ptr().addr()).div_ceil(SECTOR) as u8);
+        Place { index, span, serial, bundle, replaces: None, stage: Stage::Waiting, is_forgotten: false }
     }
 
     /// Releases the pods that have ended, and starts those that can start.
@@ -143,7 +160,9 @@ impl Agent<'_> {
             };
             Resident { place: place.index, serial: place.serial, state }
         };
-        self.gateway.places.iter().map(describe).collect()
+
+        let further = self.gateway.places.iter().flat_map(|place| place.indices().skip(1));
+        self.gateway.places.iter().map(describe).chain(further.map(Resident::continuation)).collect()
     }
 
     /// Returns the bundles of code in a pod's bundle, if the owner has signed them all.
@@ -155,12 +174,15 @@ impl Agent<'_> {
         let mut end = 0;
 
         for module in pod.manifest.modules.iter() {
-            self.hardware.watchdog.feed();
+            self.yield_to_guests();
             // The engine cannot load the same address twice.
             let is_in_order = all.len() < MAX_MODULES && module.offset >= end;
             let bytes = pod.code(module).filter(|bytes| is_in_order && bytes.as_ptr().addr().is_multiple_of(ALIGNMENT));
-            let code = Bundle::verify(bytes.ok_or(BundleError::Malformed)?, key)?;
-            if code.manifest.board != node::CODE {
+            let bytes = bytes.ok_or(BundleError::Malformed)?;
+            let code = Bundle::read_in_steps(bytes, Some(key), &mut || self.yield_to_guests())?;
+
+            let architecture = code.manifest.board.strip_prefix(node::CODE);
+            if architecture != Some("") && architecture != Some(self.board.architecture) {
                 return Err(BundleError::OtherBoard);
             }
 
@@ -194,7 +216,7 @@ impl Agent<'_> {
         let block = self.reserve(alone.memory(), code.iter().map(|code| code.manifest.engine_heap as usize).sum())?;
         self.check_spec(&entry, &block)?;
 
-        let Some(programs) = self.load_code(&code, &block)? else { return Ok(Stage::Unusable) };
+        let Some(programs) = self.load_code(&bundle, &code, &block)? else { return Ok(Stage::Unusable) };
         // SAFETY: the block is the pod's, and `release` removes the pod before it frees the block and the programs.
         unsafe {
             let mut admission = Admission::new(self.board, 0);
@@ -260,7 +282,12 @@ impl Agent<'_> {
     }
 
     /// Loads the modules of a pod. Returns `None` after a fault, which leaves the engine's state unknown.
-    fn load_code(&mut self, code: &[Bundle<'static>], block: &Block) -> Result<Option<NonNull<[Program]>>, Problem> {
+    fn load_code(
+        &mut self,
+        pod: &Bundle<'static>,
+        code: &[Bundle<'static>],
+        block: &Block,
+    ) -> Result<Option<NonNull<[Program]>>, Problem> {
         let module = |bundle: &Bundle<'static>, index: u8| {
             bundle.manifest.modules.iter().nth(index.into()).and_then(|module| bundle.code(module)).unwrap_or_default()
         };
@@ -268,11 +295,14 @@ impl Agent<'_> {
         let calibration = Some(code[0].manifest.calibration).filter(|_| self.fuel_per_second == 0);
         let extra = calibration.map(|command| module(&code[0], command.module));
         let mut modules = code.iter().map(|bundle| module(bundle, 0)).chain(extra);
+        // The calibration shares the engine of the last module.
+        let extension = |index: usize| Extension::for_module(pod.manifest.pods, index.min(code.len() - 1));
 
         let mut loaded = None;
         // SAFETY: the owner has signed the code, and its place is not written before the programs are dropped.
         let mut load = || unsafe {
-            let linked = engine::link(self.board, true, code.len() + usize::from(extra.is_some()), &mut modules);
+            let linked =
+                engine::link(self.board, true, code.len() + usize::from(extra.is_some()), &mut modules, &extension);
             loaded = linked.ok().map(|programs| NonNull::from(Box::leak(programs.into_boxed_slice())));
         };
         // SAFETY: after a fault, what has been allocated is leaked.
@@ -282,7 +312,8 @@ impl Agent<'_> {
 
         let programs = loaded.ok_or(Problem::Engine)?;
         if let Some(command) = calibration {
-            let command = Command { module: code.len() as u8, ..command };
+            let heap = command.heap.saturating_add(extension(code.len()).heap());
+            let command = Command { module: code.len() as u8, heap, ..command };
             // SAFETY: the programs outlive the calibration.
             self.calibrate(Ok(unsafe { programs.as_ref() }), &command, block.addresses());
         }
