@@ -6,6 +6,8 @@ mod node;
 pub use husk_compiler::job::PROGRAM as COMPILER_PROGRAM;
 #[cfg(feature = "compile")]
 pub use husk_compiler::lower_atomics;
+#[cfg(feature = "compile")]
+pub use husk_compiler::names::demangle;
 pub use husk_compiler::working_dir::keep_release_1_conventions;
 
 #[cfg(target_os = "linux")]

@@ -9,7 +9,7 @@ use husk_core::spec::PodMeta;
 use husk_engine::Image;
 use husk_images::ImageTable;
 use husk_images::bundle::PodFile;
-use husk_mcu_node::encode::{self, Encoded, Program, Source};
+use husk_mcu_node::encode::{self, Encoded, Program, Source, Stacks};
 use husk_mcu_node::fields::{self, Origin};
 use husk_mcu_node::messages;
 use husk_mcu_wire::admission::Admission;
@@ -17,15 +17,15 @@ use husk_mcu_wire::bundle::{Bundle, BundleError};
 use husk_mcu_wire::manifest::{MAX_PODS, Manifest, Pod};
 use husk_mcu_wire::node::has_room;
 use husk_mcu_wire::{Board, List, Slot};
-use husk_native::{Cpu, Translation};
+use husk_native::Translation;
 use husk_node::Process;
 use serde_json::json;
 
-use crate::modules::Modules;
+use crate::modules::{Modules, cpu};
 use crate::sources;
 
 /// Bytes of a slot that are kept for the alignment and the longer offsets that native code causes.
-const NATIVE_RESERVE: usize = 256;
+pub(crate) const NATIVE_RESERVE: usize = 256;
 
 /// Result of building a bundle.
 #[derive(Debug, Default)]
@@ -58,7 +58,8 @@ pub fn build_with_native(
     is_wanted: &dyn Fn(&[u8]) -> bool,
     report: &mut dyn FnMut(&[u8], &Translation),
 ) -> Result<Built> {
-    let mut builder = Builder { board, images, modules: Modules::default(), dir: PathBuf::new() };
+    let mut builder = Builder { board, images, modules: Modules::default(), stacks: [0; _], dir: PathBuf::new() };
+    let mut originals = Vec::new();
     let (mut built, mut pods, mut pod_locations, mut names) =
         (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
     for PodFile { name: file, text } in files {
@@ -80,7 +81,9 @@ pub fn build_with_native(
             if pod.metadata.name.clone().is_none_or(|name| !names.insert((namespace, name))) {
                 report("metadata.name", "each pod of a bundle needs a unique name");
             }
-            pods.extend(builder.pod(pod, Path::new(file).parent().unwrap_or(Path::new("")), &mut report)?);
+            let dir = Path::new(file).parent().unwrap_or(Path::new(""));
+            pods.extend(builder.pod(pod.clone(), dir, &mut report)?);
+            originals.push((pod, dir));
             pod_locations.push(problem("spec", String::new()));
         }
         built.errors.extend(decoded.errors);
@@ -94,13 +97,22 @@ pub fn build_with_native(
         "{} pods, but a bundle needs 1 to {MAX_PODS}",
         pod_locations.len()
     );
+
+    // A later pod may have raised the call stack of a module that an earlier one also runs.
+    if builder.stacks.iter().any(|stack| *stack > 0) {
+        pods.clear();
+        for (pod, dir) in originals {
+            pods.extend(builder.pod(pod, dir, &mut |_, _| {})?);
+        }
+    }
+
     let wanted = Vec::from_iter((0..builder.modules.all.len()).filter(|at| is_wanted(&builder.modules.all[*at].0)));
     let calibration = builder.modules.add_calibration()?;
     let modules = builder.modules.places();
     let manifest = Manifest {
         name,
         board: board.name,
-        engine_heap: builder.modules.heap(),
+        engine_heap: builder.modules.heap_for(List::new(&pods)),
         calibration: calibration.command(),
         modules: List::new(&modules),
         pods: List::new(&pods),
@@ -123,12 +135,11 @@ pub(crate) fn write_translated(
     wanted: &[usize],
     report: &mut dyn FnMut(&[u8], &Translation),
 ) -> Result<Vec<u8>> {
-    let cpu = if board.architecture == "riscv32" { Cpu::Riscv32 } else { Cpu::CortexM };
     let mut file = write_file(board, manifest, modules)?;
 
     for &index in wanted {
         let room = board.slot(Slot::A).len() - sources::flashed_part(&file).len();
-        let translation = modules.translate(index, cpu, room.saturating_sub(NATIVE_RESERVE))?;
+        let translation = modules.translate(index, cpu(board), room.saturating_sub(NATIVE_RESERVE))?;
         report(&modules.all[index].0, &translation);
 
         let places = modules.places();
@@ -186,6 +197,7 @@ struct Builder<'a> {
     board: &'static Board,
     images: &'a ImageTable,
     modules: Modules,
+    stacks: Stacks,
     /// The directory of the manifest that is being encoded.
     dir: PathBuf,
 }
@@ -199,7 +211,9 @@ impl Builder<'_> {
 
         pod.spec.get_or_insert_default().node_name = Some(self.board.name.into());
         dir.clone_into(&mut self.dir);
-        let Encoded { spec, cpu, containers } = encode::pod(self.board, &pod, self, report);
+        let mut stacks = self.stacks;
+        let Encoded { spec, cpu, containers } = encode::pod_in_bundle(self.board, &pod, self, &mut stacks, report);
+        self.stacks = stacks;
 
         let mut object = serde_json::to_value(&pod)?;
         object["status"] = json!({"qosClass": class.as_str()});
@@ -242,6 +256,32 @@ mod tests {
     use husk_mcu_wire::MPS2_AN500;
 
     use super::*;
+
+    #[test]
+    fn call_stack_covers_every_user_of_a_module_and_survives_migration() {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let images = ImageTable::new([("guest".into(), dir.join("../../tests/system/tests/mcu/traps.wat"))]);
+        let file = |name: &str, annotations: &str| PodFile {
+            name: format!("{name}.yaml"),
+            text: format!(
+                "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, annotations: {{{annotations}}}}},
+                spec: {{containers: [{{name: app, image: guest, command: [deep]}}]}}}}"
+            ),
+        };
+        let bundle = |annotations: &str| {
+            build(&MPS2_AN500, "test", &[file("first", ""), file("second", annotations)], &images)
+                .expect("built")
+                .bundle
+        };
+        let heaps = |bytes: &[u8]| {
+            let pods = Bundle::read(bytes).expect("a bundle").manifest.pods;
+            Vec::from_iter(pods.iter().flat_map(|pod| pod.containers.iter()).map(|container| container.command.heap))
+        };
+
+        let raised = bundle("husk.dev/call-stack: 12Ki");
+        assert_eq!(heaps(&raised), [heaps(&bundle(""))[0] + 2 * 8192; 2]);
+        assert!(crate::migrate::migrate(&raised, &mut |_, _| {}).expect("migrated") == raised);
+    }
 
     #[test]
     fn probe_commands_are_expanded_and_hook_commands_are_not() {

@@ -16,6 +16,7 @@ mod mirror;
 mod modules;
 mod node;
 mod proxy;
+mod signing;
 mod sources;
 
 pub use build::{Built, build, flash_image};
@@ -29,6 +30,7 @@ pub mod internal {
     pub use crate::build::build_with_native;
     pub use crate::firmware_format::convert as convert_for_firmware;
     pub use crate::migrate::migrate;
-    pub use crate::node::{Provision, firmware_update, node_image, sign_module};
+    pub use crate::node::{Provision, firmware_update, node_image};
+    pub use crate::signing::{CodeKind, Footprint, Signed, sign_module, sign_module_for};
     pub use crate::sources::{flashed_part, read_file};
 }

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use husk_mcu_wire::bundle::BundleError;
 use husk_mcu_wire::manifest::{Command, Container, Manifest, Pod};
+use husk_mcu_wire::node::Extension;
 use husk_mcu_wire::{Board, List};
 use husk_native::{Translation, is_translated};
 
@@ -29,11 +30,12 @@ pub fn migrate(file: &[u8], report: &mut dyn FnMut(&[u8], &Translation)) -> Resu
     }
     ensure!(modules.all.len() == old.modules.iter().count(), BundleError::Malformed);
 
-    let pods: Vec<u8> = old.pods.iter().flat_map(|pod| encode_pod(pod, &modules)).collect();
+    let extensions = Vec::from_iter((0..=usize::from(u8::MAX)).map(|index| Extension::for_module(old.pods, index)));
+    let pods: Vec<u8> = old.pods.iter().flat_map(|pod| encode_pod(pod, &modules, &extensions)).collect();
     let places = modules.places();
     let manifest = Manifest {
-        engine_heap: modules.heap(),
-        calibration: with_heap(old.calibration, &modules),
+        engine_heap: modules.heap_for(old.pods),
+        calibration: with_heap(old.calibration, &modules, &extensions),
         modules: List::new(&places),
         pods: List::new(&pods),
         ..old
@@ -41,24 +43,31 @@ pub fn migrate(file: &[u8], report: &mut dyn FnMut(&[u8], &Translation)) -> Resu
     write_translated(board, &manifest, &mut modules, &wanted, report)
 }
 
-fn encode_pod(pod: Pod<'_>, modules: &Modules) -> Vec<u8> {
+fn encode_pod(pod: Pod<'_>, modules: &Modules, extensions: &[Extension]) -> Vec<u8> {
     let containers: Vec<u8> =
-        pod.containers.iter().flat_map(|container| encode_container(container, modules)).collect();
+        pod.containers.iter().flat_map(|container| encode_container(container, modules, extensions)).collect();
     List::bytes_of(&Pod { containers: List::new(&containers), ..pod })
 }
 
-fn encode_container(container: Container<'_>, modules: &Modules) -> Vec<u8> {
-    let probes = container.probes.iter().map(|(kind, command)| (kind, command.map(|it| with_heap(it, modules))));
+fn encode_container(container: Container<'_>, modules: &Modules, extensions: &[Extension]) -> Vec<u8> {
+    let probes =
+        container.probes.iter().map(|(kind, command)| (kind, command.map(|it| with_heap(it, modules, extensions))));
     let probes: Vec<u8> = probes.flat_map(|probe| List::bytes_of(&probe)).collect();
-    let hooks = container.hooks.iter().map(|(kind, command)| (kind, with_heap(command, modules)));
+    let hooks = container.hooks.iter().map(|(kind, command)| (kind, with_heap(command, modules, extensions)));
     let hooks: Vec<u8> = hooks.flat_map(|hook| List::bytes_of(&hook)).collect();
 
-    let command = with_heap(container.command, modules);
-    List::bytes_of(&Container { command, probes: List::new(&probes), hooks: List::new(&hooks), ..container })
+    let command = with_heap(container.command, modules, extensions);
+    extensions[usize::from(command.module)].encode(&Container {
+        command,
+        probes: List::new(&probes),
+        hooks: List::new(&hooks),
+        ..container
+    })
 }
 
 /// Returns a command with this version's estimate of its heap usage, which depends on the engine.
-fn with_heap<'a>(command: Command<'a>, modules: &Modules) -> Command<'a> {
+fn with_heap<'a>(command: Command<'a>, modules: &Modules, extensions: &[Extension]) -> Command<'a> {
     let module = modules.all.get(usize::from(command.module));
-    Command { heap: module.map_or(command.heap, |(_, module)| module.heap), ..command }
+    let extra = extensions[usize::from(command.module)].heap();
+    Command { heap: module.map_or(command.heap, |(_, module)| module.heap.saturating_add(extra)), ..command }
 }

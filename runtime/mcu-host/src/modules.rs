@@ -7,9 +7,11 @@ use anyhow::{Context, Result, anyhow, ensure};
 use husk_engine::internal::lower_atomics;
 use husk_mcu_node::encode::{Module, Program, saturated};
 use husk_mcu_wire::bundle::ALIGNMENT;
-use husk_mcu_wire::call::Call;
+use husk_mcu_wire::call::{Call, RANDOM_GET};
+use husk_mcu_wire::node::Extension;
 use husk_mcu_wire::node::net::Function;
-use husk_mcu_wire::{List, manifest};
+use husk_mcu_wire::pins::BusCall;
+use husk_mcu_wire::{Board, List, manifest};
 use husk_native::{Cpu, Translation};
 use wasmparser::types::{EntityType, TypesRef};
 use wasmparser::{ElementItems, FuncType, Parser, Payload, ValType, Validator, WasmFeatures};
@@ -46,7 +48,7 @@ mod weight {
 }
 
 /// The modules of a bundle, without duplicates.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Modules {
     /// Each module's Wasm binary and its metadata.
     pub(crate) all: Vec<(Vec<u8>, Module)>,
@@ -64,6 +66,14 @@ impl Modules {
     /// Returns the heap bytes that the engine needs to load all modules.
     pub(crate) fn heap(&self) -> u32 {
         saturated(weight::ENGINE + self.peak)
+    }
+
+    /// Like [`heap`](Self::heap), with the further engines that the call stacks of these pods need.
+    pub(crate) fn heap_for<'a>(&self, pods: List<'a, manifest::Pod<'a>>) -> u32 {
+        let extension = |index| Extension::for_module(pods, index);
+        let engines = (1..self.all.len()).filter(|index| extension(*index) != extension(index - 1)).count();
+        let each = weight::ENGINE + self.types.iter().map(type_weight).sum::<usize>();
+        self.heap().saturating_add(saturated(engines * each))
     }
 
     /// Returns the encoded list of the locations of the modules' code, for a manifest.
@@ -91,16 +101,14 @@ impl Modules {
         let signature_of =
             |entity| if let EntityType::Func(id) = entity { signature(types[id].unwrap_func()) } else { String::new() };
         let (mut calls, mut functions) = (Vec::new(), BTreeSet::new());
+        let mut has_network = false;
         for (module, name, entity) in types.core_imports().into_iter().flatten() {
-            let own = Call::named(module, name).map(|(call, signature)| (Some(call), signature));
-            let known = own.or_else(|| Function::named(module, name).map(|(_, signature)| (None, signature)));
-            let known = known.filter(|(_, expected)| *expected == signature_of(entity));
-            let missing = || {
-                format!(
-                    "it imports {module}::{name}, which boards lack with that type: build it without `std` or a C library"
-                )
-            };
-            calls.push(known.with_context(missing)?.0);
+            ensure!(
+                provided(module, name).is_some_and(|expected| expected == signature_of(entity)),
+                "it imports {module}::{name}, which boards lack with that type: build it without `std` or a C library"
+            );
+            calls.push(Call::named(module, name).map(|(call, _)| call));
+            has_network |= Function::named(module, name).is_some();
         }
         for (name, entity) in types.core_exports().into_iter().flatten() {
             functions.extend([":", ":i"].contains(&&*signature_of(entity)).then(|| name.to_owned()));
@@ -109,7 +117,7 @@ impl Modules {
         let module_types = (0..types.core_type_count_in_module()).map(|index| types.core_type_at_in_module(index));
         for func_type in module_types.map(|id| types[id].unwrap_func()) {
             if !self.types.contains(func_type) {
-                self.heap += weight::TYPE + (func_type.params().len() + func_type.results().len()) * weight::VALUE;
+                self.heap += type_weight(func_type);
                 self.types.push(func_type.clone());
             }
         }
@@ -127,7 +135,7 @@ impl Modules {
             heap: saturated(instance_heap),
             handles_signals: calls.iter().flatten().any(|call| matches!(call, Call::SignalNext | Call::SignalWait)),
             has_mailbox: calls.contains(&Some(Call::Receive)),
-            has_network: calls.contains(&None),
+            has_network,
             functions,
         };
         self.append(&code);
@@ -160,6 +168,18 @@ impl Modules {
     }
 }
 
+fn type_weight(function: &FuncType) -> usize {
+    weight::TYPE + (function.params().len() + function.results().len()) * weight::VALUE
+}
+
+/// Returns the type of a function that boards provide.
+fn provided(module: &str, name: &str) -> Option<&'static str> {
+    let own = Call::named(module, name).map(|(_, signature)| signature);
+    own.or_else(|| BusCall::named(module, name).map(|(_, signature)| signature))
+        .or_else(|| Function::named(module, name).map(|(_, signature)| signature))
+        .or_else(|| ((module, name) == RANDOM_GET.0).then_some(RANDOM_GET.1))
+}
+
 /// Estimates the heap usage in bytes of a module and of each of its instances.
 fn estimate_heap(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
     let mut parts = vec![(weight::MODULE, 1)];
@@ -184,6 +204,11 @@ fn estimate_heap(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
         }
     }
     Ok([0, 1].map(|index| parts.iter().map(|(weight, count)| weight[index] * *count as usize).sum()))
+}
+
+/// Returns the processor for which a board's native code is translated.
+pub(crate) fn cpu(board: &Board) -> Cpu {
+    if board.architecture == "riscv32" { Cpu::Riscv32 } else { Cpu::CortexM }
 }
 
 /// Compiles with the settings of the engine in `husk-mcu`, which rejects code compiled with other settings.

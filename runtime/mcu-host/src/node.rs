@@ -1,19 +1,14 @@
-//! The files for a board that is a node: its flash image, modules with signed code, and firmware updates.
+//! The files for a board that is a node: its flash image and firmware updates.
 
 use anyhow::{Context as _, Result, ensure};
 use husk_images::bundle::PrivateKey;
-use husk_mcu_node::code;
 use husk_mcu_wire::bundle::{self, Bundle, BundleError, SIGNATURE};
 use husk_mcu_wire::manifest::Manifest;
 use husk_mcu_wire::node::{self, FIRMWARE, FIRMWARE_HEADER, FirmwareAreas, Identity, channel};
-use husk_mcu_wire::{Board, List, SECTOR};
+use husk_mcu_wire::{Board, List};
 
 use crate::build::{assemble, check_firmware};
-use crate::modules::Modules;
 use crate::sources::flashed_part;
-
-/// Bytes of a place that are left for the pod itself.
-const POD_RESERVE: usize = 2048;
 
 /// The inputs for the image of one device.
 pub struct Provision<'a> {
@@ -51,29 +46,6 @@ pub fn node_image(provision: &Provision<'_>) -> Result<(Vec<u8>, [u8; 16])> {
     Ok((flash, identity.id))
 }
 
-/// Compiles a module for boards, and returns it with the signed code in a custom section.
-pub fn sign_module(binary: &[u8], key: &PrivateKey) -> Result<Vec<u8>> {
-    let plain = code::without_code(binary)?;
-    let mut modules = Modules::default();
-    let module = modules.add(plain.clone())?;
-    let calibration = modules.add_calibration()?;
-
-    let places = modules.places();
-    let manifest = Manifest {
-        name: "",
-        board: node::CODE,
-        engine_heap: modules.heap(),
-        calibration: calibration.command(),
-        modules: List::new(&places),
-        pods: List::new(&[]),
-    };
-    let signed = sign(bundle::write(&manifest, &modules.code), key);
-
-    let (size, limit) = (signed.len(), SECTOR - POD_RESERVE);
-    ensure!(size <= limit, "its code has {size} bytes, but a pod on a board may have {limit}: make it smaller");
-    code::with_code(&plain, &module, &signed)
-}
-
 /// Returns a signed update that installs `firmware` under this version.
 pub fn firmware_update(board: &Board, firmware: &[u8], version: &str, key: &PrivateKey) -> Result<Vec<u8>> {
     let areas = FirmwareAreas::of(board).with_context(|| format!("{} has too little flash for updates", board.name))?;
@@ -97,7 +69,7 @@ pub fn firmware_update(board: &Board, firmware: &[u8], version: &str, key: &Priv
     Ok(sign(bundle::write(&manifest, &[&padding, program].concat()), key))
 }
 
-fn sign(mut bundle: Vec<u8>, key: &PrivateKey) -> Vec<u8> {
+pub(crate) fn sign(mut bundle: Vec<u8>, key: &PrivateKey) -> Vec<u8> {
     let signature = key.sign(&bundle[..SIGNATURE.start]);
     bundle[SIGNATURE].copy_from_slice(&signature);
     bundle

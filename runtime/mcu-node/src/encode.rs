@@ -1,5 +1,7 @@
 //! Encodes a pod for a board, with everything precomputed that the host can compute.
 
+mod stack;
+
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -9,9 +11,12 @@ use husk_core::cpu::CpuShare;
 use husk_core::io::Hook;
 use husk_core::spec::{ContainerKind, ContainerSpec, PodSpec, ProbeKind, Resources};
 use husk_mcu_wire::manifest::{Command, Container, Cpu, Kind};
+use husk_mcu_wire::node::Extension;
 use husk_mcu_wire::{Board, List};
 use husk_node::{Process, shares};
 use serde::{Deserialize, Serialize};
+
+pub use self::stack::CALL_STACK;
 
 /// Probe command that reads the readiness flag that the container has set.
 const READY_FLAG_COMMAND: [&str; 2] = ["husk", "ready"];
@@ -61,11 +66,25 @@ pub struct Encoded {
 
 /// Encodes a pod. The result is meaningless if a field was reported, with its path and its error.
 pub fn pod(board: &Board, pod: &k8s::Pod, source: &mut dyn Source, report: &mut dyn FnMut(&str, &str)) -> Encoded {
+    pod_in_bundle(board, pod, source, &mut [0; _], report)
+}
+
+/// The largest [`Extension::stack`] that a container has asked for, by the number of its module.
+pub type Stacks = [u32; 256];
+
+/// Like [`pod`], for pods that share their modules. If it raises `stacks`, the earlier pods must be encoded again.
+pub fn pod_in_bundle(
+    board: &Board,
+    pod: &k8s::Pod,
+    source: &mut dyn Source,
+    stacks: &mut Stacks,
+    report: &mut dyn FnMut(&str, &str),
+) -> Encoded {
     let mut encoder = Encoder { board, source };
     let spec = husk_api::core_spec(pod);
     let written = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
 
-    let mut containers = Vec::new();
+    let mut drafts = Vec::new();
     for (index, (written, (kind, container))) in written.zip(spec.all_containers()).enumerate() {
         let (path, kind) = match kind {
             ContainerKind::Init if container.is_sidecar() => (format!("spec.initContainers[{index}]"), Kind::Sidecar),
@@ -73,9 +92,17 @@ pub fn pod(board: &Board, pod: &k8s::Pod, source: &mut dyn Source, report: &mut 
             _ => (format!("spec.containers[{}]", index - spec.init_containers.len()), Kind::App),
         };
         match encoder.container(pod, written, (kind, container)) {
-            Ok(bytes) => containers.extend(bytes),
+            Ok(draft) => drafts.push(draft),
             Err((field, error)) => report(&format!("{path}.{field}"), &format!("{error:#}")),
         }
+    }
+
+    stack::read_annotations(board, pod, &spec, &mut drafts, report);
+    stack::assign(&mut drafts, stacks);
+
+    let mut containers = Vec::new();
+    for draft in drafts {
+        containers.extend(draft.encode());
     }
     Encoded { cpu: cpu(shares::of_pod(&spec)), spec: lifecycle_spec(spec), containers }
 }
@@ -86,6 +113,15 @@ pub struct Program {
     function: String,
     arguments: Vec<u8>,
     memory: u64,
+    pub(crate) growth: Growth,
+    pub(crate) extension: Extension,
+}
+
+/// Whether a module can use more than its initial memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Growth {
+    Possible,
+    Never,
 }
 
 impl Program {
@@ -93,13 +129,75 @@ impl Program {
     pub fn new(module: Module, argv: &[String]) -> Result<Self> {
         let named = argv.first().and_then(|word| module.functions.get(word));
         let function = named.or(module.functions.get("_start")).context("module exports no function `_start`")?.clone();
-        Ok(Self { function, arguments: nul_terminated(argv), memory: module.memory + GROWTH, module })
+        Ok(Self {
+            function,
+            arguments: nul_terminated(argv),
+            memory: module.memory + GROWTH,
+            module,
+            growth: Growth::Possible,
+            extension: Extension::default(),
+        })
     }
 
     /// Returns the command.
     pub fn command(&self) -> Command<'_> {
-        let Self { module, function, arguments, memory } = self;
-        Command { module: module.number, function, arguments, memory: saturated(*memory), heap: module.heap }
+        let Self { module, function, arguments, memory, extension, .. } = self;
+        let heap = module.heap.saturating_add(extension.heap());
+        Command { module: module.number, function, arguments, memory: saturated(*memory), heap }
+    }
+}
+
+/// A container whose call stack has not been assigned yet.
+struct Draft<'a> {
+    spec: &'a ContainerSpec,
+    kind: Kind,
+    env: Vec<u8>,
+    devices: u32,
+    /// The [`Extension::stack`] that an annotation asks for.
+    stack: Option<u32>,
+    main: Program,
+    /// The probes, in the order of [`ProbeKind`]. One without a program reads the readiness flag.
+    probes: [Option<Option<Program>>; 3],
+    /// The hooks, in the order of [`Hook`].
+    hooks: [Option<Program>; 2],
+}
+
+impl Draft<'_> {
+    /// Calls `visit` with the program of the main process, and of each probe and hook.
+    fn for_each_program(&mut self, visit: &mut dyn FnMut(&mut Program)) {
+        visit(&mut self.main);
+        for program in self.probes.iter_mut().flatten().chain(&mut self.hooks).flatten() {
+            visit(program);
+        }
+    }
+
+    /// Encodes the container for the pod's container list.
+    fn encode(&self) -> Vec<u8> {
+        let mut probes = Vec::new();
+        for (kind, probe) in (0_u8..).zip(&self.probes) {
+            let Some(program) = probe else { continue };
+            probes.extend(List::bytes_of(&(kind, program.as_ref().map(Program::command))));
+        }
+
+        let mut hooks = Vec::new();
+        for (kind, hook) in (0_u8..).zip(&self.hooks) {
+            let Some(program) = hook else { continue };
+            hooks.extend(List::bytes_of(&(kind, program.command())));
+        }
+
+        self.main.extension.encode(&Container {
+            name: &self.spec.name,
+            kind: self.kind,
+            command: self.main.command(),
+            env: &self.env,
+            cpu: cpu(shares::of_container(&self.spec.resources)),
+            fuel: shares::fuel_budget(&self.spec.resources),
+            devices: self.devices,
+            handles_signals: self.main.module.handles_signals,
+            has_mailbox: self.main.module.has_mailbox,
+            probes: List::new(&probes),
+            hooks: List::new(&hooks),
+        })
     }
 }
 
@@ -109,13 +207,13 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    /// Encodes a container for the pod's container list, or returns the invalid field and its error.
-    fn container(
+    /// Resolves the programs of a container, or returns the invalid field and its error.
+    fn container<'a>(
         &mut self,
         pod: &k8s::Pod,
         api_container: &k8s::Container,
-        (kind, spec): (Kind, &ContainerSpec),
-    ) -> Result<Vec<u8>, (&'static str, anyhow::Error)> {
+        (kind, spec): (Kind, &'a ContainerSpec),
+    ) -> Result<Draft<'a>, (&'static str, anyhow::Error)> {
         let devices = self.claimed_peripherals(&spec.resources).map_err(|error| ("resources.limits", error))?;
         let process = self.source.process(pod, api_container).map_err(|error| ("env", error))?;
         let mut program = |command: &[String], args: &[String]| {
@@ -132,7 +230,7 @@ impl Encoder<'_> {
             ));
         }
 
-        let (mut probes, mut hooks) = (Vec::new(), Vec::new());
+        let mut probes = [None, None, None];
         for (kind, probe) in ProbeKind::ALL.into_iter().zip([
             &api_container.liveness_probe,
             &api_container.readiness_probe,
@@ -152,8 +250,10 @@ impl Encoder<'_> {
                     ),
                 ));
             }
-            probes.extend(List::bytes_of(&(kind as u8, program.as_ref().map(Program::command))));
+            probes[kind as usize] = Some(program);
         }
+
+        let mut hooks = [None, None];
         for (hook, handler) in api_container
             .lifecycle
             .iter()
@@ -162,22 +262,11 @@ impl Encoder<'_> {
             let Some(argv) = handler.as_ref().and_then(|handler| handler.exec.as_ref()?.command.as_ref()) else {
                 continue;
             };
-            hooks.extend(List::bytes_of(&(hook as u8, program(argv, &[])?.command())));
+            hooks[hook as usize] = Some(program(argv, &[])?);
         }
+
         let env: Vec<_> = process.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        Ok(List::bytes_of(&Container {
-            name: &spec.name,
-            kind,
-            command: main.command(),
-            env: &nul_terminated(&env),
-            cpu: cpu(shares::of_container(&spec.resources)),
-            fuel: shares::fuel_budget(&spec.resources),
-            devices,
-            handles_signals: main.module.handles_signals,
-            has_mailbox: main.module.has_mailbox,
-            probes: List::new(&probes),
-            hooks: List::new(&hooks),
-        }))
+        Ok(Draft { spec, kind, env: nul_terminated(&env), devices, stack: None, main, probes, hooks })
     }
 
     /// Returns the bit set of the claimed peripherals.

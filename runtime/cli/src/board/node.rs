@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use husk_images::bundle::{PrivateKey, PublicKey};
-use husk_mcu_host::internal::{Provision, firmware_update, node_image, read_file, sign_module};
+use husk_mcu_host::internal::{CodeKind, Provision, firmware_update, node_image, read_file, sign_module_for};
 use husk_mcu_wire::{BOARDS, Board};
 use husk_update::Version;
 use husk_util::internal::{Durability, FileMode, Replacement};
@@ -75,20 +75,35 @@ pub(super) struct Sign {
     /// Output file (default: the module itself, or for a .wat the .wasm beside it)
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Also translate the module to native code, which is faster and takes more flash; needs clang and ld.lld
+    #[arg(long)]
+    native: bool,
+    /// Type of board on which the module must fit; can be repeated (default: any board that can be a node)
+    #[arg(long, value_name = "NAME", value_parser = parse_board)]
+    board: Vec<&'static Board>,
 }
 
 impl Sign {
     pub(super) fn run(self) -> Result<()> {
         let key = PrivateKey::read(&self.key)?;
         let binary = husk_engine::Image::read_module(&self.module)?;
-        let signed = sign_module(&binary, &key).with_context(|| self.module.display().to_string())?;
+        let kind = if self.native { CodeKind::Native } else { CodeKind::Bytecode };
+        let signed =
+            sign_module_for(&binary, &key, &self.board, kind).with_context(|| self.module.display().to_string())?;
 
         let is_text = self.module.extension().is_some_and(|extension| extension == "wat");
         let output =
             self.output.unwrap_or_else(|| if is_text { self.module.with_extension("wasm") } else { self.module });
         check_output(&output, [&self.key])?;
-        write(&output, &signed)?;
+        write(&output, &signed.binary)?;
+
         out(format_args!("{}: has code for boards, signed with key {}", output.display(), key.public().id()));
+        for (architecture, translation) in &signed.translations {
+            out(format_args!("{architecture}: {translation}"));
+        }
+        for footprint in &signed.footprints {
+            out(format_args!("{footprint}"));
+        }
         Ok(())
     }
 }
