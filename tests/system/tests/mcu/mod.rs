@@ -17,3 +17,5 @@ mod native;
 mod node;
 mod power_loss;
 mod renode;
+mod services;
+mod templates;

@@ -8,5 +8,7 @@ mod network;
 mod orders;
 mod pods;
 mod power_loss;
+mod programs;
 mod replacement;
 mod rig;
+mod tutorial;
