@@ -34,6 +34,9 @@ fn settings(workspace: &Workspace) -> String {
         Some(b"loader/boot.scr".into())
     );
 
+    let features = read_fat_file(&card, partitions.loader.range.start, b"FEATURES   ", 512);
+    assert_eq!(features, Some(b"merge-config\n".into()));
+
     let mut start = vec![0; 1 << 20];
     std::os::unix::fs::FileExt::read_exact_at(&card, &mut start, partitions.settings.expect("a partition").range.start)
         .expect("read");
@@ -91,6 +94,9 @@ fn wrong_description_names_the_field_and_keeps_the_earlier_card() {
         ("config: config.yaml", "config: expected fields"),
         ("proxy: 'ftp://'", "httpsProxy"),
         ("join: kubeadm join 10.0.0.1:6443", "token"),
+        ("install: mmcblk0", "erase everything"),
+        ("install: mmcblk0 erase everything", "only a UEFI card"),
+        ("console: ttyS0", "Screen"),
         ("version: one", "version"),
         ("pods: [missing.yaml]", "missing.yaml"),
         ("bundles: [unsigned.tar]", "sign it"),
@@ -110,6 +116,21 @@ fn wrong_description_names_the_field_and_keeps_the_earlier_card() {
     }
     assert!(workspace.rejects("card build card.yaml --kit web.yaml").contains("not a complete kit"));
     assert!(settings(&workspace).contains("earlier"));
+}
+
+#[test]
+fn layout_4_opens() {
+    let workspace = Workspace::new();
+    let mut tar = std::process::Command::new("tar");
+    tar.args(["-xf", concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/cards-4.tar.gz"), "-C"]).arg(workspace.path(""));
+    assert!(tar.status().expect("tar starts").success());
+
+    for name in ["image.img", "booted-512.img", "booted-4096.img"] {
+        let card = File::open(workspace.path(name)).expect("a card");
+        assert_eq!(Partitions::read(&card, CARD_SIZE).expect("a table").slot(Slot::B).range, 304 << 20..560 << 20);
+        let (id, _) = husk_slots::internal::DiskId::read(&card, CARD_SIZE).expect("a table");
+        assert_eq!(id.is_unique(), name != "image.img");
+    }
 }
 
 #[test]

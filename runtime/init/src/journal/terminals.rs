@@ -152,7 +152,10 @@ impl Terminals {
         let output = held.take().unwrap_or_default();
 
         for port in self.ports.iter().filter(|port| !port.is_reserved.load(Relaxed)) {
-            if !port.is_in_use.swap(true, Relaxed) {
+            if !port.is_in_use.load(Relaxed) {
+                // The traffic of a bus is not a command.
+                let _ = tcflush(&port.file, QueueSelector::IFlush);
+                port.is_in_use.store(true, Relaxed);
                 let _ = tcsetattr(&port.file, OptionalActions::Now, &port.mode);
                 let _ = port.set_kernel_console("Y");
                 let _ = (&port.file).write_all(&output);

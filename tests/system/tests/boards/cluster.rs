@@ -168,3 +168,37 @@ fn standalone_board_ignores_join_file_on_usb_drive() {
     board.power_off();
     assert!(!board.workstation.debugfs("ls /husk/cluster").contains("join"));
 }
+
+#[test]
+fn settings_document_takes_and_returns_the_console_port() {
+    let Some(site) = Site::enter() else { return };
+    let workstation = Workstation::new();
+    workstation.write("data/join.txt", site.join_command());
+    let mut board = site::board(workstation);
+    board.power_on();
+    site.wait_for_node();
+
+    let configure = |version: u32, overrides: &str| {
+        let workstation = &board.workstation;
+        let document = json!({"version": version, "trustedKeys": ["key.pub.pem"], "configuration": "overrides.yaml"});
+        let signed = format!("settings-{version}.json");
+        workstation.write("overrides.yaml", overrides);
+        workstation.write("settings.yaml", document.to_string());
+        workstation.husk(&["fleet", "sign", "settings.yaml", "--key", "key.pem", "-o", &signed]);
+
+        let mut husk = Command::new(husk_prerequisites::built::binary("husk"));
+        husk.current_dir(workstation.path("")).env("KUBECONFIG", site.plane.admin_kubeconfig());
+        stdout_of(husk.args(["fleet", "configure", &signed]));
+    };
+
+    let peripheral = "husk: {devices: {serial.husk.dev/meter: {path: /dev/console}}}";
+    configure(1, peripheral);
+    let before = board.console();
+    board.type_line("poweroff");
+    configure(2, &format!("maxPods: 9\n{peripheral}"));
+    assert_eq!(board.console(), before);
+
+    configure(3, "maxPods: 9");
+    board.query_console("network", "name servers");
+    board.power_off();
+}

@@ -2,7 +2,11 @@
 
 mod gateway;
 mod hardware;
+mod install;
+mod matrix;
+mod pc;
 mod power_cuts;
+mod screen;
 mod settings;
 mod verified;
 
