@@ -16,13 +16,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use husk_mcu_node::parts::Part;
-use husk_mcu_wire::frame::{self, MAX_FRAME, MAX_PART, Reader};
+use husk_mcu_node::recovery::{Delivery, Message, Recovery};
+use husk_mcu_wire::frame::{self, Frame, MAX_FRAME};
 use husk_mcu_wire::message::{Refusal, Request, Subject, Summary};
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 const BAUD: u32 = 115_200;
-/// Initial retransmission timeout. It doubles on each retry.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between polls of a board that switches bundles.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Overall timeout of a request. A hung board recovers within it, because its watchdog fires after eight seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response in bytes. No board produces one this large.
@@ -64,9 +65,7 @@ impl fmt::Display for Address {
 pub struct Link {
     address: Address,
     port: File,
-    reader: Reader,
-    /// Sequence number of the latest request, which its response repeats.
-    sequence: u16,
+    recovery: Recovery,
 }
 
 impl Link {
@@ -89,7 +88,7 @@ impl Link {
         let line = open().with_context(|| format!("no board at {address}"))?;
         // Start at a random sequence number, so that a response to the previous client is not mistaken for ours.
         let sequence = uuid::Uuid::new_v4().as_u128() as u16;
-        Ok(Self { address: address.clone(), port: line, reader: Reader::default(), sequence })
+        Ok(Self { address: address.clone(), port: line, recovery: Recovery::new(sequence, Instant::now()) })
     }
 
     /// Sends a request and waits for its acknowledgement.
@@ -138,9 +137,13 @@ impl Link {
     pub fn upload(&mut self, bundle: &[u8], progress: &mut dyn FnMut(usize)) -> Result<()> {
         let bundle = crate::sources::flashed_part(bundle);
         self.send(Request::Begin(bundle.len().try_into()?))?;
-        for (offset, bytes) in (0..).step_by(MAX_PART).zip(bundle.chunks(MAX_PART)) {
-            self.send(Request::Write { offset, bytes })?;
-            progress(offset as usize + bytes.len());
+
+        let mut written = 0;
+        while written < bundle.len() {
+            let end = bundle.len().min(written + self.recovery.noise().part_size());
+            self.send(Request::Write { offset: written as u32, bytes: &bundle[written..end] })?;
+            written = end;
+            progress(written);
         }
         Ok(())
     }
@@ -163,23 +166,22 @@ impl Link {
                 ensure!(before != Some((current.generation, current.slot)), Refusal::Interrupted);
                 return Ok(before.is_none_or(|(_, slot)| slot != current.slot));
             }
-            std::thread::sleep(RETRY_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Sends a request, and retransmits it with exponential backoff until the board responds or the request times out.
+    /// Sends a request, and retransmits it until the board responds or the request times out.
     fn exchange(&mut self, request: Request<'_>) -> Result<Part> {
-        self.sequence = self.sequence.wrapping_add(1);
-        let mut buffer = [0; MAX_FRAME];
-        let bytes = frame::write(self.sequence, &request, &mut buffer).ok_or(Refusal::TooBig)?;
-        let (start, mut wait) =
-            (Instant::now(), if request == Request::Reset { REQUEST_TIMEOUT } else { RETRY_INTERVAL });
+        let start = Instant::now();
+        let delivery = if request == Request::Reset { Delivery::Once } else { Delivery::Repeated };
+        let message = postcard::to_allocvec(&request)?;
+        self.recovery.start(frame::VERSION, &message, delivery, start).ok_or(Refusal::TooBig)?;
+
         while start.elapsed() < REQUEST_TIMEOUT {
-            let received = self.port.write_all(bytes).and_then(|()| self.receive(Instant::now() + wait));
-            if let Some(answer) = received.with_context(|| format!("the connection to {} was lost", self.address))? {
-                return Ok(answer?);
+            let received = self.transfer().with_context(|| format!("the connection to {} was lost", self.address))?;
+            if let Some((version, message)) = received {
+                return Ok(Part::from_frame(Frame { version, sequence: 0, message: &message })?);
             }
-            wait = (wait * 2).min(8 * RETRY_INTERVAL);
         }
         bail!(
             "{} does not respond: check that the board is on, runs Husk's firmware and has no other client",
@@ -187,22 +189,20 @@ impl Link {
         )
     }
 
-    /// Waits for the response to the latest request. Returns `None` if it has not arrived by the deadline.
-    fn receive(&mut self, deadline: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
-        let mut bytes = [0; MAX_FRAME];
-        while let Some(Ok(remaining)) = deadline.checked_duration_since(Instant::now()).map(TryInto::try_into) {
-            if rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&self.port, PollFlags::IN)], Some(&remaining)))? == 0
-            {
-                break;
-            }
-            let length @ 1.. = self.port.read(&mut bytes)? else { return Err(io::ErrorKind::UnexpectedEof.into()) };
-            for byte in &bytes[..length] {
-                if let Some(frame) = self.reader.feed(*byte).filter(|frame| frame.sequence == self.sequence) {
-                    return Ok(Some(Part::from_frame(frame)));
-                }
-            }
+    /// Sends the bytes that are due, and waits for the next ones from the board. Returns the response if it is complete.
+    fn transfer(&mut self) -> Result<Option<Message>> {
+        let (output, deadline) = self.recovery.poll(Instant::now());
+        self.port.write_all(&output)?;
+
+        let remaining = Timespec::try_from(deadline.saturating_duration_since(Instant::now()))?;
+        let wait = || poll(&mut [PollFd::new(&self.port, PollFlags::IN)], Some(&remaining));
+        if rustix::io::retry_on_intr(wait).map_err(io::Error::from)? == 0 {
+            return Ok(None);
         }
-        Ok(None)
+
+        let mut bytes = [0; MAX_FRAME];
+        let length @ 1.. = self.port.read(&mut bytes)? else { bail!(io::Error::from(io::ErrorKind::UnexpectedEof)) };
+        Ok(self.recovery.receive(&bytes[..length], Instant::now()))
     }
 }
 

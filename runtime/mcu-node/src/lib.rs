@@ -14,6 +14,8 @@ pub mod fields;
 pub mod logs;
 pub mod messages;
 pub mod parts;
+#[doc(hidden)]
+pub mod recovery;
 
 #[cfg(target_os = "linux")]
 mod gateway;
