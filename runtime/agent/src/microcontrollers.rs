@@ -5,6 +5,8 @@
 
 mod cluster;
 mod firmware;
+mod images;
+mod metrics;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -33,6 +35,7 @@ use crate::state::encryption;
 use crate::state::references::StoredReferences;
 use crate::state::storage::StoreStorage;
 use crate::state::wear::{self, Wear};
+use crate::status::metrics_storage::with_metrics;
 use crate::tasks::{Tasks, named};
 
 /// Maximum total size of the events of one board, as JSON.
@@ -52,6 +55,8 @@ pub(crate) struct Gateway {
     /// The uplink for downloads of firmware.
     pub(crate) uplink: Uplink,
     pub(crate) stores: BoardStores,
+    /// Pauses the garbage collection of images until those of each board's pods are reserved.
+    pub(crate) image_pause: Option<Arc<()>>,
     pub(crate) cluster: Option<(ClusterConfig, watch::Receiver<Membership>)>,
 }
 
@@ -118,6 +123,7 @@ impl Gateway {
     ) -> Handle {
         let settings = Settings { name: entry.name.clone(), connection, id: entry.id_bytes(), key };
         let handle = Handle::default();
+        handle.set_gateway(self.api.objects().clone(), self.node.node_name());
 
         self.stores.set(&entry.name, Weak::new());
         tasks.spawn(named("a microcontroller", self.clone().serve(entry, position, settings, handle.clone())));
@@ -125,7 +131,7 @@ impl Gateway {
     }
 
     /// Runs the tasks of one board, until one of them ends.
-    async fn serve(self, entry: MicrocontrollerEntry, position: u16, settings: Settings, handle: Handle) {
+    async fn serve(mut self, entry: MicrocontrollerEntry, position: u16, settings: Settings, handle: Handle) {
         let dir = self.data_dir.join(BOARDS).join(&entry.name);
         let (on_change, version) = watch::channel(0);
         let Opened { store, now, .. } = retry(&entry.name, || open(dir.clone(), on_change.clone())).await;
@@ -135,6 +141,8 @@ impl Gateway {
         let wear = Wear::new(wear::budget(None, 0), &store, clock);
         let storage = StoreStorage::new(store.clone(), clock, version, Arc::new(Health::default()), wear.clone());
         let objects = Objects::new(Arc::new(storage)).with("events", Arc::new(evicting_memory(MAX_EVENT_BYTES)));
+        let source = metrics::BoardMetrics { handle: handle.clone(), node: entry.name.clone() };
+        let objects = with_metrics(objects, Box::new(source));
         let references = Arc::new(StoredReferences::new(store.clone(), &dir));
 
         let agent_version = env!("CARGO_PKG_VERSION").to_owned();
@@ -142,6 +150,15 @@ impl Gateway {
         let api = Api::new(objects.clone(), board_backend(handle.clone(), objects.clone()), info);
         let registry = api.registry().clone();
         registry.expect_garbage_collector();
+
+        let reservations = images::Reservations {
+            images: self.node.images().clone(),
+            objects: objects.clone(),
+            node: entry.name.clone(),
+            pause: self.image_pause.take(),
+        };
+        let mut tasks = Tasks::new();
+        tasks.spawn(named("the images", reservations.run()));
 
         let connect = || async {
             registry.create_default_namespaces().await.map_err(|error| error.to_string())?;
@@ -151,7 +168,6 @@ impl Gateway {
         let remote = retry(&entry.name, connect).await;
         add_board(&self.api, api.clone());
 
-        let mut tasks = Tasks::new();
         tasks.spawn(named("the pods", BoardNode::run(settings, handle.clone(), objects.clone(), remote)));
         tasks.spawn(named("the unreadable state", crate::state::salvage::run(store.clone(), None)));
         tasks.spawn(named("the references", references.follow(objects.clone())));

@@ -61,6 +61,8 @@ struct Inner {
     refusals: Refusals,
     /// Leases on the images of the pods on this node, whether or not they have started.
     reserved: sync::Mutex<BTreeMap<PodUid, Vec<Arc<Lease>>>>,
+    /// Garbage collection is paused while a clone of this exists.
+    pause: Arc<()>,
 }
 
 /// Settings that can be replaced while the agent runs.
@@ -149,6 +151,7 @@ impl Images {
             rate_limits,
             refusals: Refusals::default(),
             reserved,
+            pause: Arc::default(),
         };
         Self(Arc::new(inner), LinuxImages::Inspected)
     }

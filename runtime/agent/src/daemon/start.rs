@@ -4,9 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_apiserver::{
-    Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, Registry, ServiceConfig, controllers, serve_connections,
-};
+use husk_apiserver::{Api, Listener, Memory, Objects, Registry, ServiceConfig, controllers, serve_connections};
 use husk_core::record::Interruption;
 use husk_images::ImageStore;
 use husk_images::bundle::{ForNode, pods_dir};
@@ -44,7 +42,7 @@ use crate::state::storage::StoreStorage;
 use crate::state::upkeep::{self, ProtectedFiles};
 use crate::state::wear::{self, Wear};
 use crate::status::disk_full::DiskMonitor;
-use crate::status::metrics_storage::MetricsStorage;
+use crate::status::metrics_storage::{NodeMetrics, with_metrics};
 use crate::status::node_status::NodeStatusUpdater;
 use crate::status::state_loss::LossMonitor;
 use crate::status::wall_clock::WallClock;
@@ -140,6 +138,8 @@ impl Daemon {
         node_events::record(&state.objects, name, events).await;
 
         let pod_sync = start_pod_sync(&config, &state, &node, &node_status, &mut recovery).await;
+        #[cfg(feature = "microcontrollers")]
+        let image_pause = (!options.microcontrollers.nodes.is_empty()).then(|| node.images().pause_collection());
         node.set_evictions(config.node.limits.evictions.clone());
 
         #[cfg(feature = "controllers")]
@@ -209,6 +209,7 @@ impl Daemon {
             gates: config.gates,
             uplink: options.access.uplink.clone(),
             stores: board_stores,
+            image_pause,
             cluster: None,
         };
         #[cfg(feature = "cluster")]
@@ -362,9 +363,8 @@ fn bundle_target(config: &DaemonConfig, node: &LocalNode) -> ForNode {
 
 /// Adds the resources of `metrics.k8s.io`, which are computed from the node's measurements.
 fn with_resource_metrics(objects: Objects, node: &LocalNode) -> Objects {
-    let metrics =
-        Arc::new(MetricsStorage { measures: node.measures().clone(), node_name: node.node_name().to_owned() });
-    objects.with(&NODE_METRICS.qualified(), metrics.clone()).with(&POD_METRICS.qualified(), metrics)
+    let source = NodeMetrics { measures: node.measures().clone(), node_name: node.node_name().to_owned() };
+    with_metrics(objects, Box::new(source))
 }
 
 /// Creates the Service `kubernetes`, so that the first containers get its environment variables.

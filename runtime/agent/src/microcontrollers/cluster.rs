@@ -117,6 +117,6 @@ impl Member<'_> {
 fn preparer(handle: Handle) -> Preparer {
     Arc::new(move |replica| {
         let handle = handle.clone();
-        Box::pin(async move { handle.prepare(replica).await.map(|()| Box::new(()) as Box<dyn Send>) })
+        Box::pin(async move { handle.prepare_and_hold(replica).await })
     })
 }

@@ -1,5 +1,6 @@
 //! Updates the firmware of a board as its Node requests, with the annotations and the status of a Linux board.
 
+use std::convert::Infallible;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +24,8 @@ use crate::system_update::node::{Request, event, request, set_status};
 
 /// Time for which a new firmware must answer without a restart before it is committed, in milliseconds.
 const PROOF_MS: u64 = 10_000;
+/// Interval at which the progress of a transfer is checked.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay after a failure of the store.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 /// Delays before a failed transfer is repeated.
@@ -252,7 +255,10 @@ impl Updater {
             status.phase = Phase::Staging;
             status.target.clone_from(&record.target);
             self.publish(&status).await.map_err(|error| transient(&error))?;
-            self.handle.stage_firmware(&file).await.map_err(|error| transient(&error))?;
+            tokio::select! {
+                staged = self.handle.stage_firmware(&file) => staged.map_err(|error| transient(&error))?,
+                never = self.report_progress(&file, status) => match never {},
+            }
         }
 
         // The record comes first, so that a broken firmware is not tried again after a power cut.
@@ -269,6 +275,14 @@ impl Updater {
             drop(self.save().await);
         }
         switched
+    }
+
+    async fn report_progress(&self, file: &[u8], mut status: Status) -> Infallible {
+        loop {
+            sleep(PROGRESS_INTERVAL).await;
+            status.message = self.handle.staging_progress(file).map(|progress| format!("{progress} written"));
+            drop(self.publish(&status).await);
+        }
     }
 
     async fn save(&self) -> io::Result<()> {

@@ -13,6 +13,10 @@ use crate::error::StoreError;
 use crate::gc::Collected;
 use crate::lease::Lease;
 
+/// Maximum time for which a pause holds back the removal of images under disk pressure, and the interval of its checks.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+const PAUSE_INTERVAL: Duration = Duration::from_millis(100);
+
 impl Images {
     /// Protects the stored images of a pod from removal, because the pod may be about to start.
     pub fn reserve(&self, pod: &PodUid, names: Vec<String>) {
@@ -21,20 +25,45 @@ impl Images {
         }
         self.reserved().entry(pod.clone()).or_default();
         let (images, pod) = (self.clone(), pod.clone());
-        husk_engine::task::detach(move || match images.0.store.reserve(&names) {
-            Ok(leases) => {
-                // The pod may have been released meanwhile. Keep its earlier leases, because those images may still be
-                // running.
-                if let Some(reserved) = images.reserved().get_mut(&pod) {
-                    for lease in leases {
-                        if !reserved.iter().any(|known| Arc::ptr_eq(known, &lease)) {
-                            reserved.push(lease);
-                        }
-                    }
+        husk_engine::task::detach(move || {
+            if let Err(error) = images.add_leases(&pod, &names) {
+                tracing::warn!("failed to reserve a pod's images: {error}");
+            }
+        });
+    }
+
+    /// Like [`reserve`](Self::reserve), but blocks until the images are protected.
+    #[doc(hidden)]
+    pub fn reserve_now(&self, pod: &PodUid, names: &[String]) -> Result<(), StoreError> {
+        if !self.0.store.folder().exists() {
+            return Ok(());
+        }
+        self.reserved().entry(pod.clone()).or_default();
+        self.add_leases(pod, names)
+    }
+
+    fn add_leases(&self, pod: &PodUid, names: &[String]) -> Result<(), StoreError> {
+        let leases = self.0.store.reserve(names)?;
+
+        // The pod may have been released meanwhile. Keep its earlier leases, because those images may still be running.
+        if let Some(reserved) = self.reserved().get_mut(pod) {
+            for lease in leases {
+                if !reserved.iter().any(|known| Arc::ptr_eq(known, &lease)) {
+                    reserved.push(lease);
                 }
             }
-            Err(error) => tracing::warn!("failed to reserve a pod's images: {error}"),
-        });
+        }
+        Ok(())
+    }
+
+    /// Pauses garbage collection until all clones of the result are dropped, for a caller that has yet to read its pods.
+    #[doc(hidden)]
+    pub fn pause_collection(&self) -> Arc<()> {
+        self.0.pause.clone()
+    }
+
+    fn is_paused(&self) -> bool {
+        Arc::strong_count(&self.0.pause) > 1
     }
 
     /// Releases the leases of a pod that has been removed.
@@ -48,6 +77,10 @@ impl Images {
 
     /// Runs image garbage collection.
     pub async fn collect(&self, wanted: BTreeSet<String>) -> Result<Collected, StoreError> {
+        if self.is_paused() {
+            return Ok(Collected::default());
+        }
+
         let images = self.clone();
         let collect = move || images.0.store.collect(&images.settings().config, &wanted);
         match run_blocking(collect).await {
@@ -58,6 +91,12 @@ impl Images {
 
     /// Removes all unused images under disk pressure. Returns the bytes freed. Blocks on disk I/O.
     pub fn reclaim_unused(&self, wanted: &BTreeSet<String>) -> u64 {
+        // Returning early would cause evictions. The wait has a limit, because the pause may be due to the full disk.
+        let start = std::time::Instant::now();
+        while self.is_paused() && start.elapsed() < MAX_PAUSE {
+            std::thread::sleep(PAUSE_INTERVAL);
+        }
+
         match self.0.store.collect_all(&self.settings().config, wanted) {
             Ok(collected) => collected.freed,
             Err(error) => {
