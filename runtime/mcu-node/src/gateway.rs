@@ -2,36 +2,51 @@
 //! long as one connection and one boot.
 
 mod bundle_pods;
+mod clock;
 mod document;
+mod identity;
 mod line;
 mod listener;
+mod metrics;
 mod ownership;
+mod places;
 mod pods;
+mod put;
 mod session;
 mod sockets;
 mod status;
 mod transport;
+mod traps;
+mod upload;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
 use ed25519_dalek::{Signer as _, SigningKey};
 use husk_api::WallClockEpoch;
-use husk_apiserver::{Backend, NodeCondition, NodeReport, NodeReportOptions, NodeUsage, Objects, Shared, StorageError};
+use husk_apiserver::{
+    Backend, Involved, NodeCondition, NodeReport, NodeReportOptions, NodeUsage, Objects, Shared, StorageError,
+};
+use husk_core::event::EventKind;
 use husk_mcu_wire::Board;
 use husk_mcu_wire::bundle::DIGEST;
 use husk_mcu_wire::message::Subject;
-use husk_mcu_wire::node::{Area, Change, Order, Request};
+use husk_mcu_wire::node::{Area, Change, Order, Refusal, Request};
 use husk_node::internal::Remote;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::line::Line;
+use self::clock::Clock;
+use self::document::Target;
+use self::identity::Sighting;
+use self::line::{Line, NOISY};
 pub use self::listener::Listener;
 pub use self::transport::Connection;
+use self::upload::{Position, Upload};
 use crate::logs::{Logs, Rings};
 use crate::messages::meta;
 
@@ -76,16 +91,36 @@ struct Inner {
     firmware: watch::Sender<Option<Firmware>>,
     /// Held from the choice of an order's serial until the board has answered it.
     ordering: tokio::sync::Mutex<()>,
+    upload_started: Notify,
 }
 
 #[derive(Default)]
 struct Live {
-    line: Option<(Line, WallClockEpoch)>,
+    line: Option<Line>,
+    /// The objects and the name of the gateway's own Node.
+    gateway: Option<(Objects, String)>,
+    target: Option<Target>,
+    sighting: Option<Sighting>,
+    clock: Clock,
+    upload: Option<Upload>,
+    /// The digest and the progress of a firmware update that is partly written.
+    staging: Option<([u8; 32], Position)>,
     key: Option<SigningKey>,
     remote: Option<Remote>,
     /// The objects of the pods on the board, by their numbers.
     pods: BTreeMap<u8, Shared>,
     usage: Option<NodeUsage>,
+    previous_usage: Option<NodeUsage>,
+}
+
+impl Live {
+    /// Discards the state that is valid for only one boot of one board.
+    fn forget_boot(&mut self) {
+        self.clock = Clock::default();
+        self.upload = None;
+        self.staging = None;
+        self.usage = None;
+    }
 }
 
 impl Handle {
@@ -93,7 +128,7 @@ impl Handle {
         self.0.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn line(&self) -> Result<(Line, WallClockEpoch)> {
+    fn line(&self) -> Result<Line> {
         self.live().line.clone().context("the board does not respond")
     }
 
@@ -103,6 +138,12 @@ impl Handle {
         self.live().key = Some(SigningKey::from_bytes(seed));
     }
 
+    /// Supplies the gateway's own Node, which gets the warning about another board on the line.
+    #[doc(hidden)]
+    pub fn set_gateway(&self, objects: Objects, name: &str) {
+        self.live().gateway = Some((objects, name.to_owned()));
+    }
+
     /// Returns a receiver that holds `None` while the node is not ready.
     pub fn firmware(&self) -> watch::Receiver<Option<Firmware>> {
         self.0.firmware.subscribe()
@@ -110,15 +151,44 @@ impl Handle {
 
     /// Fetches the images of a pod, and checks that the board could run it. The error is the reason why not.
     pub async fn prepare(&self, pod: serde_json::Value) -> Result<(), String> {
-        let board = self.0.firmware.borrow().as_ref().map(|firmware| firmware.board);
-        let remote = self.live().remote.clone();
-        let (board, remote) = board.zip(remote).ok_or("the board does not respond")?;
-        document::prepare(board, remote, pod.into()).await.map(drop).map_err(|obstacle| obstacle.message)
+        self.prepare_and_hold(pod).await.map(drop)
     }
 
-    /// Writes a firmware update to the board. It is not used yet.
+    /// Like [`prepare`](Self::prepare). The images stay on the gateway until the result is dropped.
+    #[doc(hidden)]
+    pub async fn prepare_and_hold(&self, pod: serde_json::Value) -> Result<Box<dyn Send>, String> {
+        let target = self.live().target;
+        let remote = self.live().remote.clone();
+        let is_ready = self.0.firmware.borrow().is_some();
+        let (target, remote) = target.zip(remote).filter(|_| is_ready).ok_or("the board does not respond")?;
+
+        let document = document::prepare(target, remote, pod.into()).await.map_err(|obstacle| obstacle.message)?;
+        Ok(Box::new(document.images))
+    }
+
+    /// Writes a firmware update to the board. It is not used yet. After a failure of the line, the next call resumes.
     pub async fn stage_firmware(&self, update: &[u8]) -> Result<()> {
-        self.line()?.0.upload(Area::Firmware, update).await
+        let line = self.line()?;
+        let digest: [u8; 32] = update.get(DIGEST).unwrap_or_default().try_into()?;
+        let earlier = self.live().staging.filter(|(known, _)| *known == digest);
+        let mut position = earlier.map(|(_, position)| position).unwrap_or_default();
+
+        let mut result = Ok(());
+        while result.is_ok() && position.written < update.len() {
+            self.live().staging = Some((digest, position));
+            result = position.advance(&line, Area::Firmware, update).await.map(|next| position = next);
+        }
+
+        if result.as_ref().err().is_none_or(anyhow::Error::is::<Refusal>) {
+            self.live().staging = None;
+        }
+        result
+    }
+
+    /// Describes how much of an update [`stage_firmware`](Self::stage_firmware) has written.
+    #[doc(hidden)]
+    pub fn staging_progress(&self, update: &[u8]) -> Option<String> {
+        self.live().staging.map(|(_, position)| position.describe(update.len()))
     }
 
     /// Makes the board verify the staged update, stop its pods and restart into it.
@@ -135,12 +205,15 @@ impl Handle {
 
     /// Signs an order, and has the board carry it out. Returns its serial.
     async fn order(&self, change: Change) -> Result<u32> {
-        let (line, _) = self.line()?;
+        let line = self.line()?;
         let key = self.live().key.clone().context("the gateway has no key: set husk.microcontrollers.key")?;
         let _turn = self.0.ordering.lock().await;
 
         // The board keeps the counter, so a replaced gateway needs only the key.
         let hello = line.hello().await?;
+        let known = self.live().sighting.and_then(|sighting| sighting.boot);
+        ensure!(known.is_some_and(|(id, _)| id == hello.id), "another board is on the line");
+
         let Some(serial) = hello.serial.checked_add(1) else {
             bail!("the board has used up its serials: flash it again")
         };
@@ -158,8 +231,13 @@ impl Rings for Handle {
     }
 
     async fn read(&self, subject: Subject) -> Result<(Vec<u8>, WallClockEpoch)> {
-        let (line, wall) = self.line()?;
-        Ok((line.read(subject).await?, wall))
+        let line = self.line()?;
+        let bytes = line.read(subject).await?;
+        Ok((bytes, self.live().clock.epoch(u64::MAX)))
+    }
+
+    fn epoch(&self, time: u64) -> Option<WallClockEpoch> {
+        Some(self.live().clock.epoch(time))
     }
 
     fn usage(&self) -> Option<NodeUsage> {
@@ -181,8 +259,15 @@ pub struct BoardNode {
     remote: Remote,
     /// The last status of the Node.
     report: NodeReport,
-    /// The last reported condition about unknown pods.
-    condition: Option<NodeCondition>,
+    /// The last reported conditions besides the standard ones.
+    conditions: Option<[NodeCondition; 2]>,
+    is_noisy: bool,
+    /// The ID of another board on the line, once it has been reported.
+    wrong_board: Option<String>,
+    /// The places of the latest upload, if it has failed.
+    failed_places: Range<u8>,
+    /// The zero of the monotonic times that the [`Clock`] gets.
+    started: Instant,
     ownership: ownership::Ownership,
     documents: document::Documents,
 }
@@ -206,7 +291,11 @@ impl BoardNode {
             objects,
             remote,
             report,
-            condition: None,
+            conditions: None,
+            is_noisy: false,
+            wrong_board: None,
+            failed_places: 0..0,
+            started: Instant::now(),
             ownership: Default::default(),
             documents: Default::default(),
         };
@@ -240,14 +329,27 @@ impl BoardNode {
         }
     }
 
+    fn current_conditions(&self) -> [NodeCondition; 2] {
+        let (reason, message) = match self.is_noisy {
+            true => ("FramesDamaged", NOISY),
+            false => ("FramesIntact", "the line to the board damages few frames or none"),
+        };
+        let noise = NodeCondition { kind: "LineNoisy", is_true: self.is_noisy, reason, message: message.to_owned() };
+        [self.ownership.condition(), noise]
+    }
+
     /// Writes the status of the Node.
     async fn publish(&mut self) -> Result<(), StorageError> {
-        let condition = self.ownership.condition();
+        let conditions = self.current_conditions();
         let mut options = NodeReportOptions::default();
-        options.conditions = std::slice::from_ref(&condition);
-
+        options.conditions = &conditions;
         self.objects.report_node_with_options(&self.report, options).await?;
-        self.condition = Some(condition);
+
+        let was_noisy = self.conditions.replace(conditions).is_some_and(|[_, noise]| noise.is_true);
+        if self.is_noisy && !was_noisy {
+            tracing::warn!(node = self.name, "{NOISY}");
+            self.objects.record_occurrence(Involved::Node, &self.name, EventKind::Warning, "LineNoisy", NOISY).await?;
+        }
         Ok(())
     }
 

@@ -29,6 +29,12 @@ pub trait Rings: Send + Sync + 'static {
     /// Reads a subject, and returns it with the origin of its times.
     async fn read(&self, subject: Subject) -> Result<(Vec<u8>, WallClockEpoch)>;
 
+    /// Returns the origin that applies to one time of the board, if the drift of its clock is known.
+    #[doc(hidden)]
+    fn epoch(&self, _time: u64) -> Option<WallClockEpoch> {
+        None
+    }
+
     /// Returns the latest usage of the containers.
     fn usage(&self) -> Option<NodeUsage> {
         None
@@ -72,7 +78,7 @@ impl Cursor {
         let mut lines = Vec::new();
         for Line { time, attempt, text } in ring.iter().skip(self.next.saturating_sub(first) as usize) {
             if own == Some(attempt) {
-                let time = wall.0.checked_add(Instant::from_millis(time).since_epoch())?;
+                let time = rings.epoch(time).unwrap_or(wall).0.checked_add(Instant::from_millis(time).since_epoch())?;
                 let whole = text.strip_suffix(b"\n");
                 lines.push(LogLine { time, text: whole.unwrap_or(text).to_vec().into(), partial: whole.is_none() });
             }

@@ -13,7 +13,7 @@ use husk_engine::Image;
 use husk_mcu_wire::admission::Admission;
 use husk_mcu_wire::bundle::{self, ALIGNMENT, Bundle};
 use husk_mcu_wire::manifest::{self, Command, Manifest};
-use husk_mcu_wire::{Board, List, SECTOR};
+use husk_mcu_wire::{Board, List, SECTOR, node};
 use husk_node::Process;
 use husk_node::internal::Remote;
 use husk_util::internal::{Backoff, hex};
@@ -22,14 +22,24 @@ use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::code;
-use crate::encode::{self, Encoded, Program, Source, saturated};
+use crate::code::{self, Firmware};
+use crate::encode::{self, CALL_STACK, Encoded, Program, Source, saturated};
 use crate::fields::{self, Origin};
 use crate::messages::{self, meta};
 
 /// Initial and maximum delay before a failed preparation is repeated.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
+
+/// The reason of an [`Obstacle`] that is no failure.
+pub(super) const CREATING: &str = "ContainerCreating";
+
+/// The properties of a board on which the bundle of a pod depends.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Target {
+    pub(super) board: &'static Board,
+    pub(super) firmware: Firmware,
+}
 
 /// The reason why a pod is not on the board.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,12 +58,31 @@ impl Obstacle {
 pub(super) fn label(pod: &Value) -> String {
     let containers = ["initContainers", "containers"].into_iter().flat_map(|list| items(&pod["spec"][list]));
     let mutable: Value = containers.map(|container| json!([container["image"], container["resources"]])).collect();
-    let digest = Sha256::digest(json!([mutable, pod["spec"]["activeDeadlineSeconds"]]).to_string());
+    let digest = Sha256::digest(json!([mutable, pod["spec"]["activeDeadlineSeconds"]]).to_string() + &call_stacks(pod));
     format!("{} {}", meta(pod, "uid"), hex(&digest[..8]))
 }
 
-/// The bundle of a pod, or the reason why there is none.
-type Prepared = Result<Arc<[u8]>, Obstacle>;
+/// Returns the annotations of a pod that set call stacks, as one text.
+fn call_stacks(pod: &Value) -> String {
+    let mut text = String::new();
+    for (key, size) in pod["metadata"]["annotations"].as_object().into_iter().flatten() {
+        if key.starts_with(CALL_STACK) {
+            text.extend([" ", key.as_str(), "=", size.as_str().unwrap_or_default()]);
+        }
+    }
+    text
+}
+
+/// A pod that is ready to be written.
+#[derive(Clone)]
+pub(super) struct Document {
+    pub(super) bundle: Arc<[u8]>,
+    /// Keeps the pod's images in the store.
+    pub(super) images: Arc<dyn Send + Sync>,
+}
+
+/// The document of a pod, or the reason why there is none.
+type Prepared = Result<Document, Obstacle>;
 
 /// The preparations, by the [`label`] of their pods.
 #[derive(Default)]
@@ -83,13 +112,13 @@ impl Entry {
 
 impl Documents {
     /// Returns the latest result for a pod, and starts an attempt if one is due.
-    pub(super) fn get(&mut self, board: &'static Board, remote: &Remote, pod: &Shared) -> Option<Prepared> {
+    pub(super) fn get(&mut self, target: Target, remote: &Remote, pod: &Shared) -> Option<Prepared> {
         let key = label(pod);
         let entry = self.all.entry(key.clone()).or_default();
 
         let is_due = entry.result.is_none() || entry.retry.is_some_and(|time| time <= Instant::now());
         if is_due && entry.task.is_none() {
-            let preparation = prepare(board, remote.clone(), pod.clone());
+            let preparation = prepare(target, remote.clone(), pod.clone());
             entry.retry = None;
             entry.task = Some(self.tasks.spawn(async move { (key, preparation.await) }));
         }
@@ -117,18 +146,21 @@ impl Documents {
 
         entry.task = None;
         match (result, entry.refused.clone()) {
-            (Ok(bundle), Some((refused, obstacle))) if bundle == refused => entry.fail(obstacle),
-            (Ok(bundle), _) => entry.result = Some(Ok(bundle)),
+            (Ok(document), Some((refused, obstacle))) if document.bundle == refused => entry.fail(obstacle),
+            (Ok(document), _) => entry.result = Some(Ok(document)),
             (Err(obstacle), _) => entry.fail(obstacle),
         }
     }
 }
 
 /// Fetches the images of a pod, and returns its bundle.
-pub(super) async fn prepare(board: &'static Board, remote: Remote, object: Shared) -> Prepared {
+pub(super) async fn prepare(target: Target, remote: Remote, object: Shared) -> Prepared {
     let unsupported = |message: String| Obstacle::new("UnsupportedPod", message);
     if let Some((path, why)) = fields::unsupported(&object, Origin::Gateway).first() {
         return Err(unsupported(format!("{path}: {why}")));
+    }
+    if target.firmware == Firmware::Version2 && !call_stacks(&object).is_empty() {
+        return Err(unsupported(format!("{CALL_STACK}: the board's call stack is fixed; update its firmware")));
     }
     let pod: k8s::Pod = husk_api::from_json(&object).map_err(|error| unsupported(error.to_string()))?;
 
@@ -140,14 +172,29 @@ pub(super) async fn prepare(board: &'static Board, remote: Remote, object: Share
         images.insert(name, found.map_err(|error| Obstacle::new(error.reason, error.message))?);
     }
 
-    let encode = move || {
-        let opened = images.iter().map(|(name, found)| (name.as_str(), &found.image)).collect();
-        write(board, &pod, &label(&object), SignedCode { remote: &remote, images: opened, code: Vec::new() })
+    let encode = move || -> Prepared {
+        let attempt = |firmware| {
+            let images = images.iter().map(|(name, found)| (name.as_str(), &found.image)).collect();
+            let source =
+                SignedCode { target: Target { firmware, ..target }, remote: &remote, images, code: Vec::new() };
+            write(target, &pod, &label(&object), source)
+        };
+        let bundle = match attempt(target.firmware) {
+            // The code for older firmware is never native, and therefore smaller.
+            Err(obstacle) if obstacle.reason == "OutOfflash" => {
+                let interpreted = attempt(Firmware::Version2).map_err(|_| obstacle)?;
+                tracing::warn!("pod {} is interpreted: its native code exceeds the flash", meta(&object, "name"));
+                interpreted
+            }
+            result => result?,
+        };
+        Ok(Document { bundle, images: Arc::new(images) })
     };
     husk_engine::task::spawn_blocking(encode).await.map_err(|error| unsupported(error.to_string()))?
 }
 
-fn write(board: &'static Board, pod: &k8s::Pod, label: &str, mut source: SignedCode<'_>) -> Prepared {
+fn write(target: Target, pod: &k8s::Pod, label: &str, mut source: SignedCode<'_>) -> Result<Arc<[u8]>, Obstacle> {
+    let Target { board, firmware } = target;
     let mut first = None;
     let mut report = |path: &str, cause: &str| {
         let reason = if path.ends_with(".env") { "CreateContainerConfigError" } else { "UnsupportedPod" };
@@ -190,13 +237,15 @@ fn write(board: &'static Board, pod: &k8s::Pod, label: &str, mut source: SignedC
         modules: List::new(&modules),
         pods: List::new(&pods),
     };
+
+    let (limit, remedy) = match firmware {
+        Firmware::Version2 => (SECTOR, "make its modules smaller, or update the firmware"),
+        Firmware::Version3 => (node::places(board) * SECTOR, "make its modules smaller"),
+    };
     match bundle::write(&manifest, &code) {
-        bytes if bytes.len() <= SECTOR => Ok(bytes.into()),
+        bytes if bytes.len() <= limit => Ok(bytes.into()),
         bytes => {
-            let message = format!(
-                "the pod takes {} bytes of flash, and may take {SECTOR}: make its modules smaller",
-                bytes.len()
-            );
+            let message = format!("the pod takes {} bytes of flash, and may take {limit}: {remedy}", bytes.len());
             Err(Obstacle::new("OutOfflash", message))
         }
     }
@@ -204,6 +253,7 @@ fn write(board: &'static Board, pod: &k8s::Pod, label: &str, mut source: SignedC
 
 /// The signed code in the modules of a pod's images.
 struct SignedCode<'a> {
+    target: Target,
     remote: &'a Remote,
     images: BTreeMap<&'a str, &'a Image>,
     /// The bundles of code, without duplicates.
@@ -217,13 +267,13 @@ impl Source for SignedCode<'_> {
 
     fn program(&mut self, image: &str, command: &[String], args: &[String]) -> Result<Program> {
         let (binary, argv) = self.images.get(image).context("the image is missing")?.program(command, args)?;
-        let (mut module, signed) = code::read(&binary)?;
+        let selected = code::select(&binary, self.target.board, self.target.firmware)?;
+        let signed = selected.bytes;
 
         let index = self.code.iter().position(|known| known == signed).unwrap_or_else(|| {
             self.code.push(signed.to_vec());
             self.code.len() - 1
         });
-        module.number = index.try_into()?;
-        Program::new(module, &argv)
+        selected.program(index.try_into()?, &argv)
     }
 }

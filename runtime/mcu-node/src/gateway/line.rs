@@ -1,31 +1,28 @@
 //! Requests to a board. One future owns the transport and sends them in turn, so any number of clients share it.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use husk_mcu_wire::SECTOR;
-use husk_mcu_wire::frame::{self, Frame, MAX_FRAME, MAX_PART, Reader};
+use husk_mcu_wire::frame::{self, Frame, MAX_FRAME};
 use husk_mcu_wire::message::{self, Subject, Summary};
-use husk_mcu_wire::node::{self, Area, Hello, Request, Response};
-use serde::Serialize;
+use husk_mcu_wire::node::{self, Hello, Request, Response, v3};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::transport::Transport;
 use crate::parts::Part;
+use crate::recovery::{Delivery, Message, Noise, Recovery};
 
-/// Initial and maximum retransmission timeout.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which a board counts as silent. Erasing a sector takes up to four seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// Maximum size of a subject in bytes, and maximum number of attempts to read it in one piece.
 const MAX_SUBJECT: u32 = 128 << 10;
 const MAX_READS: usize = 10;
 
-/// A message with its version.
-type Message = (u8, Vec<u8>);
+/// The description of a line whose [`Noise`] is high.
+pub(super) const NOISY: &str =
+    "the line to the board damages frames, which are sent again: check its cable and its ground";
 
 /// The firmware has only the messages of version 1.
 #[derive(Debug, thiserror::Error)]
@@ -38,21 +35,23 @@ pub(super) struct Line {
     requests: mpsc::Sender<(Message, oneshot::Sender<Message>)>,
     /// Held during a read, because the board keeps one snapshot.
     reading: Arc<Mutex<()>>,
+    noise: Arc<std::sync::Mutex<Noise>>,
 }
 
 impl Line {
     /// Returns a handle, and the future that drives the line until it fails.
     pub(super) fn new(mut transport: Transport) -> (Self, impl Future<Output = anyhow::Error>) {
         let (requests, mut queue) = mpsc::channel::<(Message, oneshot::Sender<Message>)>(1);
-        let driver = async move {
-            let mut reader = Reader::default();
-            // A response to the previous client must not be mistaken for ours.
-            let mut sequence = super::random().map_or(0, u16::from_le_bytes);
+        let line = Self { requests, reading: Arc::default(), noise: Arc::default() };
+        let noise = line.noise.clone();
 
-            while let Some(((version, message), reply)) = queue.recv().await {
-                sequence = sequence.wrapping_add(1);
-                let exchange = exchange(&mut transport, &mut reader, Frame { version, sequence, message: &message });
-                match timeout(REQUEST_TIMEOUT, exchange).await {
+        let driver = async move {
+            let mut recovery = Recovery::new(super::random().map_or(0, u16::from_le_bytes), Instant::now().into_std());
+            while let Some((request, reply)) = queue.recv().await {
+                let result = timeout(REQUEST_TIMEOUT, exchange(&mut transport, &mut recovery, request)).await;
+                *noise.lock().unwrap_or_else(PoisonError::into_inner) = recovery.noise();
+
+                match result {
                     Ok(Ok(response)) => drop(reply.send(response)),
                     Ok(Err(error)) => return anyhow!(error).context("the connection to the board was lost"),
                     Err(_) => return anyhow!("the board does not respond: check its power and its cable"),
@@ -60,19 +59,23 @@ impl Line {
             }
             anyhow!("the line is closed")
         };
-        (Self { requests, reading: Arc::default() }, driver)
+        (line, driver)
     }
 
-    async fn exchange(&self, version: u8, request: &impl Serialize) -> Result<Message> {
+    pub(super) fn noise(&self) -> Noise {
+        *self.noise.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn exchange(&self, version: u8, request: Vec<u8>) -> Result<Message> {
         let (reply, response) = oneshot::channel();
         // The driver reports the cause.
-        drop(self.requests.send(((version, postcard::to_allocvec(request)?), reply)).await);
+        drop(self.requests.send(((version, request), reply)).await);
         response.await.ok().context("the board does not respond")
     }
 
     /// Sends a request of version 2. A refusal is the error [`node::Refusal`].
     pub(super) async fn ask(&self, request: Request<'_>) -> Result<Response> {
-        let (version, message) = self.exchange(node::VERSION, &request).await?;
+        let (version, message) = self.exchange(node::VERSION, postcard::to_allocvec(&request)?).await?;
         ensure!(version == node::VERSION, NoNode);
 
         match node::read(Frame { version, sequence: 0, message: &message }) {
@@ -86,20 +89,19 @@ impl Line {
         Ok(hello)
     }
 
-    /// Erases as much of an area as `bytes` take, and writes them.
-    pub(super) async fn upload(&self, area: Area, bytes: &[u8]) -> Result<()> {
-        for offset in (0..u32::try_from(bytes.len())?).step_by(SECTOR) {
-            self.ask(Request::Erase { area, offset }).await?;
+    /// Sends a request of version 3. Returns `None` if the firmware lacks that version.
+    pub(super) async fn ask_v3(&self, request: v3::Request) -> Result<Option<v3::Response>> {
+        let (version, message) = self.exchange(v3::VERSION, postcard::to_allocvec(&request)?).await?;
+        match v3::read(Frame { version, sequence: 0, message: &message }) {
+            Some(v3::Response::Refused(refusal)) => Err(refusal.into()),
+            None if version == v3::VERSION => bail!("the board's response is invalid: update the gateway"),
+            response => Ok(response),
         }
-        for (offset, bytes) in (0..).step_by(MAX_PART).zip(bytes.chunks(MAX_PART)) {
-            self.ask(Request::Write { area, offset, bytes }).await?;
-        }
-        Ok(())
     }
 
     /// Sends a request of version 1. A refusal is the error [`message::Refusal`].
     pub(super) async fn send(&self, request: message::Request<'_>) -> Result<Part> {
-        let (version, message) = self.exchange(frame::VERSION, &request).await?;
+        let (version, message) = self.exchange(frame::VERSION, postcard::to_allocvec(&request)?).await?;
         Ok(Part::from_frame(Frame { version, sequence: 0, message: &message })?)
     }
 
@@ -132,24 +134,27 @@ impl Line {
 }
 
 /// Repeats a request until its response arrives.
-async fn exchange(transport: &mut Transport, reader: &mut Reader, request: Frame<'_>) -> std::io::Result<Message> {
-    let mut encoded = [0; MAX_FRAME];
-    let encoded = request.write(&mut encoded).ok_or(std::io::ErrorKind::InvalidInput)?;
-    let mut buffer = [0; MAX_FRAME];
-    // TCP loses nothing between its ends, and a second reset would be carried out.
-    let is_sent_once = matches!(transport, Transport::Secure(..)) || request.read() == Some(message::Request::Reset);
-    let mut wait = if is_sent_once { REQUEST_TIMEOUT } else { RETRY_INTERVAL };
+async fn exchange(transport: &mut Transport, recovery: &mut Recovery, request: Message) -> std::io::Result<Message> {
+    let (version, message) = request;
+    let now = || Instant::now().into_std();
 
+    // TCP loses nothing between its ends, and a second reset would be carried out.
+    let is_reset = Frame { version, sequence: 0, message: &message }.read() == Some(message::Request::Reset);
+    let is_sent_once = is_reset || matches!(transport, Transport::Secure(..));
+    let delivery = if is_sent_once { Delivery::Once } else { Delivery::Repeated };
+    recovery.start(version, &message, delivery, now()).ok_or(std::io::ErrorKind::InvalidInput)?;
+
+    let mut buffer = [0; MAX_FRAME];
     loop {
-        transport.send(encoded).await?;
-        let deadline = Instant::now() + wait;
-        while let Ok(received) = timeout_at(deadline, transport.receive(&mut buffer)).await {
-            for byte in received? {
-                if let Some(frame) = reader.feed(*byte).filter(|frame| frame.sequence == request.sequence) {
-                    return Ok((frame.version, frame.message.to_vec()));
-                }
-            }
+        let (output, deadline) = recovery.poll(now());
+        if !output.is_empty() {
+            transport.send(&output).await?;
         }
-        wait = (wait * 2).min(MAX_RETRY_INTERVAL);
+
+        if let Ok(received) = timeout_at(deadline.into(), transport.receive(&mut buffer)).await
+            && let Some(response) = recovery.receive(received?, now())
+        {
+            return Ok(response);
+        }
     }
 }

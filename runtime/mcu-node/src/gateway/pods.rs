@@ -1,7 +1,6 @@
 //! Keeps the pods in a board's places equal to those in its API.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use husk_api::internal::json::{has_finished, is_terminating, items};
@@ -9,14 +8,13 @@ use husk_api::internal::placeholder::is_placeholder;
 use husk_apiserver::{Involved, Key, NODES, PODS, Scope, Shared};
 use husk_core::event::EventKind;
 use husk_mcu_wire::admission::Resource;
-use husk_mcu_wire::bundle::DIGEST;
 use husk_mcu_wire::message::{self, Subject};
-use husk_mcu_wire::node::{self, Area, Change, FIRST_PLACE, Problem, Refusal, Request, Resident, Response, State};
+use husk_mcu_wire::node::{self, Change, FIRST_PLACE, Problem, Refusal, Request, Resident, Response, State};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::bundle_pods::is_of_bundle;
-use super::document::{Obstacle, label};
+use super::document::{CREATING, Obstacle, label};
 use super::session::{Session, grace_period, key};
 use super::{BoardNode, status};
 use crate::messages::{self, meta};
@@ -26,10 +24,15 @@ use crate::messages::{self, meta};
 const OUTCOMES: &str = "outcomes.boards.husk.dev";
 
 /// The state of one pass.
-struct Pass {
-    residents: Vec<Resident>,
+#[derive(Default)]
+pub(super) struct Pass {
+    pub(super) residents: Vec<Resident>,
     /// Whether a pod waits for what finished pods or a reset could free.
-    needs_room: bool,
+    pub(super) needs_room: bool,
+    /// A pod whose next version fits only into its own places.
+    pub(super) displaced: Option<Resident>,
+    /// Whether a pod still needs the current upload.
+    pub(super) is_uploading: bool,
     /// The labels of the pods that need a bundle.
     unplaced: Vec<String>,
 }
@@ -44,7 +47,7 @@ fn uid_of<'a>(labels: &'a BTreeMap<u32, String>, resident: &Resident) -> Option<
     Some(labels.get(&resident.serial)?.split_once(' ')?.0)
 }
 
-fn is_wanted(resident: &Resident) -> bool {
+pub(super) fn is_wanted(resident: &Resident) -> bool {
     !matches!(resident.state, State::Leaving(_) | State::Unusable)
 }
 
@@ -60,7 +63,7 @@ impl Session<'_> {
             if usize::from(resident.place) >= node::places(self.board) {
                 bail!(Refusal::NotUnderstood);
             }
-            if !self.labels.contains_key(&resident.serial) {
+            if *resident != Resident::continuation(resident.place) && !self.labels.contains_key(&resident.serial) {
                 let text = match self.line.read(Subject::Object(FIRST_PLACE + resident.place)).await {
                     // The place is damaged or has just been freed. Its pod is removed, and written again.
                     Err(error) if error.downcast_ref() == Some(&message::Refusal::NotFound) => Vec::new(),
@@ -87,7 +90,7 @@ impl Session<'_> {
         self.publish_numbers(&residents, &pods);
         self.remove_deleted(&residents, &pods).await?;
 
-        let mut pass = Pass { residents, needs_room: false, unplaced: Vec::new() };
+        let mut pass = Pass { residents, ..Pass::default() };
         let outcomes = self.node.objects.list(&Scope { resource: OUTCOMES.into(), namespace: None }).await?.items;
         for pod in &mut pods {
             let outcome = outcomes.iter().find(|outcome| meta(outcome, "uid") == meta(pod, "uid"));
@@ -110,7 +113,10 @@ impl Session<'_> {
         }
         self.exits.retain(|uid, _| pods.iter().any(|pod| meta(pod, "uid") == uid));
         self.node.documents.retain(&pass.unplaced);
-        if pass.needs_room { self.make_room(&pass.residents, &pods).await } else { Ok(()) }
+        if !pass.is_uploading {
+            self.node.handle.live().upload = None;
+        }
+        if pass.needs_room { self.make_room(&pass, &pods).await } else { Ok(()) }
     }
 
     /// Removes the pods whose objects were deleted by force.
@@ -191,16 +197,19 @@ impl Session<'_> {
 
     /// Shows why a pod does not run, and records an event if that is new.
     async fn wait(&self, pod: &Shared, obstacle: &Obstacle) -> Result<Shared> {
-        if pod["status"]["message"] != obstacle.message && obstacle.reason != "ContainerCreating" {
-            self.warn(pod, obstacle).await?;
+        if pod["status"]["message"] != obstacle.message && obstacle.reason != CREATING {
+            self.record(pod, obstacle).await?;
         }
         self.set_status(pod, status::waiting(pod, obstacle, Timestamp::now())).await
     }
 
-    async fn warn(&self, pod: &Value, obstacle: &Obstacle) -> Result<()> {
-        let message = format!("{}: {}", obstacle.reason, obstacle.message);
+    async fn record(&self, pod: &Value, obstacle: &Obstacle) -> Result<()> {
+        let (kind, reason, message) = match obstacle.reason.as_str() {
+            CREATING => (EventKind::Normal, "Updating", obstacle.message.clone()),
+            reason => (EventKind::Warning, "Failed", format!("{reason}: {}", obstacle.message)),
+        };
         let BoardNode { objects, name, .. } = &*self.node;
-        Ok(objects.record_occurrence(Involved::Pod(pod), name, EventKind::Warning, "Failed", &message).await?)
+        Ok(objects.record_occurrence(Involved::Pod(pod), name, kind, reason, &message).await?)
     }
 
     /// Removes, adds or replaces a pod.
@@ -224,12 +233,12 @@ impl Session<'_> {
         pass.unplaced.push(label(&pod));
         let prepared = match &self.refusal {
             Some(cause) => Some(Err(Obstacle::new("UnsupportedBoard", cause.clone()))),
-            None => self.node.documents.get(self.board, &self.node.remote, &pod),
+            None => self.node.documents.get(self.target, &self.node.remote, &pod),
         };
         let obstacle = match prepared {
-            Some(Ok(bundle)) => self.put(&pod, bundle, current, pass).await?,
+            Some(Ok(document)) => self.put(&pod, document.bundle, current, pass).await?,
             Some(Err(obstacle)) => Some(obstacle),
-            None => Some(Obstacle::new("ContainerCreating", "the gateway is fetching the pod's images")),
+            None => Some(Obstacle::new(CREATING, "the gateway is fetching the pod's images")),
         };
 
         match (obstacle, current.map(|resident| resident.state)) {
@@ -237,7 +246,7 @@ impl Session<'_> {
             // The previous version keeps running, and keeps its status.
             (Some(obstacle), Some(State::Admitted(_))) => {
                 let is_new = self.warned.insert(label(&pod), obstacle.clone()).as_ref() != Some(&obstacle);
-                if is_new && obstacle.reason != "ContainerCreating" { self.warn(&pod, &obstacle).await } else { Ok(()) }
+                if is_new { self.record(&pod, &obstacle).await } else { Ok(()) }
             }
             (Some(_), Some(_)) => Ok(()),
             (Some(obstacle), None) => self.wait(&pod, &obstacle).await.map(drop),
@@ -269,56 +278,6 @@ impl Session<'_> {
         Ok(self.node.objects.update(&key(pod), assign).await?.filter(|stored| meta(stored, "uid") == meta(pod, "uid")))
     }
 
-    /// Writes a bundle to a free place, and orders the board to run it. Returns the obstacle, if there is one.
-    async fn put(
-        &mut self,
-        pod: &Shared,
-        bundle: Arc<[u8]>,
-        old: Option<Resident>,
-        pass: &mut Pass,
-    ) -> Result<Option<Obstacle>> {
-        // The places take turns, which spreads the wear.
-        let count = node::places(self.board);
-        let start = self.line.hello().await?.serial as usize;
-        let mut free = (0..count).map(|step| ((start % count + step) % count) as u8);
-        let place = free.find(|place| pass.residents.iter().all(|resident| resident.place != *place));
-
-        // One place stays free for a replacement.
-        let is_full =
-            old.is_none() && pass.residents.iter().filter(|resident| is_wanted(resident)).count() + 1 >= count;
-        let Some(place) = place.filter(|_| !is_full) else {
-            pass.needs_room = true;
-            return Ok(Some(Obstacle::new("OutOfpods", format!("the board has room for {} pods", count - 1))));
-        };
-
-        self.node.handle.live().pods.insert(FIRST_PLACE + place, pod.clone());
-        let change = Change::Put { place, digest: bundle[DIGEST].try_into()?, replaces: old.map(|old| old.serial) };
-        let written = async {
-            self.line.upload(Area::Place(place), &bundle).await?;
-            self.node.handle.order(change).await
-        };
-
-        match written.await.map_err(anyhow::Error::downcast::<Refusal>) {
-            Ok(serial) => {
-                self.labels.insert(serial, label(pod));
-                self.warned.remove(&label(pod));
-                pass.residents.push(Resident { place, serial, state: State::Waiting });
-                Ok(None)
-            }
-            // The board is about to restart.
-            Err(Ok(Refusal::Busy)) => Ok(None),
-            Err(Ok(refusal)) => {
-                let obstacle = Obstacle::new("CodeRefused", refusal.to_string());
-                // The transfer itself may have gone wrong, or the next place may be intact.
-                let is_transient =
-                    matches!(refusal, Refusal::Flash | Refusal::Bundle(husk_mcu_wire::bundle::BundleError::Digest));
-                self.node.documents.refuse(pod, if is_transient { Arc::default() } else { bundle }, obstacle.clone());
-                Ok(Some(obstacle))
-            }
-            Err(Err(error)) => Err(error),
-        }
-    }
-
     /// Orders the termination of a pod, unless the board already has that order.
     async fn remove(&mut self, resident: &Resident, grace_seconds: Option<u32>) -> Result<()> {
         let id = id_of(resident);
@@ -334,8 +293,10 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Removes the finished pods, which lose their logs. Without any, resets a board that holds leaked code.
-    async fn make_room(&mut self, residents: &[Resident], pods: &[Shared]) -> Result<()> {
+    /// Removes the finished pods, which lose their logs. Without any, resets a board that holds leaked code, or else
+    /// removes a pod that is in the way of its own next version.
+    async fn make_room(&mut self, pass: &Pass, pods: &[Shared]) -> Result<()> {
+        let residents = &pass.residents;
         let is_finished = |resident: &&Resident| pods.iter().any(|pod| has_finished(pod) && self.is_of(resident, pod));
         let finished: Vec<_> = residents.iter().filter(is_finished).collect();
         for resident in &finished {
@@ -346,6 +307,15 @@ impl Session<'_> {
             tracing::warn!(node = self.node.name, "resetting a board, to free what a fault of a removed pod has left");
             self.line.send(message::Request::Reset).await?;
         }
-        Ok(())
+
+        // A pod that leaves or is being replaced may free enough.
+        let stays = |it: &Resident| {
+            matches!(it.state, State::Admitted(_) | State::Rejected(_)) || *it == Resident::continuation(it.place)
+        };
+        let is_settled = finished.is_empty() && !pass.is_uploading && residents.iter().all(stays);
+        match pass.displaced {
+            Some(old) if is_settled => self.remove(&old, None).await,
+            _ => Ok(()),
+        }
     }
 }

@@ -5,36 +5,49 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use husk_api::{WallClockEpoch, status_object};
-use husk_apiserver::{Involved, Key, NodeUsage, PODS, PodUsage, Shared, Usage};
+use husk_api::status_object;
+use husk_apiserver::{EventTimes, Involved, Key, PODS, Shared};
 use husk_core::PodRecord;
+use husk_core::event::Event;
 use husk_mcu_wire::Board;
-use husk_mcu_wire::message::{self, NodeEvent, Subject, Summary};
-use husk_mcu_wire::node::{Hello, Refusal};
+use husk_mcu_wire::message::{self, Cause, NodeEvent, Subject, Summary};
+use husk_mcu_wire::node::{Hello, Refusal, v3};
 use husk_util::internal::hex;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use super::document::Target;
+use super::identity::Sighting;
 use super::line::{Line, NoNode};
 use super::sockets::Poller;
 use super::transport::Transport;
-use super::{BoardNode, Firmware, status};
-use crate::messages::{self, containers, meta};
+use super::{BoardNode, Firmware, status, traps, upload};
+use crate::code;
+use crate::messages::{self, meta};
 
 /// Maximum interval between two passes if the board reports its changes, and if it does not.
 const NODE_INTERVAL: Duration = Duration::from_secs(5);
 const BUNDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum interval, which leaves the line to the guests' calls while a pod changes quickly.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum interval at which a board gets the time of day.
+const TIME_INTERVAL: Duration = Duration::from_secs(60);
+/// The start of 2025 in Unix milliseconds. A gateway with an earlier time has not set its clock yet.
+const MIN_TIME: i64 = 1_735_689_600_000;
 
 pub(super) struct Session<'a> {
     pub(super) node: &'a mut BoardNode,
     pub(super) line: &'a Line,
     pub(super) board: &'static Board,
     pub(super) summary: Summary,
-    wall: WallClockEpoch,
-    /// The state of a node at the start of the session.
+    /// The causes of the latest boots, newest first, if the firmware keeps them.
+    pub(super) boots: Vec<Cause>,
+    pub(super) target: Target,
+    /// The time at which the board next gets the time of day.
+    time_due: Instant,
+    /// The state of a node at the start of the latest pass.
     pub(super) hello: Option<Hello>,
     /// The reason why the board takes no pods from this gateway.
     pub(super) refusal: Option<String>,
@@ -58,12 +71,15 @@ pub(super) struct Session<'a> {
 /// Works on a board until its connection fails or it restarts, and returns that cause.
 pub(super) async fn run(node: &mut BoardNode, transport: Transport) -> anyhow::Error {
     let (line, driver) = Line::new(transport);
-    tokio::select! {
+    let error = tokio::select! {
         // The driver knows why a request has failed.
         biased;
         error = driver => error,
         Err(error) = Box::pin(work(node, &line)) => error,
-    }
+    };
+
+    node.is_noisy = line.noise().is_high();
+    error
 }
 
 async fn work(node: &mut BoardNode, line: &Line) -> Result<Infallible> {
@@ -83,6 +99,7 @@ async fn work(node: &mut BoardNode, line: &Line) -> Result<Infallible> {
         changed: &changed,
     });
     let interval = if poller.is_some() { NODE_INTERVAL } else { BUNDLE_INTERVAL };
+    let handle = handle.clone();
 
     let polling = async {
         let Some(poller) = poller else { return std::future::pending().await };
@@ -106,6 +123,7 @@ async fn work(node: &mut BoardNode, line: &Line) -> Result<Infallible> {
     tokio::select! {
         result = polling => result,
         result = passes => result,
+        result = upload::run(&handle, line, &changed) => result,
     }
 }
 
@@ -116,14 +134,7 @@ impl<'a> Session<'a> {
             Err(error) if error.is::<NoNode>() || error.is::<Refusal>() => (None, Some(error.to_string())),
             Err(error) => return Err(error),
         };
-        if let Some(expected) = node.id {
-            let found = hello.as_ref().map_or("none".into(), |hello| hex(&hello.id));
-            ensure!(
-                found == hex(&expected),
-                "the board has the ID {found}, not {}: check its cable, or change `id`",
-                hex(&expected)
-            );
-        }
+        node.verify_identity(hello.as_ref()).await?;
 
         let own_key = node.handle.live().key.as_ref().map(|key| key.verifying_key().to_bytes());
         let refusal = refusal.or_else(|| {
@@ -132,10 +143,25 @@ impl<'a> Session<'a> {
         });
 
         let summary = line.summary().await?;
-        let board = Board::named(&summary.board)
+        let board = crate::model::board(&summary.board)
             .with_context(|| format!("the gateway does not know the board {:?}: update it", summary.board))?;
-        let wall = messages::wall_clock_epoch(&summary)?;
-        node.handle.live().line = Some((line.clone(), wall));
+
+        let response = if hello.is_some() { line.ask_v3(v3::Request::Boots).await? } else { None };
+        let (firmware, boots) = match response {
+            Some(v3::Response::Boots(boots)) => (code::Firmware::Version3, boots),
+            _ => (code::Firmware::Version2, Vec::new()),
+        };
+        let target = Target { board, firmware };
+        let sighting = Sighting::new(hello.as_ref(), &summary);
+
+        let mut live = node.handle.live();
+        if live.target.replace(target) != Some(target) {
+            node.documents = Default::default();
+        }
+        if !live.sighting.replace(sighting).is_some_and(|earlier| sighting.continues(&earlier)) {
+            live.forget_boot();
+        }
+        drop(live);
 
         let (revisions, exits, labels, graces, warned) = Default::default();
         Ok(Self {
@@ -143,7 +169,9 @@ impl<'a> Session<'a> {
             line,
             board,
             summary,
-            wall,
+            boots,
+            target,
+            time_due: Instant::now(),
             hello,
             refusal,
             had_key: own_key.is_some(),
@@ -159,9 +187,12 @@ impl<'a> Session<'a> {
 
     /// Runs a pass, and then brings the Node's status up to date.
     async fn synchronize(&mut self) -> Result<()> {
-        let result = match self.pass().await {
+        let passed = self.pass().await;
+        self.node.is_noisy = self.line.noise().is_high();
+
+        let result = match passed {
             Ok(()) if !self.is_announced => self.announce().await,
-            Ok(()) if self.node.condition != Some(self.node.ownership.condition()) => {
+            Ok(()) if self.node.conditions != Some(self.node.current_conditions()) => {
                 self.node.publish().await.map_err(Into::into)
             }
             result => result,
@@ -203,6 +234,14 @@ impl<'a> Session<'a> {
     }
 
     async fn pass(&mut self) -> Result<()> {
+        if let Some(known) = &mut self.hello {
+            // A serial port stays open while its cable is moved.
+            let hello = self.line.hello().await?;
+            ensure!((hello.id, hello.boot) == (known.id, known.boot), "the board has restarted or was exchanged");
+            *known = hello;
+        }
+
+        let asked = self.node.started.elapsed();
         let summary = self.line.summary().await?;
         let generation = |summary: &Summary| summary.bundle.as_ref().map(|bundle| bundle.generation);
         let is_same_boot = summary.booted == self.summary.booted
@@ -212,13 +251,40 @@ impl<'a> Session<'a> {
         ensure!(self.had_key || self.node.handle.live().key.is_none(), "the gateway's key has appeared");
         self.summary = summary;
 
+        self.synchronize_clocks(asked).await?;
+        self.node.handle.live().line = Some(self.line.clone());
+        // A failure of the store must not stop deletions, and the next pass tries again.
+        drop(self.remember_board().await);
+
         // A pod that is missing from this list has already reported its exit codes.
         let residents = self.residents().await?;
         self.publish_events().await?;
         let mirrored = self.mirror_bundle().await;
         self.reconcile(residents).await?;
-        self.measure();
+        self.measure().await?;
         mirrored
+    }
+
+    /// Samples the board's clock from the summary that was requested at `asked`, and sends the time of day if it is due.
+    async fn synchronize_clocks(&mut self, asked: Duration) -> Result<()> {
+        let now = Timestamp::now().as_millisecond();
+        let answered = self.node.started.elapsed().as_millis() as i64;
+        let interval = asked.as_millis() as i64..=answered;
+        let has_changed = self.node.handle.live().clock.observe(self.summary.now, interval, now - answered);
+        self.node.handle.live().sighting = Some(Sighting::new(self.hello.as_ref(), &self.summary));
+
+        if self.hello.is_some() && now >= MIN_TIME && (has_changed || self.time_due <= Instant::now()) {
+            self.line.ask_v3(v3::Request::SetTime { unix_millis: now as u64 }).await?;
+            self.time_due = Instant::now() + TIME_INTERVAL;
+        }
+        Ok(())
+    }
+
+    /// Publishes an event whose times are those of the board.
+    pub(super) async fn copy_event(&self, about: Involved<'_>, event: &Event) -> Result<()> {
+        let [first, last] = [event.first_seen, event.last_seen]
+            .map(|time| self.node.handle.live().clock.epoch(time.since_epoch().as_millis() as u64).timestamp(time));
+        Ok(self.node.objects.copy_event(about, event, EventTimes { first, last }, &self.node.name).await?)
     }
 
     async fn publish_events(&mut self) -> Result<()> {
@@ -231,10 +297,11 @@ impl<'a> Session<'a> {
                 self.exits.entry(meta(pod, "uid").to_owned()).or_default().insert(container, exit);
             }
 
-            let event =
-                messages::node_event(&self.node.name, (time, code), &|number| pods.get(&number).map(|pod| &**pod));
-            let times = messages::event_times(&event, &self.wall);
-            self.node.objects.copy_event(Involved::Node, &event, times, &self.node.name).await?;
+            let event = match code {
+                NodeEvent::Started(cause) => self.boot_event(cause, 0),
+                _ => messages::node_event(&self.node.name, (time, code), &|number| pods.get(&number).map(|pod| &**pod)),
+            };
+            self.copy_event(Involved::Node, &event).await?;
         }
         Ok(())
     }
@@ -256,13 +323,18 @@ impl<'a> Session<'a> {
         };
 
         // The board does not know the names of images, of the pod or of its Node.
+        let full_name = format!("{}_{}({})", meta(pod, "name"), meta(pod, "namespace"), meta(pod, "uid"));
         for event in record.events().filter(|event| event.reason != "Pulled" && event.reason != "Scheduled") {
-            let event = husk_core::event::Event { pod: meta(pod, "uid").into(), ..event.clone() };
-            let times = messages::event_times(&event, &self.wall);
-            self.node.objects.copy_event(Involved::Pod(pod), &event, times, &self.node.name).await?;
+            let message = event.message.replace(&format!("{id}_({id})"), &full_name);
+            let event = Event { pod: meta(pod, "uid").into(), message, ..event.clone() };
+            self.copy_event(Involved::Pod(pod), &event).await?;
         }
 
-        let status = serde_json::to_value(status_object(record.status(), &self.wall))?;
+        let clock = self.node.handle.live().clock.clone();
+        let mut status = serde_json::to_value(status_object(record.status(), &clock.epoch(0)))?;
+        status::correct_times(&mut status, &clock);
+        traps::name_functions(&mut status, pod, &self.node.remote).await;
+
         let updated = self.set_status(pod, status::of_board(status, pod, id)).await?;
         self.revisions.insert(id.to_owned(), revision);
         Ok(updated)
@@ -289,27 +361,6 @@ impl<'a> Session<'a> {
         let exits = self.exits.remove(meta(pod, "uid")).unwrap_or_default();
         self.set_status(pod, status::ended(pod, &exits, Timestamp::now())).await?;
         Ok(self.node.objects.end(&key(pod), meta(pod, "uid")).await?)
-    }
-
-    fn measure(&self) {
-        let mut live = self.node.handle.live();
-        let running = self.summary.bundle.as_ref().map_or(&[][..], |bundle| &bundle.usage);
-        let of_pod = |(number, pod): (&u8, &Shared)| {
-            let named = running.iter().filter(|usage| usage.pod == *number).filter_map(|usage| {
-                let name = containers(pod).nth(usage.container.into())?.to_owned();
-                Some((name, Usage { cpu: Duration::from_micros(usage.cpu), memory: usage.memory.into() }))
-            });
-            let containers: Vec<_> = named.collect();
-            let cpu = containers.iter().map(|(_, usage)| usage.cpu).sum();
-            let total = Usage { cpu, memory: containers.iter().map(|(_, usage)| usage.memory).sum() };
-            PodUsage { uid: meta(pod, "uid").to_owned(), total, containers }
-        };
-
-        let pods: Vec<_> = live.pods.iter().map(of_pod).collect();
-        let awake = self.summary.now.saturating_sub(self.summary.booted).saturating_sub(self.summary.slept);
-        let machine =
-            Usage { cpu: Duration::from_millis(awake), memory: pods.iter().map(|pod| pod.total.memory).sum() };
-        live.usage = Some(NodeUsage { time: Timestamp::now(), machine: Some(machine), pods });
     }
 }
 

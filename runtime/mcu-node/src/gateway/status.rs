@@ -6,10 +6,12 @@ use husk_api::internal::json::{has_finished, items};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::clock::Clock;
 use super::document::Obstacle;
 
 /// The lists of containers in a spec, and those of their statuses.
-const LISTS: [(&str, &str); 2] = [("initContainers", "initContainerStatuses"), ("containers", "containerStatuses")];
+pub(super) const LISTS: [(&str, &str); 2] =
+    [("initContainers", "initContainerStatuses"), ("containers", "containerStatuses")];
 /// The exit code of a container whose end nobody has seen, as in the kubelet.
 const UNKNOWN_EXIT: i32 = 137;
 
@@ -35,6 +37,19 @@ pub(super) fn of_board(mut status: Value, pod: &Value, id: &str) -> Value {
         statuses_mut(&mut status, "conditions").for_each(|it| it["observedGeneration"] = generation.clone());
     }
     complete(status, pod)
+}
+
+/// Corrects the times in a status for the drift of the board's clock.
+pub(super) fn correct_times(status: &mut Value, clock: &Clock) {
+    status.as_array_mut().into_iter().flatten().for_each(|item| correct_times(item, clock));
+
+    for (key, value) in status.as_object_mut().into_iter().flatten() {
+        let text = value.as_str().filter(|_| key.ends_with("At") || key.ends_with("Time"));
+        match text.and_then(|text| text.parse().ok()) {
+            Some(time) => *value = clock.correct(time).to_string().into(),
+            None => correct_times(value, clock),
+        }
+    }
 }
 
 /// Adds to a status what only the object has.

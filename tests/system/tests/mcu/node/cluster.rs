@@ -6,7 +6,7 @@ use husk_test_support::namespace::{self, is_isolated};
 use husk_test_support::world::is_ready;
 use serde_json::{Value, json};
 
-use super::rig::{NODE, PODS, Rig, actor, instance};
+use super::rig::{NODE, PODS, Rig, actor, condition, instance};
 use crate::mcu::board::{Board, Sleep, board_type};
 
 #[test]
@@ -52,6 +52,11 @@ fn joined_gateway_presents_its_board() {
     let name = pod["metadata"]["name"].as_str().expect("a name");
     wait_for("the log", || (kubectl(&format!("logs {name}")) == "line 1\nline 2\n").then_some(()));
     wait_for("the event", || kubectl(&format!("describe pod {name}")).contains("Started").then_some(()));
+    let metrics = format!("get --raw {NODE}/proxy/metrics/resource");
+    wait_for("the usage", || {
+        kubectl(&metrics).contains(&format!("container=\"app\",namespace=\"default\",pod=\"{name}\"")).then_some(())
+    });
+    assert_eq!(condition(&node, "LineNoisy")["status"], "False");
 
     rig.gateway.kill();
     rig.start_gateway();
@@ -63,6 +68,7 @@ fn joined_gateway_presents_its_board() {
     rig.board.switch_on(Sleep::Real);
     let restored = wait_for("the restart", || find(&|pod| is_ready(pod) && super::rig::app(pod)["restartCount"] == 1));
     assert_eq!(restored["metadata"]["uid"], pod["metadata"]["uid"]);
+    wait_for("the boot", || kubectl("get events").contains("reset pin (boot 2)").then_some(()));
 
     kubectl("delete daemonset web");
     wait_for("the deletion", || find(&|_| true).is_none().then_some(()));

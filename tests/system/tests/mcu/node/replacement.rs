@@ -4,12 +4,11 @@ use husk_test_support::site::Site;
 use husk_test_support::world::is_ready;
 use serde_json::{Value, json};
 
-use super::rig::{NODE, PODS, Rig, actor, instance};
+use super::rig::{NODE, PODS, Rig, actor, condition, instance};
 use crate::mcu::board::until;
 
 fn loss(node: &Value) -> &Value {
-    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.find(|condition| condition["type"] == "StateLost").unwrap_or(&Value::Null)
+    condition(node, "StateLost")
 }
 
 #[test]

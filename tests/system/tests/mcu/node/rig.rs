@@ -65,7 +65,17 @@ impl Rig {
     /// Signs a guest with a key, and adds it to the gateway's images under a name.
     pub(super) fn import(&self, guest: &str, name: &str, key: &str) {
         fs::copy(built::guest(&format!("{guest}.wasm")), self.board.path("signed.wasm")).expect("copied");
-        self.board.husk(&format!("board sign signed.wasm --key {key}.pem")).expect("signed");
+        self.sign_and_import("signed.wasm", name, key);
+    }
+
+    /// Signs a module in the text format, and adds it to the gateway's images as `NAME:1`.
+    pub(super) fn import_text(&self, name: &str, text: &str) {
+        fs::write(self.board.path("signed.wat"), text).expect("written");
+        self.sign_and_import("signed.wat", &format!("{name}:1"), "key");
+    }
+
+    fn sign_and_import(&self, file: &str, name: &str, key: &str) {
+        self.board.husk(&format!("board sign {file} --key {key}.pem")).expect("signed");
         self.board
             .husk(&format!("image import signed.wasm --name {name} --data-dir {}", self.gateway.data.display()))
             .expect("imported");
@@ -165,6 +175,12 @@ pub(super) fn actor(commands: &str) -> Value {
 
 pub(super) fn app(pod: &Value) -> &Value {
     container(&pod["status"], "app")
+}
+
+/// Returns a condition of a Node, or null.
+pub(super) fn condition<'a>(node: &'a Value, kind: &str) -> &'a Value {
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.find(|condition| condition["type"] == kind).unwrap_or(&Value::Null)
 }
 
 /// Returns what changes if a pod is replaced or restarted.
