@@ -32,11 +32,23 @@ if test -n "${husk_record}"; then
 	fi
 fi
 
-setenv husk_partition ${devnum}:2
-if test "${husk_slot}" = b; then setenv husk_partition ${devnum}:3; fi
-echo "husk: booting slot ${husk_slot}"
-if load ${devtype} ${husk_partition} ${pxefile_addr_r} slot.scr; then source ${pxefile_addr_r}; fi
+# A slot's script returns if its files are damaged. Nothing records that, so the next boot tries the same slot first.
+# The last attempt ignores the checksums, because only their list may be damaged.
+setenv husk_selected ${husk_slot}
+for husk_turn in first fallback last; do
+	setenv husk_attempt ${husk_turn}
+	setenv husk_slot ${husk_selected}
+	if test ${husk_attempt} = fallback; then
+		if test ${husk_selected} = a; then setenv husk_slot b; else setenv husk_slot a; fi
+	fi
 
-echo "husk: slot ${husk_slot} did not boot; resetting"
+	setenv husk_partition ${devnum}:2
+	if test "${husk_slot}" = b; then setenv husk_partition ${devnum}:3; fi
+	echo "husk: booting slot ${husk_slot}"
+	if load ${devtype} ${husk_partition} ${pxefile_addr_r} slot.scr; then source ${pxefile_addr_r}; fi
+	echo "husk: slot ${husk_slot} did not boot"
+done
+
+echo "husk: resetting"
 sleep 5
 reset

@@ -1,5 +1,6 @@
 //! Signs UEFI programs for Secure Boot. A signature is a PKCS #7 `SignedData` (RFC 2315) with SHA-256 and RSA.
 
+use husk_slots::internal::der::certificate_fields;
 use sha2::{Digest as _, Sha256};
 
 use crate::error::Error;
@@ -87,31 +88,6 @@ impl Signer {
 /// Returns the `subjectPublicKeyInfo` of a certificate. It ends with the key.
 pub fn signed_public_key(certificate: &[u8]) -> Option<&[u8]> {
     certificate_fields(certificate).map(|[.., key]| key)
-}
-
-/// Returns the serial number, the algorithm, the issuer, the validity, the subject and the key of a certificate.
-fn certificate_fields(certificate: &[u8]) -> Option<[&[u8]; 6]> {
-    let (_, signed) = split(split(certificate)?.1)?;
-    let mut rest = signed;
-    let fields = std::iter::from_fn(|| {
-        let (whole, _) = split(rest)?;
-        rest = &rest[whole.len()..];
-        Some(whole)
-    });
-    // Version 1 has no field for the version.
-    fields.skip_while(|field| field[0] == CONTEXT_0).take(6).collect::<Vec<_>>().try_into().ok()
-}
-
-/// Returns the first element in `der`, and its content.
-fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (header, length) = match *der.get(1)? {
-        short @ ..=0x7f => (2, usize::from(short)),
-        0x81 => (3, usize::from(*der.get(2)?)),
-        0x82 => (4, usize::from(u16::from_be_bytes([*der.get(2)?, *der.get(3)?]))),
-        _ => return None,
-    };
-    let whole = der.get(..header + length)?;
-    Some((whole, &whole[header..]))
 }
 
 fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {

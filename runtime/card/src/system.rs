@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use husk_slots::internal::{BUILD_ID, KERNEL_FILE, LABEL_FILE, LARGE_SLOT_SIZE, fat_image, label};
+use husk_slots::internal::{BUILD_ID, KERNEL_FILE, LABEL_FILE, LARGE_SLOT_SIZE, checksums, fat_image, label};
 use husk_slots::layout::SLOT_SIZE;
 use husk_update::{RELEASE_FILE, Release, Version};
 use sha2::{Digest as _, Sha256};
@@ -81,6 +81,10 @@ impl System {
         };
         let mut slot = kit.tree(parts::SLOT);
         slot.extend(modules.0.iter().map(|(path, content)| (format!("modules/{path}"), content.clone())));
+        if is_uefi {
+            // A board formats a disk with these blocks when it installs itself.
+            slot.extend(kit.tree(parts::DATA).into_iter().map(|(name, blocks)| (format!("empty-data/{name}"), blocks)));
+        }
         let trees = device_trees(&mut slot, options)?;
         slot.extend(options.slot_files.clone());
 
@@ -106,6 +110,8 @@ impl System {
         };
         let mut files = for_fat(&slot);
         files.push((last.0, &last.1));
+        let list = checksums::list(&files);
+        files.push((checksums::FILE, list.as_bytes()));
 
         // The smaller file system lets the update fit the slots of earlier cards.
         let small = (!is_uefi).then(|| fat_image(SLOT_SIZE, "HUSK-SLOT", &files).ok()).flatten();

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 
 use husk_update::Slot;
 
-use crate::partitions::Partition;
+use crate::partitions::{Partition, VENDOR_AREA};
 use crate::{Disk, SECTOR_SIZE, Sector, crc32, fat, little_endian, update};
 
 /// Name of the program in a slot that the loader starts.
@@ -16,10 +16,14 @@ pub const KERNEL_FILE: &str = "husk.efi";
 /// Name of the file by whose content the loader tells the slots apart.
 pub const LABEL_FILE: &str = "EFILABEL";
 const LABEL_SHORT_NAME: &[u8; 11] = b"EFILABEL   ";
+/// Name of the program on the loader's partition that checks a slot, and starts it or the other one.
+pub const STARTER_FILE: &str = "START.EFI";
+const STARTER_SHORT_NAME: &[u8; 11] = b"START   EFI";
 
 const FILE: &str = "BGENV.DAT";
 const SHORT_NAME: &[u8; 11] = b"BGENV   DAT";
 /// Offsets in `BG_ENVDATA`, which starts with the name of the kernel and its arguments, and ends with its CRC-32.
+const ARGUMENTS: usize = 510;
 const STATE: usize = 1021;
 const WATCHDOG: usize = 1022;
 const REVISION: usize = 1024;
@@ -64,6 +68,21 @@ fn newest(environments: [Option<Environment>; 2]) -> Slot {
 /// Returns the content of [`LABEL_FILE`] in a slot. Without a slot, it is that in an update, which suits both.
 pub fn label(slot: Option<Slot>) -> Vec<u8> {
     utf16(&slot.map_or("HUSK-X".into(), |slot| format!("HUSK-{slot}")))
+}
+
+/// Returns the start of a slot's environment, which names a program and its arguments.
+fn command(disk: &impl Disk, slot: Slot) -> io::Result<Vec<u8>> {
+    match fat::find(disk, VENDOR_AREA.end, STARTER_SHORT_NAME) {
+        Ok(Some(_)) => {
+            let mut command = utf16(&format!("\\{STARTER_FILE}"));
+            command.resize(ARGUMENTS, 0);
+            command.extend(utf16(&format!("{slot}")));
+            Ok(command)
+        }
+        Err(error) if error.kind() != ErrorKind::InvalidData => Err(error),
+        // The cards of release 3 have only EFI Boot Guard.
+        _ => Ok(utf16(&format!("C:HUSK-{slot}:{KERNEL_FILE}"))),
+    }
 }
 
 fn utf16(text: &str) -> Vec<u8> {
@@ -155,7 +174,7 @@ impl BootGuard {
 
     /// Writes the whole file system, because a power cut while the firmware wrote to it may have damaged any part.
     fn write(&self, disk: &impl Disk, slot: Slot, environment: Environment) -> io::Result<()> {
-        let mut content = utf16(&format!("C:HUSK-{slot}:{KERNEL_FILE}"));
+        let mut content = command(disk, slot)?;
         content.resize(CHECKSUM, 0);
         content[STATE] = environment.state as u8;
         content[WATCHDOG..WATCHDOG + 2].copy_from_slice(&environment.watchdog_seconds.to_le_bytes());
@@ -184,6 +203,20 @@ mod tests {
         let guard = BootGuard(Partitions::create(&disk, Scheme::Gpt).expect("a table").states.expect("a UEFI card"));
         guard.create(&disk, 90).expect("written");
         (disk, guard)
+    }
+
+    #[test]
+    fn starter_is_named_only_if_the_card_has_it() {
+        let (disk, _) = card();
+        for (file, expected) in [("startup.nsh", "C:HUSK-B:husk.efi"), (STARTER_FILE, "\\START.EFIB")] {
+            let image = fat::write::image(8 << 20, "HUSK-BOOT", &[(file, b"MZ")]).expect("a file system");
+            for (sector, index) in image.as_chunks().0.iter().zip(0..) {
+                disk.write_sector(VENDOR_AREA.end + index * SECTOR_SIZE, sector).expect("written");
+            }
+
+            let command = command(&disk, Slot::B).expect("readable");
+            assert_eq!(String::from_utf8_lossy(&command).replace('\0', ""), expected);
+        }
     }
 
     #[test]

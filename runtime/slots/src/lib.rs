@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 
 mod boot_guard;
+mod checksums;
+mod der;
 pub mod fat;
 #[cfg(test)]
 mod faulty_disk;
@@ -24,7 +26,7 @@ pub use self::state::BootState;
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::boot_guard::{BootGuard, KERNEL_FILE, LABEL_FILE, label, label_offset, write_label};
+    pub use crate::boot_guard::{BootGuard, KERNEL_FILE, LABEL_FILE, STARTER_FILE, label, label_offset, write_label};
     pub use crate::fat::pristine::Pristine;
     pub use crate::fat::used_size_at as fat_used_size;
     pub use crate::fat::write::{FatFile, image as fat_image};
@@ -33,6 +35,16 @@ pub mod internal {
     pub use crate::partitions::{
         CARD_SIZE, LARGE_SLOT_SIZE, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, grow, grow_with_sectors,
     };
+
+    /// The checksums of a slot's files.
+    pub mod checksums {
+        pub use crate::checksums::{FILE, find_damaged, list};
+    }
+
+    /// A reader of DER.
+    pub mod der {
+        pub use crate::der::{certificate_fields, children, content};
+    }
 
     /// Name of the file that identifies a build. It is in the root of the slot, and in `/etc/husk` of the initramfs.
     pub const BUILD_ID: &str = "BUILDID";

@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use husk_card::internal::DeviceTree;
+use husk_card::internal::{DeviceTree, read_tree};
+use husk_slots::internal::checksums;
 use husk_slots::layout::{DATA_START, PartitionTable, SELECTOR, SLOT_SIZE, slot_range};
 use husk_slots::{BootState, Disk as _};
 use husk_update::Slot;
@@ -68,6 +69,11 @@ fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
 
 /// Creates the image of a slot from the `boot` directory and an initramfs. It ends after its last file.
 pub(super) fn make_slot(slot: &Path, boot: &Path, initramfs: &[u8]) -> Result<()> {
+    let tree = read_tree(boot)?;
+    let mut listed: Vec<_> = tree.iter().map(|(path, content)| (path.as_str(), content.as_slice())).collect();
+    listed.push(("initramfs.img", initramfs));
+    fs::write(boot.join(checksums::FILE), checksums::list(&listed))?;
+
     let (mut files, last) = (contents(boot)?, slot.with_file_name("initramfs.img"));
     fs::write(&last, initramfs).with_context(|| format!("{}", last.display()))?;
     // The programs change most often. As the last files, they do not move the others.

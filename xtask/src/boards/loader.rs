@@ -2,18 +2,23 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use husk_slots::BootState;
+use husk_slots::internal::STARTER_FILE;
 use husk_update::Slot;
 
 use super::board::{Board, Firmware, UBoot, Uefi, boards_dir};
 use super::{BUILD_TIME, machine};
 use crate::debian::{self, Request};
 use crate::run::output;
+use crate::toolchain::rust_lld;
 
 /// The Debian package of EFI Boot Guard, and the name of its loader.
 const BOOT_GUARD: &str = "efibootguard";
+/// The suite with its newest version. No update changes a card's loader, and the programs need no library.
+const BOOT_GUARD_SUITE: &str = "sid";
 
 /// Writes the files of the selector partition to `selector`, and the loader's part of a slot to `boot`.
 pub(super) fn gather(board: &Board, selector: &Path, boot: &Path) -> Result<()> {
@@ -72,9 +77,27 @@ fn copy_boot_guard(board: &Board, uefi: &Uefi, selector: &Path) -> Result<()> {
     let dir = selector.join("EFI/BOOT");
     fs::create_dir_all(&dir)?;
     fs::copy(boot_guard_file(board, BOOT_GUARD, uefi)?, dir.join(format!("BOOT{}.EFI", uefi.suffix.to_uppercase())))?;
+    build_starter(board, &selector.join(STARTER_FILE))?;
 
     // EDK2 falls back to its shell if a slot cannot be started. The next boot then uses the other slot.
     Ok(fs::write(selector.join("startup.nsh"), "reset\r\n")?)
+}
+
+/// Compiles the program that checks a slot and starts it.
+fn build_starter(board: &Board, path: &Path) -> Result<()> {
+    let object = path.with_extension("o");
+    let architecture = board.target.split('-').next().unwrap_or_default();
+
+    // UEFI has the calling convention and the file format of Windows.
+    let mut clang = debian::program("clang", "clang")?;
+    clang.arg(format!("--target={architecture}-unknown-windows"));
+    clang.args(["-ffreestanding", "-fno-stack-protector", "-mno-red-zone", "-mgeneral-regs-only", "-Os", "-c"]);
+    output(clang.arg(boards_dir().join("uefi/start.c")).arg("-o").arg(&object))?;
+
+    let mut linker = Command::new(rust_lld()?);
+    linker.args(["-flavor", "link", "-subsystem:efi_application", "-entry:efi_main", "-nodefaultlib", "-timestamp:0"]);
+    output(linker.arg(format!("-out:{}", path.display())).arg(&object))?;
+    Ok(fs::remove_file(object)?)
 }
 
 /// Returns the path of one of EFI Boot Guard's programs.
@@ -85,7 +108,7 @@ pub(super) fn boot_guard_file(board: &Board, name: &str, uefi: &Uefi) -> Result<
 }
 
 fn boot_guard_request(board: &Board) -> Request {
-    Request::package(&board.kernel.suite, &board.kernel.architecture, BOOT_GUARD)
+    Request::package(BOOT_GUARD_SUITE, &board.kernel.architecture, BOOT_GUARD)
 }
 
 /// Returns the request for a board's boot firmware, if its card has any.

@@ -5,6 +5,8 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 
+/// The suffix of a suite with newer versions of some packages.
+pub(super) const BACKPORTS: &str = "-backports";
 const MIRROR: &str = "HUSK_DEBIAN_MIRROR";
 const SECURITY_MIRROR: &str = "HUSK_DEBIAN_SECURITY_MIRROR";
 const KEYRING: &str = "HUSK_DEBIAN_KEYRING";
@@ -22,9 +24,19 @@ impl Mirrors {
         Ok(Self { main: debian_mirror(MIRROR, "")?, security: debian_mirror(SECURITY_MIRROR, "-security")? })
     }
 
-    /// Returns a `sources.list` with the packages and the firmware of a suite, and their security updates.
+    /// Returns a `sources.list` with the packages and the firmware of a suite, and their security updates. Backports
+    /// include the suite that they extend.
     pub(super) fn list(&self, suite: &str) -> String {
         const COMPONENTS: &str = "main non-free-firmware";
+        // Unstable has no security archive.
+        if suite == super::NEWER_SUITE {
+            return format!("{} {suite} {COMPONENTS}\n", self.main);
+        }
+
+        if let Some(base) = suite.strip_suffix(BACKPORTS) {
+            return format!("{}{} {suite} {COMPONENTS}\n", self.list(base), self.main);
+        }
+
         format!("{} {suite} {COMPONENTS}\n{} {suite}-security {COMPONENTS}\n", self.main, self.security)
     }
 }
