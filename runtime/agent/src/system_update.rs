@@ -49,11 +49,14 @@ impl Workers {
     }
 
     fn spawn(&self, operation: &Operation, body: Bytes) -> Replies {
+        self.spawn_encoded(serde_json::to_string(operation).unwrap_or_default(), body)
+    }
+
+    fn spawn_encoded(&self, operation: String, body: Bytes) -> Replies {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut command = Command::new(&self.command.0);
-        command.arg(&self.command.1).arg(serde_json::to_string(operation).unwrap_or_default());
+        command.arg(&self.command.1).arg(&operation);
         let socket = self.run_dir.path().join(WORKER_SOCKET);
-        let operation = serde_json::to_string(operation).unwrap_or_default();
 
         // The kernel kills the worker when its parent thread exits, so that cannot be a thread of Tokio's pool.
         let spawned = std::thread::Builder::new().name("update".into()).spawn(move || {
@@ -121,5 +124,9 @@ impl SystemUpdates for Workers {
 
     async fn perform(&self, operation: Operation, body: Bytes) -> Reply {
         self.spawn(&operation, body).next().await
+    }
+
+    async fn prepare_firmware(&self, action: &str) -> Reply {
+        self.spawn_encoded(action.to_owned(), Bytes::new()).next().await
     }
 }

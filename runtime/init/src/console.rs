@@ -28,7 +28,9 @@ network     show the interfaces and their addresses
 messages    show the persistent log: kernel warnings, init messages and the last output of exited agents
 crashes     show saved kernel crash logs
 selftest    check storage, watchdog, clock, network and peripherals, and print a report
+install     list the disks; `install DISK` copies this system to one, after a confirmation
 factory-reset   erase all data and reboot; it asks for a confirmation
+unlock KEY  open the locked data of a verified board with its recovery key, and reboot
 reboot      stop the pods gracefully and reboot
 poweroff    stop the pods gracefully and power off";
 
@@ -67,6 +69,7 @@ pub(crate) fn watch(sender: &Sender<Event>) {
                 }
                 _ if args.first().is_some_and(|first| READ_ONLY_COMMANDS.contains(first)) => foreground.run(&args),
                 _ if args.first() == Some(&"time") => foreground.run(&args),
+                _ if args.first() == Some(&"install") => crate::provision::install::command(&args[1..], &sender),
                 "network" => crate::network::summary().iter().for_each(out),
                 "messages" => print(&journal::files()),
                 "crashes" => print(&mounts::crashes()),
@@ -75,6 +78,7 @@ pub(crate) fn watch(sender: &Sender<Event>) {
                     "this erases all pods, volumes, keys and settings; to do so, type `factory-reset erase everything`",
                 ),
                 "factory-reset erase everything" => factory_reset(&sender),
+                _ if cfg!(feature = "uefi") && args.first() == Some(&"unlock") => unlock(&args[1..].concat(), &sender),
                 "help" => out(HELP),
                 "reboot" => drop(sender.send(Event::Shutdown(Power::Reboot, "reboot requested on the console"))),
                 "poweroff" => drop(sender.send(Event::Shutdown(Power::Off, "poweroff requested on the console"))),
@@ -82,6 +86,13 @@ pub(crate) fn watch(sender: &Sender<Event>) {
             }
         }
     });
+}
+
+fn unlock(recovery_key: &str, sender: &Sender<Event>) {
+    match crate::storage::vault::recovery::unlock_at_next_boot(recovery_key) {
+        Ok(()) => drop(sender.send(Event::Shutdown(Power::Reboot, "the recovery key was accepted"))),
+        Err(error) => out(format_args!("cannot unlock the data: {error}")),
+    }
 }
 
 fn factory_reset(sender: &Sender<Event>) {

@@ -27,7 +27,7 @@ use self::console::ports::{self, Ports};
 use self::journal::{log, terminals};
 use self::paths::{CONFIG, DATA};
 use self::provision::setup::Setup;
-use self::provision::{hostname, join};
+use self::provision::{hostname, install, join};
 use self::settings::Board;
 use self::storage::mounts::Mounted;
 pub use self::storage::slots;
@@ -87,16 +87,21 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
         log(&text);
         journal::problem("config", Some(text));
     });
-    setup.into_iter().for_each(|setup| setup.finish(&config, &watchdog));
+    if let Some(mut setup) = setup {
+        install::read_request(&mut setup);
+        setup.finish(&config, &watchdog);
+    }
     vault::end_provisioning();
     join::from_data_partition(&config);
     spares::protect();
     update::start(board.update.unwrap_or_default(), data);
 
-    let power = supervise::run(&board, &config, data, &ports, &watchdog);
+    let power =
+        if install::is_confirmed() { Power::Off } else { supervise::run(&board, &config, data, &ports, &watchdog) };
     update::stop();
     journal::write();
     clock::save();
+    let power = install::perform(&watchdog).unwrap_or(power);
     mounts::close(data);
     // A board that can only halt, not power off, must not be reset by the watchdog. One that hangs while rebooting
     // must be.
@@ -130,8 +135,8 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>, Vec
         setup.iter_mut().for_each(Setup::take_reset_request);
         reset::perform_if_requested(watchdog);
     }
-    if let Some(cause) = settings::is_verified().then(|| vault::open(data).err()).flatten() {
-        data = mounts::replace_locked(data, &cause);
+    if settings::is_verified() {
+        data = open_vault(data, setup.as_mut());
     }
     if data == Mounted::Partition && !settings::is_verified() {
         husk_util::internal::lost_found::reclaim(Path::new(DATA));
@@ -143,4 +148,20 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>, Vec
         _ => setup.take().into_iter().for_each(|setup| setup.refuse(&storage_problem().unwrap_or_default())),
     }
     (data, setup, declared)
+}
+
+/// Opens the encrypted data, if necessary with a recovery key from the settings partition.
+fn open_vault(data: Mounted, mut setup: Option<&mut Setup>) -> Mounted {
+    use vault::recovery;
+
+    let recovery_key = setup.as_mut().and_then(|setup| setup.read(recovery::FILE));
+    if let Err(cause) = vault::open(data, recovery_key.as_deref()) {
+        return mounts::replace_locked(data, &cause, &recovery::remedy());
+    }
+
+    if let Some(setup) = setup.filter(|_| recovery_key.is_some() && data == Mounted::Partition) {
+        let removed = setup.remove(recovery::FILE);
+        setup.note(recovery::FILE, removed);
+    }
+    data
 }

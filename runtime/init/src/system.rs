@@ -1,6 +1,7 @@
 //! The facilities of the kernel that several parts of init use.
 
 pub(crate) mod child;
+pub(crate) mod efi;
 pub(crate) mod event;
 pub(crate) mod modules;
 pub(crate) mod power;

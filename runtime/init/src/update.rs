@@ -4,9 +4,11 @@
 //! [worker](run_update_worker) process.
 
 mod compile;
+mod firmware;
 mod health;
 mod host;
 mod listener;
+mod scrub;
 mod worker;
 
 use std::path::Path;
@@ -48,10 +50,14 @@ pub(crate) fn start(settings: Update, data: Mounted) {
         }
     };
     listener::start();
+    scrub::start();
 
     let committed = slots.committed().ok();
-    let is_on_trial = committed == Some(slots.running().other());
+    let is_uncommitted = committed == Some(slots.running().other());
+    let is_fallback = is_uncommitted && host::BoardHost.has_fallen_back();
+    let is_on_trial = is_uncommitted && !is_fallback;
     if committed != Some(slots.running())
+        && !is_fallback
         && let Err(error) = RunDir::default().set_on_trial(true)
         && is_on_trial
     {
@@ -64,6 +70,7 @@ pub(crate) fn start(settings: Update, data: Mounted) {
     };
     let boot = system.updater().boot();
     match boot {
+        Ok(Boot::Normal) if is_fallback => report_fallback(&system),
         Ok(Boot::Normal) => {}
         Ok(Boot::RolledBack { version, reason }) => log(format_args!("update: {version} was rolled back: {reason}")),
         Ok(Boot::Trial(baseline)) => {
@@ -76,6 +83,17 @@ pub(crate) fn start(settings: Update, data: Mounted) {
         Err(error) if is_on_trial => roll_back_now(Some(system), error.to_string()),
         Err(error) => log(format_args!("update: {error}")),
     }
+}
+
+fn report_fallback(system: &System) {
+    let status = system.updater().status();
+    // A staged update must not migrate the data, because the committed system may return.
+    if status.other_version.is_none_or(|committed| committed < system.release.version) {
+        let _ = RunDir::default().set_on_trial(true);
+    }
+
+    log(format_args!("update: {}", status.message.as_deref().unwrap_or_default()));
+    crate::journal::problem("slot", status.message);
 }
 
 /// Ends any worker, which must not keep the data partition busy. That is as safe as a power cut.
@@ -162,8 +180,11 @@ pub(crate) fn is_update_file(path: &Path) -> bool {
 
 /// Stages an update from a USB drive and switches to it. The reboot waits for [`reboot_if_switching`].
 pub(crate) fn install_from_drive(path: &Path) {
-    let operation = Operation::InstallFromDrive(path.to_string_lossy().into_owned());
-    let operation = serde_json::to_string(&operation).unwrap_or_default();
+    run_worker(&Operation::InstallFromDrive(path.to_string_lossy().into_owned()));
+}
+
+fn run_worker(operation: &Operation) {
+    let operation = serde_json::to_string(operation).unwrap_or_default();
     child::run(&mut child::husk(&[husk_update::WORKER_SUBCOMMAND, &operation]));
 }
 

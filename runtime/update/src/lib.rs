@@ -21,6 +21,7 @@ mod health;
 mod operation;
 mod range;
 mod record;
+mod recovery;
 mod release;
 mod run_dir;
 mod slots;
@@ -47,6 +48,11 @@ pub use write::{UpdateSpec, Written, write_update};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::delta::packing::{pack, unpack};
+    pub use crate::recovery::{Escrow, RECOVERY_PUBLIC_KEY, RecoverySecret};
+
+    /// The actions of the API that begin and cancel the preparation for a firmware update. A worker receives them in
+    /// place of an operation.
+    pub const FIRMWARE_ACTIONS: [&str; 2] = ["prepare-firmware", "cancel-firmware"];
 
     /// Name of the socket in the [`RunDir`](crate::RunDir) at which process 1 starts a worker for each connection. The
     /// client sends the operation as one line, followed by its body.

@@ -2,6 +2,7 @@
 
 mod board;
 mod compilation;
+mod fallback;
 mod files;
 mod power_cuts;
 mod refusals;

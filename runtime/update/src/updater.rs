@@ -53,6 +53,18 @@ pub trait Host {
         Ok(())
     }
 
+    /// Fails if the firmware would not start the system in `slot`.
+    #[doc(hidden)]
+    fn check_firmware(&self, _slot: Slot) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Returns whether the boot loader has started this system because it could not start the other one.
+    #[doc(hidden)]
+    fn has_fallen_back(&self) -> bool {
+        false
+    }
+
     /// Returns the number of bytes that can be stored on the data partition without causing evictions.
     fn free_space(&self) -> u64;
 
@@ -102,6 +114,12 @@ impl Updater<'_> {
         let (record, running) = (Record::load(self.files).unwrap_or_default(), self.slots.running());
         let mut status = Status::new(&self.release.board, self.release.version.clone(), running);
         status.other_version = record.system(running.other()).map(|system| system.release.version.clone());
+        if self.is_fallback() {
+            status.target.clone_from(&status.other_version);
+            let message = format!("slot {} is damaged or unreadable; install its update again", running.other());
+            return status.with_outcome(Phase::RolledBack, message);
+        }
+
         if let Some(attempt) = record.attempt.clone() {
             let file = record.system(attempt.slot).and_then(|system| system.file);
             (status.file_size, status.delta) = file.map(|file| (file.size, file.is_delta)).unzip();
@@ -139,6 +157,7 @@ impl Updater<'_> {
             Some(_) => return Err(Error::Invalid("the update's URL must start with http:// or https://".into())),
             None => self.stage_upload(install.allow_downgrade)?,
         }
+        self.host.check_firmware(self.slots.running().other())?;
         self.compile_for_other_slot()?;
         // From here on, the worker no longer counts as busy, so a cancellation cannot kill it during the switch.
         self.publish();
@@ -215,7 +234,7 @@ impl Updater<'_> {
             )));
         }
         let record = Record::load(self.files)?;
-        if matches!(record.state(self.slots.running().other()), Some(State::Trial { .. })) {
+        if matches!(record.state(self.slots.running().other()), Some(State::Trial { .. })) && !self.is_fallback() {
             // The worker of the switch may have died before it published the phase, which triggers the reboot.
             self.publish();
             return Err(Error::Conflict("the board is about to reboot into an update; wait for the result".into()));
@@ -226,7 +245,21 @@ impl Updater<'_> {
     /// Returns whether a reset would boot the other slot.
     pub fn is_on_trial(&self) -> Result<bool, Error> {
         let committed = self.slots.committed().map_err(Error::io("cannot read the boot loader's state"))?;
-        Ok(committed != self.slots.running())
+        Ok(committed != self.slots.running() && !self.host.has_fallen_back())
+    }
+
+    /// Returns whether this system runs in place of the committed one. Nothing records that, so the committed system
+    /// returns at the next boot if its slot was unreadable only for a while.
+    fn is_fallback(&self) -> bool {
+        self.host.has_fallen_back() && self.slots.committed().ok() == Some(self.slots.running().other())
+    }
+
+    /// Commits a system that runs in place of the committed one, so that the other slot can be written or tried.
+    fn end_fallback(&self) -> Result<(), Error> {
+        if !self.host.has_fallen_back() {
+            return Ok(());
+        }
+        self.slots.commit(self.slots.running()).map_err(Error::io("cannot change the boot loader's state"))
     }
 
     /// Returns whether a slot starts with `image`.

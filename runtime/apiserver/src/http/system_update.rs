@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use husk_update::internal::FIRMWARE_ACTIONS;
 use husk_update::{Operation, Reply, Status};
 use hyper::Request;
 use hyper::body::Incoming;
@@ -21,6 +22,12 @@ pub trait SystemUpdates: Send + Sync + 'static {
 
     /// Starts an operation and returns its first reply. The operation continues if the future is dropped.
     async fn perform(&self, operation: Operation, body: Bytes) -> Reply;
+
+    /// Begins or cancels the preparation for a firmware update.
+    #[doc(hidden)]
+    async fn prepare_firmware(&self, _action: &str) -> Reply {
+        Reply::Refused("this node has no data that is sealed to its firmware".into())
+    }
 }
 
 /// Handles a request. `action` is the segment after `/husk/update`, or empty.
@@ -37,9 +44,15 @@ pub(crate) async fn serve(api: &Api, action: &str, request: &mut Request<Incomin
         return status(200);
     }
     let body = Body::read(None, request.body_mut()).await?.bytes;
-    let operation = operation(method.as_str(), action, &query, &body)?;
-    let body = if matches!(operation, Operation::Upload { .. }) { body } else { Bytes::new() };
-    match updates.perform(operation, body).await {
+    let is_for_firmware = method == hyper::Method::POST && FIRMWARE_ACTIONS.contains(&action);
+    let reply = if is_for_firmware && query.get("dryRun").is_none() {
+        updates.prepare_firmware(action)
+    } else {
+        let operation = operation(method.as_str(), action, &query, &body)?;
+        let body = if matches!(operation, Operation::Upload { .. }) { body } else { Bytes::new() };
+        updates.perform(operation, body)
+    };
+    match reply.await {
         Reply::Started => status(202),
         Reply::Done | Reply::Reboot => status(200),
         Reply::Uploaded(size) => Ok(respond::json(200, &json!({"offset": size}))),
@@ -66,6 +79,7 @@ fn operation(method: &str, action: &str, query: &Query, body: &[u8]) -> Result<O
         ("POST", "rollback") => Operation::Rollback,
         ("POST", "cancel") => Operation::Cancel,
         (_, "" | "file" | "install" | "switch" | "rollback" | "cancel") => return Err(ApiError::method_not_allowed()),
+        _ if FIRMWARE_ACTIONS.contains(&action) => return Err(ApiError::method_not_allowed()),
         _ => return Err(ApiError::no_such_path()),
     })
 }

@@ -1,6 +1,7 @@
 //! `husk card`: turns a board's kit and one YAML file into a card image and a signed update.
 
 mod description;
+mod drivers;
 mod secure_boot;
 mod settings;
 mod system;
@@ -48,6 +49,14 @@ enum CardCommand {
     /// Write card.img and a signed update from a kit and a description
     #[command(after_help = HELP)]
     Build(Build),
+    /// Print the key that opens the locked data of a verified board
+    RecoveryKey {
+        /// The description of the board's system, with its secureBoot key
+        #[arg(value_name = "FILE")]
+        description: PathBuf,
+        /// The recovery ID from the board's console or its report.txt
+        id: String,
+    },
 }
 
 /// Arguments of `husk card build`.
@@ -82,9 +91,20 @@ impl Progress {
 impl Card {
     /// Runs the subcommand.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let CardCommand::Build(build) = self.verb;
-        build.run().map(|()| ExitCode::SUCCESS)
+        match self.verb {
+            CardCommand::Build(build) => build.run()?,
+            CardCommand::RecoveryKey { description, id } => out(recovery_key(&description, &id)?),
+        }
+        Ok(ExitCode::SUCCESS)
     }
+}
+
+fn recovery_key(path: &Path, id: &str) -> Result<String> {
+    let description = Description::read(path).with_context(|| path.display().to_string())?;
+    let files = description.secure_boot.context("secureBoot: missing; name the description of a verified board")?;
+
+    let secret = secure_boot::recovery_secret(&secure_boot::signer(&files)?)?;
+    secret.recovery_key(id).context("the recovery ID is not valid; copy all 64 digits from the board's report.txt")
 }
 
 impl Build {
@@ -106,7 +126,9 @@ impl Build {
 
         let settings = settings::gather(&description, &kit, &private, &progress).with_context(in_file)?;
         progress.step(format_args!("assembling the system for {}", kit.info.release.board));
-        let options = system::options(&description, &kit, settings.system).with_context(in_file)?;
+        let mut options = system::options(&description, &kit, settings.system).with_context(in_file)?;
+        drivers::load_by_name(&description.kernel.load, &kit, &mut options).with_context(in_file)?;
+        drivers::warnings(&kit, &options)?.iter().for_each(crate::out::err);
         let system = System::build(&kit, &options).with_context(in_file)?;
 
         std::fs::create_dir_all(&self.output).with_context(|| format!("cannot create {}", self.output.display()))?;

@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_card::internal::{Error, Signer, read_file, signed_public_key};
+use husk_update::internal::RecoverySecret;
 use husk_util::internal::pem;
 use ring::rand::SystemRandom;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
@@ -32,6 +33,12 @@ pub(super) fn signer(files: &SecureBoot) -> Result<Signer> {
         signed.map(|()| signature).map_err(|_| Error::Invalid("secureBoot.key: cannot sign with it".into()))
     };
     Ok(Signer { certificate, sign: Box::new(sign) })
+}
+
+/// Derives the secret behind all recovery keys from the Secure Boot key, whose holder can open the data in any case.
+pub(super) fn recovery_secret(signer: &Signer) -> Result<RecoverySecret> {
+    // Signatures of PKCS #1 v1.5 are deterministic, and no program's signature covers this text.
+    Ok(RecoverySecret::derive(&(signer.sign)(b"husk recovery keys 1")?))
 }
 
 /// Returns the DER of the first block whose label ends with `label`.

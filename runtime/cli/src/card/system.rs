@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use husk_card::internal::{Files, Kit, Loader, Modules, SystemOptions, VendorKernel, parts, read_file, read_tree};
+use husk_update::internal::RECOVERY_PUBLIC_KEY;
 
 use super::description::{Description, Kernel};
 use super::secure_boot;
@@ -17,6 +18,12 @@ pub(super) fn options(description: &Description, kit: &Kit, settings: Files) -> 
 
     let mut root_files = added_files(&description.root_files).context("rootFiles")?;
     root_files.extend(settings);
+
+    let signer = description.secure_boot.as_ref().map(secure_boot::signer).transpose()?;
+    if let Some(signer) = &signer {
+        root_files.insert(RECOVERY_PUBLIC_KEY[1..].into(), secure_boot::recovery_secret(signer)?.public().into());
+    }
+
     Ok(SystemOptions {
         version: version.ok().context("version: write it like 1.4.0")?,
         kernel: kernel(&description.kernel)?,
@@ -29,7 +36,7 @@ pub(super) fn options(description: &Description, kit: &Kit, settings: Files) -> 
         overlays: description.overlays.iter().map(read_overlay).collect::<Result<_>>()?,
         slot_files: added_files(&description.slot_files).context("slotFiles")?,
         root_files,
-        signer: description.secure_boot.as_ref().map(secure_boot::signer).transpose()?,
+        signer,
     })
 }
 

@@ -73,6 +73,14 @@ enum Action {
     Rollback(Connection),
     /// Stop a download, and discard it and the staged update
     Cancel(Connection),
+    /// Let a verified board open its data after a change of its firmware or its Secure Boot keys
+    PrepareFirmware {
+        /// End the preparation
+        #[arg(long)]
+        cancel: bool,
+        #[command(flatten)]
+        connection: Connection,
+    },
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -109,6 +117,14 @@ impl Update {
             Action::Cancel(connection) => {
                 post(&connection.agent(), "cancel", &Value::Null).await?;
                 out("no update is pending");
+            }
+            Action::PrepareFirmware { cancel, connection } => {
+                let (action, result) = match cancel {
+                    false => ("prepare-firmware", "prepared for one change of the firmware within 7 days"),
+                    true => ("cancel-firmware", "the data opens only with the present Secure Boot keys"),
+                };
+                post(&connection.agent(), action, &Value::Null).await?;
+                out(result);
             }
         }
         Ok(())

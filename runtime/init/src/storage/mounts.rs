@@ -38,6 +38,9 @@ const DATA_FLAGS: MountFlags = MountFlags::NOATIME.union(MountFlags::NOSUID).uni
 /// Mount point of a partition that is under an overlay.
 pub(crate) const READ_ONLY_CARD: &str = "/run/card";
 
+/// Mount point of a partition whose encrypted data cannot be opened.
+pub(crate) const LOCKED_PARTITION: &str = "/run/locked";
+
 /// Mount point of pstore, where the kernel saves its log when it crashes.
 const PSTORE: &str = "/sys/fs/pstore";
 
@@ -73,6 +76,8 @@ pub(crate) enum Mounted {
     Memory,
     /// A tmpfs replaces a partition that can be neither repaired nor mounted.
     Damaged,
+    /// A tmpfs replaces encrypted data that stays locked until the owner acts.
+    Locked,
 }
 
 impl Mounted {
@@ -81,7 +86,7 @@ impl Mounted {
     pub(crate) fn problem(self) -> Option<&'static str> {
         match self {
             Self::Partition => journal::is_unwritable().then_some("data partition is no longer writable"),
-            Self::ReadOnly | Self::Damaged => None,
+            Self::ReadOnly | Self::Damaged | Self::Locked => None,
             Self::Memory => Some("no data partition"),
         }
     }
@@ -112,23 +117,34 @@ pub(crate) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
     };
     repair::remove_program();
     if matches!(mounted, Mounted::Memory | Mounted::Damaged) {
-        mount_memory("no data partition");
+        mount_memory("no data partition", "");
     }
     mounted
 }
 
-fn mount_memory(cause: &str) {
-    report_problem(&format!("{cause}: changes are kept in memory and will be lost at power-off"));
+fn mount_memory(cause: &str, remedy: &str) {
+    report_problem(&format!("{cause}: changes are kept in memory and will be lost at power-off{remedy}"));
     if let Err(error) = mount("tmpfs", DATA, "tmpfs", DATA_FLAGS, Some(c"mode=0755,size=50%")) {
         log(format_args!("{DATA}: cannot mount tmpfs: {error}"));
     }
 }
 
 /// Replaces a partition whose encrypted data cannot be opened, so that nothing is written to it in the clear.
-pub(crate) fn replace_locked(data: Mounted, cause: &str) -> Mounted {
+pub(crate) fn replace_locked(data: Mounted, cause: &std::io::Error, remedy: &str) -> Mounted {
+    if data == Mounted::Partition {
+        let _ = fs::create_dir(LOCKED_PARTITION);
+        let _ = rustix::mount::mount_bind(DATA, LOCKED_PARTITION);
+    }
     let _ = rustix::mount::unmount(DATA, UnmountFlags::DETACH);
-    mount_memory(&format!("the data is locked ({cause})"));
-    if data == Mounted::Damaged { data } else { Mounted::Memory }
+    mount_memory(&format!("the data is locked ({cause})"), &format!(". {remedy}"));
+
+    if cause.kind() != std::io::ErrorKind::PermissionDenied {
+        return if data == Mounted::Damaged { data } else { Mounted::Memory };
+    }
+    // Frequent reboots would only interrupt the person who unlocks the board.
+    let earliest = Instant::now() + BLIND_RETRY_AFTER;
+    retry::when(Box::new(move || Instant::now() >= earliest));
+    Mounted::Locked
 }
 
 /// Mounts a partition read-write, or else read-only.
@@ -249,6 +265,7 @@ pub(crate) fn save_crash_logs() {
 pub(crate) fn close(data: Mounted) {
     rustix::fs::sync();
     if data != Mounted::Partition {
+        let _ = rustix::mount::unmount(LOCKED_PARTITION, UnmountFlags::empty());
         return;
     }
     let _ = rustix::mount::unmount(PARTITION, UnmountFlags::empty());

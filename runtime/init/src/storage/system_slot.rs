@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use husk_engine::internal::{COMPILER_PROGRAM, installed_compiler};
-use husk_update::Slot;
-use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount};
+use husk_engine::internal::installed_compiler;
+use husk_update::{Slot, Slots as _};
+use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount_change, unmount};
 
 use crate::journal::log;
 use crate::settings;
-use crate::storage::{card, disks};
+use crate::storage::{card, disks, loop_device};
 use crate::system::modules::{self, Devices};
 use crate::system::power::Power;
 use crate::system::progress::Step;
 use crate::system::watchdog::Watchdog;
 
 /// Mount point of the running slot. The symlink to the compiler in the initramfs points into it.
-const RUNNING: &str = "/boot";
+pub(crate) const RUNNING: &str = "/boot";
 /// Temporary mount point of the other slot.
 const OTHER: &str = "/run/other-slot";
 /// The volume label of a slot, and its offset in a FAT16 file system.
@@ -85,22 +85,24 @@ fn require_intact(watchdog: &Watchdog) {
 
     if let Some((_, name)) = listed.lines().filter_map(|line| line.split_once("  ")).find(|entry| !is_intact(entry)) {
         log(format_args!("the slot's {name} is not the signed one; refusing to boot. Write a new image to the card"));
+        // The loader of a released card does not fall back. The other system is committed if this happens twice.
+        let _ = super::slots::open().and_then(|slots| slots.boot_once(slots.running().other()));
         thread::sleep(RETRY_INTERVAL);
         Power::Reboot.switch();
     }
 }
 
-/// Opens the compiler in the slot that is not running. Returns `None` if that system has no separate compiler.
+/// Opens a file in the slot that is not running. Returns `None` if that system has no such file.
 ///
 /// The slot is unmounted when the file is closed, even if this process is killed, so that a later update can overwrite it.
-pub(crate) fn open_compiler(slot: Slot) -> io::Result<Option<File>> {
+pub(crate) fn open_file(slot: Slot, name: &str) -> io::Result<Option<File>> {
     let device = card::partition(|all| Some(all.slot(slot)))
         .ok_or_else(|| io::Error::other("the card has no such partition"))?;
     // A process that was killed here has left its mount behind, with a cache of the slot's earlier content.
     let _ = unmount(OTHER, UnmountFlags::DETACH);
     mount_read_only(&device, OTHER)?;
 
-    let opened = File::open(Path::new(OTHER).join(COMPILER_PROGRAM));
+    let opened = File::open(Path::new(OTHER).join(name));
     unmount(OTHER, UnmountFlags::DETACH)?;
     match opened {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -126,6 +128,5 @@ fn has_slot_label(disk: &Path) -> bool {
 
 /// A writable mount would set the file system's dirty flag, and no delta update would match the slot any more.
 fn mount_read_only(device: &Path, mount_point: &str) -> io::Result<()> {
-    fs::create_dir_all(mount_point)?;
-    Ok(mount(device, mount_point, "vfat", MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV, None)?)
+    loop_device::mount_fat(device, mount_point, MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV, c"")
 }

@@ -3,21 +3,25 @@
 //! Everything is in one directory of the data partition, which ext4 encrypts with a key that is sealed to the TPM. That
 //! directory is mounted in place of the partition, so no other part of Husk knows of the encryption.
 
+pub(crate) mod recovery;
+
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
 use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, lost_found, separate_inode};
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
-use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, unmount};
+use rustix::mount::{UnmountFlags, mount_bind, unmount};
 
 use crate::journal::log;
 use crate::paths::{DATA, PARTITION};
 use crate::storage::mounts::{self, Mounted};
 use crate::storage::orphans;
-use crate::system::tpm::{self, Tpm};
+use crate::system::efi;
+use crate::system::tpm::{self, Binding, Tpm};
 
 const DIRECTORY: &str = "encrypted";
 /// Two copies of the sealed key. Without it, all data is lost.
@@ -30,8 +34,6 @@ const UNPROVISIONED: &str = "unprovisioned";
 const LOST_FOUND: &str = "lost+found";
 const KEY_SIZE: usize = 64;
 
-const VARIABLES: &str = "/sys/firmware/efi/efivars";
-const SECURE_BOOT: &str = "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c";
 /// Number of polls for the TPM's driver, and the delay between them.
 const TPM_POLLS: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,10 +43,17 @@ const SET_POLICY: Opcode = opcode::read::<[u8; 12]>(b'f', 19);
 const GET_POLICY: Opcode = opcode::read_write::<[u8; 9]>(b'f', 22);
 const ADD_KEY: Opcode = opcode::read_write::<[u8; 80]>(b'f', 23);
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+type Key = [u8; KEY_SIZE];
+
+/// The key of the open data.
+static KEY: OnceLock<Key> = OnceLock::new();
+
+#[derive(PartialEq, Eq)]
 enum Origin {
     Created,
     Unsealed,
+    /// The sealed key does not open any more, and this blob must replace it.
+    Recovered(Vec<u8>),
 }
 
 /// `struct fscrypt_add_key_arg`, with the key.
@@ -70,36 +79,64 @@ struct PolicyQuery {
 
 /// Replaces the mounted partition with its encrypted directory. If that fails, the data stays locked and untouched, and
 /// the error has the reason.
-pub(crate) fn open(data: Mounted) -> Result<(), String> {
+pub(crate) fn open(data: Mounted, recovery_key: Option<&str>) -> io::Result<()> {
+    if !cfg!(feature = "uefi") {
+        return Err(tpm::denied("this husk was built without the feature `uefi`"));
+    }
+
     (0..TPM_POLLS).take_while(|_| !Path::new(tpm::DEVICE).exists()).for_each(|_| thread::sleep(POLL_INTERVAL));
-    let mut tpm =
-        Tpm::open().map_err(|error| format!("{}: {error}; enable the TPM 2.0 in the firmware", tpm::DEVICE))?;
-    let key = if matches!(data, Mounted::Partition | Mounted::ReadOnly) { key(&mut tpm).map(Some) } else { Ok(None) };
+    let missing = |error| io::Error::other(format!("{}: {error}; enable the TPM 2.0 in the firmware", tpm::DEVICE));
+    let mut tpm = Tpm::open().map_err(missing)?;
+    let key = matches!(data, Mounted::Partition | Mounted::ReadOnly).then(|| key(recovery_key)).transpose();
 
     // Whatever runs later must not be able to unseal a key, even if it comes from a partition that someone has replaced.
-    let opened = tpm.lock().and(key).and_then(|key| {
-        let Some((key, origin)) = key else { return Ok(()) };
-        protect_keys();
-        unlock(&key, data)?;
-        let partition = Path::new(PARTITION);
-        orphans::restore_all(&partition.join(LOST_FOUND), &partition.join(DIRECTORY));
+    let Some((key, origin)) = tpm.lock().and(key)? else { return Ok(()) };
+    protect_keys(Path::new(DATA));
+    unlock(&key, data)?;
+    let _ = KEY.set(key);
+    let partition = Path::new(PARTITION);
+    orphans::restore_all(&partition.join(LOST_FOUND), &partition.join(DIRECTORY));
 
-        if origin == Origin::Created {
-            File::create(Path::new(DATA).join(UNPROVISIONED))?;
-            rustix::fs::sync();
-        }
-        Ok(())
-    });
-    opened.map_err(|error| error.to_string())
+    if origin == Origin::Created {
+        File::create(Path::new(DATA).join(UNPROVISIONED))?;
+        rustix::fs::sync();
+    }
+    recovery::update_keys(&key, &origin);
+    Ok(())
+}
+
+/// Creates the encrypted directory in the empty file system at `root`, with the key of the open data. Returns its path.
+pub(crate) fn encrypt_copy(root: &Path) -> io::Result<PathBuf> {
+    add_key(KEY.get().ok_or_else(|| io::Error::other("the data is locked; unlock it first"))?, root)?;
+    Ok(root.join(DIRECTORY))
+}
+
+fn read_blob(path: &Path) -> io::Result<Vec<u8>> {
+    husk_util::internal::read_file_limited(path, 2048)
+}
+
+/// Writes a file durably, unless it already has this content.
+fn store(path: &Path, blob: &[u8]) -> io::Result<()> {
+    if read_blob(path).is_ok_and(|present| present == blob) {
+        return Ok(());
+    }
+    Replacement::new(path, FileMode::PRIVATE, Durability::New).write(blob)
+}
+
+/// Returns the key in a file, and the file's content.
+fn unseal(path: &Path, binding: Binding) -> io::Result<(Key, Vec<u8>)> {
+    let blob = read_blob(path)?;
+    let key = Tpm::open()?.unseal(&blob, binding)?;
+    Ok((key.try_into().map_err(|_| io::Error::other("the sealed key has a wrong size"))?, blob))
 }
 
 /// Makes the sealed keys survive the loss of a block of metadata.
-fn protect_keys() {
-    let [first, second] = SEALED_KEYS.map(|name| Path::new(DATA).join(name));
+fn protect_keys(root: &Path) {
+    let [first, second] = SEALED_KEYS.map(|name| root.join(name));
     separate_inode(&second, &first);
 
     // The earlier key must not return from `lost+found` under its former name.
-    for path in [Path::new(DATA).join(EARLIER_KEY), first, second] {
+    for path in [root.join(EARLIER_KEY), first, second] {
         lost_found::label(&path);
     }
 }
@@ -117,20 +154,16 @@ pub(crate) fn end_provisioning() {
 
 /// Returns whether the firmware has verified this system.
 pub(crate) fn has_secure_boot() -> bool {
-    let _ = mount("efivarfs", VARIABLES, "efivarfs", MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV, None);
-    // The value follows four bytes of attributes.
-    fs::read(Path::new(VARIABLES).join(SECURE_BOOT)).is_ok_and(|variable| variable.get(4) == Some(&1))
+    efi::variable("SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c").is_ok_and(|value| value == [1])
 }
 
 /// Unseals the key, or creates one for a partition without encrypted data.
-fn key(tpm: &mut Tpm) -> io::Result<([u8; KEY_SIZE], Origin)> {
+fn key(recovery_key: Option<&str>) -> io::Result<(Key, Origin)> {
     // A key that was sealed now would open without Secure Boot, and no longer with it.
     if !has_secure_boot() {
-        return Err(io::Error::other("Secure Boot is off; enrol the certificate, and turn it on in the firmware"));
+        return Err(tpm::denied("Secure Boot is off; enrol the certificate, and turn it on in the firmware"));
     }
     let root = Path::new(DATA);
-    let store =
-        |name: &str, blob: &[u8]| Replacement::new(&root.join(name), FileMode::PRIVATE, Durability::New).write(blob);
 
     for name in SEALED_KEYS {
         orphans::restore(&root.join(LOST_FOUND), name, &root.join(name));
@@ -138,12 +171,9 @@ fn key(tpm: &mut Tpm) -> io::Result<([u8; KEY_SIZE], Origin)> {
     // The directory was labelled as a mount point.
     orphans::restore(&root.join(LOST_FOUND), "", &root.join(DIRECTORY));
 
-    let mut unseal = |name: &str| {
-        let blob = husk_util::internal::read_file_limited(&root.join(name), 2048)?;
-        let key = tpm.unseal(&blob)?.try_into().map_err(|_| io::Error::other("the sealed key has a wrong size"))?;
-        io::Result::Ok((key, blob))
-    };
-    let unsealed = unseal(SEALED_KEYS[0]).or_else(|error| unseal(SEALED_KEYS[1]).or(Err(error)));
+    let [first, second] = SEALED_KEYS.map(|name| root.join(name));
+    let unsealed =
+        unseal(&first, Binding::SecureBoot).or_else(|error| unseal(&second, Binding::SecureBoot).or(Err(error)));
 
     // The files of a lost directory need its key. Such a boot does not count as the first, which would expose them.
     let has_orphans = fs::read_dir(root.join(LOST_FOUND))
@@ -158,21 +188,27 @@ fn key(tpm: &mut Tpm) -> io::Result<([u8; KEY_SIZE], Origin)> {
         // Unlike /dev/urandom, this device waits until the kernel has gathered entropy.
         let mut key = [0; KEY_SIZE];
         File::open("/dev/random")?.read_exact(&mut key)?;
-        let blob = tpm.seal(&key)?;
-        SEALED_KEYS.iter().try_for_each(|name| store(name, &blob))?;
+        let blob = Tpm::open()?.seal(&key, Binding::SecureBoot)?;
+        SEALED_KEYS.iter().try_for_each(|name| store(&root.join(name), &blob))?;
         log("sealed a new key for the data to the TPM");
         return Ok((key, Origin::Created));
     }
 
-    let (key, blob) = unsealed?;
-    for damaged in SEALED_KEYS.iter().filter(|name| fs::read(root.join(name)).ok().as_ref() != Some(&blob)) {
-        let _ = store(damaged, &blob);
+    let (key, blob) = match unsealed {
+        Ok(unsealed) => unsealed,
+        Err(error) => {
+            let key = recovery::find_key(recovery_key)?.ok_or(error)?;
+            return Ok((key, Origin::Recovered(Tpm::open()?.seal(&key, Binding::SecureBoot)?)));
+        }
+    };
+    for copy in [first, second] {
+        let _ = store(&copy, &blob);
     }
     Ok((key, Origin::Unsealed))
 }
 
-fn unlock(key: &[u8; KEY_SIZE], data: Mounted) -> io::Result<()> {
-    let root = Path::new(if data == Mounted::ReadOnly { mounts::READ_ONLY_CARD } else { DATA });
+/// Gives the key to the file system at `root`, and creates its encrypted directory if that is missing.
+fn add_key(key: &Key, root: &Path) -> io::Result<()> {
     // The kernel derives the key's identifier.
     let mut new =
         NewKey { kind: 2, reserved: 0, identifier: [0; 32], size: KEY_SIZE as u32, more_reserved: [0; 9], key: *key };
@@ -195,7 +231,11 @@ fn unlock(key: &[u8; KEY_SIZE], data: Mounted) -> io::Result<()> {
     if query.policy != policy {
         return Err(io::Error::other("the directory is not encrypted with the sealed key; reset the board"));
     }
-    drop(dir);
+    Ok(())
+}
+
+fn unlock(key: &Key, data: Mounted) -> io::Result<()> {
+    add_key(key, Path::new(if data == Mounted::ReadOnly { mounts::READ_ONLY_CARD } else { DATA }))?;
 
     fs::create_dir_all(PARTITION)?;
     mount_bind(DATA, PARTITION)?;

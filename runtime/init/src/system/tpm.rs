@@ -28,6 +28,8 @@ const EMPTY_PASSWORD: u32 = 0x4000_0009;
 
 /// `TPM_RC_POLICY_FAIL` for the first session.
 const POLICY_FAILED: u32 = 0x99d;
+/// `TPM_RC_INTEGRITY` for the first parameter.
+const FOREIGN_OBJECT: u32 = 0x1df;
 const HEADER_SIZE: usize = 10;
 const DIGEST_SIZE: usize = 32;
 const SHA_256: [u8; 2] = [0, 0x0b];
@@ -42,7 +44,16 @@ const SEALED_DATA: &[u8] = b"\x00\x08\x00\x0b\x00\x00\x04\x12";
 /// An empty `outsideInfo` and `creationPCR`.
 const NO_CREATION_DATA: [u8; 6] = [0; 6];
 
-/// An open TPM.
+/// The states in which a sealed secret opens.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Binding {
+    /// Only with the present value of PCR 7.
+    SecureBoot,
+    /// In any state, but only with this TPM.
+    None,
+}
+
+/// An open TPM. The kernel keeps only three objects for it, so each sealing or unsealing needs a new one.
 pub(crate) struct Tpm(File);
 
 impl Tpm {
@@ -50,15 +61,15 @@ impl Tpm {
         File::options().read(true).write(true).open(DEVICE).map(Self)
     }
 
-    /// Returns a blob from which only this TPM can recover `secret`, and only in the present state.
-    pub(crate) fn seal(&mut self, secret: &[u8]) -> io::Result<Vec<u8>> {
+    /// Returns a blob from which only this TPM can recover `secret`.
+    pub(crate) fn seal(mut self, secret: &[u8], binding: Binding) -> io::Result<Vec<u8>> {
         // A policy on a bank that is off would hold in every state.
         let values = self.run(PCR_READ, &[], None, &SELECTION)?;
         if values.get(4..14) != Some(&SELECTION) || values.ends_with(&[0; DIGEST_SIZE]) {
             return Err(io::Error::other("the firmware records nothing in the TPM's bank SHA-256; enable that"));
         }
 
-        let session = self.policy_session()?;
+        let session = self.policy_session(binding)?;
         let policy = self.run(POLICY_GET_DIGEST, &[session], None, &[])?;
         let sensitive = sized(&[sized(&[]), sized(secret)].concat());
         // The policy is followed by no scheme and an empty name.
@@ -72,10 +83,10 @@ impl Tpm {
     }
 
     /// Recovers the secret of [`seal`](Self::seal).
-    pub(crate) fn unseal(&mut self, blob: &[u8]) -> io::Result<Vec<u8>> {
+    pub(crate) fn unseal(mut self, blob: &[u8], binding: Binding) -> io::Result<Vec<u8>> {
         let parent = self.storage_key()?;
         let object = handle(&self.run(LOAD, &[parent], Some(EMPTY_PASSWORD), blob)?)?;
-        let session = self.policy_session()?;
+        let session = self.policy_session(binding)?;
 
         let unsealed = self.run(UNSEAL, &[object], Some(session), &[])?;
         Ok(split_sized(unsealed.get(4..).unwrap_or_default())?.0.to_vec())
@@ -93,12 +104,14 @@ impl Tpm {
         handle(&self.run(CREATE_PRIMARY, &[OWNER], Some(EMPTY_PASSWORD), &parameters)?)
     }
 
-    /// Returns a session whose policy is the present value of PCR 7.
-    fn policy_session(&mut self) -> io::Result<u32> {
+    /// Returns a session whose policy is the present value of PCR 7, or empty.
+    fn policy_session(&mut self, binding: Binding) -> io::Result<u32> {
         // A nonce, no salt, the type `TPM_SE_POLICY`, and no cipher.
         let parameters = [&sized(&[0; 16])[..], &sized(&[]), &[1, 0, 0x10], &SHA_256].concat();
         let session = handle(&self.run(START_AUTH_SESSION, &[NULL, NULL], None, &parameters)?)?;
-        self.run(POLICY_PCR, &[session], None, &[&sized(&[])[..], &SELECTION].concat())?;
+        if binding == Binding::SecureBoot {
+            self.run(POLICY_PCR, &[session], None, &[&sized(&[])[..], &SELECTION].concat())?;
+        }
         Ok(session)
     }
 
@@ -118,10 +131,16 @@ impl Tpm {
         response.truncate(length);
         match handle(response.get(HEADER_SIZE - 4..).unwrap_or_default())? {
             0 => Ok(response.split_off(HEADER_SIZE)),
-            POLICY_FAILED => Err(io::Error::other("the Secure Boot keys have changed; restore them")),
+            POLICY_FAILED => Err(denied("the Secure Boot keys have changed")),
+            FOREIGN_OBJECT => Err(denied("the TPM has been cleared or replaced")),
             result => Err(io::Error::other(format!("the TPM answered command {code:#x} with error {result:#x}"))),
         }
     }
+}
+
+/// Returns an error that another boot would repeat.
+pub(crate) fn denied(cause: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, cause)
 }
 
 fn truncated() -> io::Error {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use husk_agent::Configuration;
 use husk_core::eviction::Pressure;
-use husk_engine::internal::{AheadCompiler, PendingModule};
+use husk_engine::internal::{AheadCompiler, COMPILER_PROGRAM, PendingModule};
 use husk_engine::{EngineConfig, Image, ImageError};
 use husk_images::ImageStore;
 use husk_images::internal::images_for_engine;
@@ -70,8 +70,8 @@ pub(super) fn compile_ahead(slot: Slot, engine: &str, progress: &dyn Fn(String))
 
 /// Opens the compiler in `slot` and lists its tasks. Returns `None` if that system has no separate compiler.
 fn prepare(slot: Slot, engine: &str, configuration: &Configuration) -> Result<Option<Work>, Error> {
-    let opened =
-        system_slot::open_compiler(slot).map_err(Error::io(format!("cannot read the compiler in slot {slot}")));
+    let opened = system_slot::open_file(slot, COMPILER_PROGRAM)
+        .map_err(Error::io(format!("cannot read the compiler in slot {slot}")));
     let Some(program) = opened? else { return Ok(None) };
     let path = format!("/proc/{}/fd/{}", std::process::id(), program.as_raw_fd());
 

@@ -17,6 +17,7 @@ use crate::journal::log;
 use crate::paths::DATA;
 pub(super) use crate::paths::agent_data_dir;
 use crate::settings;
+use crate::system::efi;
 
 /// The parts of an [`Updater`] for this board.
 pub(super) struct System {
@@ -101,6 +102,15 @@ impl Host for BoardHost {
 
     fn compile_ahead(&self, slot: Slot, engine: &str, progress: &dyn Fn(String)) -> Result<(), Error> {
         super::compile::compile_ahead(slot, engine, progress)
+    }
+
+    fn check_firmware(&self, slot: Slot) -> Result<(), Error> {
+        if cfg!(feature = "uefi") { super::firmware::check(slot) } else { Ok(()) }
+    }
+
+    fn has_fallen_back(&self) -> bool {
+        let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
+        command_line.contains(" husk.fallback") || efi::has_fallen_back()
     }
 
     fn free_space(&self) -> u64 {

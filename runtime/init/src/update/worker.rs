@@ -5,6 +5,7 @@ use std::io::{self, BufRead as _, Read as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use husk_update::internal::FIRMWARE_ACTIONS;
 use husk_update::{Error, Operation, Reply, RunDir};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, Signal};
@@ -33,7 +34,13 @@ pub fn run_update_worker(operation: &str) -> ExitCode {
         let _ = io::stdin().lock().take(MAX_OPERATION_SIZE).read_line(&mut line);
         line
     });
-    let Ok(operation) = serde_json::from_str::<Operation>(line.as_deref().unwrap_or(operation)) else {
+    let operation = line.as_deref().unwrap_or(operation).trim_end();
+    if FIRMWARE_ACTIONS.contains(&operation) {
+        out(serde_json::to_string(&super::firmware::prepare(operation)).unwrap_or_default());
+        return ExitCode::SUCCESS;
+    }
+
+    let Ok(operation) = serde_json::from_str::<Operation>(operation) else {
         log("this is an internal command that the agent of a board runs; use `husk update`");
         return ExitCode::FAILURE;
     };

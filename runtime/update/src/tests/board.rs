@@ -36,6 +36,11 @@ pub(super) struct State {
     running: usize,
     committed: usize,
     once: Option<usize>,
+    has_fallen_back: bool,
+    /// Whether the boot loader cannot read the selected slot at the next boot.
+    pub(super) fails_to_load: bool,
+    /// The reason for which the firmware would refuse the other slot.
+    pub(super) firmware_error: Option<&'static str>,
     /// The systems that a slot may hold when it boots.
     known: Vec<System>,
     /// Number of writes that are made before the power fails. The last of them does not return.
@@ -140,6 +145,10 @@ impl Board {
         }
         (state.cached, state.durable) = (disk.clone(), disk);
         state.running = state.once.take().unwrap_or(state.committed);
+        state.has_fallen_back = std::mem::take(&mut state.fails_to_load);
+        if state.has_fallen_back {
+            state.running = 1 - state.running;
+        }
         state.writes_left = None;
     }
 
@@ -314,6 +323,14 @@ impl Host for Board {
             }
         };
         self.write(add).map_err(Error::io(file))
+    }
+
+    fn check_firmware(&self, _: Slot) -> Result<(), Error> {
+        self.state().firmware_error.map_or(Ok(()), |error| Err(Error::Invalid(error.into())))
+    }
+
+    fn has_fallen_back(&self) -> bool {
+        self.state().has_fallen_back
     }
 
     fn free_space(&self) -> u64 {

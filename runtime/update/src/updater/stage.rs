@@ -27,6 +27,7 @@ impl Updater<'_> {
         if has_new_bundles || self.check_code(header.release()).is_err() || !self.holds(slot, image)? {
             return Ok(false);
         }
+        self.end_fallback()?;
         (system.release, system.file) = (header.release().clone(), Some(header.into()));
         record.set_state(slot, &header.release().version, State::Staged);
         record.save(self.files)?;
@@ -50,6 +51,7 @@ impl Updater<'_> {
         self.check_code(release)?;
 
         let mut record = self.load_idle()?;
+        self.end_fallback()?;
         *record.system_mut(slot) = None;
         record.attempt = None;
         record.save(self.files)?;

@@ -49,6 +49,10 @@ impl Updater<'_> {
     }
 
     fn recover(&self) -> Result<Boot, Error> {
+        if self.is_fallback() {
+            return Ok(Boot::Normal);
+        }
+
         let (mut record, running) = (Record::load(self.files)?, self.slots.running());
         if self.is_on_trial()? {
             match record.state(running) {
@@ -156,10 +160,12 @@ impl Updater<'_> {
         {
             return Err(damaged());
         }
+        self.host.check_firmware(slot)?;
         // A rollback must not depend on resources that a faulty system may have used up.
         if direction == Direction::Forward {
             self.compile_for_other_slot().inspect_err(|_| self.publish())?;
         }
+        self.end_fallback()?;
         system.trials = system.trials.saturating_add(1);
         let version = system.release.version.clone();
         record.set_committed(running, self.release);

@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
+use husk_slots::internal::checksums;
 use husk_slots::layout::{self, SLOT_SIZE};
 use husk_update::{RELEASE_FILE, Release, Slot, Status, UpdateSpec, Written, write_update};
 
@@ -57,8 +58,10 @@ impl Workstation {
         for (name, content) in files.iter().chain(&[(RELEASE_FILE, release.as_str()), ("TRAILER!!!", "")]) {
             append_cpio_entry(&mut initramfs, name.trim_start_matches('/'), content);
         }
+        self.write(checksums::FILE, checksums::list(&[("initramfs.img", &initramfs)]));
         self.write("initramfs.img", initramfs);
         copy(["-o", "initramfs.img", "::"]);
+        copy(["-o", checksums::FILE, "::"]);
         image.set_len(husk_slots::fat::used_size(&image).expect("a file system")).expect("a size");
     }
 

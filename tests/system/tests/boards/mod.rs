@@ -37,6 +37,7 @@ mod uefi;
 mod unattended;
 mod update;
 mod update_cuts;
+mod update_fallback;
 mod update_faults;
 mod update_remote;
 mod update_server;

@@ -1,5 +1,6 @@
 //! The boards that boot through UEFI, with cards from `husk card build`.
 
+mod fallback;
 mod gateway;
 mod hardware;
 mod install;

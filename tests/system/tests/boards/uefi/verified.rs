@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 use super::program;
 use crate::boards::board::{Board, until};
 use crate::boards::kind::BOARD_SPEC;
-use crate::boards::kit::{BOOTED, plain_pod};
+use crate::boards::kit::{BOOTED, VERSIONS, plain_pod};
 use crate::boards::workstation::{Workstation, stdout_of};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-const SECRET: &str = "the-password-of-the-plant";
+pub(super) const SECRET: &str = "the-password-of-the-plant";
 
 /// Starts an emulated TPM with the state in a directory. It outlives power cuts, but not a shutdown.
-fn start_tpm(workstation: &Workstation, state: &str) -> Process {
+pub(super) fn start_tpm(workstation: &Workstation, state: &str) -> Process {
     fs::create_dir_all(workstation.path(state)).expect("a directory");
     let _ = fs::remove_file(workstation.path("tpm"));
 
@@ -33,7 +33,7 @@ fn start_tpm(workstation: &Workstation, state: &str) -> Process {
 }
 
 /// Returns a board that trusts only its owner's key, with its description. Debian's Arm kernel has no driver for QEMU's TPM.
-fn verified_board() -> Option<(Board, Value)> {
+pub(super) fn verified_board() -> Option<(Board, Value)> {
     let uefi = BOARD_SPEC.uefi.as_ref().expect("a UEFI board");
     let Some(ovmf) = uefi.firmware.get("ovmf").map(|dir| dir.join("usr/share/OVMF")) else {
         not_applicable("the kernel has no driver for the emulator's TPM");
@@ -67,14 +67,14 @@ fn verified_board() -> Option<(Board, Value)> {
     Some((board, description))
 }
 
-fn store_secret(board: &Board) {
+pub(super) fn store_secret(board: &Board) {
     board.wait_until_ready("bundled-husk");
     let secret =
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "plant"}, "stringData": {"a": SECRET}});
     board.request("POST", SECRETS, Some(&secret)).ok();
 }
 
-fn assert_has_secret(board: &Board) {
+pub(super) fn assert_has_secret(board: &Board) {
     board.wait_until_ready("bundled-husk");
     assert_eq!(
         board.request("GET", &format!("{SECRETS}/plant"), None).ok()["data"]["a"],
@@ -154,4 +154,69 @@ fn changed_slot_does_not_boot() {
         assert!(!board.console().contains("sealed a new key"));
         card.write_all_at(&content, slot.start).expect("restored");
     }
+}
+
+/// Creates the Secure Boot key `NAME.key`, and returns the setting that signs with it.
+fn create_key(board: &Board, name: &str) -> Value {
+    let args = format!("req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout {name}.key -out {name}.crt");
+    stdout_of(program("openssl").args(args.split(' ')).current_dir(board.workstation.path("")));
+    json!({"key": format!("{name}.key"), "certificate": format!("{name}.crt")})
+}
+
+/// Cuts the power, and adds a certificate to `db`, which changes PCR 7.
+fn enrol(board: &mut Board, name: &str) {
+    board.cut();
+    let args = format!("--input vars.fd --output vars.fd --add-db 11111111-2222-3333-4444-555555555555 {name}.crt");
+    let mut enroller = Command::new(&BOARD_SPEC.uefi.as_ref().expect("a UEFI board").enroller);
+    stdout_of(enroller.args(args.split(' ')).current_dir(board.workstation.path("")));
+}
+
+#[test]
+fn firmware_changes_keep_the_data() {
+    const RESEALED: &str = "to the new Secure Boot state";
+    let Some((mut board, mut description)) = verified_board() else { return };
+    board.workstation.write("owner.yaml", description.to_string());
+    let tpm = start_tpm(&board.workstation, "own");
+    board.power_on();
+    store_secret(&board);
+
+    // The other certificate has the same name as the enrolled one.
+    description["secureBoot"] = create_key(&board, "second");
+    let update = board.workstation.build_delta(&description, VERSIONS[0], VERSIONS[1]);
+    for args in [format!("install {update}").as_str(), "switch"] {
+        let output = board.update(args).output().expect("husk starts");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("is not in the Secure Boot database"), "{output:?}");
+    }
+
+    stdout_of(&mut board.update("prepare-firmware"));
+    enrol(&mut board, "second");
+    board.power_on();
+    board.wait_for_console(RESEALED);
+    assert_has_secret(&board);
+
+    // The preparation has been used up.
+    create_key(&board, "third");
+    enrol(&mut board, "third");
+    board.power_on();
+    let id = board.wait_for_console("with the recovery ID");
+    let key = board.workstation.husk(&["card", "recovery-key", "owner.yaml", &id]);
+    board.query_console("unlock 0123", "the recovery key is wrong");
+    board.type_line(&format!("unlock {}", key.trim()));
+    board.wait_for_api_after(RESEALED, 1);
+    assert_has_secret(&board);
+    board.power_off();
+
+    // The same key moves the disk to another TPM, without a keyboard.
+    board.workstation.write("recovery-key.txt", &key);
+    board.on_settings_partition("mcopy", &["recovery-key.txt", "::"]);
+    drop(tpm);
+    let _tpm = start_tpm(&board.workstation, "other");
+    board.power_on();
+    assert_has_secret(&board);
+    board.cut();
+    assert!(!board.card_contains(key.trim()));
+
+    board.power_on();
+    assert_has_secret(&board);
+    assert!(!board.console().contains(RESEALED));
 }
