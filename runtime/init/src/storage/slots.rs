@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt as _;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use husk_slots::BootState;
-use husk_slots::internal::{BootGuard, Partition, Partitions, label, label_offset, write_label};
+use husk_slots::internal::{BootGuard, Partition, Partitions, Pristine, label, label_offset, write_label};
 use husk_update::{Slot, Slots};
 use rustix::fs::{Advice, fadvise};
 
@@ -24,6 +25,8 @@ struct CardSlots {
     partitions: Partitions,
     loader: Loader,
     running: Slot,
+    /// The original sectors of the slot that was read last.
+    pristine: Mutex<Option<(Slot, Pristine)>>,
 }
 
 /// Opens the slots. Fails with [`io::ErrorKind::NotFound`] if this system did not boot from a slot.
@@ -38,7 +41,7 @@ pub fn open() -> io::Result<impl Slots + Send + 'static> {
         Some(states) => Loader::Uefi(BootGuard(states)),
         None => Loader::Other(BootState::locate(&disk)?),
     };
-    Ok(CardSlots { disk, partitions, loader, running })
+    Ok(CardSlots { disk, partitions, loader, running, pristine: Mutex::default() })
 }
 
 /// Returns the offset on the card of `length` bytes at `offset` in a slot.
@@ -53,6 +56,20 @@ impl CardSlots {
     /// Sets or clears the `tryboot` flag, if the firmware of a Raspberry Pi selects the slot.
     fn set_tryboot(state: BootState, is_armed: bool) -> io::Result<()> {
         if state == BootState::UBoot { Ok(()) } else { power::set_tryboot(is_armed) }
+    }
+
+    fn pristine(&self) -> MutexGuard<'_, Option<(Slot, Pristine)>> {
+        self.pristine.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Hides the traces of a laptop that has mounted a slot. Each pass over a slot examines it again.
+    fn hide_mounts(&self, slot: Slot, start: u64, buffer: &mut [u8]) {
+        let slot_start = self.partitions.slot(slot).range.start;
+        let mut cache = self.pristine();
+        cache.take_if(|(examined, _)| *examined != slot || start == slot_start);
+
+        let examine = || (slot, Pristine::read(&self.disk, slot_start).unwrap_or_default());
+        cache.get_or_insert_with(examine).1.restore(start, buffer);
     }
 
     /// Replaces a slot's own label with that of an update, so that the slot reads as the image that was written.
@@ -88,11 +105,14 @@ impl Slots for CardSlots {
         self.disk.read_exact_at(buffer, offset)?;
         if matches!(self.loader, Loader::Uefi(_)) {
             self.hide_label(slot, offset, buffer);
+        } else {
+            self.hide_mounts(slot, offset, buffer);
         }
         Ok(())
     }
 
     fn write_at(&self, slot: Slot, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.pristine().take_if(|(examined, _)| *examined == slot);
         self.disk.write_all_at(bytes, card_offset(self.partitions.slot(slot), offset, bytes.len())?)
     }
 

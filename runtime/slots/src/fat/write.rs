@@ -9,14 +9,14 @@ const ENTRY_SIZE: usize = 32;
 const ROOT_ENTRIES: usize = 512;
 /// Maximum number of clusters that a file system is given. FAT16 needs between 4,085 and 65,524.
 const MAX_CLUSTERS: usize = 65_000;
-const END_OF_CHAIN: u16 = 0xffff;
+pub(super) const END_OF_CHAIN: u16 = 0xffff;
 /// Attributes of a directory entry.
 const VOLUME_LABEL: u8 = 0x08;
-const LONG_NAME: u8 = 0x0f;
-const DIRECTORY: u8 = 0x10;
+pub(super) const LONG_NAME: u8 = 0x0f;
+pub(super) const DIRECTORY: u8 = 0x10;
 const ARCHIVE: u8 = 0x20;
 /// The date of all files, 2026-01-01.
-const DATE: u16 = (46 << 9) | (1 << 5) | 1;
+pub(super) const DATE: u16 = (46 << 9) | (1 << 5) | 1;
 /// Number of UTF-16 units in one entry of a long name, and the maximum in a name.
 const UNITS_PER_ENTRY: usize = 13;
 const MAX_NAME_UNITS: usize = 255;
