@@ -6,10 +6,12 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use husk_slots::internal::{
-    BootGuard, CARD_SIZE, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, fat_image, write_label,
+    BootGuard, CARD_SIZE, DiskId, IMAGE_TABLES_END, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, fat_image,
+    write_label,
 };
-use husk_slots::{BootState, Disk, Sector};
+use husk_slots::{BootState, Disk, SECTOR_SIZE, Sector};
 use husk_update::Slot;
+use sha2::{Digest as _, Sha256};
 
 use crate::error::Error;
 use crate::files::{Files, for_fat};
@@ -90,10 +92,29 @@ fn check_vendor_loaders(kit: &Kit, loaders: &[VendorLoader]) -> Result<(), Error
     Err(Error::Invalid(format!("vendorLoaders: {problem}")))
 }
 
+/// Gives a UEFI card GUIDs that depend on its content, and a table for sectors of 4096 bytes if there is room.
+fn identify(image: &Image, system: &System, options: &CardOptions) -> io::Result<()> {
+    let mut hash = Sha256::new_with_prefix(&system.image);
+    for (name, content) in &options.settings {
+        hash.update(name);
+        hash.update(content);
+    }
+    let digest = hash.finalize();
+    let id = DiskId::provisional(std::array::from_fn(|index| digest[index]));
+    id.assign(image, CARD_SIZE, SECTOR_SIZE)?;
+
+    let has_room = options.vendor_loaders.iter().all(|loader| loader.offset >= IMAGE_TABLES_END);
+    if has_room { id.add_large_table(image) } else { Ok(()) }
+}
+
 fn fill(image: &Image, kit: &Kit, system: &System, options: &CardOptions, path: &Path) -> Result<(), Error> {
     let scheme = if kit.info.loader == Loader::Uefi { Scheme::Gpt } else { Scheme::Mbr };
     let partitions =
         image.0.set_len(CARD_SIZE).and_then(|()| Partitions::create(image, scheme)).map_err(Error::io(path))?;
+    if scheme == Scheme::Gpt {
+        identify(image, system, options).map_err(Error::io(path))?;
+    }
+
     let write = |offset: u64, bytes: &[u8]| image.0.write_all_at(bytes, offset).map_err(Error::io(path));
     let format = |partition: &Partition, name: &str, label: &str, files: &Files| {
         let remedy = "deliver some bundles on a USB drive";

@@ -18,20 +18,23 @@ pub const ESSENTIAL: &str = "crc32c_generic ext4 overlay vfat nls_cp437 nls_asci
 
 // In these lists a word is a directory below `kernel`, or the name of a module. A `!` excludes one.
 
-/// The drivers that may be needed to reach the card, its watchdog and its TPM.
+/// The drivers that may be needed to reach the card, its watchdog, its TPM and a keyboard.
 const EARLY_DRIVERS: &str = "drivers/bus drivers/char/hw_random drivers/char/tpm drivers/clk drivers/dma drivers/firmware \
     drivers/gpio drivers/hwspinlock drivers/i2c/busses drivers/i2c/muxes drivers/interconnect drivers/irqchip drivers/mailbox \
     drivers/memory drivers/mfd drivers/mmc drivers/mux drivers/nvmem drivers/pci drivers/phy drivers/pinctrl drivers/pmdomain \
     drivers/regulator drivers/reset drivers/rtc drivers/soc drivers/spi drivers/spmi drivers/usb/cdns3 drivers/usb/chipidea \
     drivers/usb/dwc2 drivers/usb/dwc3 drivers/usb/host drivers/usb/phy drivers/watchdog ahci ahci_platform ata_piix button \
-    gpio_keys nvme onboard_usb_dev sd_mod uas usb_storage virtio_blk virtio_mmio virtio_pci virtio_scsi";
+    gpio_keys nvme onboard_usb_dev sd_mod uas usb_storage virtio_blk virtio_mmio virtio_pci virtio_scsi ahci_dwc hid_generic \
+    governor_userspace imx_bus loop simatic_ipc ufshcd_pci usbhid";
 
 /// The other drivers that a gateway may need: no displays, cameras, sound, radios or equipment of data centres.
 pub const GATEWAY_DRIVERS: &str = "crypto arch/arm64/crypto drivers/acpi drivers/ata drivers/char/ipmi drivers/cpufreq \
     drivers/crypto/caam drivers/extcon drivers/hwmon drivers/i2c drivers/iio/adc drivers/leds drivers/net/can drivers/net/dsa \
     drivers/net/ethernet drivers/net/mdio drivers/net/pcs drivers/net/phy drivers/net/usb drivers/pwm drivers/remoteproc \
     drivers/thermal drivers/tty/serial drivers/usb/serial drivers/usb/typec fs/exfat net/8021q net/can net/dsa aesni_intel \
-    atkbd cdc_acm efi_pstore hid_generic nls_utf8 usbhid virtio_net !drivers/net/ethernet/cavium !drivers/net/ethernet/chelsio \
+    at24 atkbd cdc_acm efi_pstore hid_a4tech hid_apple hid_belkin hid_cherry hid_chicony hid_cypress hid_ezkey hid_holtek_kbd \
+    hid_kye hid_lenovo hid_logitech hid_logitech_dj hid_logitech_hidpp hid_microsoft hid_monterey hid_ortek hid_primax \
+    hid_generic nls_utf8 usbhid virtio_net !drivers/net/ethernet/cavium !drivers/net/ethernet/chelsio \
     !drivers/net/ethernet/emulex !drivers/net/ethernet/mellanox !drivers/net/ethernet/netronome !drivers/net/ethernet/qlogic \
     !drivers/net/ethernet/sfc";
 
@@ -83,11 +86,26 @@ impl Modules {
         Ok(Self(plain))
     }
 
-    /// Returns the modules that init needs before it can mount the slot, and the file `order` with the essential ones.
-    pub(crate) fn for_initramfs(&self) -> Result<Files, Error> {
+    /// Returns whether there is a module with this name.
+    pub fn contains(&self, module: &str) -> bool {
+        self.dependencies().keys().any(|path| name(path) == module.replace('-', "_"))
+    }
+
+    /// Returns the text of `modules.alias`.
+    pub fn aliases(&self) -> &str {
+        self.text(ALIASES)
+    }
+
+    /// Returns the modules that init needs before it can mount the slot.
+    pub fn early(&self) -> Result<Self, Error> {
         let missing = |path: &str| Error::Invalid(format!("the module {path} is missing; get a new copy"));
         let read = |path: &str| self.0.get(path).cloned().ok_or_else(|| missing(path));
-        let mut early = self.subset(&format!("{ESSENTIAL} {EARLY_DRIVERS}"), &read)?.0;
+        self.subset(&format!("{ESSENTIAL} {EARLY_DRIVERS}"), &read)
+    }
+
+    /// Returns the [`early`](Self::early) modules, and the file `order` with the essential ones.
+    pub(crate) fn for_initramfs(&self) -> Result<Files, Error> {
+        let mut early = self.early()?.0;
 
         let dependencies = self.dependencies();
         let mut order: Vec<&str> = Vec::new();
@@ -113,6 +131,8 @@ impl Modules {
         let dependencies = self.dependencies();
         let paths: BTreeMap<String, &str> = dependencies.keys().map(|path| (name(path), *path)).collect();
         let soft_lines = || self.text(SOFT_DEPENDENCIES).lines().map(|line| line.split_whitespace().skip(1));
+        let aliases = self.aliases().lines().filter_map(|line| line.strip_prefix("alias ")?.split_once(' '));
+        let aliases: Vec<_> = aliases.filter(|(alias, _)| !alias.contains('*')).collect();
 
         let mut chosen = BTreeSet::new();
         let mut pending: Vec<&str> = dependencies.keys().copied().filter(|path| is_selected(selection, path)).collect();
@@ -120,7 +140,10 @@ impl Modules {
             if chosen.insert(path) {
                 let own = name(path);
                 let soft = soft_lines().filter_map(|mut words| (words.next()? == own).then_some(words)).flatten();
-                pending.extend(soft.filter_map(|word| paths.get(&name(word))));
+                for word in soft {
+                    let aliased = aliases.iter().filter(|(alias, _)| *alias == word).map(|(_, module)| *module);
+                    pending.extend(aliased.chain([word]).filter_map(|module| paths.get(&name(module))));
+                }
                 pending.extend(dependencies.get(path).into_iter().flatten());
             }
         }

@@ -7,7 +7,7 @@ use husk_update::Slot;
 
 use crate::gpt::{self, Guid, Table, guid};
 use crate::layout::{self, ENTRIES, ENTRY_SIZE, FAT16_LBA, LINUX, MIB, PartitionTable, SELECTOR};
-use crate::{Disk, SECTOR_SIZE, Sector, update};
+use crate::{Disk, SECTOR_SIZE, Sector, update, update_all};
 
 /// Size of a new card's image in bytes.
 pub const CARD_SIZE: u64 = 1024 * MIB;
@@ -27,11 +27,11 @@ const EFI_SYSTEM: Guid = guid(0xc12a7328_f81f_11d2_ba4b_00a0c93ec93b);
 const BASIC_DATA: Guid = guid(0xebd0a0a2_b9e5_4433_87c0_68b6b72699c7);
 const LINUX_DATA: Guid = guid(0x0fc63daf_8483_4772_8e79_3d69d8477de4);
 const LINUX_RESERVED: Guid = guid(0x8da63339_0007_60c0_c436_083ac8230908);
-/// The GUID of a new disk. It is constant, so that builds are reproducible.
-const DISK: u128 = 0x6875736b_0000_4000_8000_636172640000;
+/// The GUID of a table that has not been given its own, as on all cards of release 3.
+pub(crate) const SHARED_ID: u128 = 0x6875736b_0000_4000_8000_636172640000;
 
 /// The partitions of a new UEFI card, in the order of their numbers. The names identify them.
-const GPT: [(Guid, &str, Range<u64>); 7] = [
+pub(crate) const GPT: [(Guid, &str, Range<u64>); 7] = [
     (EFI_SYSTEM, "husk-loader", VENDOR_AREA.end..40 * MIB),
     (LINUX_RESERVED, "husk-slot-a", 48 * MIB..304 * MIB),
     (LINUX_RESERVED, "husk-slot-b", 304 * MIB..560 * MIB),
@@ -122,21 +122,37 @@ impl Partitions {
         &self.slots[usize::from(slot == Slot::B)]
     }
 
+    /// Returns the partitions of a new UEFI card of `disk_size` bytes, or `None` if that is too small.
+    pub fn for_gpt(disk_size: u64) -> Option<Self> {
+        let mut new = Self::from_gpt(&Table::new(SHARED_ID, &GPT)).filter(|_| disk_size >= CARD_SIZE)?;
+        new.data.range.end = gpt_data_end(disk_size);
+        Some(new)
+    }
+
     /// Writes the table of a new card of [`CARD_SIZE`] bytes.
     pub fn create(disk: &impl Disk, scheme: Scheme) -> io::Result<Self> {
         let sectors = match scheme {
             Scheme::Gpt => {
-                let everything = SECTOR_SIZE..SECTOR_SIZE + u64::from(u32::MAX) * SECTOR_SIZE;
-                let mut sectors = Table::new(DISK, &GPT).sectors(CARD_SIZE)?;
-                sectors.push((0, layout::record(&[(PROTECTIVE, everything)])));
+                let mut sectors = Table::new(SHARED_ID, &GPT).sectors(CARD_SIZE, SECTOR_SIZE)?;
+                sectors.push((0, protective_record()));
                 sectors
             }
             Scheme::Mbr => new_mbr().to_vec(),
         };
 
-        sectors.iter().try_for_each(|(offset, sector)| update(disk, *offset, sector))?;
+        update_all(disk, &sectors)?;
         Self::read(disk, CARD_SIZE).ok_or_else(|| crate::invalid("the disk does not hold the table that was written"))
     }
+}
+
+/// Returns the master boot record that announces a GPT. It suits every sector size.
+pub(crate) fn protective_record() -> Sector {
+    layout::record(&[(PROTECTIVE, SECTOR_SIZE..SECTOR_SIZE + u64::from(u32::MAX) * SECTOR_SIZE)])
+}
+
+/// Returns the end of a data partition that fills a disk with a GPT.
+pub(crate) fn gpt_data_end(disk_size: u64) -> u64 {
+    disk_size.saturating_sub(gpt::BACKUP_SIZE) / MIB * MIB
 }
 
 /// Returns the master boot record of a new card, and the records of its two logical partitions.
@@ -173,15 +189,28 @@ fn logical(disk: &impl Disk, extended: u64) -> Option<[(u64, Range<u64>); 2]> {
 /// Extends the partition that starts at byte `start` to the end of the disk, if it is the last one. Returns whether
 /// the table has changed. After a power cut the old or the new size applies, and the next call continues.
 pub fn grow(disk: &impl Disk, start: u64, disk_size: u64) -> io::Result<bool> {
+    grow_with_sectors(disk, start, disk_size, SECTOR_SIZE)
+}
+
+/// Like [`grow`], for a disk whose logical sectors have `sector_size` bytes.
+pub fn grow_with_sectors(disk: &impl Disk, start: u64, disk_size: u64, sector_size: u64) -> io::Result<bool> {
     let first = disk.read_sector(0)?;
     let Some(mut table) = PartitionTable::parse(first) else { return Ok(false) };
 
     let sectors = if entry(&first, 0).0 == PROTECTIVE {
-        let end = disk_size.saturating_sub(gpt::BACKUP_SIZE) / MIB * MIB;
+        let end = gpt_data_end(disk_size);
         // The table of another system may use the first sectors differently.
-        let Some(mut table) = Table::read(disk, disk_size) else { return Ok(false) };
+        let Some(mut table) = Table::read_exact(disk, disk_size, sector_size) else { return Ok(false) };
         let is_own = Partitions::from_gpt(&table).is_some_and(|own| own.data.range.end <= end);
-        if is_own && table.extend(start, end) { table.sectors(disk_size)? } else { Vec::new() }
+        let found = table.clone();
+        if !is_own || !table.extend(start, end) {
+            return Ok(false);
+        }
+
+        found.repair_first_copy(disk, disk_size, sector_size)?;
+        table.sectors(disk_size, sector_size)?
+    } else if sector_size != SECTOR_SIZE {
+        Vec::new()
     } else if table.grow(start, disk_size) {
         vec![(0, *table.as_sector())]
     } else {

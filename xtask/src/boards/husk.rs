@@ -109,6 +109,9 @@ impl Program {
         cargo.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
         cargo.args(["--package", self.name(), "--bin", self.name(), "--no-default-features"]);
         cargo.args(["--features", self.features(), "--profile", profile, "--target-dir"]).arg(&build_dir);
+        if self == Self::Husk && board.uefi().is_some() {
+            cargo.args(["--features", "uefi"]);
+        }
         if board.target.starts_with("armv7") {
             cargo.args(small::tail_calls(profile));
         }

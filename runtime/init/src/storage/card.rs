@@ -9,6 +9,7 @@ use husk_slots::internal::{BUILD_ID, BootGuard, Partition, Partitions, read_fat_
 use husk_slots::layout;
 use husk_update::Slot;
 
+use crate::storage::boot_disk::BootDisk;
 use crate::storage::disks;
 use crate::system::modules::Devices;
 use crate::system::watchdog::Watchdog;
@@ -17,8 +18,6 @@ use crate::system::watchdog::Watchdog;
 const BOOT_PARTITION: &str = "/proc/device-tree/chosen/bootloader/partition";
 /// The slot and the disk of a UEFI card. Only the boot state at the time of the boot tells the slot.
 const RECORD: &str = "/run/husk-card";
-/// Time after which a USB disk counts as the card, because no other disk with this system has appeared.
-const USB_DELAY: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A disk with slots.
@@ -78,10 +77,9 @@ pub(crate) fn discover(timeout: Duration, watchdog: &Watchdog) {
         devices.load_drivers();
         watchdog.report_progress();
 
-        let may_boot = |disk: &PathBuf| started.elapsed() > USB_DELAY || !disks::is_on_usb(disk);
-        let mut cards = disks::all().into_iter().filter(may_boot).filter_map(Card::read);
-        if let Some((slot, card)) = cards.find_map(|card| Some((card.slot_with_this_build()?, card))) {
-            let _ = fs::write(RECORD, format!("{slot} {}", card.path.display()));
+        if record().is_none() {
+            // With a short timeout, any disk with this system is better than none.
+            select_uefi_card(if started.elapsed() > timeout / 2 { Duration::MAX } else { started.elapsed() });
         }
         // The kernel adds the partitions after the disk.
         if Card::find().is_some_and(|card| card.device(&card.partitions.data).is_some()) {
@@ -89,6 +87,29 @@ pub(crate) fn discover(timeout: Duration, watchdog: &Watchdog) {
         }
         thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Records the disk with this system that fits the firmware's description best, unless a better one may still appear.
+fn select_uefi_card(waited: Duration) {
+    let firmware = BootDisk::read();
+    let cards = disks::all().into_iter().filter_map(Card::read);
+    let candidates =
+        cards.filter_map(|card| Some((card.slot_with_this_build()?, firmware.delay(&card.path), card.path)));
+
+    if let Some((slot, delay, path)) = candidates.min_by_key(|(_, delay, _)| *delay)
+        && delay <= waited
+    {
+        let _ = fs::write(RECORD, format!("{slot} {}", path.display()));
+        if cfg!(feature = "uefi") {
+            firmware.make_unique(&path);
+        }
+    }
+}
+
+/// Returns whether a block device is the data partition of any card.
+pub(crate) fn is_data_partition(device: &Path) -> bool {
+    let card = disks::parent(device).and_then(Card::read);
+    card.is_some_and(|card| disks::bytes(device, "start") == Some(card.partitions.data.range.start))
 }
 
 fn record() -> Option<(Slot, PathBuf)> {

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use husk_slots::SECTOR_SIZE;
+
 use crate::storage::superblock::Superblock;
 
 /// The directory with the attributes of each block device.
@@ -25,9 +27,19 @@ pub(crate) fn find(name: &str) -> Option<PathBuf> {
     }
 }
 
+/// Returns the directory with the attributes of a block device.
+pub(crate) fn sysfs(device: &Path) -> PathBuf {
+    Path::new(SYSFS).join(device.file_name().unwrap_or_default())
+}
+
+/// Returns the size of the logical sectors of a disk or a partition in bytes.
+pub(crate) fn sector_size(device: &Path) -> u64 {
+    attribute(parent(device).as_deref().unwrap_or(device), "queue/logical_block_size").unwrap_or(SECTOR_SIZE)
+}
+
 /// Returns a numeric sysfs attribute of a block device, such as `ro` or `partition`.
 pub(crate) fn attribute(device: &Path, name: &str) -> Option<u64> {
-    fs::read_to_string(Path::new(SYSFS).join(device.file_name()?).join(name)).ok()?.trim().parse().ok()
+    fs::read_to_string(sysfs(device).join(name)).ok()?.trim().parse().ok()
 }
 
 /// Returns `start` or `size` of a block device in bytes. sysfs counts them in units of 512 bytes on every device.
@@ -38,12 +50,12 @@ pub(crate) fn bytes(device: &Path, name: &str) -> Option<u64> {
 /// Returns the disk that contains a partition, or `None` if the device is not a partition.
 pub(crate) fn parent(partition: &Path) -> Option<PathBuf> {
     attribute(partition, "partition")?;
-    let link = fs::read_link(Path::new(SYSFS).join(partition.file_name()?)).ok()?;
+    let link = fs::read_link(sysfs(partition)).ok()?;
     Some(Path::new("/dev").join(link.parent()?.file_name()?))
 }
 
 /// Returns whether a disk or partition is attached by USB.
 pub(crate) fn is_on_usb(disk: &Path) -> bool {
-    let link = fs::read_link(Path::new("/sys/class/block").join(disk.file_name().unwrap_or_default()));
+    let link = fs::read_link(sysfs(disk));
     link.is_ok_and(|link| link.to_string_lossy().contains("/usb"))
 }

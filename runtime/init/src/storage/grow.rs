@@ -7,7 +7,6 @@ use std::fs::File;
 use std::path::Path;
 use std::{io, thread};
 
-use husk_slots::SECTOR_SIZE;
 use husk_slots::internal::Partitions;
 use rustix::ioctl::{NoArg, Opcode, Updater, ioctl, opcode};
 
@@ -48,17 +47,14 @@ struct NewSize {
 pub(crate) fn partition(device: &Path) {
     let Some(disk) = disks::parent(device) else { return };
     let (Some(start), Some(size)) = (disks::bytes(device, "start"), disks::bytes(&disk, "size")) else { return };
-    // The table counts in the disk's own sectors.
-    if disks::attribute(&disk, "queue/logical_block_size") == Some(SECTOR_SIZE)
-        && let Err(error) = rewrite_table(&disk, device, start, size)
-    {
+    if let Err(error) = rewrite_table(&disk, device, start, size) {
         log(format_args!("{}: cannot grow the partition: {error}", device.display()));
     }
 }
 
 fn rewrite_table(disk: &Path, device: &Path, start: u64, disk_size: u64) -> io::Result<()> {
     let disk = File::options().read(true).write(true).open(disk)?;
-    if !husk_slots::internal::grow(&disk, start, disk_size)? {
+    if !husk_slots::internal::grow_with_sectors(&disk, start, disk_size, disks::sector_size(device))? {
         return Ok(());
     }
 
