@@ -2,6 +2,7 @@
 
 pub(crate) mod config;
 pub(crate) mod hostname;
+pub(crate) mod install;
 pub(crate) mod join;
 pub(crate) mod partition;
 pub(crate) mod setup;

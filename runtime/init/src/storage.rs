@@ -1,10 +1,13 @@
 //! The disks of a board: the data partition and the A/B slots.
 
+mod boot_disk;
 pub(crate) mod card;
 mod descriptors;
 pub(crate) mod disks;
 mod grow;
+pub(crate) mod install;
 pub(crate) mod journal_writer;
+pub(crate) mod loop_device;
 pub(crate) mod mounts;
 mod orphans;
 mod probe;

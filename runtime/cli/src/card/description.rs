@@ -29,6 +29,7 @@ pub(super) struct Description {
     pub(super) config: Option<Value>,
     pub(super) proxy: Option<String>,
     pub(super) no_proxy: Option<String>,
+    pub(super) install: Option<String>,
     pub(super) join: Option<String>,
     pub(super) credentials: Option<PathBuf>,
     pub(super) settings: Option<PathBuf>,
@@ -58,6 +59,7 @@ pub(super) struct Kernel {
     pub(super) image: Option<PathBuf>,
     pub(super) modules: Option<PathBuf>,
     pub(super) options: String,
+    pub(super) load: Vec<String>,
 }
 
 #[derive(Deserialize)]

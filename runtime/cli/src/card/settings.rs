@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use husk_card::internal::{Files, Kit, parts, read_file, read_tree};
+use husk_card::internal::{Files, Kit, Loader, parts, read_file, read_tree};
 use husk_images::bundle::{Bundle, PrivateKey, PublicKey, Trust, sign};
 use husk_util::internal::pem;
 use serde_json::{Value, json};
@@ -31,6 +31,13 @@ pub(super) fn gather(description: &Description, kit: &Kit, key: &PrivateKey, pro
     let mut files = description.settings.as_deref().map(read_tree).transpose()?.unwrap_or_default();
     if !description.board.is_empty() {
         add(&mut files, "board.yaml", board(&description.board)?)?;
+    }
+    if let Some(request) = &description.install {
+        let is_confirmed = request.split_whitespace().skip(1).eq(["erase", "everything"]);
+        ensure!(is_confirmed, "install: this erases a disk; confirm it, as in `install: internal erase everything`");
+        ensure!(kit.info.loader == Loader::Uefi, "install: only a UEFI card installs itself; remove the setting");
+        crate::out::err("warning: this card erases a disk of the first machine that boots it, without a question");
+        add(&mut files, "install.txt", format!("{request}\n").into_bytes())?;
     }
     if let Some(command) = &description.join {
         #[cfg(feature = "cluster")]

@@ -14,7 +14,7 @@ use crate::journal::log;
 use crate::paths::DATA;
 use crate::provision::join;
 use crate::settings::UsbJoin;
-use crate::storage::card::Card;
+use crate::storage::card::{self, Card};
 use crate::storage::disks;
 use crate::system::progress::Step;
 use crate::system::{child, modules};
@@ -65,6 +65,11 @@ fn is_join_file(path: &Path) -> bool {
 }
 
 fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot: bool) {
+    // The drive from which the board was installed has the agent's directory under the same name.
+    if card::is_data_partition(disk) {
+        return;
+    }
+
     let _ = fs::create_dir_all(MOUNT_POINT);
     let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::SILENT;
     // A partitioned disk has no file system of its own.

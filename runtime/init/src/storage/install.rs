@@ -1,0 +1,192 @@
+//! Copies the running card to another disk: the system byte by byte, and the data file by file.
+//!
+//! The disk's partition table is erased first and written last, so an interrupted installation leaves nothing that boots.
+
+mod blocks;
+mod files;
+pub(crate) mod target;
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use husk_slots::internal::{DiskId, NEW_DATA, Partitions};
+use husk_util::internal::{Durability, FileMode, Replacement};
+use rustix::fs::{ext4_ioc_resize_fs, ioctl_getflags, statvfs, syncfs};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+use self::target::Target;
+use crate::journal::log;
+use crate::paths::{DATA, PARTITION};
+use crate::settings;
+use crate::storage::card::Card;
+use crate::storage::loop_device::LoopDevice;
+use crate::storage::probe::BLOCK;
+use crate::storage::{boot_disk, disks, vault};
+use crate::system::watchdog::Watchdog;
+
+/// The directory with the blocks of an empty data partition. Each file is named after its offset.
+const EMPTY_DATA: &str = "/boot/empty-data";
+const MOUNT_POINT: &str = "/run/install";
+/// The file with the GUID that the target gets. It proves an installation that lost its power before it could clean up.
+const STARTED: &str = "/data/install-started";
+/// The name of that file after the request has been removed.
+const FINISHED: &str = "/data/install-finished";
+/// Entries of the data partition that describe the old file system.
+const NOT_COPIED: [&str; 2] = ["lost+found", "repairs"];
+/// `FS_ENCRYPT_FL` of linux/fs.h.
+const ENCRYPTED: u32 = 0x800;
+/// The number of bytes for which the data partition has one inode.
+const BYTES_PER_INODE: u64 = 8192;
+
+/// The reason why nothing was installed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("this system has no UEFI card to copy; write card.img to the disk instead")]
+    NoCard,
+    #[error("an update is on trial; wait for its end")]
+    OnTrial,
+    #[error("the data is not usable ({0}); correct that first")]
+    NoData(String),
+    #[error("`{0}` is not a writable disk besides the one that has booted; choose among [{1}]")]
+    NoSuchDisk(String, String),
+    #[error("`{0}` may be any of [{1}]; give the serial number")]
+    Ambiguous(String, String),
+    #[error("{0} is too small; use a disk of at least {1} MiB")]
+    TooSmall(String, u64),
+    #[error("{0} has sectors of {1} bytes; format it with 512 or 4096")]
+    SectorSize(String, u64),
+    #[error("{0}; nothing was erased. Check both disks, and try again")]
+    NotStarted(#[from] io::Error),
+    #[error("{0}; the disk is erased and does not boot. Check both disks, and try again")]
+    Incomplete(io::Error),
+}
+
+/// Returns the running card and the target's future partitions, if an installation is possible.
+pub(crate) fn check(target: &Target) -> Result<(Card, Partitions), Error> {
+    let card = Card::find().filter(|card| card.partitions.states.is_some()).ok_or(Error::NoCard)?;
+    if husk_update::is_on_trial() {
+        return Err(Error::OnTrial);
+    }
+    if let Some(problem) = husk_node::host::storage::problem() {
+        return Err(Error::NoData(problem));
+    }
+    if !matches!(target.sector_size, 512 | 4096) {
+        return Err(Error::SectorSize(target.name.clone(), target.sector_size));
+    }
+
+    let needed = NEW_DATA.end + (1 << 20) + data_usage()?.bytes * 11 / 10;
+    let partitions = Partitions::for_gpt(target.size).filter(|_| target.size >= needed);
+    Ok((card, partitions.ok_or_else(|| Error::TooSmall(target.name.clone(), needed.div_ceil(1 << 20)))?))
+}
+
+/// Erases the target and installs. Neither the agent nor an update may run meanwhile.
+pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
+    let (card, partitions) = check(target)?;
+    rustix::fs::sync();
+    let source = File::open(&card.path)?;
+    let mut extents = blocks::system(&source, &card.partitions, &partitions)?;
+    // A machine that boots from USB already has its firmware, perhaps in this area of the target.
+    if !disks::is_on_usb(&card.path) {
+        extents.extend(blocks::vendor_loaders(&source)?);
+    }
+    extents.extend(blocks::empty_data(Path::new(EMPTY_DATA), partitions.data.range.start)?);
+
+    // This fails if a partition of the target is mounted.
+    let disk = File::options().read(true).write(true).custom_flags(libc::O_EXCL).open(target.path())?;
+    let data = LoopDevice::attach(&disk, partitions.data.range.clone())?;
+    let id = boot_disk::new_id()?;
+    Replacement::new(Path::new(STARTED), FileMode::PRIVATE, Durability::New).write(&id.0.to_be_bytes())?;
+
+    let usage = data_usage()?;
+    let total = extents.iter().map(|extent| extent.length).sum::<u64>() + usage.bytes;
+    let mut done = 0;
+    let mut advance = |bytes: u64| {
+        watchdog.report_progress();
+        let [before, after] = [done, done + bytes].map(|bytes| (10 * bytes / total).min(9));
+        done += bytes;
+        if after > before {
+            log(format_args!("install: {after}0 % of {} MiB", total >> 20));
+        }
+    };
+
+    // The first boot grows the file system further.
+    let size = NEW_DATA.end - NEW_DATA.start + 2 * usage.bytes.max(usage.files * BYTES_PER_INODE);
+    blocks::write(&source, &disk, &blocks::blank_tables(target.size, target.sector_size), &mut |_| ())
+        .and_then(|()| blocks::write(&source, &disk, &extents, &mut advance))
+        .and_then(|()| copy_data(&data.path, size.min(partitions.data.size()), &mut advance))
+        .and_then(|()| disk.sync_all())
+        .and_then(|()| id.create_table(&disk, target.size, target.sector_size))
+        .map_err(Error::Incomplete)
+}
+
+struct Usage {
+    bytes: u64,
+    files: u64,
+}
+
+fn data_usage() -> io::Result<Usage> {
+    let data = statvfs(DATA)?;
+    Ok(Usage { bytes: (data.f_blocks - data.f_bfree) * data.f_frsize, files: data.f_files - data.f_ffree })
+}
+
+/// Grows the empty file system on `device` to `size` bytes, and fills it.
+fn copy_data(device: &Path, size: u64, advance: &mut dyn FnMut(u64)) -> io::Result<()> {
+    fs::create_dir_all(MOUNT_POINT)?;
+    mount(device, MOUNT_POINT, "ext4", MountFlags::NOSUID | MountFlags::NODEV, c"errors=remount-ro,noinit_itable")?;
+
+    let root = Path::new(MOUNT_POINT);
+    let copied = File::open(root).and_then(|file_system| {
+        ext4_ioc_resize_fs(&file_system, size / BLOCK as u64)?;
+        let to = if settings::is_verified() {
+            copy_keys(root).and_then(|()| vault::encrypt_copy(root))?
+        } else {
+            root.into()
+        };
+        files::copy_tree(Path::new(DATA), &to, &NOT_COPIED, advance)?;
+        Ok(syncfs(&file_system)?)
+    });
+    copied.and(unmount(MOUNT_POINT, UnmountFlags::empty()).map_err(io::Error::from))
+}
+
+/// Copies the files beside the encrypted directory of a verified system, which hold its wrapped keys.
+fn copy_keys(to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(PARTITION)? {
+        let entry = entry?;
+        let is_wanted = entry.file_type()?.is_file() && !NOT_COPIED.iter().any(|name| entry.file_name() == *name);
+
+        // Anyone who has the card can link an encrypted file into this directory, and its copy would be plain.
+        if is_wanted && ioctl_getflags(File::open(entry.path())?)?.bits() & ENCRYPTED == 0 {
+            let mut copy = File::options().write(true).create_new(true).mode(0o600).open(to.join(entry.file_name()))?;
+            io::copy(&mut File::open(entry.path())?, &mut copy)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the attached disk whose GUID is in the file `record`. The card itself may be that disk.
+fn recorded_disk(record: &str) -> io::Result<Option<PathBuf>> {
+    let id = match fs::read(record) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        content => DiskId(u128::from_be_bytes(content?.try_into().unwrap_or_default())),
+    };
+    Ok(disks::all().into_iter().find(|disk| boot_disk::id(disk) == Some(id)))
+}
+
+/// Returns whether an installation has completed whose request may still exist.
+pub(crate) fn awaits_cleanup() -> io::Result<bool> {
+    Ok(recorded_disk(STARTED)?.is_some())
+}
+
+/// Records that the request for the last installation no longer exists.
+pub(crate) fn record_cleanup() {
+    rustix::fs::sync();
+    let _ = fs::rename(STARTED, FINISHED);
+    rustix::fs::sync();
+}
+
+/// Returns the attached disk to which this card has been installed.
+pub(crate) fn successor() -> Option<PathBuf> {
+    recorded_disk(FINISHED).ok()?.filter(|disk| Card::find().is_some_and(|card| card.path != *disk))
+}

@@ -1,0 +1,233 @@
+//! Installation from a USB drive, and the choice among disks with the same system.
+
+use std::fs::File;
+use std::path::Path;
+
+use husk_card::internal::Kit;
+use husk_prerequisites::{kubectl, pymodbus};
+use husk_slots::internal::{DiskId, NEW_DATA};
+use husk_tests::tutorial::Tutorial;
+use husk_update::{Phase, Slot};
+use serde_json::json;
+
+use super::pc::{self, Bus, Com1, Disk, Pc};
+use super::program;
+use super::verified::{SECRET, assert_has_secret, start_tpm, store_secret, verified_board};
+use crate::boards::board::{Board, READY, until};
+use crate::boards::kind::BOARD_SPEC;
+use crate::boards::kit::{VERSIONS, plain_pod};
+use crate::boards::workstation::{Workstation, stdout_of};
+
+/// Makes a shell of root run `husk` as a user without privileges.
+const DROP_PRIVILEGES: &str = r#"if [ "$(id -u)" = 0 ]; then
+    umask 022
+    chown -hR 54321:54321 "$HOME"
+    husk() { setpriv --reuid=54321 --regid=54321 --clear-groups /proc/self/fd/3 "$@" 3< "$HOME/bin/husk"; }
+fi"#;
+
+fn id(disk: &Disk) -> Option<DiskId> {
+    let file = File::open(&disk.image).expect("an image");
+    DiskId::read(&file, file.metadata().expect("a file").len()).map(|(id, _)| id)
+}
+
+fn assert_own_ids(disks: [&Disk; 2]) {
+    let [first, second] = disks.map(|disk| id(disk).expect("a table"));
+    assert!(first.is_unique() && second.is_unique() && first != second, "{first:x?} {second:x?}");
+}
+
+fn assert_data_is_clean(disk: &Disk) {
+    stdout_of(program("e2fsck").arg("-fn").arg(format!("{}?offset={}", disk.image.display(), NEW_DATA.start)));
+}
+
+/// Returns another disk to which the PC's first image has been written.
+fn copy(pc: &Pc, bus: Bus) -> Disk {
+    let disk = Disk::blank(bus, &pc.workstation.path("copy.img"));
+    let files = [format!("if={}", pc.disks[0].image.display()), format!("of={}", disk.image.display())];
+    stdout_of(program("dd").args(files).args(["bs=1M", "conv=sparse,notrunc"]));
+    disk
+}
+
+fn wait_for_success(board: &mut Board) {
+    until("the installation", || {
+        let console = board.console();
+        assert!(!console.contains("cannot install to"));
+        console.contains("Power down").then_some(())
+    });
+    assert!(board.console().contains("install: 50 % of "));
+    board.cut();
+}
+
+/// With `HUSK_UPDATE_DOCS`, this also takes the tutorial's picture.
+#[test]
+fn tutorial_works() {
+    if !pc::is_available() || pymodbus::interpreter().is_none() {
+        return;
+    }
+    let Some(kubectl) = kubectl::newest() else { return };
+    let mut tutorial = Tutorial::open("docs/tutorials/usb-install.md", &husk_test_support::husk::command());
+    tutorial.provide("kubectl", &kubectl);
+    let kit = Kit::open(&BOARD_SPEC.kit).expect("a kit");
+    kit.write(&tutorial.path("husk-kit-1.0.0-uefi-x86-64.tar.gz")).expect("packed");
+    tutorial.execute(DROP_PRIVILEGES);
+    tutorial.skip("sudo dd");
+    tutorial.execute("test $(stat -c %u out/card.img) != 0");
+
+    let mut board = Board::new(Workstation::new());
+    let (_meter, port) = husk_site::start_meter(&board.workstation.path("")).expect("a meter");
+    let emmc = Disk::blank(Bus::Emmc, &board.workstation.path("emmc.img"));
+    stdout_of(program("sgdisk").args("-n 1::+100M -c 1:boot -n 2 -c 2:vendor-os".split(' ')).arg(&emmc.image));
+    let factory_id = id(&emmc);
+
+    board.card = Some(tutorial.path("out/card.img"));
+    let mut pc = Pc::new(board, Bus::Usb);
+    pc.disks.push(emmc.clone());
+    pc.com1 = Com1::Tcp(port);
+    pc.has_screen = true;
+    pc.power_on();
+    pc.wait_for_screen("Running");
+
+    for (line, output) in tutorial.skip("install").lines().zip(["mmcblk0: 4096 MiB", "erase everything`"]) {
+        pc.type_keys(line);
+        pc.wait_for_screen(output);
+    }
+    pc.wait_for_screen("vendor-os");
+    assert_eq!(id(&emmc), factory_id);
+    if std::env::var_os("HUSK_UPDATE_DOCS").is_some() {
+        pc.screenshot(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/tutorials/usb-install.png"));
+    }
+
+    pc.type_keys(tutorial.skip("erase").trim());
+    pc.wait_for_screen("0 % of ");
+    pc.wait_until_off();
+    assert_own_ids([&pc.disks.remove(0), &emmc]);
+    assert_data_is_clean(&emmc);
+    assert!(stdout_of(program("sgdisk").arg("--verify").arg(&emmc.image)).contains("No problems found"));
+
+    pc.power_on();
+    assert!(pc.wait_for_screen("10.0.2.15").contains("pump-3"));
+    pc.wait_for_screen("Running");
+    tutorial.skip("GATEWAY=");
+    tutorial.execute(&format!("GATEWAY={}", pc.address.expect("a forwarded port")));
+
+    // The log may still have readings from before the installation.
+    let logs = format!("{} --since 10s || true", tutorial.skip("kubectl").trim());
+    until("requests on COM1", || pc.com1_output().windows(4).any(|bytes| bytes == [1, 4, 0, 0]).then_some(()));
+    let expected = tutorial.jump_to("voltage").replace(['…', '\n'], "");
+    until("a reading", || tutorial.execute(&logs).contains(&expected).then_some(()));
+    assert!(!String::from_utf8_lossy(&pc.com1_output()).contains("init: "));
+}
+
+#[test]
+fn disk_with_large_sectors_gets_the_data_and_updates() {
+    if !pc::is_available() {
+        return;
+    }
+    let workstation = Workstation::new();
+    let description = workstation.describe(&[plain_pod("bundled")]);
+    let mut pc = Pc::new(Board::from_description(workstation, &description), Bus::Usb);
+    // Until the first boot, both disks have the same GUIDs.
+    let internal = copy(&pc, Bus::Nvme4k);
+    pc.disks.push(internal.clone());
+    pc.power_on();
+    store_secret(&pc);
+
+    pc.query_console("install sda erase everything", "`sda` is not a writable disk besides");
+    pc.query_console("install nvme0n1 yes", "ext4 \"husk-data\"");
+    assert!(!id(&internal).expect("a table").is_unique());
+    pc.type_line("install /dev/nvme0n1 erase everything");
+    wait_for_success(&mut pc);
+    assert_own_ids([&pc.disks[0], &internal]);
+    assert_data_is_clean(&internal);
+
+    // The USB drive stays in.
+    pc.disks.reverse();
+    pc.power_on();
+    assert_has_secret(&pc);
+    let update = pc.workstation.build_delta(&description, VERSIONS[0], VERSIONS[1]);
+    let steps = [(format!("install {update}"), VERSIONS[1], Slot::B), ("rollback".into(), VERSIONS[0], Slot::A)];
+    for ((command, version, slot), count) in steps.into_iter().zip(1..) {
+        stdout_of(&mut pc.update(&command));
+        pc.wait_for_api_after("update: committed", count);
+        pc.assert_update_status(version, slot, Phase::Committed);
+    }
+    assert_has_secret(&pc);
+    assert!(!pc.console().contains("already installed"));
+}
+
+#[test]
+fn setting_installs_once_despite_a_bad_sector_and_a_power_cut() {
+    if !pc::is_available() {
+        return;
+    }
+    let workstation = Workstation::new();
+    let mut description = workstation.describe(&[plain_pod("bundled")]);
+    description["install"] = json!("internal erase everything");
+    let mut pc = Pc::new(Board::from_description(workstation, &description), Bus::Usb);
+    let internal = copy(&pc, Bus::Ahci);
+
+    // Writes fail when the system has been copied, and the data has not.
+    let sector = NEW_DATA.start / 512;
+    let fault = format!("[inject-error]\nevent = \"write_aio\"\niotype = \"write\"\nsector = \"{sector}\"\n");
+    pc.workstation.write("fault.conf", fault);
+    let boot_with_fault = |pc: &mut Pc, reaction: &str| {
+        pc.add_args("-drive file=blkdebug:fault.conf:copy.img,format=raw,cache=unsafe,if=none,id=bad");
+        pc.add_args(&format!("-device ide-hd,drive=bad,werror={reaction}"));
+        pc.power_on();
+        pc.extra_args.clear();
+    };
+
+    boot_with_fault(&mut pc, "stop");
+    until("the write", || pc.monitor().execute_hmp("info status").contains("io-error").then_some(()));
+    pc.cut();
+    assert_eq!(id(&internal), None);
+
+    boot_with_fault(&mut pc, "report");
+    pc.wait_for_console("cannot install to");
+    pc.wait_for_console(READY);
+    pc.power_off();
+    assert!(pc.on_settings_partition("mtype", &["::report.txt"]).contains("the disk is erased and does not boot"));
+
+    pc.disks.push(internal.clone());
+    pc.power_on();
+    wait_for_success(&mut pc);
+    assert!(!pc.on_settings_partition("mdir", &["-b"]).contains("install"));
+    assert_data_is_clean(&internal);
+    let installed = id(&internal);
+
+    pc.power_on();
+    pc.wait_for_console("already installed to /dev/sd");
+    pc.wait_for_console(READY);
+    pc.cut();
+    assert_eq!(id(&internal), installed);
+
+    pc.disks.remove(0);
+    pc.power_on();
+    pc.wait_until_ready("bundled-husk");
+    pc.power_off();
+    assert!(!pc.on_settings_partition("mdir", &["-b"]).contains("install"));
+}
+
+#[test]
+fn verified_data_stays_encrypted() {
+    let Some((mut board, _)) = verified_board() else { return };
+    let internal = Disk::blank(Bus::Nvme, &board.workstation.path("internal.img"));
+    let without_disk = board.extra_args.clone();
+    board.add_args("-drive file=internal.img,format=raw,cache=unsafe,if=none,id=new -device nvme,drive=new,serial=S1");
+
+    let tpm = start_tpm(&board.workstation, "own");
+    board.power_on();
+    store_secret(&board);
+    board.type_line("install S1 erase everything");
+    wait_for_success(&mut board);
+    drop(tpm);
+
+    board.extra_args = without_disk;
+    board.card = Some(internal.image);
+    let key = std::fs::read_to_string(board.workstation.path("data/credentials/tls.key")).expect("a key");
+    // Each line is a pattern.
+    assert!(!board.card_contains(&[SECRET, key.lines().nth(1).expect("a line"), "bundled-husk"].join("\n")));
+
+    let _tpm = start_tpm(&board.workstation, "own");
+    board.power_on();
+    assert_has_secret(&board);
+}
