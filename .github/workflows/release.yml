@@ -51,10 +51,27 @@ jobs:
     - uses: ./.github/actions/prepare
     # With qemu-user, `dist` starts each binary before it packages it.
     - run: apt-get install --yes --no-install-recommends qemu-user
-    - run: cargo xtask dist --target ${{ matrix.target }} --no-kits --out release
+    - run: cargo xtask dist --target ${{ matrix.target }} --no-kits --no-firmware --out release
     - uses: actions/upload-artifact@v4
       with:
         name: archives-${{ matrix.target }}
+        path: release/husk*
+        if-no-files-found: error
+
+  firmware:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: rust:1.95-bookworm
+    steps:
+    - uses: actions/checkout@v4
+      with:
+        persist-credentials: false
+    - uses: ./.github/actions/prepare
+    - run: cargo xtask dist --only-firmware --out release
+    - uses: actions/upload-artifact@v4
+      with:
+        name: firmware
         path: release/husk*
         if-no-files-found: error
 
@@ -95,7 +112,7 @@ jobs:
         if-no-files-found: error
 
   draft:
-    needs: [shards, updates, archives, images]
+    needs: [shards, updates, archives, firmware, images]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -1,4 +1,5 @@
-//! `cargo xtask dist`: builds the release archives, a tarball and a Debian package for each architecture, and a kit for each board.
+//! `cargo xtask dist`: builds the release archives, a tarball and a Debian package for each architecture, a kit for each board,
+//! and the firmware of each microcontroller.
 
 mod archives;
 mod binary;
@@ -17,10 +18,10 @@ use crate::{Task, debian, guests, reject_extra_args};
 
 pub(crate) const TASK: Task = Task {
     name: "dist",
-    summary: "Build a static tarball, a .deb and the kits of boards, with checksums, into target/dist",
+    summary: "Build a static tarball, a .deb, the kits of boards and the firmware, with checksums, into target/dist",
     help: "\
 Usage: cargo xtask dist [--target TARGET]... [--profile PROFILE] [--out DIRECTORY]
-                        [--kit BOARD]... [--no-kits]
+                        [--kit BOARD]... [--no-kits] [--firmware NAME]... [--no-firmware] [--only-firmware]
 
   --target TARGET     x86-64, aarch64, armv7, riscv64, a Rust target that one of them stands for,
                       or all (default: this machine's architecture)
@@ -28,6 +29,9 @@ Usage: cargo xtask dist [--target TARGET]... [--profile PROFILE] [--out DIRECTOR
   --out DIRECTORY     where the archives and SHA256SUMS are written (default: target/dist)
   --kit BOARD         build the kit of this board (default: of each real board with one of the targets)
   --no-kits           build no kit, which is the default for the profile `unoptimized`
+  --firmware NAME     build the firmware of this microcontroller (default: of each)
+  --no-firmware       build no firmware, which is the default for the profile `unoptimized`
+  --only-firmware     build nothing else
 
 Each archive contains an SBOM and licence notices, which are also written beside it.
 SHA256SUMS covers all these files in the output directory, including those of earlier runs.
@@ -42,6 +46,9 @@ fn dist(mut arguments: Arguments) -> Result<()> {
     let out: Option<PathBuf> = arguments.opt_value_from_str("--out")?;
     let mut kits: Vec<String> = arguments.values_from_str("--kit")?;
     let omits_kits = arguments.contains("--no-kits") || profile == "unoptimized";
+    let firmware: Vec<String> = arguments.values_from_str("--firmware")?;
+    let omits_firmware = arguments.contains("--no-firmware") || profile == "unoptimized";
+    let is_only_firmware = arguments.contains("--only-firmware");
     reject_extra_args(arguments)?;
     if kits.is_empty() && !omits_kits {
         for architecture in targets.iter().filter_map(|target| target.triple.split('-').next()) {
@@ -51,8 +58,18 @@ fn dist(mut arguments: Arguments) -> Result<()> {
 
     let out = std::path::absolute(out.unwrap_or_else(dir))?;
     fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
-    // Checked before the build, which takes many minutes.
-    debian::program("dpkg-deb", "dpkg")?;
+    if !is_only_firmware {
+        // Checked before the builds, which take many minutes.
+        debian::program("dpkg-deb", "dpkg")?;
+    }
+
+    if is_only_firmware || !omits_firmware || !firmware.is_empty() {
+        boards::mcu::write_firmware(&firmware, &out)?.iter().for_each(|file| println!("{}", file.display()));
+    }
+    if is_only_firmware {
+        return archives::write_checksums(&out);
+    }
+
     guests::build_components()?;
     for target in targets {
         eprintln!("dist: building husk for {} with the profile {profile}", target.triple);

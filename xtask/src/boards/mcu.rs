@@ -114,6 +114,27 @@ pub(super) fn prepare_for_gateway() -> Result<()> {
     boards.into_iter().try_for_each(|board| board.build().and_then(|()| board.prepare()))
 }
 
+/// Builds the named firmware, or all, and copies each to `out` with its ELF file, its SBOM and its notices.
+pub(crate) fn write_firmware(names: &[String], out: &Path) -> Result<Vec<PathBuf>> {
+    let all = Mcu::all()?;
+    let known = Vec::from_iter(all.iter().map(|board| board.name.as_str()));
+    if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
+        bail!("--firmware {name}: no such microcontroller; use one of {}", known.join(", "));
+    }
+
+    let mut files = Vec::new();
+    for board in all.iter().filter(|board| names.is_empty() || names.contains(&board.name)) {
+        board.build()?;
+        for suffix in [[".bin", ".elf"], crate::sbom::SUFFIXES].concat() {
+            let file = out.join(format!("husk-firmware-{}-{}{suffix}", env!("CARGO_PKG_VERSION"), board.name));
+            let copied = fs::copy(board.output().join(format!("firmware{suffix}")), &file);
+            copied.with_context(|| format!("cannot write {}", file.display()))?;
+            files.push(file);
+        }
+    }
+    Ok(files)
+}
+
 /// Runs clippy on the regular and the benchmark firmware of each QEMU board of the tier.
 pub(crate) fn clippy(tier: Tier) -> Result<()> {
     // Firmware for a real chip is linted by its build, because checking its register definitions again takes a minute.
@@ -311,6 +332,9 @@ impl Mcu {
         skipped.extend((self.name == SMALLEST_BOARD).then_some("node::"));
         skipped.extend((self.name != "virt-riscv32").then_some("node::compat::"));
         skipped.extend((self.name != ETHERNET_BOARD).then_some("node::ethernet::"));
+        skipped.extend((self.name != "mps2-an500").then_some("node::tutorial::"));
+        skipped.extend((self.name != "mps2-an500").then_some("node::uploads::"));
+        skipped.extend((self.name == "virt-riscv32").then_some("buses::serial_"));
         skipped.extend(self.file("loader").is_none().then_some("node::firmware::"));
         skipped
     }

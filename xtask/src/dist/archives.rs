@@ -63,7 +63,7 @@ fn stem(target: &Target) -> String {
 pub(super) fn write_checksums(out: &Path) -> Result<()> {
     let mut names: Vec<_> =
         out.read_dir()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    let suffixes = [[".deb", ".tar.gz"], sbom::SUFFIXES].concat();
+    let suffixes = [[".deb", ".tar.gz"], [".bin", ".elf"], sbom::SUFFIXES].concat();
     names.retain(|name| name.starts_with("husk") && suffixes.iter().any(|suffix| name.ends_with(suffix)));
     names.sort();
     let sums = output(Command::new("sha256sum").current_dir(out).args(names))?;
