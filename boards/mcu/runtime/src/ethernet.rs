@@ -5,7 +5,7 @@ mod lan9118;
 use husk_mcu::Uplink;
 use husk_mcu_wire::frame::MAX_FRAME;
 use husk_mcu_wire::node::Identity;
-use husk_mcu_wire::node::channel::{self, Initiator, MAX_MESSAGE, Session};
+use husk_mcu_wire::node::channel::{self, Initiator, MAX_MESSAGE, Nonces, Session};
 use smoltcp::iface::{Config, Interface, SocketHandle, SocketSet, SocketStorage};
 use smoltcp::phy::{self, DeviceCapabilities, Medium};
 use smoltcp::socket::{dhcpv4, tcp};
@@ -60,8 +60,9 @@ pub struct Ethernet<'a, N> {
     started: Option<(Interface, Identity)>,
     /// The gateway's address, while the board has a lease.
     gateway: Option<(Ipv4Address, u16)>,
-    /// The number of the boot, and that of the connection.
-    nonce: [u32; 2],
+    /// A counter for the local port.
+    port: u16,
+    nonces: Nonces,
     stage: Stage,
     /// The time at which the stage is given up.
     deadline: u64,
@@ -71,6 +72,7 @@ pub struct Ethernet<'a, N> {
 enum Stage {
     Closed,
     Connecting,
+    AwaitingChallenge,
     Greeting(Initiator),
     Open(Session),
 }
@@ -94,7 +96,8 @@ impl<'a, N: Nic> Ethernet<'a, N> {
             tcp,
             started: None,
             gateway: None,
-            nonce: [0; 2],
+            port: 0,
+            nonces: Nonces::default(),
             stage: Stage::Closed,
             deadline: 0,
         }
@@ -139,17 +142,22 @@ impl<'a, N: Nic> Ethernet<'a, N> {
         match &mut self.stage {
             Stage::Closed if now < self.deadline => return Ok(None),
             Stage::Closed => {
-                self.nonce[1] = self.nonce[1].checked_add(1).ok_or(Broken)?;
-                // The gateway may remember the connections of earlier boots.
-                let port = FIRST_DYNAMIC_PORT | self.nonce[0].wrapping_mul(251).wrapping_add(self.nonce[1]) as u16;
-                socket.connect(interface.context(), gateway, port).map_err(|_| Broken)?;
+                self.port = self.port.wrapping_add(1);
+                socket.connect(interface.context(), gateway, FIRST_DYNAMIC_PORT | self.port).map_err(|_| Broken)?;
                 self.stage = Stage::Connecting;
             }
             _ if now >= self.deadline || !socket.is_open() => return Err(Broken),
             Stage::Connecting if !socket.may_send() => return Ok(None),
-            Stage::Connecting => {
-                let nonce = self.nonce.map(u32::to_le_bytes);
-                let (initiator, greeting) = Initiator::new(identity, nonce.as_flattened()).ok_or(Broken)?;
+            Stage::Connecting if self.nonces.needs_challenge() => {
+                write(socket, &[])?;
+                self.stage = Stage::AwaitingChallenge;
+            }
+            Stage::Connecting | Stage::AwaitingChallenge => {
+                let challenge = if self.nonces.needs_challenge() { read(socket, &mut buffer)? } else { Some(&[][..]) };
+                let Some(challenge) = challenge else { return Ok(None) };
+
+                let nonce = self.nonces.generate(challenge).ok_or(Broken)?;
+                let (initiator, greeting) = Initiator::new(identity, &nonce).ok_or(Broken)?;
                 write(socket, &greeting)?;
                 self.stage = Stage::Greeting(initiator);
             }
@@ -176,7 +184,7 @@ impl<'a, N: Nic> Ethernet<'a, N> {
 }
 
 impl<N: Nic> Uplink for Ethernet<'_, N> {
-    fn start(&mut self, identity: &Identity, boot: u32) {
+    fn start(&mut self, identity: &Identity, boot: u32, seed: Option<[u8; 32]>) {
         if identity.gateway_address.is_none() {
             return;
         }
@@ -189,7 +197,9 @@ impl<N: Nic> Uplink for Ethernet<'_, N> {
         let mut config = Config::new(EthernetAddress(address).into());
         config.random_seed = u64::from(boot) << 32 | u64::from(u32::from_le_bytes([a, b, c, d]));
         self.started = Some((Interface::new(config, &mut self.device, Instant::ZERO), *identity));
-        self.nonce = [boot, 0];
+        self.nonces = Nonces::new(boot, seed);
+        // The gateway may remember the connections of earlier boots.
+        self.port = boot.wrapping_mul(251) as u16;
     }
 
     fn receive(&mut self, now: u64, frame: &mut [u8; MAX_FRAME]) -> Option<usize> {

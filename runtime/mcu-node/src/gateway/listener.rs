@@ -102,7 +102,14 @@ impl Listener {
 
 async fn greet(stream: TcpStream, key: SigningKey) -> Option<([u8; 16], Transport)> {
     let mut messages = Messages::new(stream).ok()?;
-    let (id, reply, mut session) = channel::accept(&key, random().ok()?, &messages.receive().await.ok()?)?;
+    let mut greeting = messages.receive().await.ok()?;
+    if greeting.is_empty() {
+        let challenge: [u8; channel::CHALLENGE] = random().ok()?;
+        messages.send(&challenge).await.ok()?;
+        greeting = messages.receive().await.ok()?;
+    }
+
+    let (id, reply, mut session) = channel::accept(&key, random().ok()?, &greeting)?;
     messages.send(&reply).await.ok()?;
 
     // A replayed greeting gets no further.

@@ -3,6 +3,8 @@
 //! Each Noise message follows its length in two bytes, big-endian. The board initiates, and then sends an empty message,
 //! which shows that its first one was no replay. Each further message is one [frame](crate::frame).
 //!
+//! A board without a random number generator first sends an empty message, and receives a [`CHALLENGE`] of random bytes.
+//!
 //! The gateway's static key is its Ed25519 key in Montgomery form. The primitives are wired up here, because
 //! `noise-rust-crypto` needs the random numbers of an operating system.
 
@@ -22,6 +24,8 @@ const TAG: usize = 16;
 pub const GREETING: usize = 96;
 #[expect(missing_docs, reason = "see above")]
 pub const REPLY: usize = 48;
+/// Number of random bytes that the gateway sends on request.
+pub const CHALLENGE: usize = 32;
 /// Maximum size of a message in bytes, without its length.
 pub const MAX_MESSAGE: usize = MAX_FRAME + TAG;
 
@@ -35,12 +39,42 @@ fn id_of(public: &[u8; 32]) -> [u8; 16] {
     core::array::from_fn(|at| digest[at])
 }
 
+/// The source of the nonces for a board's handshakes. Its state does not reveal earlier nonces.
+#[derive(Default)]
+pub struct Nonces {
+    state: [u8; 32],
+    is_seeded: bool,
+}
+
+impl Nonces {
+    /// Starts a sequence from the number of the boot, and from the output of a hardware generator if there is one.
+    pub fn new(boot: u32, seed: Option<[u8; 32]>) -> Self {
+        Self { state: Sha::hmac(&seed.unwrap_or_default(), &boot.to_le_bytes()), is_seeded: seed.is_some() }
+    }
+
+    /// Returns whether a nonce needs a challenge. The number of the boot alone repeats after the flash is written again.
+    pub fn needs_challenge(&self) -> bool {
+        !self.is_seeded
+    }
+
+    /// Returns the next nonce, or `None` if the challenge is needed and has the wrong length.
+    pub fn generate(&mut self, challenge: &[u8]) -> Option<[u8; 32]> {
+        if self.needs_challenge() && challenge.len() != CHALLENGE {
+            return None;
+        }
+
+        let key = Sha::hmac(&self.state, challenge);
+        self.state = Sha::hmac(&key, b"state");
+        Some(Sha::hmac(&key, b"nonce"))
+    }
+}
+
 /// A board's handshake in progress.
 pub struct Initiator(HandshakeState<X25519, ChaChaPoly, Sha>);
 
 impl Initiator {
-    /// Returns the state and the greeting. `nonce` must never repeat on this device: with the device's secret, it takes
-    /// the place of a random number generator.
+    /// Returns the state and the greeting. `nonce` must never repeat on this device: the ephemeral key is derived from it
+    /// and the device's secret. See [`Nonces`].
     pub fn new(identity: &Identity, nonce: &[u8]) -> Option<(Self, [u8; GREETING])> {
         let gateway = VerifyingKey::from_bytes(&identity.gateway_key).ok()?.to_montgomery().0;
         let ephemeral = Sha::hmac(&identity.secret, nonce);
@@ -204,6 +238,24 @@ mod tests {
     fn identity(gateway: &SigningKey) -> Identity {
         let gateway_key = gateway.verifying_key().to_bytes();
         Identity { id: device_id(&[1; 32]), secret: [1; 32], gateway_key, gateway_address: None }
+    }
+
+    #[test]
+    fn nonces_differ_if_any_source_does() {
+        let mut seen = alloc::collections::BTreeSet::new();
+        for (boot, seed, challenge) in [
+            (1, Some([1; 32]), &[][..]),
+            (1, Some([2; 32]), &[]),
+            (2, Some([2; 32]), &[]),
+            (1, None, &[1; CHALLENGE]),
+            (1, None, &[2; CHALLENGE]),
+            (2, None, &[2; CHALLENGE]),
+        ] {
+            let mut nonces = Nonces::new(boot, seed);
+            assert!((0..3).all(|_| seen.insert(nonces.generate(challenge).expect("a nonce"))));
+        }
+
+        assert_eq!(Nonces::new(1, None).generate(&[]), None);
     }
 
     #[test]

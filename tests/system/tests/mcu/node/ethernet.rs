@@ -1,6 +1,8 @@
 //! A board that connects over Ethernet. QEMU's own network has a DHCP server, and its router is the loopback interface
 //! of the test's namespace.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
@@ -11,7 +13,7 @@ use husk_test_support::world::is_ready;
 use serde_json::json;
 
 use super::rig::{Rig, actor, app, spec};
-use crate::mcu::board::Board;
+use crate::mcu::board::{Board, until};
 
 fn settings(board: &Board, id: &str) -> String {
     let section =
@@ -90,4 +92,49 @@ fn board_with_another_identity_is_not_accepted() {
         .until("the refusal", |gateway| gateway.log().contains("is not in husk.microcontrollers.nodes").then_some(()));
     rig.wait_for_node(|node| !is_ready(node));
     assert_eq!(rig.board.residents(), []);
+}
+
+#[test]
+fn ephemeral_key_does_not_repeat_when_the_boot_counter_is_lost() {
+    if !is_isolated() {
+        return;
+    }
+    let greetings = Arc::new(Mutex::new(Vec::new()));
+    let shared = greetings.clone();
+    serve("127.0.0.1:7474", move |board| {
+        let Ok(gateway) = TcpStream::connect("127.0.0.1:7475") else { return };
+        std::thread::scope(|scope| {
+            scope.spawn(|| drop(std::io::copy(&mut &gateway, &mut &board)));
+
+            // These bytes are a length and the ephemeral key, or the start of both after the request for a challenge.
+            let mut start = [0; 34];
+            let forward = |part: &mut [u8]| (&board).read_exact(part).and_then(|()| (&gateway).write_all(part));
+            if start.chunks_mut(2).try_for_each(forward).is_ok() {
+                shared.lock().expect("locked").push(start);
+            }
+            drop(std::io::copy(&mut &board, &mut &gateway));
+            drop(gateway.shutdown(std::net::Shutdown::Both));
+        });
+    });
+
+    let (board, id) = Board::with_identity("--gateway router:7474");
+    let image = fs::read(board.path("flash.bin")).expect("an image");
+    let settings = settings(&board, &id);
+    fs::write(board.path("no-generator"), "").expect("written");
+    let mut rig = Rig::connect(board, &settings);
+
+    let seen = || greetings.lock().expect("locked").clone();
+    for (has_generator, prefix) in [(false, [0, 0]), (true, [0, 96])] {
+        if has_generator {
+            fs::remove_file(rig.board.path("no-generator")).expect("removed");
+        }
+        for _ in 0..2 {
+            let before = seen().len();
+            rig.board.tamper(|flash| flash.copy_from_slice(&image));
+            until(seen, |all| all[before..].iter().any(|start| start.starts_with(&prefix)));
+        }
+    }
+
+    let all = seen();
+    assert_eq!(BTreeSet::from_iter(&all).len(), all.len());
 }
