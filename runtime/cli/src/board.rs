@@ -11,10 +11,10 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use husk_images::bundle::PublicKey;
-use husk_mcu_host::internal::{flashed_part, read_file};
+use husk_mcu_host::internal::{board_of_model, check_peripherals, flashed_part, read_file};
 use husk_mcu_host::{Address, Link};
 
-use crate::bundle::mcu::{read, write};
+use crate::bundle::mcu::{read, read_devices, write};
 use crate::client::DurationArg;
 use crate::out::{err, out, printable};
 
@@ -47,9 +47,12 @@ enum BoardCommand {
         /// The initial bundle, which must be signed
         #[arg(required_unless_present = "board")]
         bundle: Option<PathBuf>,
-        /// Firmware binary, as built by `cargo xtask boards build`
+        /// Firmware binary, such as husk-firmware-VERSION-rp2350.bin of a release
         #[arg(long, value_name = "FILE")]
         firmware: PathBuf,
+        /// YAML file that declares the pins and buses in husk.devices (default: led, button and bus0)
+        #[arg(long, value_name = "FILE")]
+        devices: Option<PathBuf>,
         /// Public key that the board will verify bundles with
         #[arg(short, long, value_name = "FILE")]
         key: PathBuf,
@@ -83,17 +86,28 @@ impl Board {
         let link =
             || Link::open(device.context("no board specified: use --device serial:/dev/ttyUSB0 or tcp:HOST:PORT")?);
         match self.verb {
-            BoardCommand::Image { bundle, firmware, key, output, node } => {
+            BoardCommand::Image { bundle, firmware, devices, key, output, node } => {
                 let (firmware, key) = (read(&firmware)?, PublicKey::read(&key)?);
                 let content = bundle.as_deref().map(read).transpose()?;
                 let image = node.image(&firmware, key.as_bytes(), content.as_deref());
-                let (flash, id) = match &bundle {
+                let (mut flash, id) = match &bundle {
                     Some(path) => image.with_context(|| path.display().to_string())?,
                     None => image?,
                 };
 
+                let standard = node.board(content.as_deref())?;
+                let mut board = standard;
+                if let Some(path) = &devices {
+                    let devices = read_devices(path)?;
+                    devices.install(standard, &firmware, &mut flash).with_context(|| path.display().to_string())?;
+                    board = devices.board(standard)?;
+                }
+                if let Some(bundle) = &content {
+                    check_peripherals(read_file(bundle)?.manifest.board, board)?;
+                }
+
                 let (file, step) = match output.extension().is_some_and(|it| it.eq_ignore_ascii_case("uf2")) {
-                    true => (uf2::encode(node.board(content.as_deref())?, &flash)?, "copy it to the board's USB drive"),
+                    true => (uf2::encode(standard, &flash)?, "copy it to the board's USB drive"),
                     false => (flash, "write it to the start of the board's flash"),
                 };
 
@@ -119,7 +133,12 @@ impl Board {
 }
 
 fn apply(bundle: &[u8], mut link: Link, ready_within_secs: u32) -> Result<ExitCode> {
-    let name = printable(read_file(bundle)?.manifest.name);
+    let manifest = read_file(bundle)?.manifest;
+    if let Some(board) = board_of_model(&link.summary()?.board) {
+        check_peripherals(manifest.board, board)?;
+    }
+
+    let name = printable(manifest.name);
     let bundle = flashed_part(bundle);
     link.upload(bundle, &mut |written| {
         if std::io::stderr().is_terminal() {
@@ -141,7 +160,9 @@ fn status(mut link: Link) -> Result<()> {
     let summary = link.summary()?;
     let line = |name: &str, text: String| out(format_args!("{name:<11} {}", printable(&text)));
     let uptime_ms = summary.now.saturating_sub(summary.booted).max(1);
-    line("Board:", format!("{}, firmware {}", summary.board, summary.version));
+    let mut model = summary.board.split_terminator(husk_mcu_wire::pins::SEPARATOR);
+    line("Board:", format!("{}, firmware {}", model.next().unwrap_or_default(), summary.version));
+    model.for_each(|device| line("Peripheral:", device.to_owned()));
     line(
         "Up:",
         format!("{} s, asleep for {} % of the time", uptime_ms / 1000, summary.slept.saturating_mul(100) / uptime_ms),

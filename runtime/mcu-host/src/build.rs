@@ -109,9 +109,10 @@ pub fn build_with_native(
     let wanted = Vec::from_iter((0..builder.modules.all.len()).filter(|at| is_wanted(&builder.modules.all[*at].0)));
     let calibration = builder.modules.add_calibration()?;
     let modules = builder.modules.places();
+    let model = husk_mcu_node::model::name(board.name, board.devices);
     let manifest = Manifest {
         name,
-        board: board.name,
+        board: &model,
         engine_heap: builder.modules.heap_for(List::new(&pods)),
         calibration: calibration.command(),
         modules: List::new(&modules),
@@ -168,7 +169,8 @@ fn write_file(board: &Board, manifest: &Manifest<'_>, modules: &Modules) -> Resu
 /// Fails if the bundle is not signed by the key, or if a part does not match or fit the board.
 pub fn flash_image(firmware: &[u8], key: &[u8; 32], bundle: &[u8]) -> Result<Vec<u8>> {
     let bundle = sources::flashed_part(bundle);
-    let board = Board::named(Bundle::verify(bundle, key)?.manifest.board).ok_or(BundleError::OtherBoard)?;
+    let board =
+        husk_mcu_node::model::board(Bundle::verify(bundle, key)?.manifest.board).ok_or(BundleError::OtherBoard)?;
     assemble(board, firmware, key, bundle)
 }
 

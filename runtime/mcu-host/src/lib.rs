@@ -15,6 +15,7 @@ mod migrate;
 mod mirror;
 mod modules;
 mod node;
+mod pins;
 mod proxy;
 mod signing;
 mod sources;
@@ -27,10 +28,13 @@ pub use proxy::Proxy;
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use husk_mcu_node::model::board as board_of_model;
+
     pub use crate::build::build_with_native;
     pub use crate::firmware_format::convert as convert_for_firmware;
     pub use crate::migrate::migrate;
     pub use crate::node::{Provision, firmware_update, node_image};
+    pub use crate::pins::{Declarations, check_peripherals};
     pub use crate::signing::{CodeKind, Footprint, Signed, sign_module, sign_module_for};
     pub use crate::sources::{flashed_part, read_file};
 }

@@ -1,9 +1,9 @@
 //! The description of a bundle.
 
 use husk_mcu_node::messages::{containers, meta, rejection};
+use husk_mcu_wire::Slot;
 use husk_mcu_wire::admission::Admission;
 use husk_mcu_wire::bundle::{BundleError, DIGEST};
-use husk_mcu_wire::{Board, Slot};
 use serde_json::{Value, json};
 
 use crate::sources;
@@ -14,7 +14,7 @@ use crate::sources;
 /// Fails if the bytes are not a bundle or are corrupt.
 pub fn describe(bytes: &[u8]) -> Result<(String, Value), BundleError> {
     let manifest = sources::read_file(bytes)?.manifest;
-    let board = Board::named(manifest.board).ok_or(BundleError::OtherBoard)?;
+    let board = husk_mcu_node::model::board(manifest.board).ok_or(BundleError::OtherBoard)?;
     let mut admission = Admission::new(board, manifest.engine_heap);
     let (mut lines, mut pods) = (format!("\n  {:>7}  engine and modules", admission.memory()), Vec::new());
     for pod in manifest.pods.iter() {

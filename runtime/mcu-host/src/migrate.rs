@@ -1,10 +1,10 @@
 //! Compiles a bundle again from the Wasm modules in its file.
 
 use anyhow::{Context, Result, ensure};
+use husk_mcu_wire::List;
 use husk_mcu_wire::bundle::BundleError;
 use husk_mcu_wire::manifest::{Command, Container, Manifest, Pod};
 use husk_mcu_wire::node::Extension;
-use husk_mcu_wire::{Board, List};
 use husk_native::{Translation, is_translated};
 
 use crate::build::write_translated;
@@ -22,7 +22,7 @@ pub fn migrate(file: &[u8], report: &mut dyn FnMut(&[u8], &Translation)) -> Resu
     let wanted = Vec::from_iter(native.enumerate().filter_map(|(index, is_native)| is_native.then_some(index)));
 
     let old = bundle.manifest;
-    let board = Board::named(old.board).ok_or(BundleError::OtherBoard)?;
+    let board = husk_mcu_node::model::board(old.board).ok_or(BundleError::OtherBoard)?;
 
     let mut modules = Modules::default();
     for (number, binary) in sources::modules(file)?.into_iter().enumerate() {

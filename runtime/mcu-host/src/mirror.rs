@@ -34,7 +34,7 @@ pub(crate) struct Mirror {
 impl Mirror {
     pub(crate) fn new(mut link: Link, objects: Objects) -> Result<Self> {
         let summary = link.summary()?;
-        let board = Board::named(&summary.board)
+        let board = husk_mcu_node::model::board(&summary.board)
             .with_context(|| format!("this husk does not support board {:?}", summary.board))?;
         Ok(Self {
             link,

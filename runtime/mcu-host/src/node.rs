@@ -34,7 +34,8 @@ pub fn node_image(provision: &Provision<'_>) -> Result<(Vec<u8>, [u8; 16])> {
 
     let bundle = provision.bundle.map(flashed_part);
     if let Some(bundle) = bundle {
-        ensure!(Bundle::verify(bundle, key)?.manifest.board == board.name, BundleError::OtherBoard);
+        let built = husk_mcu_node::model::board(Bundle::verify(bundle, key)?.manifest.board);
+        ensure!(built.is_some_and(|built| built.name == board.name), BundleError::OtherBoard);
     }
     ensure!(firmware.len() <= Identity::range(board).start, "the firmware is too big for the board");
     let mut flash = assemble(board, firmware, key, bundle.unwrap_or_default())?;

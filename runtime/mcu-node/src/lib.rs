@@ -13,6 +13,7 @@ pub mod encode;
 pub mod fields;
 pub mod logs;
 pub mod messages;
+pub mod model;
 pub mod parts;
 #[doc(hidden)]
 pub mod recovery;

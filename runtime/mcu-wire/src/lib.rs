@@ -21,6 +21,8 @@ pub mod message;
 /// The protocol between a board and its gateway. It is not covered by the promise for Rust APIs.
 #[doc(hidden)]
 pub mod node;
+#[doc(hidden)]
+pub mod pins;
 
 pub use board::{BOARDS, Board, MPS2_AN500, MPS2_AN505, NETDUINOPLUS2, NRF52840, RP2350, SECTOR, Slot, VIRT_RISCV32};
 pub use list::{List, Ring};

@@ -1,5 +1,7 @@
 //! Hardware interfaces that a board provides to the agent.
 
+mod chip;
+
 use core::convert::Infallible;
 use core::ops::Range;
 
@@ -8,6 +10,8 @@ use embedded_hal::i2c::{Error as _, ErrorKind, I2c, Operation};
 use husk_mcu_wire::frame::MAX_FRAME;
 use husk_mcu_wire::message::Cause;
 use husk_mcu_wire::node::Identity;
+
+pub use self::chip::{Chip, Mode, NoEntropy, Overrun, Port};
 
 /// All hardware that the agent uses.
 pub struct Hardware<'a> {
@@ -38,8 +42,8 @@ pub struct NodeHardware<'a> {
 
 /// An authenticated connection to the gateway. It has no interrupt, so the agent polls it. Times are in milliseconds.
 pub trait Uplink {
-    /// Begins to connect. `boot` is a number that this device has never used before.
-    fn start(&mut self, identity: &Identity, boot: u32);
+    /// Begins to connect. `boot` is the number of this boot, and `seed` is from the chip's generator, if it has one.
+    fn start(&mut self, identity: &Identity, boot: u32, seed: Option<[u8; 32]>);
 
     /// Does the pending work, and returns the length of the frame that it has stored, if one has arrived.
     fn receive(&mut self, now: u64, frame: &mut [u8; MAX_FRAME]) -> Option<usize>;
@@ -86,6 +90,11 @@ pub trait Clock {
     /// Returns the milliseconds since boot.
     fn now(&self) -> u64;
 
+    /// Returns a monotonic count of microseconds, if there is one. It may stop during a sleep.
+    fn micros(&self) -> Option<u64> {
+        None
+    }
+
     /// Puts the CPU to sleep until the given time or until the [`Console`] receives a byte, whichever is first.
     fn sleep_until(&mut self, millis: u64);
 }
@@ -101,6 +110,16 @@ pub trait Flash {
 
     /// Erases the [`SECTOR`](husk_mcu_wire::SECTOR) that starts at `at`, setting all its bits.
     fn erase(&mut self, at: usize) -> Result<(), FlashError>;
+
+    /// Returns the smallest number of bytes that can be erased. It divides [`SECTOR`](husk_mcu_wire::SECTOR).
+    fn page_size(&self) -> usize {
+        husk_mcu_wire::SECTOR
+    }
+
+    /// Erases the [page](Self::page_size) that starts at `at`.
+    fn erase_page(&mut self, at: usize) -> Result<(), FlashError> {
+        self.erase(at)
+    }
 
     /// Programs `bytes` at `at`. Programming can only clear bits.
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError>;

@@ -25,7 +25,7 @@ pub use agent::Tables;
 pub use compat::Device;
 pub use hardware::{Bus, Clock, Console, Flash, FlashError, Hardware, Peripheral, Processor, Watchdog};
 #[doc(hidden)]
-pub use hardware::{Loader, NodeHardware, Uplink};
+pub use hardware::{Chip, Loader, Mode, NoEntropy, NodeHardware, Overrun, Port, Uplink};
 pub use husk_mcu_wire as wire;
 
 /// Runs the agent for a [`Board`](wire::Board) on the given [`Hardware`] and never returns. All its memory is static,
@@ -36,6 +36,12 @@ macro_rules! run {
         $crate::run!($board, $hardware, $crate::NodeHardware::default())
     };
     ($board:expr, $hardware:expr, $node:expr) => {{
+        let mut hardware = $hardware;
+        let mut devices = ::core::cell::RefCell::new(::core::mem::take(&mut hardware.devices));
+        $crate::run!($board, hardware, $node, &mut devices)
+    }};
+    // A `Chip` takes the place of `Hardware::devices`.
+    ($board:expr, $hardware:expr, $node:expr, $chip:expr) => {{
         const B: &$crate::wire::Board = &$board;
         #[repr(align(128))]
         struct Pool([u8; B.pool]);
@@ -49,7 +55,8 @@ macro_rules! run {
         > = $crate::Tables::EMPTY;
         let (tables, heap, pool, hardware) = (&raw mut TABLES, &raw mut HEAP, &raw mut POOL, $hardware);
         let node = $node;
+        let chip = $chip;
         // SAFETY: no other code can name these statics, and this call never returns.
-        unsafe { (*tables).run(B, hardware, node, &mut *heap, &mut (*pool).0) }
+        unsafe { (*tables).run(B, hardware, node, chip, &mut *heap, &mut (*pool).0) }
     }};
 }

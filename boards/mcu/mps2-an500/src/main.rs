@@ -4,9 +4,11 @@
 #![no_main]
 
 use cortex_m_rt::{entry, exception};
-use husk_mcu::wire::MPS2_AN500;
+use husk_mcu::wire::{MPS2_AN500, pin_marker};
 use husk_mcu::{Console, NodeHardware};
+use husk_mcu_rt::emulated::SimulatedChip;
 use husk_mcu_rt::ethernet::{Buffers, Ethernet, Lan9118};
+use husk_mcu_rt::serial::{Buffered, CmsdkUart};
 use husk_mcu_rt::{Register, arch, run_emulated};
 
 const HERTZ: u32 = 25_000_000;
@@ -18,8 +20,11 @@ const CONTROL: Register<u32> = unsafe { Register::at(0x4000_4008) };
 const INTERRUPTS: Register<u32> = unsafe { Register::at(0x4000_400c) };
 const DIVIDER: Register<u32> = unsafe { Register::at(0x4000_4010) };
 const UART0_RECEIVED: usize = 0;
+const UART1_RECEIVED: usize = 2;
 const SENDING: u32 = 1;
 const RECEIVED: u32 = 2;
+
+static PORT: Buffered<CmsdkUart, 256> = Buffered::closed();
 
 struct Uart;
 
@@ -40,6 +45,7 @@ unsafe fn DefaultHandler(_: i16) {
     while STATE.read() & RECEIVED != 0 {
         arch::receive(DATA.read() as u8);
     }
+    PORT.serve();
 }
 
 #[entry]
@@ -51,7 +57,12 @@ fn main() -> ! {
     // Enable the transmitter, the receiver and the receive interrupt.
     CONTROL.write(0b1011);
 
+    let chip = SimulatedChip::new(pin_marker!("mps2-an500"), arch::Ticks, |settings| {
+        // SAFETY: the board has UART1 at this address.
+        Some(PORT.open(|| unsafe { CmsdkUart::start(0x4000_5000, UART1_RECEIVED, HERTZ / settings.baud_rate) }))
+    });
+
     // SAFETY: the board has the controller at this address.
     let mut ethernet = Ethernet::new(unsafe { Lan9118::at(0xa000_0000) }, BUFFERS);
-    run_emulated!(MPS2_AN500, 0, Uart, arch::Ticks, NodeHardware { uplink: Some(&mut ethernet), loader: None })
+    run_emulated!(MPS2_AN500, 0, Uart, arch::Ticks, NodeHardware { uplink: Some(&mut ethernet), loader: None }, chip)
 }

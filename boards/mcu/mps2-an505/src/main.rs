@@ -6,11 +6,12 @@
 mod chip;
 
 use cortex_m_rt::{entry, exception};
-use husk_mcu::wire::MPS2_AN505;
 use husk_mcu::wire::message::Cause;
-use husk_mcu::{Console, Hardware, NodeHardware, Peripheral, Processor as _};
+use husk_mcu::wire::{MPS2_AN505, pin_marker};
+use husk_mcu::{Console, Hardware, NodeHardware, Processor as _};
 use husk_mcu_boot::SwapState;
-use husk_mcu_rt::emulated::{FileFlash, Lm75, Wire};
+use husk_mcu_rt::emulated::{FileFlash, SimulatedChip};
+use husk_mcu_rt::serial::{Buffered, CmsdkUart};
 use husk_mcu_rt::{Core, Register, arch};
 
 use self::chip::{AREAS, FLASH, HERTZ, SecureWatchdog};
@@ -22,8 +23,11 @@ const CONTROL: Register<u32> = unsafe { Register::at(0x5020_0008) };
 const INTERRUPTS: Register<u32> = unsafe { Register::at(0x5020_000c) };
 const DIVIDER: Register<u32> = unsafe { Register::at(0x5020_0010) };
 const UART0_RECEIVED: usize = 32;
+const UART1_RECEIVED: usize = 34;
 const SENDING: u32 = 1;
 const RECEIVED: u32 = 2;
+
+static PORT: Buffered<CmsdkUart, 256> = Buffered::closed();
 
 struct Uart;
 
@@ -44,6 +48,7 @@ unsafe fn DefaultHandler(_: i16) {
     while STATE.read() & RECEIVED != 0 {
         arch::receive(DATA.read() as u8);
     }
+    PORT.serve();
 }
 
 /// Handles the timeout of the hardware watchdog.
@@ -59,6 +64,11 @@ fn main() -> ! {
     // Enable the transmitter, the receiver and the receive interrupt.
     CONTROL.write(0b1011);
 
+    let mut chip = SimulatedChip::new(pin_marker!("mps2-an505"), arch::Ticks, |settings| {
+        // SAFETY: the board has UART1 at this address.
+        Some(PORT.open(|| unsafe { CmsdkUart::start(0x5020_1000, UART1_RECEIVED, HERTZ / settings.baud_rate) }))
+    });
+
     let hardware = Hardware {
         cause: husk_mcu_rt::cause().unwrap_or(Cause::PowerOn),
         processor: &Core,
@@ -66,12 +76,8 @@ fn main() -> ! {
         flash: &mut FileFlash::open(&MPS2_AN505, FLASH),
         console: &mut Uart,
         watchdog: &mut arch::TicksAnd(SecureWatchdog::start()),
-        devices: &mut [
-            Peripheral::Output(&mut Wire),
-            Peripheral::Input(&mut Wire),
-            Peripheral::I2c(&mut Lm75::default()),
-        ],
+        devices: &mut [],
     };
     let mut loader = SwapState::new(AREAS);
-    husk_mcu::run!(MPS2_AN505, hardware, NodeHardware { uplink: None, loader: Some(&mut loader) })
+    husk_mcu::run!(MPS2_AN505, hardware, NodeHardware { uplink: None, loader: Some(&mut loader) }, &mut chip)
 }

@@ -42,6 +42,10 @@ impl Clock for Uptime {
         self.ticks() * 1000 / u64::from(TICKS_PER_SECOND)
     }
 
+    fn micros(&self) -> Option<u64> {
+        arch::Ticks.micros()
+    }
+
     fn sleep_until(&mut self, millis: u64) {
         let end = millis.saturating_mul(TICKS_PER_SECOND.into()).div_ceil(1000);
         arch::sleep_while(|| {

@@ -1,7 +1,7 @@
 //! The chip's flash, which is erased in pages of 4 KiB and written in words.
 
 use embassy_nrf::Peri;
-use embassy_nrf::nvmc::Nvmc;
+use embassy_nrf::nvmc::{Nvmc, PAGE_SIZE};
 use embassy_nrf::peripherals::NVMC;
 use embedded_storage::nor_flash::{NorFlash as _, ReadNorFlash as _};
 use husk_mcu::wire::SECTOR;
@@ -24,6 +24,14 @@ impl Flash for InternalFlash {
 
     fn erase(&mut self, at: usize) -> Result<(), FlashError> {
         self.0.erase(at as u32, (at + SECTOR) as u32).map_err(|_| FlashError)
+    }
+
+    fn page_size(&self) -> usize {
+        PAGE_SIZE
+    }
+
+    fn erase_page(&mut self, at: usize) -> Result<(), FlashError> {
+        self.0.erase(at as u32, (at + PAGE_SIZE) as u32).map_err(|_| FlashError)
     }
 
     /// A word in which one write ends and the next begins is programmed twice, which is as often as the chip allows.

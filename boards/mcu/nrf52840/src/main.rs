@@ -1,26 +1,26 @@
 //! Firmware for the nRF52840 DK, based on `embassy-nrf`. **It runs under Renode, but has never run on hardware.**
 //!
-//! The console is the debugger's serial port (P0.06, P0.08) at 115,200 baud. `led` is P0.03 and `button` is P0.04, on
+//! The console is the debugger's serial port (P0.06, P0.08) at 115,200 baud. Without a pin table, `led` is P0.03 and `button` is P0.04, on
 //! the pin header, because the kit's own LEDs and buttons are active low. `bus0` has its clock on P0.27 and its data on
 //! P0.26.
 
 #![no_std]
 #![no_main]
 
-mod bus;
 mod clock;
 mod console;
 mod flash;
+mod pins;
+mod port;
 
 use cortex_m_rt::entry;
 use embassy_nrf::config::{Config, HfclkSource, LfclkSource};
-use embassy_nrf::gpio::{Input, Level, Output, OutputDrive, Pull};
 use embassy_nrf::wdt::{self, WatchdogHandle};
 use embassy_nrf::{Peri, pac, peripherals};
 use husk_mcu::wire::NRF52840;
 use husk_mcu::wire::message::Cause;
-use husk_mcu::{Hardware, Peripheral, Watchdog};
-use husk_mcu_rt::{Core, arch, i2c};
+use husk_mcu::{Hardware, NodeHardware, Watchdog};
+use husk_mcu_rt::{Core, arch};
 
 const HERTZ: u32 = 64_000_000;
 /// Timeout of the hardware watchdog in seconds.
@@ -63,9 +63,8 @@ fn main() -> ! {
     let watchdog = Wdt::start(chip.WDT);
     arch::start(HERTZ, pac::Interrupt::UARTE0 as usize);
 
-    let mut led = Output::new(chip.P0_03, Level::Low, OutputDrive::Standard);
-    let mut button = Input::new(chip.P0_04, Pull::Down);
-    let mut bus = i2c::Controller::new(bus::Pins::new(chip.P0_27, chip.P0_26));
+    // The instruction cache is off after a reset, and each fetch from the flash then has wait states.
+    pac::NVMC.icachecnf().write(|cache| cache.set_cacheen(true));
 
     let hardware = Hardware {
         cause: husk_mcu_rt::cause().unwrap_or(cause()),
@@ -74,7 +73,7 @@ fn main() -> ! {
         flash: &mut flash::InternalFlash::new(chip.NVMC),
         console: &mut console::Serial::start(chip.UARTE0, chip.P0_08, chip.P0_06),
         watchdog: &mut arch::TicksAnd(watchdog),
-        devices: &mut [Peripheral::Output(&mut led), Peripheral::Input(&mut button), Peripheral::I2c(&mut bus)],
+        devices: &mut [],
     };
-    husk_mcu::run!(NRF52840, hardware)
+    husk_mcu::run!(NRF52840, hardware, NodeHardware::default(), &mut pins::Pins)
 }

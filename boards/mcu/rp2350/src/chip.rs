@@ -52,12 +52,17 @@ impl Flash for QspiFlash<'_> {
     }
 
     fn erase(&mut self, at: usize) -> Result<(), FlashError> {
+        (at..at + SECTOR).step_by(ERASE_SIZE).try_for_each(|page| self.erase_page(page))
+    }
+
+    fn page_size(&self) -> usize {
+        ERASE_SIZE
+    }
+
+    fn erase_page(&mut self, at: usize) -> Result<(), FlashError> {
         // A worn flash can take longer for two of Husk's sectors than the watchdog's timeout.
-        for start in (at..at + SECTOR).step_by(ERASE_SIZE) {
-            self.watchdog.feed();
-            self.flash.blocking_erase(start as u32, (start + ERASE_SIZE) as u32).map_err(|_| FlashError)?;
-        }
-        Ok(())
+        self.watchdog.feed();
+        self.flash.blocking_erase(at as u32, (at + ERASE_SIZE) as u32).map_err(|_| FlashError)
     }
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {

@@ -12,6 +12,10 @@ impl Clock for Uptime {
         Instant::now().as_millis()
     }
 
+    fn micros(&self) -> Option<u64> {
+        Some(Instant::now().as_micros())
+    }
+
     fn sleep_until(&mut self, millis: u64) {
         // SysTick wakes the CPU every millisecond.
         arch::sleep_while(|| self.now() < millis);

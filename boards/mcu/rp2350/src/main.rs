@@ -1,25 +1,25 @@
 //! Firmware for the Raspberry Pi Pico 2, based on `embassy-rp`. **It compiles and links, but has never run.**
 //!
-//! It uses one Cortex-M33 core, in the Secure state. The console is UART0 (GP0, GP1) at 115,200 baud, `led` is GP25,
-//! `button` is GP15, and `bus0` has its clock on GP5 and its data on GP4.
+//! It uses one Cortex-M33 core, in the Secure state. The console is UART0 (GP0, GP1) at 115,200 baud. Without a pin table,
+//! `led` is GP25, `button` is GP15, and `bus0` has its clock on GP5 and its data on GP4.
 
 #![no_std]
 #![no_main]
 #![forbid(unsafe_code)]
 
-mod bus;
 mod chip;
 mod clock;
 mod console;
+mod pins;
+mod port;
 
 use cortex_m_rt::entry;
-use embassy_rp::gpio::{Input, Level, Output, Pull};
 use embassy_rp::{clocks, pac};
 use husk_mcu::wire::RP2350;
 use husk_mcu::wire::message::Cause;
-use husk_mcu::{Hardware, NodeHardware, Peripheral};
+use husk_mcu::{Hardware, NodeHardware};
 use husk_mcu_boot::SwapState;
-use husk_mcu_rt::{Core, arch, i2c};
+use husk_mcu_rt::{Core, arch};
 
 use self::chip::{AREAS, ChipWatchdog, QspiFlash};
 
@@ -40,10 +40,6 @@ fn main() -> ! {
     let watchdog = ChipWatchdog::start(chip.WATCHDOG);
     arch::start(clocks::clk_sys_freq(), pac::Interrupt::UART0_IRQ as usize);
 
-    let mut led = Output::new(chip.PIN_25, Level::Low);
-    let mut button = Input::new(chip.PIN_15, Pull::Down);
-    let mut bus = i2c::Controller::new(bus::Pins::new(chip.PIN_5, chip.PIN_4));
-
     let hardware = Hardware {
         cause: husk_mcu_rt::cause().unwrap_or(cause()),
         processor: &Core,
@@ -51,8 +47,13 @@ fn main() -> ! {
         flash: &mut QspiFlash::new(chip.FLASH, &watchdog),
         console: &mut console::Serial::start(chip.UART0, chip.PIN_0, chip.PIN_1),
         watchdog: &mut arch::TicksAnd(&watchdog),
-        devices: &mut [Peripheral::Output(&mut led), Peripheral::Input(&mut button), Peripheral::I2c(&mut bus)],
+        devices: &mut [],
     };
     let mut loader = SwapState::new(AREAS);
-    husk_mcu::run!(RP2350, hardware, NodeHardware { uplink: None, loader: Some(&mut loader) })
+    husk_mcu::run!(
+        RP2350,
+        hardware,
+        NodeHardware { uplink: None, loader: Some(&mut loader) },
+        &mut pins::Pins::default()
+    )
 }

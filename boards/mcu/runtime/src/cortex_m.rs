@@ -11,7 +11,7 @@ use core::arch::{asm, naked_asm};
 use core::cell::{Cell, RefCell};
 
 use cortex_m::peripheral::syst::SystClkSource;
-use cortex_m::peripheral::{NVIC, SCB};
+use cortex_m::peripheral::{NVIC, SCB, SYST};
 use cortex_m_rt::exception;
 use critical_section::{Mutex, with};
 use heapless::Deque;
@@ -53,18 +53,30 @@ pub fn start(hertz: u32, console_interrupt: usize) {
         // Only the native code of guests uses the FPU. No handler does, so exceptions need not save its registers.
         CPACR.write_volatile(CPACR.read_volatile() | FPU_ACCESS);
         FPCCR.write_volatile(0);
+        // Without automatic saving, the CPU never initializes FPSCR. WebAssembly needs 0: round to nearest, and keep subnormal
+        // numbers. The instruction is `vmsr fpscr, r0`, which the assembler rejects for a soft-float target.
+        if CPACR.read_volatile() & FPU_ACCESS != 0 {
+            asm!("dsb", "isb", ".inst.w 0xeee10a10", in("r0") 0);
+        }
         core.MPU.ctrl.write(0);
         guards::guard_stacks();
         core.MPU.ctrl.write(0b101);
         // A boot loader handles the exceptions up to here, because the fault handler needs both stacks.
         core.SCB.vtor.write(&raw const __vector_table as u32);
-        (*NVIC::PTR).iser[console_interrupt / 32].write(1 << (console_interrupt % 32));
     }
+    enable_interrupt(console_interrupt);
     core.SYST.set_clock_source(SystClkSource::Core);
     core.SYST.set_reload(hertz / 1000 - 1);
     core.SYST.clear_current();
     core.SYST.enable_interrupt();
     core.SYST.enable_counter();
+}
+
+/// Enables an interrupt of the chip.
+#[doc(hidden)]
+pub fn enable_interrupt(number: usize) {
+    // SAFETY: critical sections mask all interrupts, so none relies on this one being disabled.
+    unsafe { (*NVIC::PTR).iser[number / 32].write(1 << (number % 32)) }
 }
 
 /// Buffers a received byte. Call this from the console interrupt. If the buffer is full, the byte and thus its frame
@@ -91,6 +103,19 @@ pub struct Ticks;
 impl Clock for Ticks {
     fn now(&self) -> u64 {
         with(|cs| MILLIS.borrow(cs).get())
+    }
+
+    fn micros(&self) -> Option<u64> {
+        with(|_| {
+            let before = SYST::get_current();
+            let has_wrapped = SCB::is_pendst_pending();
+            let remaining = if has_wrapped { SYST::get_current() } else { before };
+
+            // The interrupt is raised when the counter reaches 0, so that value starts a period.
+            let period = SYST::get_reload() + 1;
+            let fraction = (period - remaining) % period * 1000 / period;
+            Some((self.now() + u64::from(has_wrapped)) * 1000 + u64::from(fraction))
+        })
     }
 
     fn sleep_until(&mut self, millis: u64) {

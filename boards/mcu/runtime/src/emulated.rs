@@ -1,6 +1,8 @@
 //! Emulations of hardware that QEMU's boards lack: writable flash, pins, and a bus with a sensor. They implement the
 //! same traits as real hardware.
 
+mod chip;
+
 use core::convert::Infallible;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -12,17 +14,24 @@ use husk_mcu_wire::{Board, SECTOR, node};
 use semihosting::fs::File;
 use semihosting::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 
+#[doc(hidden)]
+pub use self::chip::SimulatedChip;
+
 /// Calls [`husk_mcu::run!`] with the emulated hardware. Takes the board, the flash address, the console, and a timer
-/// that serves as both clock and watchdog. A node adds its `NodeHardware`.
+/// that serves as both clock and watchdog. A node adds its `NodeHardware`, and a board that reads pin tables also its chip.
 #[macro_export]
 macro_rules! run_emulated {
     ($board:expr, $flash:expr, $console:expr, $timer:expr) => {
         $crate::run_emulated!($board, $flash, $console, $timer, husk_mcu::NodeHardware::default())
     };
     ($board:expr, $flash:expr, $console:expr, $timer:expr, $node:expr) => {{
-        use husk_mcu::{Hardware, Peripheral, wire::message::Cause};
-        use $crate::emulated::{FileFlash, Lm75, Wire};
-        let (mut led, mut button, mut sensor) = (Wire, Wire, Lm75::default());
+        let chip = $crate::emulated::SimulatedChip::new(husk_mcu::wire::pin_marker!("fixed"), $timer, |_| None);
+        $crate::run_emulated!($board, $flash, $console, $timer, $node, chip)
+    }};
+    ($board:expr, $flash:expr, $console:expr, $timer:expr, $node:expr, $chip:expr) => {{
+        use husk_mcu::{Hardware, wire::message::Cause};
+        use $crate::emulated::FileFlash;
+        let mut chip = $chip;
         let hardware = Hardware {
             cause: $crate::cause().unwrap_or(Cause::PowerOn),
             processor: &$crate::Core,
@@ -30,14 +39,16 @@ macro_rules! run_emulated {
             flash: &mut FileFlash::open(&$board, $flash),
             console: &mut $console,
             watchdog: &mut $timer,
-            devices: &mut [Peripheral::Output(&mut led), Peripheral::Input(&mut button), Peripheral::I2c(&mut sensor)],
+            devices: &mut [],
         };
-        husk_mcu::run!($board, hardware, $node)
+        husk_mcu::run!($board, hardware, $node, &mut chip)
     }};
 }
 
 /// Number of bytes written at a time, so that killing QEMU leaves a partial write, as a brown-out does.
 const CHUNK_BYTES: usize = 64;
+/// Size of an erase page in bytes, as in most serial NOR flash.
+const PAGE_BYTES: usize = 4096;
 
 /// Flash backed by the file `flash.bin` in QEMU's working directory. A semihosting read makes QEMU store the data, even
 /// into ROM.
@@ -67,6 +78,13 @@ impl FileFlash {
         self.change(range.start, range.len(), &|_| Ok(()))
     }
 
+    /// Sets all bits of a range.
+    fn fill(&self, at: usize, length: usize) -> Result<(), FlashError> {
+        self.change(at, length, &|mut file| {
+            (0..length / CHUNK_BYTES).try_for_each(|_| file.write_all(&[0xff; CHUNK_BYTES]))
+        })
+    }
+
     /// Writes to the file and reloads the range. The file is always closed again, because QEMU would keep it open
     /// across a reset.
     fn change(&self, at: usize, length: usize, write: &dyn Fn(&File) -> io::Result<()>) -> Result<(), FlashError> {
@@ -88,9 +106,15 @@ impl Flash for FileFlash {
     }
 
     fn erase(&mut self, at: usize) -> Result<(), FlashError> {
-        self.change(at, SECTOR, &|mut file| {
-            (0..SECTOR / CHUNK_BYTES).try_for_each(|_| file.write_all(&[0xff; CHUNK_BYTES]))
-        })
+        self.fill(at, SECTOR)
+    }
+
+    fn page_size(&self) -> usize {
+        PAGE_BYTES
+    }
+
+    fn erase_page(&mut self, at: usize) -> Result<(), FlashError> {
+        self.fill(at, PAGE_BYTES)
     }
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {

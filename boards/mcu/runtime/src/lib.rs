@@ -15,6 +15,9 @@ pub mod ethernet;
 mod faults;
 #[doc(hidden)]
 pub mod i2c;
+#[cfg(target_arch = "arm")]
+#[doc(hidden)]
+pub mod serial;
 
 pub use faults::{Core, cause};
 
@@ -42,4 +45,13 @@ impl<T> Register<T> {
         // SAFETY: the caller of `at` guaranteed that the address is a register.
         unsafe { self.0.write_volatile(value) }
     }
+}
+
+/// Polls a condition for at least `micros` microseconds, and returns whether it has become true.
+#[doc(hidden)]
+pub fn wait_for(chip: &mut dyn husk_mcu::Chip, micros: u32, condition: &dyn Fn() -> bool) -> bool {
+    (0..micros).any(|_| {
+        chip.delay(1);
+        condition()
+    })
 }

@@ -2,20 +2,20 @@
 //! hardware.**
 //!
 //! It has the limits of `netduinoplus2` and accepts that board's bundles. The console is USART6 (PC6, PC7) at 115,200
-//! baud, `led` is PA10, `button` is PB11, and `bus0` has its clock on PB6 and its data on PB7.
+//! baud. Without a pin table, `led` is PA10, `button` is PB11, and `bus0` has its clock on PB6 and its data on PB7.
 
 #![no_std]
 #![no_main]
 
+mod pins;
 mod timer;
 
 use cortex_m_rt::entry;
 use husk_mcu::wire::NETDUINOPLUS2;
 use husk_mcu::wire::message::Cause;
-use husk_mcu::{Console, Flash, FlashError, Hardware, Peripheral, Watchdog};
-use husk_mcu_rt::{Core, arch, i2c};
+use husk_mcu::{Console, Flash, FlashError, Hardware, NodeHardware, Watchdog};
+use husk_mcu_rt::{Core, arch};
 use stm32f4xx_hal::flash::FlashExt;
-use stm32f4xx_hal::gpio::{OpenDrain, Output, PB6, PB7, PinState};
 use stm32f4xx_hal::pac::{self, interrupt};
 use stm32f4xx_hal::prelude::*;
 use stm32f4xx_hal::rcc::Config;
@@ -45,6 +45,14 @@ fn USART6() {
 struct InternalFlash(pac::FLASH);
 
 impl InternalFlash {
+    /// Clears the error flags. They stay set until then, so one error would make all later operations fail.
+    fn clear_errors(&mut self) {
+        /// PGSERR, PGPERR, PGAERR, WRPERR and OPERR.
+        const ERRORS: u32 = 0xf2;
+        // SAFETY: writing 1 to a flag only clears it.
+        self.0.sr().write(|sr| unsafe { sr.bits(ERRORS) });
+    }
+
     /// Invalidates the flash data cache after a write or erase, because it still holds the old contents.
     fn invalidate_cache<E>(&mut self, done: Result<(), E>) -> Result<(), FlashError> {
         self.0.acr().modify(|_, acr| acr.dcen().clear_bit());
@@ -61,6 +69,7 @@ impl Flash for InternalFlash {
 
     fn erase(&mut self, at: usize) -> Result<(), FlashError> {
         let sector = self.0.sector(at).ok_or(FlashError)?;
+        self.clear_errors();
         let unlocked = self.0.unlocked();
         // SAFETY: `unlocked` excludes all other access to the registers, and the chip has a sector with this number.
         let flash = unsafe {
@@ -78,36 +87,9 @@ impl Flash for InternalFlash {
     }
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {
+        self.clear_errors();
         let done = self.0.unlocked().program(at, bytes.iter());
         self.invalidate_cache(done)
-    }
-}
-
-struct I2cPins<'a> {
-    clock: PB6<Output<OpenDrain>>,
-    data: PB7<Output<OpenDrain>>,
-    timer: &'a pac::TIM2,
-}
-
-impl i2c::Lines for I2cPins<'_> {
-    fn set_clock(&mut self, is_high: bool) {
-        self.clock.set_state(is_high.into());
-    }
-
-    fn set_data(&mut self, is_high: bool) {
-        self.data.set_state(is_high.into());
-    }
-
-    fn clock(&self) -> bool {
-        self.clock.is_high()
-    }
-
-    fn data(&self) -> bool {
-        self.data.is_high()
-    }
-
-    fn wait(&mut self) {
-        timer::delay(self.timer, i2c::HALF_PERIOD_MICROS);
     }
 }
 
@@ -138,19 +120,15 @@ fn main() -> ! {
     watchdog.start(20.secs());
     let mut rcc = chip.RCC.freeze(Config::hse(25.MHz()).sysclk(168.MHz()));
     arch::start(rcc.clocks.sysclk().raw(), pac::Interrupt::USART6 as usize);
-    let (a, b, c) = (chip.GPIOA.split(&mut rcc), chip.GPIOB.split(&mut rcc), chip.GPIOC.split(&mut rcc));
+    let c = chip.GPIOC.split(&mut rcc);
     let (sender, mut receiver) =
         chip.USART6.serial((c.pc6, c.pc7), 115_200.bps(), &mut rcc).expect("a baud rate").split();
     receiver.listen();
-    let (mut led, mut button) = (a.pa10.into_push_pull_output(), b.pb11.into_pull_down_input());
-    // PB2 switches on the power of the pin header.
-    let _header_power = b.pb2.into_push_pull_output_in_state(PinState::High);
     timer::start(&chip.TIM2, &mut rcc);
-    let mut bus = i2c::Controller::new(I2cPins {
-        clock: b.pb6.into_open_drain_output_in_state(PinState::High),
-        data: b.pb7.into_open_drain_output_in_state(PinState::High),
-        timer: &chip.TIM2,
-    });
+
+    let mut pins = pins::Pins { rcc: &rcc, timer: &chip.TIM2, adc: &chip.ADC1, rng: &chip.RNG };
+    pins.start(&chip.ADC_COMMON);
+
     let hardware = Hardware {
         cause,
         processor: &Core,
@@ -158,7 +136,7 @@ fn main() -> ! {
         flash: &mut InternalFlash(chip.FLASH),
         console: &mut Usart(sender),
         watchdog: &mut arch::TicksAnd(Iwdg(watchdog)),
-        devices: &mut [Peripheral::Output(&mut led), Peripheral::Input(&mut button), Peripheral::I2c(&mut bus)],
+        devices: &mut [],
     };
-    husk_mcu::run!(NETDUINOPLUS2, hardware)
+    husk_mcu::run!(NETDUINOPLUS2, hardware, NodeHardware::default(), &mut pins)
 }

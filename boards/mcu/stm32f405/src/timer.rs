@@ -44,6 +44,11 @@ impl Clock for Uptime<'_> {
         self.micros.get() / 1000
     }
 
+    fn micros(&self) -> Option<u64> {
+        self.now();
+        Some(self.micros.get())
+    }
+
     fn sleep_until(&mut self, millis: u64) {
         let remaining = millis.saturating_sub(self.now());
         arch::Ticks.sleep_until(arch::Ticks.now().saturating_add(remaining));

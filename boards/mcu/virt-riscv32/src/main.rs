@@ -3,8 +3,9 @@
 #![no_std]
 #![no_main]
 
-use husk_mcu::wire::VIRT_RISCV32;
-use husk_mcu::{Clock, Console, Watchdog};
+use husk_mcu::wire::{VIRT_RISCV32, pin_marker};
+use husk_mcu::{Clock, Console, NodeHardware, Watchdog};
+use husk_mcu_rt::emulated::SimulatedChip;
 use husk_mcu_rt::{Register, arch, run_emulated};
 use riscv::register::mie;
 
@@ -50,14 +51,22 @@ fn set_alarm(millis: u64) {
     ALARM[0].write(ticks as u32);
 }
 
+fn ticks() -> u64 {
+    loop {
+        let (high, low) = (TIME[1].read(), TIME[0].read());
+        if high == TIME[1].read() {
+            return u64::from(high) << 32 | u64::from(low);
+        }
+    }
+}
+
 impl Clock for Timer {
     fn now(&self) -> u64 {
-        loop {
-            let (high, low) = (TIME[1].read(), TIME[0].read());
-            if high == TIME[1].read() {
-                return (u64::from(high) << 32 | u64::from(low)) / TICKS_PER_MILLI;
-            }
-        }
+        ticks() / TICKS_PER_MILLI
+    }
+
+    fn micros(&self) -> Option<u64> {
+        Some(ticks() / (TICKS_PER_MILLI / 1000))
     }
 
     fn sleep_until(&mut self, millis: u64) {
@@ -107,5 +116,8 @@ fn main() -> ! {
         mie::set_mtimer();
         riscv::interrupt::enable();
     }
-    run_emulated!(VIRT_RISCV32, 0x8000_0000, Uart, Timer)
+
+    // The machine has no second UART.
+    let chip = SimulatedChip::new(pin_marker!("virt-riscv32"), Timer, |_| None);
+    run_emulated!(VIRT_RISCV32, 0x8000_0000, Uart, Timer, NodeHardware::default(), chip)
 }

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use husk_images::bundle::{PrivateKey, PublicKey};
-use husk_mcu_host::internal::{CodeKind, Provision, firmware_update, node_image, read_file, sign_module_for};
+use husk_mcu_host::internal::{
+    CodeKind, Provision, board_of_model, firmware_update, node_image, read_file, sign_module_for,
+};
 use husk_mcu_wire::{BOARDS, Board};
 use husk_update::Version;
 use husk_util::internal::{Durability, FileMode, Replacement};
@@ -32,7 +34,8 @@ pub(super) struct Provisioning {
 impl Provisioning {
     /// Returns the type of board that the flags or the bundle name.
     pub(super) fn board(&self, bundle: Option<&[u8]>) -> Result<&'static Board> {
-        let named = bundle.map(read_file).transpose()?.and_then(|bundle| Board::named(bundle.manifest.board));
+        let named = bundle.map(read_file).transpose()?.and_then(|bundle| board_of_model(bundle.manifest.board));
+        let named = named.and_then(|board| Board::named(board.name));
         self.board.or(named).context("the type of board is unknown: pass --board")
     }
 
@@ -111,7 +114,7 @@ impl Sign {
 /// Arguments of `husk board firmware`.
 #[derive(Args)]
 pub(super) struct Firmware {
-    /// Firmware binary, as built by `cargo xtask boards build`
+    /// Firmware binary, such as husk-firmware-VERSION-rp2350.bin of a release
     firmware: PathBuf,
     /// Type of board
     #[arg(long, value_name = "NAME", value_parser = parse_board)]

@@ -45,6 +45,10 @@ pub(crate) struct Build {
     /// mcu:mps2-an500, mcu:mps2-an505, mcu:virt-riscv32
     #[arg(short, long, value_name = "TARGET", value_delimiter = ',')]
     target: Vec<String>,
+    /// For a microcontroller: the YAML file with its pins and buses, as given to `husk board image`
+    #[cfg(feature = "mcu")]
+    #[arg(long, value_name = "FILE")]
+    devices: Option<PathBuf>,
     /// For a microcontroller: build even if some pods do not fit and the board will reject them
     #[arg(long)]
     force: bool,
@@ -127,6 +131,8 @@ impl Build {
                 .map(|((file, _), path)| PodFile { name: path.display().to_string(), ..file });
             return self.build_for_mcu(board, &name, &files.collect::<Vec<_>>());
         }
+        #[cfg(feature = "mcu")]
+        anyhow::ensure!(self.devices.is_none(), "--devices is only for microcontrollers; add --target mcu:BOARD");
         let targets: BTreeSet<Target> =
             self.target.iter().map(|target| target.parse()).collect::<Result<_, _>>().context("--target")?;
         let targets = Vec::from_iter(targets);
@@ -191,6 +197,10 @@ impl Build {
         let board = husk_mcu_wire::Board::named(board).filter(|_| self.target.len() == 1);
         let board = board
             .with_context(|| format!("--target: an MCU bundle needs exactly one of {}", known_targets.join(", ")))?;
+        let board = match &self.devices {
+            Some(path) => super::mcu::read_devices(path)?.board(board)?,
+            None => board,
+        };
         anyhow::ensure!(self.added.is_empty(), "--add: an MCU bundle holds only the images that its pods use");
         anyhow::ensure!(self.version.is_none(), "--version: microcontrollers do not compare versions; omit it");
         anyhow::ensure!(bundle::is_bundle_name(name), "--name: up to 100 lower case letters, digits, `-` and `.`");

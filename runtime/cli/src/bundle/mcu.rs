@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use husk_images::Digest;
 use husk_images::bundle::{PrivateKey, Trust};
-use husk_mcu_host::internal::read_file;
+use husk_mcu_host::internal::{Declarations, read_file};
 use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
 use husk_util::internal::{Durability, FileMode, Replacement};
 
@@ -24,6 +24,11 @@ pub(super) fn bundle_at(path: &Path) -> Option<Vec<u8>> {
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     husk_util::internal::read_file_limited(path, MAX_FILE_SIZE).with_context(|| path.display().to_string())
+}
+
+/// Reads the file of `--devices`.
+pub(crate) fn read_devices(path: &Path) -> Result<Declarations> {
+    Declarations::parse(&read(path)?).with_context(|| path.display().to_string())
 }
 
 /// Writes a file atomically.
