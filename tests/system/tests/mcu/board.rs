@@ -32,7 +32,7 @@ pub(crate) fn board_type() -> &'static husk_mcu_wire::Board {
     MACHINE["board"].as_str().and_then(husk_mcu_wire::Board::named).expect("a board")
 }
 
-fn is_renode() -> bool {
+pub(crate) fn is_renode() -> bool {
     MACHINE["renode"].is_object()
 }
 
@@ -118,6 +118,7 @@ impl Board {
         let mut qemu = Command::new(args.next().expect("a command"));
         qemu.args(args).args(["-icount", if let Sleep::Real = sleep { "shift=4" } else { "shift=4,sleep=off" }]);
         qemu.args(["-chardev", "socket,id=line,fd=0,server=on,wait=off,nodelay=on", "-serial", "chardev:line"]);
+        qemu.args(["-serial", "unix:port,server=on,wait=off"]);
         qemu.args(["-gdb", "unix:debugger,server=on,wait=off"]).current_dir(self.path(""));
         qemu.stdin(OwnedFd::from(self.line.try_clone().expect("a socket"))).spawn().expect("QEMU")
     }

@@ -5,6 +5,7 @@
 
 mod board;
 mod bundles;
+mod buses;
 mod compat;
 mod debugger;
 mod devices;

@@ -5,6 +5,7 @@ use husk_mcu_wire::Slot;
 use husk_test_support::husk::root;
 
 use crate::mcu::board::Board;
+use crate::mcu::buses::{run_all_buses, run_serial_port};
 use crate::mcu::manifests::{actor, pod_with_containers, single_actor_pod};
 
 #[test]
@@ -60,4 +61,16 @@ fn updates_use_both_slots_and_roll_back() {
     let error = board.try_query("board apply bad --ready-within 1s").expect_err("it crashes");
     assert!(error.contains("rolled back"), "{error}");
     assert_eq!(board.query("get pods -o name"), "pod/third\n");
+}
+
+#[test]
+fn declared_pins_and_buses_reach_their_models() {
+    // The shift register starts with 0xc1, and then returns each byte one byte later.
+    run_all_buses("mode: 0", "193 1 3 3");
+    run_all_buses("mode: 3, lsbFirst: true", "131 1 3 3");
+}
+
+#[test]
+fn serial_port_queues_bytes_and_reports_losses() {
+    run_serial_port();
 }

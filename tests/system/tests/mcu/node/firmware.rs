@@ -6,17 +6,31 @@ use std::time::Duration;
 
 use husk_api::system_update::{STATUS, VERSION_LABEL};
 use husk_mcu_wire::node::{FIRMWARE_HEADER, FirmwareAreas};
+use husk_test_support::namespace::is_isolated;
 use husk_test_support::peers::{read_head, serve};
 use husk_test_support::world::is_ready;
 use serde_json::{Value, json};
 
-use super::rig::{NODE, Rig, actor};
-use crate::mcu::board::{board_type, rng, until_within};
+use super::rig::{NODE, Rig, actor, spec};
+use crate::mcu::board::{Board, board_type, rng, until, until_within};
+use crate::mcu::buses::{CLAIMS, devices, expected_log};
 
 /// The transfer of a firmware takes a minute at the speed of the serial line.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Rig {
+    /// Like [`Rig::start`], with the peripherals that the guest `mcu-buses` claims.
+    fn with_devices() -> Option<Self> {
+        is_isolated().then(|| {
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            fs::write(file.path(), devices("")).expect("written");
+
+            let (board, _) = Board::with_identity(&format!("--devices {}", file.path().display()));
+            let settings = format!("microcontrollers: {}", board.settings());
+            Self::connect(board, &settings)
+        })
+    }
+
     /// Signs a firmware as this version, serves it, and requests it on the Node.
     fn request(&self, firmware: &str, version: &str, key: &str) {
         let name = board_type().name;
@@ -103,4 +117,33 @@ fn firmware_that_only_the_gateway_has_signed_is_refused() {
     let node = rig.wait_for_update("Failed");
     assert!(status(&node)["message"].to_string().contains("sign"), "{node}");
     assert_eq!(super::rig::instance(&rig.pod("web")), super::rig::instance(&before));
+}
+
+#[test]
+fn update_keeps_the_declared_pins() {
+    let Some(rig) = Rig::with_devices() else { return };
+    rig.request("firmware.bin", "9.0.0", "key");
+    let node = rig.wait_for_update("Committed");
+    assert!(CLAIMS.iter().all(|name| node["status"]["capacity"][name] == "1"), "{node}");
+
+    let mut pod = spec("buses:1", "all");
+    pod["restartPolicy"] = json!("Never");
+    pod["containers"][0]["resources"]["limits"] = Value::from_iter(CLAIMS.map(|name| (name, "1")));
+    rig.import("mcu-buses", "buses:1", "key");
+    rig.create("buses", &pod);
+    until(|| rig.log("buses"), |log| *log == expected_log("1 2 3 0"));
+}
+
+#[test]
+fn firmware_that_would_ignore_the_declared_pins_is_refused() {
+    let Some(rig) = Rig::with_devices() else { return };
+    let mut firmware = fs::read(rig.board.path("firmware.bin")).expect("a firmware");
+    while let Some(marker) = firmware.windows(8).position(|bytes| bytes == b"HUSKPINS") {
+        firmware[marker] = 0;
+    }
+    fs::write(rig.board.path("older.bin"), firmware).expect("written");
+
+    rig.request("older.bin", "9.0.0", "key");
+    let node = rig.wait_for_update("Failed");
+    assert!(status(&node)["message"].to_string().contains("another kind of board"), "{node}");
 }
