@@ -11,6 +11,7 @@ use husk_update::Slot;
 
 use crate::storage::boot_disk::BootDisk;
 use crate::storage::disks;
+use crate::system::efi;
 use crate::system::modules::Devices;
 use crate::system::watchdog::Watchdog;
 
@@ -63,7 +64,8 @@ impl Card {
         let id = |slot: Slot| read_fat_file(&disk, self.partitions.slot(slot).range.start, &name, own.len());
 
         // The loader starts the other slot if it cannot record that a trial has failed.
-        let likely = BootGuard(self.partitions.states.clone()?).booted(&disk);
+        let guard = BootGuard(self.partitions.states.clone()?);
+        let likely = efi::started_slot().unwrap_or_else(|| guard.booted(&disk));
         [likely, likely.other()].into_iter().find(|slot| id(*slot).as_ref() == Some(&own))
     }
 }

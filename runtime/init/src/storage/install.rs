@@ -84,7 +84,10 @@ pub(crate) fn check(target: &Target) -> Result<(Card, Partitions), Error> {
 /// Erases the target and installs. Neither the agent nor an update may run meanwhile.
 pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
     let (card, partitions) = check(target)?;
+    // On a drive that never boots again, a key that opens in any state of the firmware would not expire.
+    vault::recovery::end_preparation()?;
     rustix::fs::sync();
+
     let source = File::open(&card.path)?;
     let mut extents = blocks::system(&source, &card.partitions, &partitions)?;
     // A machine that boots from USB already has its firmware, perhaps in this area of the target.
