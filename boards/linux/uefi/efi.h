@@ -92,9 +92,11 @@ struct runtime_services {
 };
 
 struct system_table {
-	void *unused_1[8];
+	void *unused_1[3];
+	const char16 *vendor;
+	void *unused_2[4];
 	struct text_output *output;
-	void *unused_2[2];
+	void *unused_3[2];
 	struct runtime_services *runtime;
 	struct boot_services *boot;
 };

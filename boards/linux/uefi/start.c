@@ -6,6 +6,7 @@
 #include "efi.h"
 
 #define KERNEL "husk.efi"
+#define MODULES "modules/"
 
 // The vendor of the variable `HuskSlot`, which has the letters of the started and of the selected slot.
 static const struct guid HUSK = {0x6875736b, 0x0000, 0x4000, {0x80, 0, 0x73, 0x6c, 0x6f, 0x74, 0, 0}};
@@ -148,6 +149,14 @@ static bool has_checksum(struct content content, const char *digits)
 	return true;
 }
 
+// U-Boot searches the directories again for each access to a file, so a thousand modules would delay the boot.
+static bool is_left_to_init(const char *path)
+{
+	static const char16 U_BOOT[] = u"Das U-Boot";
+	return firmware->vendor && is_equal((const char *)firmware->vendor, (const char *)U_BOOT, sizeof U_BOOT) &&
+	       is_equal(path, MODULES, sizeof MODULES - 1);
+}
+
 // Compares files with the lines `PATH=CRC` of checksum.txt. The systems of release 3 have no such list.
 static bool is_intact(int slot, struct volume volume, struct content kernel, enum check check)
 {
@@ -165,7 +174,7 @@ static bool is_intact(int slot, struct volume volume, struct content kernel, enu
 
 		if (is_equal(path, KERNEL, sizeof KERNEL)) {
 			matches = has_checksum(kernel, digits);
-		} else if (check == ALL_FILES) {
+		} else if (check == ALL_FILES && !is_left_to_init(path)) {
 			struct content file = read_file(volume, path);
 			matches = has_checksum(file, digits);
 			release(&file);
@@ -251,9 +260,10 @@ status efi_main(handle image, struct system_table *table)
 	selected = own->options_size >= sizeof(char16) && own->options[0] == 'B';
 
 	// A system that lacks one driver is more likely to work than an update that has never passed a trial.
-	start(selected, ALL_FILES);
-	if (was_committed(!selected))
+	if (was_committed(!selected)) {
+		start(selected, ALL_FILES);
 		start(!selected, ALL_FILES);
+	}
 	start(selected, ONLY_KERNEL);
 	start(!selected, ONLY_KERNEL);
 	start(selected, NO_FILE);

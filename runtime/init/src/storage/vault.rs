@@ -178,7 +178,8 @@ fn key(recovery_key: Option<&str>) -> io::Result<(Key, Origin)> {
     // The files of a lost directory need its key. Such a boot does not count as the first, which would expose them.
     let has_orphans = fs::read_dir(root.join(LOST_FOUND))
         .map_or_else(|error| is_disk_fault(&error), |mut entries| entries.next().is_some());
-    let needs_key = has_orphans && unsealed.as_ref().err().is_none_or(is_disk_fault);
+    let needs_key =
+        has_orphans && (unsealed.as_ref().err().is_none_or(is_disk_fault) || recovery::escrow(DATA).is_some());
 
     // An empty directory is all that a power cut has left of the first boot.
     let _ = fs::remove_dir(root.join(DIRECTORY));

@@ -1,7 +1,7 @@
 //! Periodic checks of the running slot.
 //!
-//! The firmware of a Raspberry Pi and the loaders of released cards do not fall back, and U-Boot checks only the files
-//! that it loads. Such a board must leave a damaged slot while its system still runs.
+//! The firmware of a Raspberry Pi and the loaders of released cards do not fall back, and U-Boot does not check the
+//! modules. Such a board must leave a damaged slot while its system still runs.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -15,7 +15,6 @@ use rustix::fs::{Advice, fadvise};
 use crate::journal::{self, log};
 use crate::storage::system_slot::RUNNING;
 use crate::storage::vault::recovery;
-use crate::system::efi;
 
 /// Delay before the first check, in which the pods start, and before damage is confirmed.
 const DELAY: Duration = Duration::from_secs(30);
@@ -38,7 +37,7 @@ pub(super) fn start() {
 fn check() {
     // A failed rollback changes the phase, and so is not repeated.
     let is_committed = || husk_update::read_status().is_some_and(|status| status.phase == Phase::Committed);
-    if efi::started_slot().is_some() || !is_committed() || damaged_file().is_none() {
+    if !is_committed() || damaged_file().is_none() {
         return;
     }
 

@@ -24,7 +24,7 @@ const UNBOUND: &str = "key.unbound";
 /// Time after which a preparation ends.
 const PREPARATION_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-fn escrow(root: &str) -> Option<Escrow> {
+pub(super) fn escrow(root: &str) -> Option<Escrow> {
     ESCROWS.iter().find_map(|name| Escrow::from_bytes(&read_blob(&Path::new(root).join(name)).ok()?))
 }
 
@@ -114,7 +114,10 @@ pub(crate) fn end_preparation() -> io::Result<()> {
         return Ok(());
     }
 
-    reset::overwrite(&path)?;
+    // Anyone who has the disk can put a symlink into the encrypted directory here.
+    if !path.is_symlink() {
+        reset::overwrite(&path)?;
+    }
     rustix::fs::sync();
     fs::remove_file(path)?;
     sync_dir(Path::new(PARTITION))
