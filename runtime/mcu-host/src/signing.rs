@@ -191,9 +191,10 @@ mod tests {
     #[test]
     fn names_stay_out_of_the_flash() {
         let binary = signed("", &[]).expect("signed").binary;
-        assert_eq!(code::name_functions("trap (function 0)", &binary), "trap (in first_function)");
-
         let (_, flashed) = code::read(&binary).expect("code");
         assert!(!String::from_utf8_lossy(flashed).contains("first_function"));
+
+        let message = format!("trap (function 0{}", node::v3::trace_suffix(flashed));
+        assert_eq!(code::name_functions(&message, &binary), "trap (in first_function)");
     }
 }

@@ -6,7 +6,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use husk_mcu_wire::Board;
-use husk_mcu_wire::node::v3::TRACE;
+use husk_mcu_wire::node::v3::{TRACE, trace_suffix};
 use sha2::{Digest as _, Sha256};
 use wasmparser::BinaryReader;
 
@@ -126,11 +126,15 @@ pub fn select<'a>(binary: &'a [u8], board: &Board, firmware: Firmware) -> Result
     Ok(code)
 }
 
-/// Replaces the indices at the end of a board's termination message with the names of the module's functions.
+/// Replaces the indices at the end of a board's termination message with the names of the module's functions, if
+/// the board has run this module.
 pub fn name_functions(message: &str, binary: &[u8]) -> String {
     let named = || {
-        let (cause, indices) = message.strip_suffix(')')?.split_once(TRACE)?;
-        let names = parse(binary).ok()?.details?.names;
+        let code = parse(binary).ok()?;
+        let Details { names, native: [arm, riscv32], .. } = code.details?;
+        let trace =
+            [code.bytes, arm, riscv32].iter().find_map(|code| message.strip_suffix(trace_suffix(code).as_str()))?;
+        let (cause, indices) = trace.split_once(TRACE)?;
 
         let mut text = cause.to_owned();
         for (position, index) in indices.split(", ").enumerate() {
@@ -210,9 +214,9 @@ mod tests {
             assert_eq!(select(&signed, board, firmware).expect("code").bytes, expected);
         }
 
-        let named = name_functions("trap (function 2, 0, 9)", &signed);
+        let named = name_functions("trap (function 2, 0, 9 of code 00000000)", &signed);
         assert_eq!(named, "trap (in g, called by function 0, called by function 9)");
-        for message in ["trap", "trap (function x)", &named] {
+        for message in ["trap", "trap (function x of code 00000000)", "trap (function 1 of code 0a1b2c3d)", &named] {
             assert_eq!(name_functions(message, &signed), message);
         }
     }

@@ -3,11 +3,14 @@
 //! Firmware that answers them also runs pods that span places, and honours the [`Extension`](super::Extension) of a
 //! container. Other firmware refuses them in version 1. Each request can be repeated if its response was lost.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Area, Refusal};
+use crate::bundle::DIGEST;
 use crate::frame::{Frame, MAX_FRAME};
 use crate::message::{Cause, Usage};
 
@@ -17,8 +20,15 @@ pub const VERSION: u8 = 3;
 pub const MAX_CHECKED: u32 = 4096;
 /// Number of boots whose causes a node keeps.
 pub const MAX_BOOTS: usize = 8;
-/// The text between the message of a trap and the indices of its functions, innermost first: `… (function 7, 3)`.
+/// The text between the message of a trap and the indices of its functions, innermost first, as in
+/// `… (function 7, 3 of code 0a1b2c3d)`.
 pub const TRACE: &str = " (function ";
+
+/// Returns the end of a [trace](TRACE) in this bundle of code. An image's tag may since have moved to other code.
+pub fn trace_suffix(code: &[u8]) -> String {
+    let digest = code.get(DIGEST).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
+    format!(" of code {:08x})", u32::from_be_bytes(digest))
+}
 
 /// Decodes the message of a frame of this version.
 pub fn read<'a, T: Deserialize<'a>>(frame: Frame<'a>) -> Option<T> {

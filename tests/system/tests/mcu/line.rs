@@ -34,7 +34,7 @@ fn board_decodes_frames_like_host_and_ignores_noise() {
             *byte = [0, 1, 0xff, random(256) as u8][random(4)];
         }
         let frame = Frame {
-            version: if sequence % 50 == 49 { husk_mcu_wire::node::VERSION + 1 } else { VERSION },
+            version: if sequence % 50 == 49 { husk_mcu_wire::node::v3::VERSION + 1 } else { VERSION },
             sequence,
             message: &message,
         };

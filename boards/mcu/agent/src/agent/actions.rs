@@ -166,6 +166,9 @@ impl Agent<'_> {
         let container = &mut self.containers[container_index];
         let Some(Live { instance, share, .. }) = container.live.take() else { return };
         self.queue.remove(share);
+        let message =
+            self.gateway.complete_trace(self.pods[container.pod].number, container.spec.command.module, message);
+
         // The status of a deleted pod is gone before a client can read it, so record the exit code as an event.
         if self.node.deletion(&instance.pod).is_some() {
             let stopped = NodeEvent::Stopped(self.pods[container.pod].number, container.number, outcome.exit_code());

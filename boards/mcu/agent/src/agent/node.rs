@@ -8,6 +8,7 @@ mod orders;
 mod places;
 mod sockets;
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use embedded_storage_async::nor_flash::NorFlashErrorKind;
@@ -102,6 +103,15 @@ impl<'a> Gateway<'a> {
         for place in self.places.iter_mut().filter(|place| place.index + FIRST_PLACE == number) {
             place.is_forgotten = true;
         }
+    }
+
+    /// Ends the trace in a termination message, if it has one, with the identity of a module of the pod with this number.
+    pub(crate) fn complete_trace(&self, number: u8, module: u8, message: String) -> String {
+        let code = || {
+            let bundle = self.places.iter().find(|place| place.index + FIRST_PLACE == number)?.bundle.ok()?;
+            bundle.code(bundle.manifest.modules.iter().nth(module.into())?)
+        };
+        if message.contains(v3::TRACE) { message + &v3::trace_suffix(code().unwrap_or_default()) } else { message }
     }
 
     /// Returns the Unix time at node time 0 in nanoseconds, if the gateway has set the clock since the boot.

@@ -49,6 +49,7 @@ impl Failure {
         }
     }
 
+    /// Returns the termination message. The agent completes its trace with the identity of the code.
     pub(crate) fn message(&self) -> String {
         let mut message = self.trap.to_string();
         if !CAN_TRACE || !self.has_trace() {
@@ -61,6 +62,6 @@ impl Failure {
         for (position, function) in self.functions.iter().flatten().enumerate() {
             let _ = write!(message, "{}{function}", if position == 0 { TRACE } else { ", " });
         }
-        message + ")"
+        message
     }
 }

@@ -1,5 +1,6 @@
 //! Stands in for the module `node` in firmware without that feature.
 
+use alloc::string::String;
 use core::marker::PhantomData;
 
 use embedded_storage_async::nor_flash::NorFlashErrorKind;
@@ -26,6 +27,10 @@ impl<'a> Gateway<'a> {
     }
 
     pub(crate) fn forget(&mut self, _: u8) {}
+
+    pub(crate) fn complete_trace(&self, _: u8, _: u8, message: String) -> String {
+        message
+    }
 
     pub(crate) fn epoch(&self) -> Option<u64> {
         None
