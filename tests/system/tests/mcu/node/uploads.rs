@@ -1,5 +1,6 @@
 //! Uploads over a slow, noisy or interrupted line.
 
+use std::io::{Write as _, stderr};
 use std::time::{Duration, Instant};
 
 use husk_test_support::world::is_ready;
@@ -101,6 +102,7 @@ fn upload_benchmark() {
     let cable = Cable::default();
     let Some(rig) = cable.connect() else { return };
 
+    // Only direct writes to standard error leave the isolated process.
     let [clean, noisy] = [("clean", 0), ("noisy", 3)].map(|(name, damage)| {
         import_large(&rig, name);
         cable.state().damage = damage;
@@ -109,11 +111,11 @@ fn upload_benchmark() {
         let start = Instant::now();
         rig.wait_for_pod(name, |pod| !is_uploading(pod));
         let seconds = start.elapsed().as_secs_f64();
-        println!("{damage} of 1,000 bytes damaged: {seconds:.1} s from {progress}");
+        writeln!(stderr(), "{damage} of 1,000 bytes damaged: {seconds:.1} s from {progress}").expect("written");
 
         rig.wait_for_pod(name, has_succeeded);
         rig.delete(name);
         seconds
     });
-    println!("ratio: {:.2}", noisy / clean);
+    writeln!(stderr(), "ratio: {:.2}", noisy / clean).expect("written");
 }
