@@ -164,7 +164,7 @@ pub enum PodAdmissionState {
 }
 
 /// Resource usage of a container since it started.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// Index of the pod.
     pub pod: u8,

@@ -5,6 +5,8 @@
 
 #![no_std]
 
+extern crate alloc;
+
 #[cfg_attr(target_arch = "arm", path = "cortex_m.rs")]
 #[cfg_attr(target_arch = "riscv32", path = "riscv.rs")]
 pub mod arch;

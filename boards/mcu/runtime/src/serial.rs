@@ -3,6 +3,7 @@
 mod cmsdk;
 mod stm32;
 
+use alloc::boxed::Box;
 use core::cell::RefCell;
 
 use critical_section::{Mutex, with};
@@ -24,11 +25,12 @@ pub trait Uart {
     fn is_idle(&self) -> bool;
 }
 
-/// A [`Uart`] with a queue of `N` bytes in each direction.
-pub struct Buffered<U, const N: usize>(Mutex<RefCell<State<U, N>>>);
+/// A [`Uart`] with a queue of `N` bytes in each direction. The queues are on the agent's heap, so that a board without a
+/// serial port spends no memory on them.
+pub struct Buffered<U, const N: usize>(Mutex<RefCell<Option<Box<State<U, N>>>>>);
 
 struct State<U, const N: usize> {
-    uart: Option<U>,
+    uart: U,
     received: Deque<u8, N>,
     unsent: Deque<u8, N>,
     /// Whether bytes after those in `received` were lost. No more are accepted until that has been reported.
@@ -38,36 +40,33 @@ struct State<U, const N: usize> {
 impl<U: Uart, const N: usize> Buffered<U, N> {
     /// Returns a port without a UART.
     pub const fn closed() -> Self {
-        Self(Mutex::new(RefCell::new(State {
-            uart: None,
-            received: Deque::new(),
-            unsent: Deque::new(),
-            has_gap: false,
-        })))
+        Self(Mutex::new(RefCell::new(None)))
     }
 
     /// Starts to serve the UART that `start` returns. Interrupts are masked meanwhile.
     pub fn open(&self, start: impl FnOnce() -> U) -> &dyn Port {
-        self.access(|state| state.uart = Some(start()));
+        with(|cs| {
+            let state = State { uart: start(), received: Deque::new(), unsent: Deque::new(), has_gap: false };
+            *self.0.borrow_ref_mut(cs) = Some(Box::new(state));
+        });
         self
     }
 
     /// Exchanges bytes with the UART. Call this from its interrupt.
     pub fn serve(&self) {
         self.access(|state| {
-            let Some(uart) = &mut state.uart else { return };
-            while let Some(byte) = uart.read() {
+            while let Some(byte) = state.uart.read() {
                 state.has_gap = state.has_gap || !byte.is_ok_and(|byte| state.received.push_back(byte).is_ok());
             }
 
-            while uart.write(state.unsent.front().copied()) {
+            while state.uart.write(state.unsent.front().copied()) {
                 state.unsent.pop_front();
             }
         });
     }
 
-    fn access<T>(&self, operation: impl FnOnce(&mut State<U, N>) -> T) -> T {
-        with(|cs| operation(&mut self.0.borrow_ref_mut(cs)))
+    fn access<T: Default>(&self, operation: impl FnOnce(&mut State<U, N>) -> T) -> T {
+        with(|cs| self.0.borrow_ref_mut(cs).as_deref_mut().map(operation).unwrap_or_default())
     }
 }
 
@@ -92,7 +91,7 @@ impl<U: Uart, const N: usize> Port for Buffered<U, N> {
     }
 
     fn is_drained(&self) -> bool {
-        self.access(|state| state.unsent.is_empty() && state.uart.as_ref().is_none_or(U::is_idle))
+        self.access(|state| state.unsent.is_empty() && state.uart.is_idle())
     }
 
     fn discard(&self) {
