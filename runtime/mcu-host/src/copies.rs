@@ -1,12 +1,16 @@
-//! Hides the length of each bulk copy from wasmtime. It expands a short constant one into vector instructions, which the
-//! firmware's interpreter lacks.
+//! Adds zero to the operands of the instructions that the firmware's interpreter would otherwise get wrong.
+//!
+//! - wasmtime expands a bulk copy of a short constant length into vector instructions, which the interpreter lacks.
+//! - The software routine for `f64.promote_f32` leaves a signalling NaN, which an addition makes quiet.
 
 use anyhow::Result;
 use wasmparser::{FunctionBody, Operator, Parser, Payload};
 
 const CODE_SECTION: u8 = 10;
 /// `i32.const 0` and `i32.add`.
-const ADD_ZERO: [u8; 3] = [0x41, 0, 0x6a];
+const ADD_ZERO: &[u8] = &[0x41, 0, 0x6a];
+/// `f32.const -0` and `f32.add`. A positive zero would change the sign of a negative one.
+const ADD_FLOAT_ZERO: &[u8] = &[0x43, 0, 0, 0, 0x80, 0x92];
 /// Length of the magic number and the version, in bytes.
 const HEADER: usize = 8;
 
@@ -35,11 +39,17 @@ fn rewrite(binary: &[u8], body: &FunctionBody<'_>) -> Result<Vec<u8>> {
     let mut copied = body.range().start;
 
     for operator in body.get_operators_reader()?.into_iter_with_offsets() {
-        use Operator::{MemoryCopy, MemoryInit, TableCopy, TableInit};
-        if let (MemoryCopy { .. } | MemoryInit { .. } | TableCopy { .. } | TableInit { .. }, at) = operator? {
-            result.extend(&binary[std::mem::replace(&mut copied, at)..at]);
-            result.extend(ADD_ZERO);
-        }
+        use Operator::{F64PromoteF32, MemoryCopy, MemoryInit, TableCopy, TableInit};
+
+        let (operator, at) = operator?;
+        let addition = match operator {
+            MemoryCopy { .. } | MemoryInit { .. } | TableCopy { .. } | TableInit { .. } => ADD_ZERO,
+            F64PromoteF32 => ADD_FLOAT_ZERO,
+            _ => continue,
+        };
+
+        result.extend(&binary[std::mem::replace(&mut copied, at)..at]);
+        result.extend(addition);
     }
     result.extend(&binary[copied..body.range().end]);
     Ok(result)

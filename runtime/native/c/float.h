@@ -32,10 +32,18 @@ INLINE FLOAT OWN(copysign)(FLOAT a, FLOAT b) { return OWN(of)((OWN(bits)(a) & ~S
 
 #if PASTE(HARD_, BITS, )
 
-INLINE FLOAT OWN(add)(FLOAT a, FLOAT b) { return a + b; }
-INLINE FLOAT OWN(sub)(FLOAT a, FLOAT b) { return a - b; }
-INLINE FLOAT OWN(mul)(FLOAT a, FLOAT b) { return a * b; }
-INLINE FLOAT OWN(div)(FLOAT a, FLOAT b) { return a / b; }
+/* These are assembly because clang reduces `a * 1`, `a - 0` and the like to `a`, which leaves a signalling NaN. */
+#if BITS == 32
+#define VFP(name) __asm__("v" #name ".f32 %0, %1, %2" : "=t"(result) : "t"(a), "t"(b))
+#else
+#define VFP(name) __asm__("v" #name ".f64 %P0, %P1, %P2" : "=w"(result) : "w"(a), "w"(b))
+#endif
+#define ARITHMETIC(name) INLINE FLOAT OWN(name)(FLOAT a, FLOAT b) { FLOAT result; VFP(name); return result; }
+
+ARITHMETIC(add) ARITHMETIC(sub) ARITHMETIC(mul) ARITHMETIC(div)
+
+#undef VFP
+
 INLINE FLOAT OWN(neg)(FLOAT a) { return -a; }
 INLINE FLOAT OWN(abs)(FLOAT a) { return BITS == 32 ? (FLOAT)__builtin_fabsf(a) : (FLOAT)__builtin_fabs(a); }
 INLINE FLOAT OWN(sqrt)(FLOAT a) { return BITS == 32 ? (FLOAT)__builtin_sqrtf(a) : (FLOAT)__builtin_sqrt(a); }

@@ -165,8 +165,9 @@ CONST u64 soft_promote(u32 a);
 CONST u32 soft_demote(u64 a);
 
 #if HARD_64
-INLINE f64 promote(f32 a) { return a; }
-INLINE f32 demote(f64 a) { return a; }
+/* In C, clang would remove a pair of these, which leaves a signalling NaN. */
+INLINE f64 promote(f32 a) { f64 result; __asm__("vcvt.f64.f32 %P0, %1" : "=w"(result) : "t"(a)); return result; }
+INLINE f32 demote(f64 a) { f32 result; __asm__("vcvt.f32.f64 %0, %P1" : "=t"(result) : "w"(a)); return result; }
 #else
 INLINE f64 promote(f32 a) { return soft_promote(f32_bits(a)); }
 INLINE f32 demote(f64 a) { return f32_of(soft_demote(a)); }

@@ -355,3 +355,45 @@ pub fn recursion() -> String {
              (loop (call $i64 (call $down (i32.const 14) (i64.extend_i32_u (global.get $sum)))) (call $print) (br 0)))"#,
     )
 }
+
+/// Returns a module that passes signalling NaNs to each arithmetic instruction, also beside the constants for which a C
+/// compiler omits it. The module traps unless every result is a quiet NaN, and logs a line for each group of checks.
+pub fn signalling_nans() -> String {
+    let mut functions = String::new();
+    let mut calls = String::new();
+
+    for (kind, bits, quiet) in [("f32", "i32", "0x7fc00000"), ("f64", "i64", "0x7ff8000000000000")] {
+        let x = format!("(global.get $nan_{kind})");
+        let mut results =
+            Vec::from(["ceil", "floor", "trunc", "nearest", "sqrt"].map(|name| format!("({kind}.{name} {x})")));
+        for name in ["add", "sub", "mul", "div", "min", "max"] {
+            for other in ["0", "-0", "1", "-1", "-nan:0x1"].map(|value| format!("({kind}.const {value})")) {
+                results.extend([format!("({kind}.{name} {x} {other})"), format!("({kind}.{name} {other} {x})")]);
+            }
+            results.push(format!("({kind}.{name} ({kind}.const nan:0x1) ({kind}.const 1))"));
+        }
+
+        let conversions = match kind {
+            "f32" => {
+                ["(f32.demote_f64 (global.get $nan_f64))", "(f32.demote_f64 (f64.promote_f32 (global.get $nan_f32)))"]
+            }
+            _ => ["(f64.promote_f32 (global.get $nan_f32))", "(f64.promote_f32 (f32.const -nan:0x1))"],
+        };
+        results.extend(conversions.map(String::from));
+
+        functions += &format!(
+            "(global $nan_{kind} (mut {kind}) ({kind}.const nan:0x200000))
+             (func $is_quiet_{kind} (param {kind})
+               ({bits}.and ({bits}.reinterpret_{kind} (local.get 0)) ({bits}.const {quiet}))
+               (if ({bits}.ne ({bits}.const {quiet})) (then unreachable)))\n"
+        );
+        for (index, group) in results.chunks(10).enumerate() {
+            let checks = Vec::from_iter(group.iter().map(|result| format!("(call $is_quiet_{kind} {result})")));
+            functions += &format!("(func $check_{kind}_{index} {})\n", checks.join("\n"));
+            calls += &format!("(call $check_{kind}_{index}) (call $print)\n");
+        }
+    }
+
+    let keeps_sign = "(if (i64.eqz (i64.reinterpret_f64 (f64.promote_f32 (f32.const -0)))) (then unreachable))";
+    module(&format!(r#"{functions} (func (export "_start") {calls} {keeps_sign})"#))
+}

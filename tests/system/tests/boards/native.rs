@@ -51,6 +51,7 @@ fn generated_modules_have_the_same_results_and_use_the_same_fuel() {
         return;
     }
     let mut modules = Vec::from_iter(programs::every_instruction(100).into_iter().map(|module| (module, "1G")));
+    modules.push((programs::signalling_nans(), "1G"));
     modules.extend((100..112).map(programs::random).chain([programs::recursion()]).map(|module| (module, "1M")));
 
     let interpreted = outcomes(&modules, &FLAGS[..4]);

@@ -77,6 +77,11 @@ fn random_modules_have_the_same_results_and_use_the_same_fuel() {
 }
 
 #[test]
+fn signalling_nans_become_quiet() {
+    assert_same(&programs::signalling_nans(), "1G", 0);
+}
+
+#[test]
 fn recursion_outgrows_the_native_stack() {
     assert_same(&programs::recursion(), "300k", 152);
 }
