@@ -51,3 +51,7 @@ pub use settings::{CodeConfig, DEFAULT_STACK, MAX_FRAMES, Preemption};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};
 #[cfg(feature = "compile")]
 pub use worker::run_compile_worker;
+
+/// Name of the added function in which an atomic instruction with a misaligned address traps.
+#[doc(hidden)]
+pub const MISALIGNED_FUNCTION: &str = "misaligned atomic access";

@@ -3,6 +3,7 @@
 #[cfg(target_os = "linux")]
 mod node;
 
+pub use husk_compiler::MISALIGNED_FUNCTION;
 pub use husk_compiler::job::PROGRAM as COMPILER_PROGRAM;
 #[cfg(feature = "compile")]
 pub use husk_compiler::lower_atomics;

@@ -5,6 +5,7 @@
 //! [`Details`] may follow, which a gateway that predates them ignores.
 
 use anyhow::{Context as _, Result, ensure};
+use husk_engine::internal::MISALIGNED_FUNCTION;
 use husk_mcu_wire::Board;
 use husk_mcu_wire::node::v3::{TRACE, trace_suffix};
 use sha2::{Digest as _, Sha256};
@@ -141,6 +142,10 @@ pub fn name_functions(message: &str, binary: &[u8]) -> String {
             text += if position == 0 { " (in " } else { ", called by " };
             match names.lines().nth(index.parse().ok()?) {
                 None | Some("") => text += &format!("function {index}"),
+                // A lowered atomic instruction rejects its address with an access out of bounds in this function.
+                Some(name @ MISALIGNED_FUNCTION) if position == 0 => {
+                    text = format!("wasm trap: unaligned atomic (in {name}");
+                }
                 Some(name) => text += name,
             }
         }
@@ -193,6 +198,16 @@ mod tests {
             assert!(read(binary).is_err_and(|error| error.to_string().contains(cause)), "{cause}");
         }
         (0..signed.len()).for_each(|length| assert!(read(&signed[..length]).is_err()));
+    }
+
+    #[test]
+    fn unaligned_atomic_has_its_own_message() {
+        let module: Module = postcard::from_bytes(&[0; 6]).expect("a module");
+        let details = Details { can_grow: false, names: MISALIGNED_FUNCTION, native: [b"", b""] };
+        let signed = with_details(HEADER, &module, b"P", details).expect("a module");
+
+        let named = name_functions("wasm trap: out of bounds memory access (function 0 of code 00000000)", &signed);
+        assert_eq!(named, "wasm trap: unaligned atomic (in misaligned atomic access)");
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl Helper {
     /// Returns the name that appears in backtraces.
     pub(super) fn name(self) -> String {
         match self {
-            Self::Misaligned(_) => "misaligned atomic access".into(),
+            Self::Misaligned(_) => crate::MISALIGNED_FUNCTION.into(),
             Self::Access { access, .. } => access.name(),
         }
     }

@@ -25,6 +25,8 @@ use crate::limits::account::{Account, Charge};
 pub(crate) const MODULE: &str = "husk:net";
 /// Maximum number of open sockets of an instance.
 const MAX_SOCKETS: usize = 8;
+/// A memory limit below this number of bytes is meant for a microcontroller. No board has more.
+const SMALL_LIMIT: u64 = 1 << 20;
 /// Maximum time for `open` and for `send`, and for one address of a host that has more.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,15 +91,18 @@ impl Dialer {
             return Err(NetError::Denied);
         }
 
-        // A guest with a microcontroller's limit has no room for buffers. Its first socket is like its stack.
-        let mut charge = Charge::new(self.memory.clone());
+        // A microcontroller's limit has no room for buffers or TLS, so the node is charged, as a board's gateway is.
+        let is_small = self.memory.effective_limit() < SMALL_LIMIT;
+        let memory = Arc::clone(if is_small { self.memory.root() } else { &self.memory });
+        let mut charge = Charge::new(memory.clone());
         let bytes = if self.sockets.is_empty() { 0 } else { 3 * self.interface.socket_buffer };
-        if self.sockets.len() >= MAX_SOCKETS || !self.memory.has_room(bytes) || charge.set(bytes).is_err() {
+        if self.sockets.len() >= MAX_SOCKETS || !memory.has_room(bytes) || charge.set(bytes).is_err() {
             return Err(NetError::TooMany);
         }
 
         // The engine's own threads can read the resolver's files and the credentials, whatever the container's user is.
-        let connecting = self.threads.spawn(timeout(TIMEOUT, connect(self.interface.clone(), protocol, host, port)));
+        let interface = self.interface.clone();
+        let connecting = self.threads.spawn(timeout(TIMEOUT, connect(interface, memory, protocol, host, port)));
         let joined = (&mut *AbortOnDropJoinHandle::from(connecting)).await;
         let socket = joined.map_err(|_| NetError::Unreachable)?.map_err(|_| NetError::Timeout)??;
 
@@ -165,7 +170,13 @@ impl Dialer {
 }
 
 /// Connects to the first of a host's addresses that accepts.
-async fn connect(interface: Arc<Interface>, protocol: i32, host: String, port: u16) -> Result<Socket, NetError> {
+async fn connect(
+    interface: Arc<Interface>,
+    memory: Arc<Account>,
+    protocol: i32,
+    host: String,
+    port: u16,
+) -> Result<Socket, NetError> {
     let addresses = match interface.resolve(&host) {
         Resolution::Ready(addresses) => addresses,
         Resolution::Pending(query) => query.await,
@@ -182,7 +193,7 @@ async fn connect(interface: Arc<Interface>, protocol: i32, host: String, port: u
         let limit = if index + 1 < addresses.len() { ADDRESS_TIMEOUT } else { TIMEOUT };
         result = match protocol {
             UDP => bind(&interface, peer).map_err(NetError::from),
-            _ => timeout(limit, dial(&interface, &host, peer)).await.unwrap_or(Err(NetError::Timeout)),
+            _ => timeout(limit, dial(&interface, &memory, &host, peer)).await.unwrap_or(Err(NetError::Timeout)),
         };
         if result.is_ok() {
             break;
@@ -198,7 +209,7 @@ fn bind(interface: &Arc<Interface>, peer: SocketAddr) -> io::Result<Socket> {
     Ok(Socket::Udp(Box::new(socket), peer))
 }
 
-async fn dial(interface: &Interface, host: &str, peer: SocketAddr) -> Result<Socket, NetError> {
+async fn dial(interface: &Interface, memory: &Arc<Account>, host: &str, peer: SocketAddr) -> Result<Socket, NetError> {
     let declared = interface.tls.as_ref().map(|tls| tls.select(host, peer.port())).transpose();
     let declared = declared.map_err(|_| NetError::Denied)?.flatten();
 
@@ -208,7 +219,7 @@ async fn dial(interface: &Interface, host: &str, peer: SocketAddr) -> Result<Soc
 
     match interface.tls.as_ref().zip(declared) {
         Some((tls, declared)) => {
-            Ok(Socket::Tls(Box::new(tls.secure(&declared, stream).await.map_err(io::Error::from)?)))
+            Ok(Socket::Tls(Box::new(tls.secure(&declared, stream, memory).await.map_err(io::Error::from)?)))
         }
         None => Ok(Socket::Tcp(stream)),
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use husk_compiler::Preemption;
+use husk_compiler::{MISALIGNED_FUNCTION, Preemption};
 use husk_core::io::{Outcome, Trap};
 use wasmtime::component::ResourceTableError;
 use wasmtime::{FrameInfo, WasmBacktrace};
@@ -86,10 +86,21 @@ fn describe(error: &wasmtime::Error) -> String {
     if matches!(error.downcast_ref(), Some(ResourceTableError::Full)) {
         causes = vec!["too many open files, sockets, streams and timers (husk.guestOpenFiles)".into()];
     }
+    if is_unaligned_atomic(error) {
+        causes = vec![wasmtime::Trap::HeapMisaligned.to_string()];
+    }
     if causes.iter().any(|cause| cause.starts_with("mmap failed to reserve")) {
         causes.push("the agent is out of address space; run fewer containers, or see docs/reference/limits.md".into());
     }
     causes.join(": ")
+}
+
+/// Returns whether an error is the access out of bounds with which a lowered atomic instruction rejects its address.
+fn is_unaligned_atomic(error: &wasmtime::Error) -> bool {
+    let innermost = error.downcast_ref::<WasmBacktrace>().and_then(|backtrace| backtrace.frames().first());
+
+    matches!(error.downcast_ref(), Some(wasmtime::Trap::MemoryOutOfBounds))
+        && innermost.and_then(FrameInfo::func_name) == Some(MISALIGNED_FUNCTION)
 }
 
 fn trap(trap: wasmtime::Trap) -> Trap {

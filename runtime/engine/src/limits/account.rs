@@ -210,6 +210,11 @@ impl Account {
         self.update_node_reservation(before, state.unused_reservation());
     }
 
+    /// Returns the node's account.
+    pub(crate) fn root(self: &Arc<Self>) -> &Arc<Self> {
+        self.parent.as_ref().map_or(self, Self::root)
+    }
+
     /// Returns the current and peak usage.
     pub(crate) fn usage(&self) -> MemoryUse {
         let AccountState { limit, used, peak, refused, .. } = *self.state();

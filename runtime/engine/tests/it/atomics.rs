@@ -3,7 +3,7 @@
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{ContainerConfig, Engine, EngineConfig, FuelCounter, Image, Log, check_support};
 
-use crate::it::support::{file, run};
+use crate::it::support::{file, image, module, run, start};
 
 /// Traps unless two atomic additions and an exchange have the right results.
 const CHECK: &str = "(drop (i32.atomic.rmw.add (i32.const 8) (i32.const 40)))
@@ -45,4 +45,16 @@ async fn traps_have_the_usual_outcomes() {
 
     let wait = "(drop (memory.atomic.wait32 (i32.const 0) (i32.const 0) (i64.const -1)))";
     assert_eq!(run(wait).await, Outcome::Trap(Trap::Unreachable));
+}
+
+#[tokio::test]
+async fn trap_message_distinguishes_alignment_from_bounds() {
+    for (address, message) in [(2, "wasm trap: unaligned atomic"), (65536, "out of bounds memory access")] {
+        let text = module(&format!("(drop (i32.atomic.load (i32.const {address})))"));
+        let (container, _) = start(ContainerConfig::new(image(&text).await)).await;
+        container.wait().await;
+
+        let detail = container.detail().expect("a description");
+        assert!(detail.contains(message), "{detail}");
+    }
 }

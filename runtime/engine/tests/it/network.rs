@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig, Delivery, ExecOutput, Image};
 
-use crate::it::support::{guest, next_line, start, text};
+use crate::it::support::{guest, image, next_line, start, text};
 
 /// Starts a web server on port 8080 of a pod.
 async fn web(image: &Image, ip: Ipv4Addr) -> (Container, husk_engine::Log) {
@@ -117,4 +117,23 @@ async fn new_udp_socket_is_not_readable() {
     let config = ContainerConfig { args: vec!["poll-datagrams".into()], ..ContainerConfig::new(guest("intruder")) };
     let (_container, log) = start(config).await;
     assert_eq!(next_line(&log).await, "false true 4");
+}
+
+#[tokio::test]
+async fn microcontroller_guest_opens_eight_sockets_within_a_tiny_limit() {
+    // The exit code is the number of UDP sockets that were opened.
+    let module = r#"(module
+        (import "husk:net" "open" (func $open (param i32 i32 i32 i32) (result i32)))
+        (memory (export "memory") 1024 (pagesize 1))
+        (data (i32.const 0) "127.0.0.1")
+        (func (export "_start") (result i32) (local $count i32)
+            (loop $next
+                (if (i32.ge_s (call $open (i32.const 1) (i32.const 0) (i32.const 9) (i32.const 9)) (i32.const 0)) (then
+                    (local.set $count (i32.add (local.get $count) (i32.const 1)))
+                    (br_if $next (i32.lt_u (local.get $count) (i32.const 20))))))
+            (local.get $count)))"#;
+
+    let mut config = ContainerConfig::new(image(module).await);
+    config.memory_limit = Some(8 << 10);
+    assert_eq!(start(config).await.0.wait().await, Outcome::Code(8));
 }

@@ -212,7 +212,7 @@ impl Connector {
         stream: Box<dyn Stream>,
     ) -> Result<Box<dyn Stream>, Error> {
         if let Some((tls, destination)) = self.interface.tls.as_ref().zip(declared) {
-            let secured = Box::pin(tls.secure(&destination, stream)).await;
+            let secured = Box::pin(tls.secure(&destination, stream, &tls.memory)).await;
             return Ok(Box::new(secured.map_err(|_| Error::TlsProtocolError)?));
         }
 

@@ -45,7 +45,8 @@ pub(crate) struct TlsClient {
     network: Arc<dyn Network>,
     /// The source of the node's root certificates.
     http: HttpClient,
-    memory: Arc<Account>,
+    /// The container's account.
+    pub(crate) memory: Arc<Account>,
     cpu: Arc<SchedEntity>,
     threads: Handle,
     /// Admits one reader of credentials at a time, because files are charged only after they are read.
@@ -109,21 +110,23 @@ impl TlsClient {
             stream.writable().await?;
             stream.take_error()?.map_or(Ok(()), Err)?;
 
-            Ok(Session::new(self.secure(&destination, stream).await?, self.threads.clone()))
+            Ok(Session::new(self.secure(&destination, stream, &self.memory).await?, self.threads.clone()))
         });
 
         // The engine's own threads can read the volume, whatever the container's user is.
         threads.spawn(async move { cpu.run(connecting).await }).into()
     }
 
-    /// Performs the handshake with the current credentials. A failure is reported as an event.
+    /// Performs the handshake with the current credentials, and charges `memory`. A failure is reported as an event.
     pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         destination: &Arc<TlsDestination>,
         stream: S,
+        memory: &Arc<Account>,
     ) -> Result<Secured<S>, Errno> {
         let reporter = Reporter::new(self.network.clone(), destination.clone());
-        let (config, charge) = self.load(destination.clone()).await.map_err(|failure| reporter.report(&failure))?;
+        let (config, charge) =
+            self.load(destination.clone(), memory.clone()).await.map_err(|failure| reporter.report(&failure))?;
 
         let mut guard = TimeoutGuard { reporter: &reporter, started: Some(Instant::now()) };
         let handshake = TlsConnector::from(Arc::new(config)).connect(destination.host.clone(), stream);
@@ -136,13 +139,16 @@ impl TlsClient {
     }
 
     /// Reads the credentials, and charges the memory of a connection that uses them.
-    async fn load(&self, destination: Arc<TlsDestination>) -> Result<(ClientConfig, Charge), Failure> {
+    async fn load(
+        &self,
+        destination: Arc<TlsDestination>,
+        memory: Arc<Account>,
+    ) -> Result<(ClientConfig, Charge), Failure> {
         let node = match destination.credentials {
             TlsCredentials::Volume(_) => None,
             TlsCredentials::NodeRoots(_) => Some(self.http.tls_config().await.map_err(Failure::Node)?),
         };
 
-        let memory = self.memory.clone();
         let loading = self.loading.clone().lock_owned().await;
         let load = move || {
             let _loading = loading;
