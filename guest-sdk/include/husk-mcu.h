@@ -1,8 +1,9 @@
 /*
- * API for C guests on a microcontroller, without a C library. husk.h and the GPIO and I2C parts of husk-devices.h work too.
+ * API for C guests on a microcontroller, without a C library. husk.h, husk-net.h and the GPIO, I2C, SPI, ADC and serial
+ * parts of husk-devices.h work too. `husk new --template mcu-c` creates a project that builds like this:
  *
  *   clang --target=wasm32 -Os -ffreestanding -mbulk-memory -c app.c
- *   wasm-ld --page-size=1 -z stack-size=512 app.o -o app.wasm        (LLD 21 or newer, or rust-lld -flavor wasm)
+ *   wasm-ld --page-size=1 --stack-first -z stack-size=2048 app.o -o app.wasm    (LLD 21 or newer, or rust-lld -flavor wasm)
  *
  * The entry point is `int _start(void)`. Its return value is the exit code.
  */
@@ -26,6 +27,8 @@ HUSK_WASI("environ_get") int32_t husk_environ(char **environ, char *text);
 HUSK_WASI("clock_time_get") int32_t husk_clock_time(int32_t clock, uint64_t precision, uint64_t *nanos);
 HUSK_WASI("fd_write") int32_t husk_fd_write(int32_t file, const size_t buffers[][2], size_t count, size_t *written);
 HUSK_WASI("poll_oneoff") int32_t husk_poll(const uint64_t subscription[6], uint64_t event[4], size_t one, size_t *done);
+/* Fills a buffer with random bytes. Returns 0, or an error of WASI if the node has no source of them. */
+HUSK_WASI("random_get") int32_t husk_random(void *buffer, size_t length);
 
 #define HUSK_MAX_MESSAGE 64
 
@@ -48,6 +51,21 @@ static inline void husk_write(const char *text, size_t length) {
         const size_t buffers[1][2] = {{(size_t)text, length}};
         husk_fd_write(1, buffers, 1, &written);
     }
+}
+
+/* Writes a string to the container's log. It adds no newline. */
+static inline void husk_print(const char *text) {
+    size_t length = 0;
+    while (text[length]) length++;
+    husk_write(text, length);
+}
+
+/* Returns the milliseconds since 1970-01-01 00:00 UTC, or -1 if the clock is not set. A board's gateway sets it. */
+static inline int64_t husk_unix_time_ms(void) {
+    /* Older firmware counts from its boot, and reports no error. */
+    const uint64_t start_of_2020 = 1577836800000000000ull;
+    uint64_t nanos;
+    return husk_clock_time(0, 0, &nanos) == 0 && nanos >= start_of_2020 ? (int64_t)(nanos / 1000000) : -1;
 }
 
 /* Returns the monotonic time in milliseconds. */

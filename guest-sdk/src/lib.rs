@@ -9,6 +9,7 @@
 //! | Use pins and buses | [`devices`], with any embedded-hal 1.0 driver |
 //! | Receive a datagram with a timeout | `net::wait_readable` |
 //! | Connect from a microcontroller | [`socket`] |
+//! | Get the time of day, or random bytes | [`time::since_epoch`], [`random::fill`] |
 //! | Write log lines | [`info!`], [`warn!`], [`error!`] |
 //!
 //! A module declares that it handles stop signals by importing the lifecycle interface. The import is present only if
@@ -49,6 +50,7 @@ pub mod log;
 pub mod mailbox;
 #[cfg(any(unix, all(target_os = "wasi", target_env = "p2")))]
 pub mod net;
+pub mod random;
 pub mod signals;
 pub mod socket;
 mod sys;
@@ -63,7 +65,7 @@ pub use signals::Signal;
 /// entry point.
 ///
 /// A microcontroller guest also needs `#![cfg_attr(target_os = "none", no_std, no_main)]`, and is linked with
-/// `--page-size=1` and a small stack.
+/// `--page-size=1` and `-zstack-size=4096`. `husk new --template mcu-rust` creates such a project.
 #[macro_export]
 macro_rules! entry {
     ($main:path) => {

@@ -16,7 +16,8 @@ pub enum I2cError {
     Kind(ErrorKind),
     /// The node does not allow the container to access the address.
     NotAllowed,
-    /// The transaction has more than 42 operations, or an operation is longer than 8192 bytes.
+    /// The transaction has more than 42 operations, or an operation is longer than 8192 bytes. A microcontroller
+    /// allows 4 operations, and 128 bytes in total.
     TooLong,
 }
 
@@ -28,6 +29,9 @@ impl fmt::Display for I2cError {
             }
             Self::Kind(kind) => kind.fmt(f),
             Self::NotAllowed => f.write_str("I2C address not allowed for this container"),
+            Self::TooLong if cfg!(target_os = "none") => {
+                f.write_str("too long; a board allows 4 operations and 128 bytes")
+            }
             Self::TooLong => f.write_str("more than 42 reads and writes, or 8192 bytes in one of them"),
         }
     }

@@ -16,7 +16,7 @@ const DOMAIN: &str = "serial";
 pub enum SerialError {
     /// The peer has disconnected, or the port has been removed.
     Closed,
-    /// A hardware error occurred.
+    /// A hardware error occurred, or a microcontroller has lost received bytes.
     Other,
 }
 

@@ -14,7 +14,8 @@ const DOMAIN: &str = "spi";
 pub enum SpiError {
     /// A bus error, as classified by embedded-hal.
     Kind(ErrorKind),
-    /// The transaction exceeds 64 operations, 64 KiB of data, or one second of delays.
+    /// The transaction exceeds 64 operations, 64 KiB of data, or one second of delays. A microcontroller allows
+    /// 8 operations, 1 KiB and 100 ms.
     TooLong,
 }
 
@@ -22,6 +23,9 @@ impl fmt::Display for SpiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kind(kind) => kind.fmt(f),
+            Self::TooLong if cfg!(target_os = "none") => {
+                f.write_str("too long; a board allows 8 operations, 1 KiB and 100 ms")
+            }
             Self::TooLong => f.write_str("more than 64 operations, 64 KiB, or a second of delays"),
         }
     }

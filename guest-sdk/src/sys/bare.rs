@@ -13,6 +13,7 @@ use core::time::Duration;
 
 use linked_list_allocator::Heap;
 
+const REALTIME: u32 = 0;
 const MONOTONIC: u32 = 1;
 const STDERR: u32 = 2;
 
@@ -32,6 +33,11 @@ pub(crate) fn now() -> Duration {
     let mut nanos = 0;
     clock_time_get(MONOTONIC, 0, &mut nanos);
     Duration::from_nanos(nanos)
+}
+
+pub(crate) fn since_epoch() -> Option<Duration> {
+    let mut nanos = 0;
+    (clock_time_get(REALTIME, 0, &mut nanos) == 0).then(|| Duration::from_nanos(nanos))
 }
 
 pub(crate) fn sleep(time: Duration) {
@@ -91,10 +97,16 @@ impl Write for LineBuffer {
 
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    // Only literal messages are printed: the code to format all panic messages of `core` would be larger than the rest
-    // of a small guest.
     let (file, line) = info.location().map_or(("", 0), |place| (place.file(), place.line()));
-    log(format_args!("panicked at {file}:{line}: {}\n", info.message().as_str().unwrap_or("")));
+
+    match info.message().as_str() {
+        Some(literal) => log(format_args!("panicked at {file}:{line}: {literal}\n")),
+        None => {
+            // The location is written first, because formatting can overflow a small stack.
+            log(format_args!("panicked at {file}:{line}:\n"));
+            log(format_args!("{}\n", info.message()));
+        }
+    }
     wasm32::unreachable()
 }
 

@@ -3,13 +3,17 @@
 use std::fmt;
 use std::io::Write as _;
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 pub(crate) use std::thread::sleep;
 
 pub(crate) fn now() -> Duration {
     static FIRST: OnceLock<Instant> = OnceLock::new();
     FIRST.get_or_init(Instant::now).elapsed()
+}
+
+pub(crate) fn since_epoch() -> Option<Duration> {
+    UNIX_EPOCH.elapsed().ok()
 }
 
 pub(crate) fn log(line: fmt::Arguments<'_>) {
