@@ -68,6 +68,19 @@ fn manifests_of_the_library_templates_are_valid() {
     }
 }
 
+/// The tests of microcontrollers build and run these projects.
+#[test]
+fn microcontroller_templates_have_their_sdk_and_valid_manifests() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (template, sdk) in [("mcu-rust", "husk-guest/src/lib.rs"), ("mcu-c", "include/husk-mcu.h")] {
+        succeed(command().current_dir(&directory).args(["new", "--template", template, template]));
+
+        let project = directory.path().join(template);
+        assert!(project.join(sdk).is_file(), "{template}");
+        succeed(command().current_dir(&project).args(["check", "pod.yaml", "board.yaml"]));
+    }
+}
+
 #[test]
 fn gateway_runs_without_a_build() {
     let directory = tempfile::tempdir().expect("a directory");

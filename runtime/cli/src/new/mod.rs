@@ -16,6 +16,7 @@ use crate::out::out;
 /// Text that follows the options in `--help`.
 pub(crate) const HELP: &str = "\
 A Rust project needs the target wasm32-wasip2, and a Python project needs Python 3.10 or newer with venv.
+For a microcontroller, Rust needs the target wasm32v1-none, and C needs clang and LLD.
 
 Examples:
   husk new hello
@@ -24,7 +25,8 @@ Examples:
   husk run pod.yaml
 
   husk new web --template service
-  husk new plant --template gateway";
+  husk new plant --template gateway
+  husk new sensor --template mcu-rust";
 
 /// Name of the SDK's package, and of its directory in a project.
 const SDK: &str = "husk-guest";
@@ -50,12 +52,12 @@ impl New {
     /// Creates the project in the current directory and prints the commands that build and run it.
     pub(crate) fn run(&self) -> Result<ExitCode> {
         let name = &self.name;
-        if self.sdk && name == SDK {
+        if self.has_sdk() && name == SDK {
             bail!("`{SDK}` is the name of the SDK's package; choose another name");
         }
 
         let project = match (self.template, self.sdk) {
-            (template, false) => template.project(name),
+            (template, false) | (template @ (Template::McuRust | Template::McuC), true) => template.project(name),
             (Template::Hello, true) => templates::sdk(name),
             (_, true) => bail!("--sdk works only with the template `hello`; omit --sdk or --template"),
         };
@@ -81,13 +83,18 @@ impl New {
         Ok(ExitCode::SUCCESS)
     }
 
+    /// Returns whether the project gets a copy of the Rust SDK.
+    fn has_sdk(&self) -> bool {
+        matches!((self.template, self.sdk), (Template::McuRust, _) | (Template::Hello, true))
+    }
+
     fn write_files(&self, files: &[(&str, String)]) -> Result<()> {
         let directory = Path::new(&self.name);
         for (file, text) in files {
             write_file(directory, file, text)?;
         }
 
-        if self.sdk {
+        if self.has_sdk() {
             sdk::write(&directory.join(SDK))?;
         }
         Ok(())

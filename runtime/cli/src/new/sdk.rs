@@ -36,6 +36,7 @@ const FILES: &[(&str, &str)] = embed![
     "src/log.rs",
     "src/mailbox.rs",
     "src/net.rs",
+    "src/random.rs",
     "src/signals.rs",
     "src/socket.rs",
     "src/sys/bare.rs",
@@ -58,6 +59,10 @@ const FILES: &[(&str, &str)] = embed![
     "wit/deps/io.wit",
     "wit/lifecycle.wit",
 ];
+
+/// The headers for guests in C.
+pub(super) const HEADERS: &[(&str, &str)] =
+    embed!["include/husk-devices.h", "include/husk-mcu.h", "include/husk-net.h", "include/husk.h",];
 
 const MANIFEST: &str = include_str!("../../../../guest-sdk/Cargo.toml");
 const LICENSE: &str = include_str!("../../../../LICENSE");

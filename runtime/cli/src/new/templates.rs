@@ -4,11 +4,29 @@ use std::env;
 
 use clap::ValueEnum;
 
+use super::sdk::HEADERS;
+
+const WASI_TARGET: &str = "wasm32-wasip2";
+const MCU_TARGET: &str = "wasm32v1-none";
+
 const CARGO_MODULE: &str = "./target/wasm32-wasip2/release/{{name}}.wasm";
 
 const MQTT_DEPENDENCIES: &str = r#"# The node adds TLS, so rumqttc needs none of its own.
 rumqttc = { version = "0.25.1", default-features = false }
 tokio = { version = "1.55", features = ["macros", "net", "rt", "time"] }
+"#;
+
+const SDK_DEPENDENCY: &str = "husk-guest = { path = \"husk-guest\" }\n";
+
+const SENSOR_DEPENDENCIES: &str = r#"lm75 = "1"
+serde = { version = "1", default-features = false, features = ["derive"] }
+serde-json-core = { version = "0.6", default-features = false }
+"#;
+
+const SENSOR_VARIABLES: &str = r#"        # The name of a Service on the gateway, or any other name or address. The port is 1883.
+        - {name: MQTT_HOST, value: mqtt-bridge}
+        - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        - {name: MQTT_TOPIC, value: "{{name}}/$(NODE)"}
 "#;
 
 const PYTHON_BUILD: &str = "  cd {{name}}
@@ -19,6 +37,9 @@ const PYTHON_BUILD: &str = "  cd {{name}}
 
 /// The credentials that `pod-tls.yaml` has the user create, as lines of `.gitignore`.
 const CREDENTIALS: &str = "/secret.yaml\n/tls.key\n";
+
+/// The modules of a microcontroller's project, and its files that contain keys, as lines of `.gitignore`.
+const MCU_OUTPUTS: &str = "/*.wasm\n/*.pem\n/flash.*\n/data\n/kubeconfig\n";
 
 /// The value of `--template`.
 #[derive(Clone, Copy, ValueEnum)]
@@ -33,6 +54,10 @@ pub(super) enum Template {
     Service,
     /// YAML alone: polls a Modbus TCP device, and forwards its readings to an MQTT broker
     Gateway,
+    /// Rust for a microcontroller behind a gateway: reads an I2C sensor, and publishes JSON to an MQTT broker
+    McuRust,
+    /// C for any microcontroller: reads an I2C sensor, and logs its readings
+    McuC,
 }
 
 /// The content of a new project.
@@ -49,7 +74,7 @@ impl Template {
     /// Returns the file name of the project's main manifest.
     pub(super) fn manifest(self) -> &'static str {
         match self {
-            Self::Hello | Self::RustMqtt | Self::PythonMqtt => "pod.yaml",
+            Self::Hello | Self::RustMqtt | Self::PythonMqtt | Self::McuRust | Self::McuC => "pod.yaml",
             Self::Service => "service.yaml",
             Self::Gateway => "gateway.yaml",
         }
@@ -63,6 +88,8 @@ impl Template {
             Self::PythonMqtt => python_mqtt(),
             Self::Service => service(),
             Self::Gateway => gateway(),
+            Self::McuRust => mcu_rust(),
+            Self::McuC => mcu_c(),
         }
         .named(name)
     }
@@ -79,7 +106,7 @@ impl Project {
 
 /// Returns the project that uses the SDK, without the SDK's own files.
 pub(super) fn sdk(name: &str) -> Project {
-    hello(include_str!("main-sdk.rs.in"), "husk-guest = { path = \"husk-guest\" }\n").named(name)
+    hello(include_str!("main-sdk.rs.in"), SDK_DEPENDENCY).named(name)
 }
 
 fn hello(main: &str, dependencies: &str) -> Project {
@@ -89,7 +116,7 @@ fn hello(main: &str, dependencies: &str) -> Project {
         ("pod.yaml", include_str!("pod.yaml.in").into()),
         ("src/main.rs", main.into()),
     ];
-    Project { files, summary: "Cargo.toml, src/main.rs and pod.yaml.", build: cargo_build() }
+    Project { files, summary: "Cargo.toml, src/main.rs and pod.yaml.", build: cargo_build(WASI_TARGET) }
 }
 
 fn service() -> Project {
@@ -105,7 +132,7 @@ fn service() -> Project {
     ];
 
     let summary = "Cargo.toml, src/main.rs and service.yaml.\nIt serves port 8080 on all addresses of the node.";
-    Project { files, summary, build: cargo_build() }
+    Project { files, summary, build: cargo_build(WASI_TARGET) }
 }
 
 fn gateway() -> Project {
@@ -125,7 +152,7 @@ fn rust_mqtt() -> Project {
     files.extend(mqtt_pods(CARGO_MODULE, "", "16Mi"));
 
     let summary = "Cargo.toml, src/main.rs and pod.yaml.\nSet MQTT_URL in pod.yaml, or in pod-tls.yaml for TLS.";
-    Project { files, summary, build: cargo_build() }
+    Project { files, summary, build: cargo_build(WASI_TARGET) }
 }
 
 fn python_mqtt() -> Project {
@@ -151,15 +178,54 @@ fn mqtt_pods(image: &str, variables: &str, memory: &str) -> [(&'static str, Stri
     [("pod.yaml", fill(include_str!("mqtt/pod.yaml.in"))), ("pod-tls.yaml", fill(include_str!("mqtt/pod-tls.yaml.in")))]
 }
 
+fn mcu_rust() -> Project {
+    let mut files = vec![
+        (".cargo/config.toml", format!("[build]\ntarget = \"{MCU_TARGET}\"\n")),
+        (".gitignore", format!("/target\n{MCU_OUTPUTS}")),
+        ("Cargo.toml", cargo_manifest(&[SDK_DEPENDENCY, SENSOR_DEPENDENCIES].concat())),
+        ("build.rs", include_str!("mcu/build.rs").into()),
+        ("src/main.rs", include_str!("mcu/main.rs").into()),
+        ("src/mqtt.rs", include_str!("mcu/mqtt.rs").into()),
+    ];
+    files.extend(mcu_manifests(&CARGO_MODULE.replace(WASI_TARGET, MCU_TARGET), SENSOR_VARIABLES, Some("32Ki")));
+
+    let summary = "Cargo.toml, src/main.rs and pod.yaml.\nboard.yaml has the steps for a microcontroller.";
+    Project { files, summary, build: cargo_build(MCU_TARGET) }
+}
+
+fn mcu_c() -> Project {
+    let mut files = vec![
+        (".gitignore", format!("/*.o\n{MCU_OUTPUTS}")),
+        ("build.sh", include_str!("mcu/build.sh.in").into()),
+        ("main.c", include_str!("mcu/main.c").into()),
+    ];
+    files.extend(HEADERS.iter().map(|&(path, text)| (path, text.to_owned())));
+    // The program has no heap, and the size of its memory depends on the linker.
+    files.extend(mcu_manifests("./{{name}}.wasm", "", None));
+
+    let summary = "main.c, build.sh and pod.yaml.\nboard.yaml has the steps for a microcontroller.";
+    Project { files, summary, build: "  cd {{name}}\n  sh build.sh".into() }
+}
+
+/// Returns the manifests without and with a sensor. `variables` are further lines of the second one's `env`.
+fn mcu_manifests(image: &str, variables: &str, memory: Option<&str>) -> [(&'static str, String); 2] {
+    let resources = memory.map(|memory| format!("    resources:\n      limits: {{memory: {memory}}}\n"));
+    let pod = include_str!("mcu/pod.yaml.in").replace("{{resources}}", &resources.unwrap_or_default());
+
+    let limit = memory.map(|memory| format!("memory: {memory}, ")).unwrap_or_default();
+    let board = include_str!("mcu/board.yaml.in").replace("{{limit}}", &limit).replace("{{env}}", variables);
+
+    [("pod.yaml", pod.replace("{{image}}", image)), ("board.yaml", board.replace("{{image}}", image))]
+}
+
 fn cargo_manifest(dependencies: &str) -> String {
     include_str!("Cargo.toml.in").replace("{{dependencies}}", dependencies)
 }
 
-fn cargo_build() -> String {
+fn cargo_build(target: &str) -> String {
     // The manifest refers to ./target, so a shared target directory has to be overridden.
     let is_redirected = ["CARGO_TARGET_DIR", "CARGO_BUILD_TARGET_DIR"].iter().any(|name| env::var_os(name).is_some());
     let target_dir = if is_redirected { " --target-dir target" } else { "" };
 
-    let commands = "  rustup target add wasm32-wasip2\n  cd {{name}}\n  cargo build --release --target wasm32-wasip2";
-    format!("{commands}{target_dir}")
+    format!("  rustup target add {target}\n  cd {{{{name}}}}\n  cargo build --release --target {target}{target_dir}")
 }

@@ -6,7 +6,7 @@ mod go;
 mod inference;
 mod javascript;
 mod opcua;
-mod project;
+pub(crate) mod project;
 mod python;
 mod site;
 mod templates;
