@@ -13,39 +13,60 @@ use rustix::fs::{Advice, fadvise};
 use crate::journal::stdio::out;
 use crate::paths::DATA;
 use crate::storage::{slots, vault};
-use crate::system::modules::Devices;
+use crate::system::modules::{self, Devices};
 use crate::system::tpm;
+use crate::system::watchdog::Running;
 use crate::{network, update};
 
 /// Size of the file that is written and read back, in blocks of 64 KiB.
 const BLOCKS: u8 = 32;
-const WATCHDOG: &str = "/sys/class/watchdog/watchdog0";
 /// The prefixes of the device files of peripherals.
-const PERIPHERALS: [&str; 7] = ["gpiochip", "i2c-", "iio:", "spidev", "ttyACM", "ttyAMA", "ttyUSB"];
+const PERIPHERALS: [&str; 10] =
+    ["gpiochip", "i2c-", "iio:", "spidev", "ttyACM", "ttyAMA", "ttyLP", "ttyS", "ttyUSB", "ttymxc"];
 
-#[derive(Default)]
-struct Report {
+struct Report<'a> {
     failures: usize,
+    write: &'a mut dyn FnMut(String),
 }
 
-impl Report {
-    fn info(&self, area: &str, text: impl Display) {
-        out(format_args!("INFO {area}: {text}"));
+impl Report<'_> {
+    fn add(&mut self, level: &str, area: &str, text: &dyn Display) {
+        (self.write)(format!("{level} {area}: {text}"));
+    }
+
+    fn info(&mut self, area: &str, text: impl Display) {
+        self.add("INFO", area, &text);
     }
 
     fn check(&mut self, area: &str, result: Result<String, String>) {
         self.failures += usize::from(result.is_err());
-        out(result.map_or_else(|text| format!("FAIL {area}: {text}"), |text| format!("PASS {area}: {text}")));
+        match result {
+            Ok(text) => self.add("PASS", area, &text),
+            Err(text) => self.add("FAIL", area, &text),
+        }
     }
 }
 
 /// Prints the report.
 pub(super) fn run() {
-    let mut report = Report::default();
     out("----- selftest -----");
-    describe_system(&report);
+    let failures = test_all(test_data_partition, &mut |line| out(line));
+    out(format_args!("----- selftest: {failures} failed -----"));
+}
 
-    report.check("storage", test_data_partition());
+/// Returns the lines of a report that writes nothing to the card.
+pub(crate) fn report() -> Vec<String> {
+    let mut lines = Vec::new();
+    test_all(|| Ok(free_space()), &mut |line| lines.push(line));
+    lines
+}
+
+/// Passes each line of the report to `write`, and returns the number of failures.
+fn test_all(test_storage: fn() -> Result<String, String>, write: &mut dyn FnMut(String)) -> usize {
+    let mut report = Report { failures: 0, write };
+    describe_system(&mut report);
+
+    report.check("storage", storage::problem().map_or_else(test_storage, Err));
     match slots::open() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => report.info("slots", error),
         slots => {
@@ -56,11 +77,12 @@ pub(super) fn run() {
             report.check("slots", state.map(describe).map_err(|error| error.to_string()));
         }
     }
-    report.check("watchdog", test_watchdog());
+    test_watchdog(&mut report);
+    test_drivers(&mut report);
     test_clock(&mut report);
     test_network(&mut report);
     test_peripherals(&mut report);
-    out(format_args!("----- selftest: {} failed -----", report.failures));
+    report.failures
 }
 
 /// Returns the first line of a file of the kernel, or an empty string.
@@ -69,7 +91,7 @@ fn text(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&bytes).split(['\n', '\0']).next().unwrap_or_default().to_owned()
 }
 
-fn describe_system(report: &Report) {
+fn describe_system(report: &mut Report) {
     let release =
         Release::read(Path::new(RELEASE_FILE)).map(|release| format!("{} {}", release.board, release.version));
     report
@@ -87,9 +109,6 @@ fn describe_system(report: &Report) {
 }
 
 fn test_data_partition() -> Result<String, String> {
-    if let Some(problem) = storage::problem() {
-        return Err(problem);
-    }
     let test = || {
         let (mut file, started) = (tempfile::tempfile_in(DATA)?, Instant::now());
         (0..BLOCKS).try_for_each(|block| file.write_all(&vec![block; 64 << 10]))?;
@@ -103,8 +122,12 @@ fn test_data_partition() -> Result<String, String> {
     };
 
     let time = test().map_err(|error: io::Error| format!("{DATA}: {error}"))?.as_millis();
+    Ok(format!("wrote and synced {} MiB in {time} ms, and read them back; {}", BLOCKS / 16, free_space()))
+}
+
+fn free_space() -> String {
     let free = rustix::fs::statvfs(DATA).map_or(0, |stats| stats.f_bavail.saturating_mul(stats.f_frsize) >> 20);
-    Ok(format!("wrote and synced {} MiB in {time} ms, and read them back; {free} MiB free", BLOCKS / 16))
+    format!("{free} MiB free")
 }
 
 fn reads_as(mut file: &File, byte: u8) -> bool {
@@ -112,12 +135,41 @@ fn reads_as(mut file: &File, byte: u8) -> bool {
     file.read_exact(&mut block).is_ok() && block.iter().all(|found| *found == byte)
 }
 
-fn test_watchdog() -> Result<String, String> {
-    let [name, state, timeout] = ["identity", "state", "timeout"].map(|file| text(Path::new(WATCHDOG).join(file)));
-    match state.as_str() {
-        "active" => Ok(format!("{name} is running, with a timeout of {timeout} s")),
-        "" => Err("there is none, so a kernel that hangs needs a power cycle".into()),
-        _ => Err(format!("{name} is not running; check watchdog.device in board.yaml")),
+fn test_watchdog(report: &mut Report) {
+    let result = match Running::get() {
+        Some(running) if running.is_software() => {
+            let remedy = match Path::new("/dev/watchdog1").exists() {
+                true => "select the other one with watchdog.device in board.yaml",
+                false => "enable one in the firmware, or name its driver in kernel.load",
+            };
+            let cause = "a software watchdog cannot reset a kernel that hangs";
+            return report.add("WARN", "watchdog", &format_args!("{cause}; {remedy}"));
+        }
+        Some(Running { name, seconds }) => Ok(format!("{name} is running, with a timeout of {seconds} s")),
+        None if Path::new("/dev/watchdog").exists() => {
+            Err("it is not running; check watchdog.device in board.yaml".into())
+        }
+        None => Err("there is none, so a kernel that hangs needs a power cycle".into()),
+    };
+    report.check("watchdog", result);
+}
+
+fn test_drivers(report: &mut Report) {
+    for name in modules::named() {
+        let result = match modules::is_loaded(&name) {
+            true => Ok(name),
+            false => Err(format!("{name} has not loaded; check that this machine has its device")),
+        };
+        report.check("kernel.load", result);
+    }
+
+    // Only modems that wait for commands have this control channel.
+    if Path::new("/dev/cdc-wdm0").exists() {
+        report.add(
+            "WARN",
+            "modem",
+            &"the board cannot dial with QMI, MBIM or AT commands; set the modem to ECM or RNDIS",
+        );
     }
 }
 
@@ -157,6 +209,8 @@ fn test_peripherals(report: &mut Report) {
         .flatten()
         .map(|entry| entry.file_name().to_string_lossy().into_owned());
     let mut files: Vec<_> = files.filter(|name| PERIPHERALS.iter().any(|prefix| name.starts_with(prefix))).collect();
+    // The kernel also creates files for serial ports that do not exist.
+    files.retain(|name| text(Path::new("/sys/class/tty").join(name).join("type")) != "0");
     files.sort();
     report.info("device files", if files.is_empty() { "none".into() } else { files.join(" ") });
 

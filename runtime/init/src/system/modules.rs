@@ -1,8 +1,9 @@
-//! Loads kernel modules: those that the image lists, those for the devices that the kernel finds, and those that it
-//! requests.
+//! Loads kernel modules: those that the image or the kernel command line lists, those for the devices that the kernel
+//! finds, and those that it requests.
 
 mod devices;
 mod index;
+mod modeswitch;
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -45,8 +46,7 @@ pub(crate) fn load(order: &str) {
 }
 
 fn insert(path: &Path) {
-    let command_line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
-    let parameters = CString::new(parameters(&name(&path.to_string_lossy()), &command_line)).unwrap_or_default();
+    let parameters = CString::new(parameters(&name(&path.to_string_lossy()), &command_line())).unwrap_or_default();
     let flags = if path.extension().is_some_and(|extension| extension == "ko") { 0 } else { COMPRESSED };
 
     let loaded = File::open(path).and_then(|file| match rustix::system::finit_module(&file, &parameters, flags) {
@@ -75,10 +75,31 @@ pub(crate) fn remove_early_drivers() {
 /// Loads the modules with these names or aliases.
 pub(crate) fn request(names: &[String]) {
     if let Some(index) = [SLOT_MODULES_DIR, MODULES_DIR].into_iter().find_map(|dir| Index::read(Path::new(dir))) {
-        let is_loaded =
-            |path: &Path| Path::new("/sys/module").join(name(&path.to_string_lossy())).join("initstate").exists();
-        index.resolve(names).iter().filter(|path| !is_loaded(path)).for_each(|path| insert(path));
+        index.resolve(names).iter().filter(|path| !is_loaded(&path.to_string_lossy())).for_each(|path| insert(path));
     }
+}
+
+/// Returns whether the module with this name or path is loaded.
+pub(crate) fn is_loaded(module: &str) -> bool {
+    Path::new("/sys/module").join(name(module)).join("initstate").exists()
+}
+
+/// Returns the modules in `kernel.load` of the card's description. The option is the one that systemd reads.
+pub(crate) fn named() -> Vec<String> {
+    option_values(&command_line(), "modules_load=")
+}
+
+fn command_line() -> String {
+    fs::read_to_string("/proc/cmdline").unwrap_or_default()
+}
+
+/// Returns the comma-separated values of every kernel option that starts with `prefix`.
+fn option_values(command_line: &str, prefix: &str) -> Vec<String> {
+    let mut values = Vec::new();
+    for list in command_line.split_whitespace().filter_map(|word| word.strip_prefix(prefix)) {
+        list.split(',').for_each(|value| values.push(value.to_owned()));
+    }
+    values
 }
 
 /// Makes the kernel request the modules for PHYs, ciphers and protocols from this program.

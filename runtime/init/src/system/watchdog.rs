@@ -15,7 +15,9 @@ use rustix::ioctl::{Updater, opcode};
 use crate::journal::log;
 use crate::settings;
 
-/// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
+/// `WDIOC_GETSUPPORT`, `WDIOC_GETTIMEOUT` and `WDIOC_SETTIMEOUT` of linux/watchdog.h.
+const GET_SUPPORT: rustix::ioctl::Opcode = opcode::read::<Info>(b'W', 0);
+const GET_TIMEOUT: rustix::ioctl::Opcode = opcode::read::<i32>(b'W', 7);
 const SET_TIMEOUT: rustix::ioctl::Opcode = opcode::read_write::<i32>(b'W', 6);
 /// Interval at which the watchdog is fed.
 const FEED_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,6 +25,46 @@ const FEED_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_STEP_TIME: Duration = Duration::from_secs(180);
 /// Maximum duration of a step that depends on the size of the card, such as a file system check.
 const MAX_LONG_STEP_TIME: Duration = Duration::from_secs(1800);
+
+/// A `watchdog_info`: two integers and the name.
+type Info = [u8; 40];
+
+static RUNNING: Mutex<Option<Running>> = Mutex::new(None);
+
+/// The watchdog that init feeds.
+#[derive(Clone)]
+pub(crate) struct Running {
+    pub(crate) name: String,
+    /// Its timeout, or 0 if the driver does not report it.
+    pub(crate) seconds: i32,
+}
+
+impl Running {
+    /// Returns the watchdog that is open. Older drivers, such as those of many Super I/O chips, have no entry in sysfs.
+    pub(crate) fn get() -> Option<Self> {
+        RUNNING.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set(device: Option<&File>) {
+        *RUNNING.lock().unwrap_or_else(PoisonError::into_inner) = device.map(Self::query);
+    }
+
+    fn query(device: &File) -> Self {
+        let mut info: Info = [0; 40];
+        let mut seconds = 0;
+        // SAFETY: the kernel writes one `watchdog_info`, and one integer.
+        unsafe {
+            let _ = rustix::ioctl::ioctl(device, Updater::<{ GET_SUPPORT }, Info>::new(&mut info));
+            let _ = rustix::ioctl::ioctl(device, Updater::<{ GET_TIMEOUT }, i32>::new(&mut seconds));
+        }
+        Self { name: String::from_utf8_lossy(&info[8..]).replace('\0', ""), seconds }
+    }
+
+    /// Returns whether this is `softdog`, a timer that stops when the kernel hangs.
+    pub(crate) fn is_software(&self) -> bool {
+        self.name == "Software Watchdog"
+    }
+}
 
 /// Handle to the watchdog.
 pub(crate) struct Watchdog(Arc<Mutex<State>>);
@@ -87,10 +129,13 @@ impl Watchdog {
     fn open(&self, board: &settings::Watchdog) -> io::Result<i32> {
         let mut state = self.state();
         (state.last_progress, state.is_stopped) = (Instant::now(), false);
-        let device = state.device.insert(OpenOptions::new().write(true).open(&board.device)?);
+        let device: &File = state.device.insert(OpenOptions::new().write(true).open(&board.device)?);
         let mut seconds = i32::try_from(board.timeout_seconds).unwrap_or(i32::MAX);
         // SAFETY: the kernel reads and writes one integer.
-        unsafe { rustix::ioctl::ioctl(device, Updater::<{ SET_TIMEOUT }, i32>::new(&mut seconds)) }?;
+        let result = unsafe { rustix::ioctl::ioctl(device, Updater::<{ SET_TIMEOUT }, i32>::new(&mut seconds)) };
+
+        Running::set(Some(device));
+        result?;
         Ok(seconds)
     }
 
@@ -116,6 +161,7 @@ impl Watchdog {
     pub(crate) fn stop(&self) {
         let mut state = self.state();
         state.is_stopped = true;
+        Running::set(None);
         if let Some(mut device) = state.device.take() {
             let _ = device.write_all(b"V");
         }

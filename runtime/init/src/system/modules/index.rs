@@ -44,6 +44,16 @@ impl<'a> Index<'a> {
 
     /// Returns the files to load for names and aliases, in order.
     pub(super) fn resolve(&self, requests: &[String]) -> Vec<PathBuf> {
+        let mut order = Vec::new();
+        self.add_matching(requests, &mut Vec::new(), &mut order);
+        order
+    }
+
+    fn add_matching(&self, requests: &[String], visited: &mut Vec<String>, order: &mut Vec<PathBuf>) {
+        if requests.is_empty() {
+            return;
+        }
+
         let mut matches: Vec<Vec<String>> = requests.iter().map(|request| vec![request.replace('-', "_")]).collect();
         let aliases = File::open(self.dir.join(ALIASES))
             .into_iter()
@@ -60,10 +70,7 @@ impl<'a> Index<'a> {
         }
 
         // The order of the devices decides the numbers of their interfaces.
-        let mut visited = Vec::new();
-        let mut order = Vec::new();
-        matches.iter().flatten().for_each(|module| self.add(module, &mut visited, &mut order));
-        order
+        matches.iter().flatten().for_each(|module| self.add(module, visited, order));
     }
 
     fn add(&self, module: &str, visited: &mut Vec<String>, order: &mut Vec<PathBuf>) {
@@ -75,20 +82,20 @@ impl<'a> Index<'a> {
         visited.push(module.into());
 
         let mut lines = self.soft_dependencies.lines().map(|line| line.split_whitespace().skip(1));
-        let soft: Vec<&str> =
-            lines.find_map(|mut words| (words.next()? == module).then_some(words)).into_iter().flatten().collect();
-        let (before, after) = soft.split_at(soft.iter().position(|word| *word == "post:").unwrap_or(soft.len()));
+        let soft = lines.find_map(|mut words| (words.next()? == module).then_some(words));
+        let soft: Vec<String> = soft.into_iter().flatten().map(String::from).collect();
+        let (before, after) = soft.split_at(soft.iter().position(|word| word == "post:").unwrap_or(soft.len()));
 
-        for other in needed.split_whitespace().rev().chain(before.iter().copied()) {
-            self.add(&name(other), visited, order);
-        }
+        needed.split_whitespace().rev().for_each(|other| self.add(&name(other), visited, order));
+        // A soft dependency may be an alias.
+        self.add_matching(before, visited, order);
         order.push(self.dir.join(path));
-        after.iter().for_each(|other| self.add(&name(other), visited, order));
+        self.add_matching(after, visited, order);
     }
 }
 
 /// Matches text against a pattern with `*`, `?` and `[…]`, as fnmatch(3) does. As for modprobe, `-` equals `_`.
-fn is_match(pattern: &[u8], text: &[u8]) -> bool {
+pub(super) fn is_match(pattern: &[u8], text: &[u8]) -> bool {
     let mut rest = (pattern, text);
     // Where to continue if the last star has to take one more byte.
     let mut retry = None;
@@ -145,8 +152,8 @@ mod tests {
                 DEPENDENCIES,
                 "k/a-1.ko.xz: k/b.ko k/c.ko\nk/b.ko: k/c.ko\nk/c.ko:\nk/phy.ko:\nk/late.ko: k/a-1.ko.xz\nk/other.ko:\n",
             ),
-            (ALIASES, "# Aliases\nalias pci:v1* a_1\nalias pci:v2* other\n"),
-            (SOFT_DEPENDENCIES, "softdep a_1 pre: phy absent post: late\n"),
+            (ALIASES, "# Aliases\nalias pci:v1* a_1\nalias pci:v2* other\nalias platform:late late\n"),
+            (SOFT_DEPENDENCIES, "softdep a_1 pre: phy absent post: platform:late\n"),
         ] {
             fs::write(dir.path().join(file), text).expect("written");
         }
