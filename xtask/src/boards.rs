@@ -28,6 +28,7 @@ mod programs;
 mod released;
 mod roots;
 mod strip;
+mod support;
 pub(crate) mod tier;
 mod uefi;
 mod update_file;
@@ -64,6 +65,7 @@ Usage: cargo xtask boards list
        cargo xtask boards bench BOARD
        cargo xtask boards prepare [--all | --shard NAME]
        cargo xtask boards lock [--check]
+       cargo xtask boards supported [--check]
 
 build   fetches the kernel (a Debian package, unpacked but not installed), builds a static husk for the
         board, and writes to target/boards/BOARD: the kernel, the compiler, an initramfs with husk as
@@ -84,6 +86,8 @@ prepare builds the boards that `cargo xtask test` tests with the same option, an
 lock    writes the newest versions of the images' Debian packages to boards/linux/debian.lock, and
         prints the changes. With --check, it writes nothing and fails if the file is stale. If Debian
         has removed a locked version, a build warns and uses the newest; HUSK_DEBIAN_LOCKED=1 makes it fail.
+supported checks the device trees of all kits against their kernels, without compiling, and writes
+        docs/reference/supported-boards.md. With --check, it fails if that page is stale.
 
 --run-only   omit the compiler, so that the board runs only signed, precompiled code
 --compiler   include it, which is the default
@@ -127,6 +131,9 @@ fn boards(mut arguments: Arguments) -> Result<()> {
     }
     if subcommand == "lock" {
         return packages::lock(arguments);
+    }
+    if subcommand == "supported" {
+        return support::run(arguments);
     }
     if subcommand == "list" {
         reject_extra_args(arguments)?;

@@ -13,7 +13,7 @@ const END: u32 = 9;
 const MAX_DEPTH: usize = 64;
 
 /// A device tree, or an overlay.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeviceTree {
     pub(crate) root: Node,
     /// The memory reservations, without their terminator.

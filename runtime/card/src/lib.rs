@@ -12,6 +12,7 @@ mod authenticode;
 mod card;
 mod cpio;
 mod device_tree;
+mod drivers;
 mod error;
 mod files;
 mod kit;
@@ -27,6 +28,7 @@ pub mod internal {
     pub use crate::card::{CardOptions, VendorLoader, write_card};
     pub use crate::cpio::Archive;
     pub use crate::device_tree::DeviceTree;
+    pub use crate::drivers::{Device, Drivers, Role};
     pub use crate::error::Error;
     pub use crate::files::{Files, read_file, read_tree};
     pub use crate::kit::{Kit, KitInfo, Loader, parts};

@@ -20,7 +20,7 @@ use super::{BUILD_TIME, Board, card, disk, kernel, kit, loader, own_modules, pro
 
 /// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time. The USB host
 /// is among them because pods and the network may depend on a USB adapter.
-const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev", "xhci-pci"];
+pub(super) const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev", "xhci-pci"];
 /// Kernel modules with which init mounts a slot.
 const SLOT_MODULES: &[&str] = &["vfat", "nls_cp437", "nls_ascii"];
 /// Kernel modules for USB drives.
@@ -63,6 +63,8 @@ pub(super) fn build_for_tests(board: &Board, flavour: Flavour) -> Result<Image> 
 /// `date` becomes the time of `/init`, which is the earliest time that a board's clock can have.
 fn build_with_date(board: &Board, flavour: Flavour, version: Version, date: u64) -> Result<Image> {
     let kernel = kernel::fetch(board)?;
+    super::support::check(board, &kernel)?;
+
     let [boot, selector] = ["boot", "selector"].map(|name| board.output().join(name));
     for dir in [&boot, &selector] {
         let _ = fs::remove_dir_all(dir);

@@ -103,7 +103,7 @@ pub(super) fn pack(board: &Board, out: &Path) -> Result<PathBuf> {
 }
 
 /// Returns the kernel's device trees whose paths start with `prefix`.
-fn trees(kernel: &Unpacked, prefix: &str) -> Result<Files> {
+pub(super) fn trees(kernel: &Unpacked, prefix: &str) -> Result<Files> {
     let (vendor, family) = prefix.split_once('/').context("card.uefi.trees: expected VENDOR/PREFIX")?;
     let all = read_tree(&kernel.device_tree(vendor))?.into_iter();
     let wanted = all.filter(|(name, _)| name.starts_with(family) && name.ends_with(".dtb"));

@@ -1,5 +1,6 @@
 //! The optional Wi-Fi support of an image: `wpa_supplicant`, kernel modules and firmware.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::{Context, Result};
@@ -41,6 +42,9 @@ struct Firmware {
     package: String,
     /// Paths below `/lib/firmware`.
     files: Vec<String>,
+    /// Symlinks below `/lib/firmware`, with their targets.
+    #[serde(default)]
+    links: BTreeMap<String, String>,
 }
 
 /// Returns the requests for a board's Wi-Fi support and for its tests.
@@ -105,6 +109,10 @@ fn add_firmware(archive: &mut Archive, board: &Board, firmware: &Firmware) -> Re
     let package = Packages::fetch(&firmware_request(board, firmware))?;
     for path in firmware.files.iter().map(|file| format!("lib/firmware/{file}")) {
         archive.file(&path, 0o644, package.find(&path)?.read()?);
+    }
+
+    for (link, target) in &firmware.links {
+        archive.symlink(&format!("lib/firmware/{link}"), target);
     }
     Ok(())
 }
