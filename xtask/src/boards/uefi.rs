@@ -17,7 +17,8 @@ use crate::setup;
 /// The emulator's model of a network interface, without a ROM for booting from the network.
 pub(super) const NETWORK_DEVICE: &str = "virtio-net-pci,romfile=";
 /// The programs with which the tests check a card, and the servers around it.
-pub(super) const TEST_PACKAGES: [&str; 6] = ["dosfstools", "gdisk", "openssl", "sbsigntool", "swtpm", "tinyproxy-bin"];
+pub(super) const TEST_PACKAGES: [&str; 7] =
+    ["dosfstools", "gdisk", "openssl", "sbsigntool", "swtpm", "tinyproxy-bin", "zstd"];
 /// The program that enrols keys in the firmware's variables.
 const VIRT_FIRMWARE: &str = "virt-firmware==24.11";
 
@@ -41,11 +42,15 @@ fn firmware_request(board: &Board, name: &str) -> Request {
     Request::package(&board.kernel.suite, &board.kernel.architecture, name)
 }
 
-/// QEMU has emulated an i.MX 8M since version 10, which is newer than that of Debian 12.
+/// The QEMU of Debian 13 emulates an i.MX 8M, and that of its backports a PC with eMMC. That of Debian 12 has neither.
 fn newer_qemu_request(board: &Board) -> Option<Request> {
-    let content = Content::Programs(vec!["qemu-system-arm".into()]);
-    let has_trees = board.uefi().is_some_and(|uefi| !uefi.trees.is_empty());
-    has_trees.then(|| Request { suite: board.kernel.suite.clone(), architecture: "amd64".into(), content })
+    let (suffix, packages) = match board.uefi()?.trees.is_empty() {
+        true => ("-backports", "qemu-system-x86 qemu-system-data seabios"),
+        false => ("", "qemu-system-arm"),
+    };
+
+    let content = Content::Programs(packages.split(' ').map(String::from).collect());
+    Some(Request { suite: format!("{}{suffix}", board.kernel.suite), architecture: "amd64".into(), content })
 }
 
 /// Returns the directory of each firmware package.
@@ -71,7 +76,12 @@ fn newer_qemu(board: &Board) -> Result<Option<Value>> {
 
     let libraries = std::env::join_paths(dirs.iter().map(|dir| dir.join("usr/lib/x86_64-linux-gnu")))?;
     let loader = find("usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2")?;
-    Ok(Some(json!([loader, "--library-path", libraries.to_string_lossy(), find("usr/bin/qemu-system-aarch64")?])))
+    let program = find(&format!("usr/bin/qemu-system-{}", board.code))?;
+    let mut command = vec![loader, "--library-path".into(), libraries.into(), program];
+
+    let roms = dirs.iter().flat_map(|dir| ["usr/share/qemu", "usr/share/seabios"].map(|path| dir.join(path)));
+    command.extend(roms.filter(|dir| dir.is_dir()).flat_map(|dir| [PathBuf::from("-L"), dir]));
+    Ok(Some(json!(command)))
 }
 
 /// Installs the programs of the tests, and returns the description from which they start the board.

@@ -53,6 +53,11 @@ impl Apt {
         Ok(apt)
     }
 
+    /// Prefers the versions of a suite. By default, apt ignores those of backports.
+    pub(super) fn prefer(&mut self, suite: &str) {
+        self.options.push(format!("APT::Default-Release={suite}"));
+    }
+
     /// Returns the newest version of a package.
     pub(super) fn newest(&self, name: &str) -> Result<Package> {
         let record = output(self.command("apt-cache").args(["show", "--no-all-versions", name]))?;

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use super::apt::Apt;
 use super::lock::{Lock, Package, REFRESH};
 use super::request::Request;
-use super::sources::Mirrors;
+use super::sources::{BACKPORTS, Mirrors};
 use crate::run::{cache_dir, output, run, which};
 
 /// The environment variable that selects [`Superseded::Fail`].
@@ -125,7 +125,10 @@ impl Store {
         ensure!(which("apt-get").is_some(), "board images are made of Debian packages; install apt and dpkg");
         let mirrors = self.mirrors.take().map_or_else(Mirrors::find, Ok)?;
         let sources = self.mirrors.insert(mirrors).list(suite);
-        let apt = Apt::new(&self.dir.join("lists").join(entry.key()), &sources, Some(architecture))?;
+        let mut apt = Apt::new(&self.dir.join("lists").join(entry.key()), &sources, Some(architecture))?;
+        if suite.ends_with(BACKPORTS) {
+            apt.prefer(suite);
+        }
         Ok(entry.insert(apt))
     }
 

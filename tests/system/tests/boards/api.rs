@@ -45,8 +45,10 @@ impl Board {
 
     /// Sends a request with the kubeconfig's token, retrying until the board responds.
     pub(crate) fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Response {
-        self.wait_for_console(READY);
-        if self.address.is_none_or(|address| address.is_ipv4()) {
+        if self.has_console {
+            self.wait_for_console(READY);
+        }
+        if self.has_console && self.address.is_none_or(|address| address.is_ipv4()) {
             self.wait_for_console(": 10.0.2.15/24");
         }
         until(path, || self.try_request(method, path, body))

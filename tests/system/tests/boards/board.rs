@@ -42,6 +42,8 @@ pub(crate) struct Board {
     pub(crate) disk_options: &'static str,
     /// An existing file in which the emulator records every write to the disk, and every flush.
     pub(crate) write_log: Option<PathBuf>,
+    /// Whether init's messages reach [`console`](Self::console).
+    pub(crate) has_console: bool,
     emulator: Option<Child>,
 }
 
@@ -61,6 +63,7 @@ impl Board {
             kernel_args: "",
             disk_options: "",
             write_log: None,
+            has_console: true,
             emulator: None,
         }
     }
@@ -83,15 +86,30 @@ impl Board {
         emulator.args(self.command[1..].iter().map(customize)).args(["-m", self.memory]).args(&self.extra_args);
         match self.address {
             Some(address) => {
-                // Pods may connect to any address, so without `restrict` they would reach the workstation's network.
-                let network = match self.tap {
-                    Some(tap) => format!("tap,id=net,ifname={tap},script=no,downscript=no"),
-                    None => format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443{}", self.network_options),
-                };
+                let network = self.network(address);
                 emulator.args(["-netdev", &network, "-device", &format!("{},netdev=net", BOARD_SPEC.network_device)])
             }
             None => emulator.args(["-nic", "none"]),
         };
+        self.spawn(emulator);
+    }
+
+    /// Returns the emulator's options for the network, which forwards `address` to the API.
+    pub(crate) fn network(&self, address: SocketAddr) -> String {
+        // Pods may connect to any address, so without `restrict` they would reach the workstation's network.
+        match self.tap {
+            Some(tap) => format!("tap,id=net,ifname={tap},script=no,downscript=no"),
+            None => format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443{}", self.network_options),
+        }
+    }
+
+    /// Returns whether the emulator is running.
+    pub(crate) fn is_on(&mut self) -> bool {
+        self.emulator.as_mut().is_some_and(|emulator| matches!(emulator.try_wait(), Ok(None)))
+    }
+
+    /// Starts an emulator whose standard input and output are the console.
+    pub(crate) fn spawn(&mut self, mut emulator: Command) {
         let console = File::create(self.workstation.path("console")).expect("a file");
         emulator.current_dir(self.workstation.path("")).stdin(Stdio::piped()).stdout(console);
         self.emulator = Some(emulator.spawn().expect("the emulator"));

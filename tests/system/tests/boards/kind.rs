@@ -40,7 +40,7 @@ pub(crate) struct BoardSpec {
 pub(crate) struct Uefi {
     /// The directory of each firmware package.
     pub(crate) firmware: BTreeMap<String, PathBuf>,
-    /// The command that starts QEMU 10.
+    /// The command that starts a QEMU with an i.MX 8M, or for a PC with eMMC.
     pub(crate) newer_qemu: Option<Vec<String>>,
     /// `virt-fw-vars`.
     pub(crate) enroller: PathBuf,

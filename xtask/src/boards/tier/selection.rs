@@ -12,6 +12,9 @@ use crate::boards::{host, uefi};
 /// The Linux board of the long tests and of the demo site.
 pub(super) const MAIN_BOARD: &str = "virt-aarch64";
 
+/// The board that runs on the matrix of emulated PCs.
+const PC_BOARD: &str = "uefi-x86-64";
+
 /// The microcontroller of the default tier.
 pub(super) const DEFAULT_MCU: &str = "netduinoplus2";
 
@@ -60,6 +63,7 @@ impl Selection {
             shards.push(linux(&board.name, &board.name, TestSet::Uefi));
             shards.push(linux(&format!("{}-cuts", board.name), &board.name, TestSet::UefiPowerCuts));
         }
+        shards.push(linux("pc", PC_BOARD, TestSet::Pc));
         shards.push(Self::Cards);
         Ok(shards)
     }

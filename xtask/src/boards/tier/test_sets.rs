@@ -6,6 +6,7 @@ const GATEWAY: &str = "test(/^boards::microcontrollers::/)";
 const POWER_CUTS: &str = "test(/^boards::update_cuts::/)";
 const UEFI: &str = "test(/^boards::uefi::/)";
 const UEFI_POWER_CUTS: &str = "test(/^boards::uefi::power_cuts::/)";
+const PC: &str = "test(/^boards::uefi::(install|matrix|screen)::/)";
 const SITE: &str = "test(/^boards::demo_site_soak::/)";
 const UPGRADE: &str = "test(/^boards::engine_update::/)";
 /// Tests of system updates and recovery, including [`POWER_CUTS`] and [`ONE_UPDATE`].
@@ -36,10 +37,12 @@ pub(crate) enum TestSet {
     Gateway,
     /// All tests of a `virt` machine.
     Every,
-    /// The tests of a UEFI board, without the next set.
+    /// The tests of a UEFI board, without the next two sets.
     Uefi,
     /// Power failures during the update of a UEFI board.
     UefiPowerCuts,
+    /// PCs without virtio: their disks, consoles and installation.
+    Pc,
     EveryUefi,
 }
 
@@ -63,7 +66,8 @@ impl TestSet {
             Self::Site => SITE.into(),
             Self::Gateway => GATEWAY.into(),
             Self::Every => format!("not {UEFI}"),
-            Self::Uefi => format!("{UEFI} - {UEFI_POWER_CUTS}"),
+            Self::Uefi => format!("{UEFI} - ({UEFI_POWER_CUTS} | {PC})"),
+            Self::Pc => PC.into(),
             Self::UefiPowerCuts => UEFI_POWER_CUTS.into(),
             Self::EveryUefi => UEFI.into(),
         }
@@ -109,7 +113,8 @@ mod tests {
         fs::write(dir.path().join("lib.rs"), source).expect("written");
         fs::write(dir.path().join("Cargo.toml"), manifest).expect("written");
 
-        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Site, Gateway, Every, Uefi, UefiPowerCuts] {
+        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Site, Gateway, Every, Uefi, UefiPowerCuts, Pc]
+        {
             let mut list = tool(&nextest);
             list.args(["nextest", "list", "--profile", "default", "--color", "never", "--target-dir", "target"]);
             let listed = output(list.args(["--filterset", &set.filter()]).current_dir(&dir)).expect("a list");

@@ -52,6 +52,29 @@ fn overlays_give_the_same_tree_as_fdtoverlay() {
     assert_eq!(run("dtc", "-q -s -O dts actual.dtb"), run("dtc", "-q -s -O dts expected.dtb"));
 }
 
+#[test]
+fn card_build_reports_missing_drivers() {
+    let workstation = Workstation::new();
+    let build = |field: &str, value| {
+        let mut description = json!({"kit": BOARD_SPEC.kit, "key": "key.pem"});
+        description[field] = value;
+        workstation.write("card.yaml", description.to_string());
+
+        let mut husk = husk_test_support::husk::command();
+        husk.args(["card", "build", "card.yaml", "-o", "out"]).current_dir(workstation.path(""));
+        let output = husk.output().expect("husk starts");
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+
+    let (is_built, messages) = build("kernel", json!({"load": ["softdog", "it87_wtd"]}));
+    assert!(!is_built && messages.contains("no optional module `it87_wtd`"), "{messages}");
+
+    workstation.write("odd.dts", r#"/dts-v1/; / { mmc { compatible = "acme,mmc"; }; };"#);
+    stdout_of(program("dtc").args(["-q", "-o", "odd.dtb", "odd.dts"]).current_dir(workstation.path("")));
+    let (is_built, messages) = build("deviceTrees", json!(["odd.dtb"]));
+    assert!(is_built && messages.contains("odd.dtb: SD will not work") && messages.contains("acme,mmc"), "{messages}");
+}
+
 /// Debian's kernel stands in for the vendor's. Its modules are compressed, as theirs often are.
 #[test]
 fn vendors_kernel_and_modules_boot() {
@@ -159,7 +182,9 @@ fn example_runs_within_the_memory_budget() {
 /// QEMU has no boot ROM for this chip, so it starts the kernel of the card's system itself.
 #[test]
 fn pod_runs_on_imx8mp_evk() {
-    let Some(qemu) = BOARD_SPEC.uefi.as_ref().and_then(|uefi| uefi.newer_qemu.clone()) else {
+    let Some(qemu) =
+        BOARD_SPEC.uefi.as_ref().and_then(|uefi| uefi.newer_qemu.clone()).filter(|_| BOARD_SPEC.code == "aarch64")
+    else {
         return not_applicable("the kit is for another architecture, or this machine cannot run QEMU 10");
     };
     let workstation = Workstation::new();
