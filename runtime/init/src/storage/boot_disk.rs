@@ -52,7 +52,7 @@ impl BootDisk {
         // The device path follows six bytes and a name.
         let name_end = entry.chunks(2).skip(3).position(|unit| unit == [0, 0]);
         let mut path = name_end.and_then(|units| entry.get(8 + 2 * units..)).unwrap_or_default();
-        while let [kind @ 1..=4, subtype, length @ 4.., 0, first, second, ..] = *path {
+        while let [kind @ 1..=4, subtype, length @ 4..=255, 0, first, second, ..] = *path {
             match (kind, subtype) {
                 (1, 1) => disk.controller = Some(format!(":{second:02x}.{first:x}/")),
                 (3, 5 | 15 | 16) => disk.is_on_usb = true,

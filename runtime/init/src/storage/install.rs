@@ -11,7 +11,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_slots::internal::{DiskId, NEW_DATA, Partitions};
+use husk_slots::internal::{DiskId, NEW_DATA, Partitions, checksums};
 use husk_util::internal::{Durability, FileMode, Replacement};
 use rustix::fs::{ext4_ioc_resize_fs, ioctl_getflags, statvfs, syncfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -23,11 +23,11 @@ use crate::settings;
 use crate::storage::card::Card;
 use crate::storage::loop_device::LoopDevice;
 use crate::storage::probe::BLOCK;
-use crate::storage::{boot_disk, disks, vault};
+use crate::storage::{boot_disk, disks, system_slot, vault};
 use crate::system::watchdog::Watchdog;
 
-/// The directory with the blocks of an empty data partition. Each file is named after its offset.
-const EMPTY_DATA: &str = "/boot/empty-data";
+/// The directory of a slot with the blocks of an empty data partition. Each file is named after its offset.
+const EMPTY_DATA: &str = "empty-data";
 const MOUNT_POINT: &str = "/run/install";
 /// The file with the GUID that the target gets. It proves an installation that lost its power before it could clean up.
 const STARTED: &str = "/data/install-started";
@@ -57,6 +57,8 @@ pub(crate) enum Error {
     TooSmall(String, u64),
     #[error("{0} has sectors of {1} bytes; format it with 512 or 4096")]
     SectorSize(String, u64),
+    #[error("the card's {0} is damaged, so nothing was erased; write the image to another drive")]
+    Damaged(String),
     #[error("{0}; nothing was erased. Check both disks, and try again")]
     NotStarted(#[from] io::Error),
     #[error("{0}; the disk is erased and does not boot. Check both disks, and try again")]
@@ -84,6 +86,13 @@ pub(crate) fn check(target: &Target) -> Result<(Card, Partitions), Error> {
 /// Erases the target and installs. Neither the agent nor an update may run meanwhile.
 pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
     let (card, partitions) = check(target)?;
+    let slot = Path::new(system_slot::RUNNING);
+    let list = fs::read_to_string(slot.join(checksums::FILE)).unwrap_or_default();
+    if let Some(file) = checksums::find_damaged(&list, |file| File::open(slot.join(file))) {
+        return Err(Error::Damaged(file.into()));
+    }
+    watchdog.report_progress();
+
     // On a drive that never boots again, a key that opens in any state of the firmware would not expire.
     vault::recovery::end_preparation()?;
     rustix::fs::sync();
@@ -94,7 +103,7 @@ pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
     if !disks::is_on_usb(&card.path) {
         extents.extend(blocks::vendor_loaders(&source)?);
     }
-    extents.extend(blocks::empty_data(Path::new(EMPTY_DATA), partitions.data.range.start)?);
+    extents.extend(blocks::empty_data(&slot.join(EMPTY_DATA), partitions.data.range.start)?);
 
     // This fails if a partition of the target is mounted.
     let disk = File::options().read(true).write(true).custom_flags(libc::O_EXCL).open(target.path())?;
