@@ -8,6 +8,7 @@ use husk_api::internal::placeholder::is_placeholder;
 use husk_apiserver::{Involved, Key, NODES, PODS, Scope, Shared};
 use husk_core::event::EventKind;
 use husk_mcu_wire::admission::Resource;
+use husk_mcu_wire::bundle::BundleError;
 use husk_mcu_wire::message::{self, Subject};
 use husk_mcu_wire::node::{self, Change, FIRST_PLACE, Problem, Refusal, Request, Resident, Response, State};
 use jiff::Timestamp;
@@ -223,7 +224,9 @@ impl Session<'_> {
         }
 
         let current = own.into_iter().rfind(is_wanted);
-        let is_current = current.is_some_and(|resident| self.labels.get(&resident.serial) == Some(&label(pod)));
+        // After a downgrade of the firmware, native code must be replaced with bytecode.
+        let usable = current.filter(|it| it.state != State::Rejected(Problem::Bundle(BundleError::OtherBoard)));
+        let is_current = usable.is_some_and(|resident| self.labels.get(&resident.serial) == Some(&label(pod)));
         // The placeholder of an unreadable object has no spec, and must not replace the running pod.
         if has_finished(pod) || is_current || is_placeholder(pod) {
             return Ok(());

@@ -148,7 +148,7 @@ fn request_room(free: FreePlaces, size: u8, old: Option<Resident>, pass: &mut Pa
 
     let remedy = match displaced {
         Some(_) => "its previous version is stopped first, unless another pod leaves",
-        None => "delete another pod, or make its modules smaller",
+        None => "delete another pod, make its modules smaller, or give its Deployment the strategy Recreate",
     };
     let needed = usize::from(size) * (SECTOR >> 10);
     Obstacle::new("OutOfflash", format!("the pod needs {needed} KiB of free flash in one piece: {remedy}"))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -9,6 +10,7 @@ use husk_api::status_object;
 use husk_apiserver::{EventTimes, Involved, Key, PODS, Shared};
 use husk_core::PodRecord;
 use husk_core::event::Event;
+use husk_engine::certificate_time::TIME_UNKNOWN_FILE;
 use husk_mcu_wire::Board;
 use husk_mcu_wire::message::{self, Cause, NodeEvent, Subject, Summary};
 use husk_mcu_wire::node::{Hello, Refusal, v3};
@@ -273,7 +275,8 @@ impl<'a> Session<'a> {
         let has_changed = self.node.handle.live().clock.observe(self.summary.now, interval, now - answered);
         self.node.handle.live().sighting = Some(Sighting::new(self.hello.as_ref(), &self.summary));
 
-        if self.hello.is_some() && now >= MIN_TIME && (has_changed || self.time_due <= Instant::now()) {
+        let is_due = self.hello.is_some() && (has_changed || self.time_due <= Instant::now());
+        if is_due && now >= MIN_TIME && !Path::new(TIME_UNKNOWN_FILE).exists() {
             self.line.ask_v3(v3::Request::SetTime { unix_millis: now as u64 }).await?;
             self.time_due = Instant::now() + TIME_INTERVAL;
         }

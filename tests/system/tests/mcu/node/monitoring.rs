@@ -66,8 +66,9 @@ fn another_board_gets_no_pods_until_it_is_accepted() {
     assert!(rig.gateway.husk_stdout(&["get", "events"]).contains("WrongBoard"));
 
     // No session has begun since the gateway's start, and the pod's image must still be in use.
-    rig.gateway.husk_stdout(&["image", "gc", "--all"]);
-    let images = rig.gateway.husk_stdout(&["image", "ls"]);
+    let data = rig.gateway.data.display().to_string();
+    rig.gateway.husk_stdout(&["image", "gc", "--all", "--data-dir", &data]);
+    let images = rig.gateway.husk_stdout(&["image", "ls", "--data-dir", &data]);
     assert!(images.contains("actor") && !images.contains("caller"), "{images}");
 
     rig.gateway.kill();
