@@ -6,8 +6,7 @@ use embassy_time::{Duration, block_for};
 use husk_mcu::wire::pin_marker;
 use husk_mcu::wire::pins::{Bias, Device, Serial};
 use husk_mcu::{Chip, Mode, NoEntropy, Port};
-use husk_mcu_rt::i2c::{self, ErrorKind, Operation};
-use husk_mcu_rt::wait_for;
+use husk_mcu_rt::chip::{self, ErrorKind, Operation, wait_for};
 
 // Functions of a pin. The pins of a UART's flow control carry its data under the second one.
 const UART: u8 = 2;
@@ -81,7 +80,7 @@ impl Chip for Pins {
     }
 
     fn transact(&mut self, pins: [u8; 2], address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind> {
-        i2c::transact(self, pins, address, operations)
+        chip::transact(self, pins, address, operations)
     }
 
     fn configure(&mut self, pin: u8, mode: Mode) {

@@ -3,9 +3,7 @@
 //! The HALs' blocking drivers for the chips' own controllers wait without a timeout, so a device that holds a line low
 //! would stop all pods. Here every wait is limited, and a stuck bus is cleared before each transaction.
 
-pub use embedded_hal::i2c::{ErrorKind, Operation};
-use embedded_hal::i2c::{ErrorType, I2c, NoAcknowledgeSource};
-use husk_mcu::Chip;
+use embedded_hal::i2c::{ErrorKind, ErrorType, I2c, NoAcknowledgeSource, Operation};
 
 /// Half of a clock period at 100 kHz, in microseconds.
 pub const HALF_PERIOD_MICROS: u32 = 5;
@@ -26,44 +24,6 @@ pub trait Lines {
     fn data(&self) -> bool;
     /// Waits for at least [`HALF_PERIOD_MICROS`].
     fn wait(&mut self);
-}
-
-/// Implements [`Chip::transact`] with the chip's pins.
-pub fn transact(
-    chip: &mut impl Chip,
-    [scl, sda]: [u8; 2],
-    address: u8,
-    operations: &mut [Operation<'_>],
-) -> Result<(), ErrorKind> {
-    Controller::new(Pins { chip, scl, sda }).transaction(address, operations)
-}
-
-struct Pins<'a, C> {
-    chip: &'a mut C,
-    scl: u8,
-    sda: u8,
-}
-
-impl<C: Chip> Lines for Pins<'_, C> {
-    fn set_clock(&mut self, is_high: bool) {
-        self.chip.set(self.scl, is_high);
-    }
-
-    fn set_data(&mut self, is_high: bool) {
-        self.chip.set(self.sda, is_high);
-    }
-
-    fn clock(&self) -> bool {
-        self.chip.get(self.scl)
-    }
-
-    fn data(&self) -> bool {
-        self.chip.get(self.sda)
-    }
-
-    fn wait(&mut self) {
-        self.chip.delay(HALF_PERIOD_MICROS);
-    }
 }
 
 /// The only controller on its bus. The clock line is released between any two bits.

@@ -10,6 +10,8 @@ extern crate alloc;
 #[cfg_attr(target_arch = "arm", path = "cortex_m.rs")]
 #[cfg_attr(target_arch = "riscv32", path = "riscv.rs")]
 pub mod arch;
+#[doc(hidden)]
+pub mod chip;
 pub mod emulated;
 #[cfg(feature = "ethernet")]
 #[doc(hidden)]
@@ -47,13 +49,4 @@ impl<T> Register<T> {
         // SAFETY: the caller of `at` guaranteed that the address is a register.
         unsafe { self.0.write_volatile(value) }
     }
-}
-
-/// Polls a condition for at least `micros` microseconds, and returns whether it has become true.
-#[doc(hidden)]
-pub fn wait_for(chip: &mut dyn husk_mcu::Chip, micros: u32, condition: &dyn Fn() -> bool) -> bool {
-    (0..micros).any(|_| {
-        chip.delay(1);
-        condition()
-    })
 }

@@ -5,9 +5,9 @@ use cortex_m_rt::exception;
 use husk_mcu::wire::pin_marker;
 use husk_mcu::wire::pins::{Bias, Device, Serial};
 use husk_mcu::{Chip, Mode, NoEntropy, Port};
-use husk_mcu_rt::i2c::{self, ErrorKind, Operation};
+use husk_mcu_rt::Register;
+use husk_mcu_rt::chip::{self, ErrorKind, Operation, wait_for};
 use husk_mcu_rt::serial::{Buffered, Stm32Usart};
-use husk_mcu_rt::{Register, wait_for};
 use stm32f4xx_hal::pac::{ADC_COMMON, ADC1, GPIOA, RCC, RNG, TIM2};
 
 use crate::timer;
@@ -95,7 +95,7 @@ impl Chip for Pins<'_> {
     }
 
     fn transact(&mut self, pins: [u8; 2], address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind> {
-        i2c::transact(self, pins, address, operations)
+        chip::transact(self, pins, address, operations)
     }
 
     fn configure(&mut self, pin: u8, mode: Mode) {
