@@ -91,6 +91,8 @@ impl Build {
             name: None,
             version: None,
             target,
+            #[cfg(feature = "mcu")]
+            devices: None,
             force: false,
             metering,
             fuel_counter,
