@@ -29,8 +29,8 @@ const ERASING: &str = ".erasing";
 /// The file on the data partition with the digests of the files that were imported and left in place.
 const IMPORTED: &str = "imported-settings";
 /// Names that are no mistake: Husk's own, and those of Windows.
-const IGNORED: [&str; 7] =
-    ["readme.txt", REPORT, STATUS, "install", "install.txt", "system volume information", "$recycle.bin"];
+const IGNORED: [&str; 8] =
+    ["readme.txt", REPORT, STATUS, "install", "install.txt", "system volume information", "$recycle.bin", "found.000"];
 /// Maximum size of a file other than a bundle in bytes, and of a child's message.
 const MAX_FILE_SIZE: u64 = 4 << 20;
 const MAX_MESSAGE_SIZE: u64 = 2000;
