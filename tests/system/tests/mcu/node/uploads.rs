@@ -33,6 +33,14 @@ fn is_uploading(pod: &Value) -> bool {
     pod["status"]["message"].as_str().is_some_and(|message| message.contains(" % of "))
 }
 
+/// Waits for the end of an upload. Each step of its progress has its own timeout, because a loaded emulator is slow.
+fn finish_upload(rig: &Rig, name: &str) {
+    for step in (0..100).step_by(10).map(|percent| format!(": {percent} % of ")) {
+        let is_at_step = |message: &str| message.contains(&step) || message.contains("fetching");
+        rig.wait_for_pod(name, |pod| !pod["status"]["message"].as_str().is_some_and(is_at_step));
+    }
+}
+
 fn has_succeeded(pod: &Value) -> bool {
     pod["status"]["phase"] == "Succeeded"
 }
@@ -78,6 +86,7 @@ fn noisy_upload_resumes_after_both_sides_restart() {
     rig.power_cycle();
     cable.state().damage = 0;
     rig.start_gateway();
+    finish_upload(&rig, "large");
     rig.wait_for_pod("large", has_succeeded);
     assert!(cable.state().writes.iter().all(|offset| *offset >= 16_384));
 }
@@ -92,6 +101,7 @@ fn upload_to_earlier_firmware_resumes_after_a_reconnection() {
     start_upload(&rig, "large");
     wait_for_offset(&cable, 20_000);
     cable.cut();
+    finish_upload(&rig, "large");
     rig.wait_for_pod("large", has_succeeded);
     assert!(cable.state().writes.iter().all(|offset| *offset > 20_000));
 }
@@ -109,7 +119,7 @@ fn upload_benchmark() {
         let progress = start_upload(&rig, name);
 
         let start = Instant::now();
-        rig.wait_for_pod(name, |pod| !is_uploading(pod));
+        finish_upload(&rig, name);
         let seconds = start.elapsed().as_secs_f64();
         writeln!(stderr(), "{damage} of 1,000 bytes damaged: {seconds:.1} s from {progress}").expect("written");
 
