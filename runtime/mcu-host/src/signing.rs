@@ -188,6 +188,21 @@ mod tests {
         assert_eq!(fitting, [MPS2_AN500.name]);
     }
 
+    /// The fixtures are a module that was signed with `--native`, and its pod with a call stack of 12Ki on mps2-an500.
+    #[test]
+    fn first_native_module_and_its_pod_keep_opening() {
+        let binary = include_bytes!("../../../tests/fixtures/mcu-node-2/signed-module");
+        let pod = bundle::Bundle::read(include_bytes!("../../../tests/fixtures/mcu-node-2/place")).expect("a bundle");
+        assert_eq!(Extension::for_module(pod.manifest.pods, 0), Extension { stack: 8192, is_traced: true });
+
+        let native = code::select(binary, &MPS2_AN500, code::Firmware::Version3).expect("code").bytes;
+        assert_eq!(bundle::Bundle::read(native).expect("a bundle").manifest.board, "code:arm");
+        assert_eq!(pod.manifest.modules.iter().next().and_then(|module| pod.code(module)), Some(native));
+
+        let message = format!("trap (function 0{}", node::v3::trace_suffix(native));
+        assert_eq!(code::name_functions(&message, binary), "trap (in measure)");
+    }
+
     #[test]
     fn names_stay_out_of_the_flash() {
         let binary = signed("", &[]).expect("signed").binary;
