@@ -7,7 +7,7 @@ use serde_json::json;
 use super::pc::{self, Bus, Pc};
 use crate::boards::board::{Board, READY, until};
 use crate::boards::kit::plain_pod;
-use crate::boards::workstation::{Workstation, script, stdout_of};
+use crate::boards::workstation::{Workstation, stdout_of};
 
 fn put(pc: &Pc, name: &str, content: &str) {
     pc.workstation.write("file", content);
@@ -34,7 +34,10 @@ fn technician_sets_up_a_pc_without_a_serial_cable() {
         return;
     }
     let workstation = Workstation::new();
-    let description = workstation.describe(&[script("noisy", "echo 'before\u{1b}[2Jafter'; sleep 100000")]);
+    let mut pod = plain_pod("noisy");
+    let command = ["sh", "-c", "echo 'before\u{1b}[2Jafter'; sleep 100000"];
+    pod["spec"]["containers"] = json!([{"name": "app", "image": "busybox", "command": command}]);
+    let description = workstation.describe(&[pod]);
     let mut pc = Pc::new(Board::from_description(workstation, &description), Bus::Ahci);
     pc.has_screen = true;
 
@@ -50,6 +53,7 @@ fn technician_sets_up_a_pc_without_a_serial_cable() {
 
     // The small file leaves the API on. Traffic on the bus is neither repeated nor obeyed.
     let of_firmware = boot_to_kernel(&mut pc);
+    pc.has_console = false;
     pc.wait_until_ready("noisy-husk");
     pc.type_line("poweroff");
     for text in
@@ -59,7 +63,7 @@ fn technician_sets_up_a_pc_without_a_serial_cable() {
     }
 
     pc.monitor().execute_hmp("sendkey scroll_lock");
-    pc.type_keys("logs noisy-husk");
+    pc.type_keys("logs -f noisy-husk");
     pc.wait_for_screen("before?[2Jafter");
     pc.type_keys("poweroff");
     pc.wait_until_off();
