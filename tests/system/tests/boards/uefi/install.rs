@@ -21,6 +21,7 @@ use crate::boards::workstation::{Workstation, stdout_of};
 /// Makes a shell of root run `husk` as a user without privileges.
 const DROP_PRIVILEGES: &str = r#"if [ "$(id -u)" = 0 ]; then
     umask 022
+    export TMPDIR="$HOME"
     chown -hR 54321:54321 "$HOME"
     husk() { setpriv --reuid=54321 --regid=54321 --clear-groups /proc/self/fd/3 "$@" 3< "$HOME/bin/husk"; }
 fi"#;
