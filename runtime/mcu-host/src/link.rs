@@ -173,7 +173,11 @@ impl Link {
     /// Sends a request, and retransmits it until the board responds or the request times out.
     fn exchange(&mut self, request: Request<'_>) -> Result<Part> {
         let start = Instant::now();
-        let delivery = if request == Request::Reset { Delivery::Once } else { Delivery::Repeated };
+        let delivery = match request {
+            Request::Reset => Delivery::Once,
+            Request::Write { .. } => Delivery::Repeated,
+            _ => Delivery::Timed,
+        };
         let message = postcard::to_allocvec(&request)?;
         self.recovery.start(frame::VERSION, &message, delivery, start).ok_or(Refusal::TooBig)?;
 

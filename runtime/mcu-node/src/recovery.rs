@@ -60,8 +60,10 @@ impl Noise {
 /// Whether a request may be sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// The request is repeated until its response arrives.
+    /// The request is repeated whenever a probe shows a loss.
     Repeated,
+    /// The request is repeated after each timeout, without probes.
+    Timed,
     /// The request is not idempotent, or its transport loses nothing.
     Once,
 }
@@ -70,6 +72,8 @@ pub enum Delivery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Probing {
     Never,
+    /// A timeout repeats the request instead.
+    Replaced,
     AfterTimeout,
     AtOnce,
     /// The immediate probe got no response. On a half-duplex line, it has collided with the board's response.
@@ -126,10 +130,11 @@ impl Recovery {
 
         let probing = match delivery {
             Delivery::Once => Probing::Never,
+            Delivery::Timed => Probing::Replaced,
             Delivery::Repeated if self.noise.losses >= PROBING_LOSSES => Probing::AtOnce,
             Delivery::Repeated => Probing::AfterTimeout,
         };
-        self.reset_timeout();
+        self.reset_timeout(probing);
         self.transmit(probing, now);
         Some(())
     }
@@ -142,8 +147,10 @@ impl Recovery {
             if self.probing == Probing::AtOnce {
                 self.probing = Probing::Unanswered;
             }
-            if self.probing != Probing::Never {
-                self.queue_probe();
+            match self.probing {
+                Probing::Never => {}
+                Probing::Replaced => self.output.clone_from(&self.request),
+                _ => self.queue_probe(),
             }
         }
         (std::mem::take(&mut self.output), self.deadline)
@@ -168,10 +175,10 @@ impl Recovery {
 
     fn retransmit(&mut self, now: Instant) {
         match self.probing {
-            Probing::Never => return,
+            Probing::Never | Probing::Replaced => return,
             // The probe may have caused this loss, which therefore does not count.
             Probing::Unanswered => return self.transmit(Probing::AfterTimeout, now),
-            Probing::AtOnce => self.reset_timeout(),
+            Probing::AtOnce => self.reset_timeout(Probing::AtOnce),
             Probing::AfterTimeout => {}
         }
 
@@ -179,8 +186,8 @@ impl Recovery {
         self.transmit(Probing::AtOnce, now);
     }
 
-    fn reset_timeout(&mut self) {
-        let minimum = if self.noise.losses >= PROBING_LOSSES { NOISY_TIMEOUT } else { CLEAN_TIMEOUT };
+    fn reset_timeout(&mut self, probing: Probing) {
+        let minimum = if probing == Probing::AtOnce { NOISY_TIMEOUT } else { CLEAN_TIMEOUT };
         self.timeout = (self.round_trip * 2).clamp(minimum, MAX_TIMEOUT);
     }
 

@@ -148,3 +148,13 @@ fn single_delivery_sends_nothing_more() {
     let (request, deadline) = recovery.poll(now);
     assert!(!request.is_empty() && recovery.poll(deadline).0.is_empty());
 }
+
+#[test]
+fn timed_delivery_sends_only_the_request() {
+    let now = Instant::now();
+    let mut recovery = Recovery::new(0, now);
+    recovery.start(1, &[0], Delivery::Timed, now).expect("a frame");
+
+    let (request, deadline) = recovery.poll(now);
+    assert_eq!(recovery.poll(deadline).0, request);
+}
