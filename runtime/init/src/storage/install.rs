@@ -88,7 +88,12 @@ pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
     let (card, partitions) = check(target)?;
     let slot = Path::new(system_slot::RUNNING);
     let list = fs::read_to_string(slot.join(checksums::FILE)).unwrap_or_default();
-    if let Some(file) = checksums::find_damaged(&list, |file| File::open(slot.join(file))) {
+    let open = |file: &str| {
+        watchdog.report_progress();
+        File::open(slot.join(file))
+    };
+    log("install: checking the system on the card");
+    if let Some(file) = checksums::find_damaged(&list, open) {
         return Err(Error::Damaged(file.into()));
     }
     watchdog.report_progress();

@@ -49,12 +49,13 @@ fn copy(pc: &Pc, bus: Bus) -> Disk {
 }
 
 fn wait_for_success(board: &mut Board) {
-    until("the installation", || {
-        let console = board.console();
-        assert!(!console.contains("cannot install to"));
-        console.contains("Power down").then_some(())
-    });
-    assert!(board.console().contains("install: 50 % of "));
+    for step in ["install: the board powers off", "install: 50 % of ", "Power down"] {
+        until(step, || {
+            let console = board.console();
+            assert!(!console.contains("cannot install to"));
+            console.contains(step).then_some(())
+        });
+    }
     board.cut();
 }
 
@@ -98,7 +99,10 @@ fn tutorial_works() {
     }
 
     pc.type_keys(tutorial.skip("erase").trim());
-    pc.wait_for_screen("0 % of ");
+    // The emulated eMMC is slow, so each step has its own timeout.
+    for percent in (10..=80).step_by(10) {
+        pc.wait_for_screen(&format!("install: {percent} % of "));
+    }
     pc.wait_until_off();
     assert_own_ids([&pc.disks.remove(0), &emmc]);
     assert_data_is_clean(&emmc);
