@@ -109,8 +109,9 @@ fn tutorial_works() {
     assert!(stdout_of(program("sgdisk").arg("--verify").arg(&emmc.image)).contains("No problems found"));
 
     pc.power_on();
-    assert!(pc.wait_for_screen("10.0.2.15").contains("pump-3"));
-    pc.wait_for_screen("Running");
+    for text in ["10.0.2.15", "pump-3", "Running"] {
+        pc.wait_for_screen(text);
+    }
     tutorial.skip("GATEWAY=");
     tutorial.execute(&format!("GATEWAY={}", pc.address.expect("a forwarded port")));
 
