@@ -20,6 +20,8 @@ const BOOT_PARTITION: &str = "/proc/device-tree/chosen/bootloader/partition";
 /// The slot and the disk of a UEFI card. Only the boot state at the time of the boot tells the slot.
 const RECORD: &str = "/run/husk-card";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum time that one poll counts for. No disk can appear while its driver is still being loaded.
+const MAX_POLL_TIME: Duration = Duration::from_millis(500);
 
 /// A disk with slots.
 pub(crate) struct Card {
@@ -70,24 +72,26 @@ impl Card {
     }
 }
 
-/// Loads drivers until the card appears, for at most `timeout`.
+/// Loads drivers until the card appears, and waits for at most `timeout` besides.
 pub(crate) fn discover(timeout: Duration, watchdog: &Watchdog) {
-    let started = Instant::now();
+    let mut waited = Duration::ZERO;
     let mut devices = Devices::default();
 
-    while started.elapsed() < timeout {
+    while waited < timeout {
+        let started = Instant::now();
         devices.load_drivers();
         watchdog.report_progress();
 
         if record().is_none() {
             // With a short timeout, any disk with this system is better than none.
-            select_uefi_card(if started.elapsed() > timeout / 2 { Duration::MAX } else { started.elapsed() });
+            select_uefi_card(if waited >= timeout / 2 { Duration::MAX } else { waited });
         }
         // The kernel adds the partitions after the disk.
         if Card::find().is_some_and(|card| card.device(&card.partitions.data).is_some()) {
             return;
         }
         thread::sleep(POLL_INTERVAL);
+        waited += started.elapsed().min(MAX_POLL_TIME);
     }
 }
 
