@@ -227,6 +227,9 @@ static void start(int slot, enum check check)
 	if (!image)
 		return;
 
+	// EFI Boot Guard's own line names only this program. On a card without it, that line names the slot in this form.
+	print(slot ? "Starting C:HUSK-B:" KERNEL "\r\n" : "Starting C:HUSK-A:" KERNEL "\r\n");
+
 	const char letters[] = {'A' + slot, 'A' + selected};
 	firmware->runtime->set_variable(u"HuskSlot", &HUSK, BOOT_AND_RUNTIME_ACCESS, sizeof letters, letters);
 	boot->start_image(image, NULL, NULL);
