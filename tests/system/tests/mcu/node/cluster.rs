@@ -24,7 +24,9 @@ fn joined_gateway_presents_its_board() {
 
     let (board, id) = Board::with_identity("");
     let cluster = json!({"bootstrapKubeconfig": plane.bootstrap_kubeconfig_via(&plane.server())});
-    let settings = format!("microcontrollers: {}, cluster: {cluster}", board.settings());
+    // The API server does not proxy to a node with a loopback address.
+    let network = json!({"nodeIP": namespace::NODE});
+    let settings = format!("microcontrollers: {}, cluster: {cluster}, network: {network}", board.settings());
     let mut rig = Rig::connect(board, &settings);
 
     let node = wait_for("the Node", || Some(plane.request("GET", NODE, None).1).filter(is_ready));
