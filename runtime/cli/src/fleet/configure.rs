@@ -64,7 +64,8 @@ impl Change for Published {
             return Err("the document does not list it".into());
         }
         let settings = &node.report()["settings"];
-        let own = settings["version"].as_u64().ok_or("it is a microcontroller, or its agent is too old")?;
+        let own =
+            settings["version"].as_u64().ok_or("it is a microcontroller, is still joining, or its agent is too old")?;
         // The agents that count no attempts also ignore the document's extension.
         let attempt = settings["attempt"].as_u64();
         if attempt.is_none() && !extension.servers.is_empty() {

@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::boards::api::{CONFIG_MAPS, app};
-use crate::boards::board::Board;
+use crate::boards::board::{Board, until};
 use crate::boards::kind::BOARD_SPEC;
 use crate::boards::lan::{Peer, ROUTER};
 use crate::boards::monitor::Monitor;
@@ -176,7 +176,8 @@ fn settings_document_takes_and_returns_the_console_port() {
     workstation.write("data/join.txt", site.join_command());
     let mut board = site::board(workstation);
     board.power_on();
-    site.wait_for_node();
+    // The report follows the registration in a request of its own.
+    until("the report", || site.wait_for_node()["metadata"]["annotations"].get("husk.dev/device").cloned());
 
     let configure = |version: u32, overrides: &str| {
         let workstation = &board.workstation;
