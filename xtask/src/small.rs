@@ -37,28 +37,15 @@ const FLAGS: &[&str] = &[
 /// second round. Without this flag, LLVM outlines only in functions that are optimized for size.
 pub(crate) const OUTLINE_ALL: &str = "-Cllvm-args=-enable-machine-outliner=always";
 
-/// Merges functions that differ only in constants, such as the functions that they call.
-pub(crate) const MERGE_SIMILAR: &str = "-Cllvm-args=-enable-global-merge-func";
-
-/// Returns the flags for the final binary's link-time code generation. Each was measured; together with [`OUTLINE_ALL`]
-/// they save about a thirtieth.
-pub(crate) fn final_flags(target: &str) -> [&'static str; 3] {
+/// The flags for the final binary's link-time code generation. Each was measured; together with [`OUTLINE_ALL`] they save
+/// about a thirtieth.
+pub(crate) const FINAL_FLAGS: [&str; 3] = [
+    // Disable loop optimizations that increase code size.
+    "-Cllvm-args=-disable-machine-licm -disable-lsr",
     // Inline functions with a single caller, and almost nothing else.
-    let inlining = if target.starts_with("x86_64") {
-        // Keep LLVM's limit on their size. Without it, wasmtime's `Engine::load_code` grows to 1.8 MB: it decodes about
-        // 640 fields, and the error paths copy hundreds of stack slots each.
-        "-Cllvm-args=-inline-threshold=5 -inline-call-penalty=0"
-    } else {
-        "-Cllvm-args=-inline-instr-cost=1 -inline-threshold=1 -inline-call-penalty=0"
-    };
-
-    [
-        // Disable loop optimizations that increase code size.
-        "-Cllvm-args=-disable-machine-licm -disable-lsr",
-        inlining,
-        "-Cllvm-args=-split-spill-mode=size",
-    ]
-}
+    "-Cllvm-args=-inline-instr-cost=1 -inline-threshold=1 -inline-call-penalty=0",
+    "-Cllvm-args=-split-spill-mode=size",
+];
 
 /// Returns a cargo command for a target that rebuilds the standard library crates in `library`, with extra rustc flags.
 pub(crate) fn cargo_for(subcommand: &str, target: &str, library: &str, extra_flags: &[&str]) -> Result<Command> {

@@ -12,7 +12,6 @@ use anyhow::{Context, Result};
 use super::board::boards_dir;
 use crate::debian::{self, Deb, Request};
 use crate::run::{output, run, which};
-use crate::small::MERGE_SIMILAR;
 
 /// The Debian suite that musl is taken from.
 const MUSL_SUITE: &str = "trixie";
@@ -40,8 +39,6 @@ pub(crate) struct Cross {
     pub(super) flags: &'static [&'static str],
     /// Flags that every program needs when it is linked.
     pub(super) link_flags: &'static [&'static str],
-    /// Size flags that apply only to the final binary.
-    pub(super) final_flags: &'static [&'static str],
 }
 
 /// Flags with which the compilers find the C library.
@@ -59,7 +56,6 @@ const CROSS: &[Cross] = &[
         // The Cortex-A53 of a Raspberry Pi 3 has this erratum, which no emulator shows.
         link_flags: &["-Clink-arg=--fix-cortex-a53-843419"],
         // They are in `linker_lto`.
-        final_flags: &[],
     },
     Cross {
         target: "riscv64gc-unknown-linux-musl",
@@ -67,7 +63,6 @@ const CROSS: &[Cross] = &[
         gcc: "riscv64-linux-gnu-gcc",
         flags: &["-Ctarget-feature=+relax,+save-restore", "-Ccode-model=small"],
         link_flags: &[],
-        final_flags: &[],
     },
     Cross {
         target: "armv7-unknown-linux-gnueabihf",
@@ -75,7 +70,6 @@ const CROSS: &[Cross] = &[
         gcc: "arm-linux-gnueabihf-gcc",
         flags: &["-Ctarget-feature=+thumb-mode"],
         link_flags: &[],
-        final_flags: &[],
     },
     Cross {
         target: "x86_64-unknown-linux-musl",
@@ -83,7 +77,6 @@ const CROSS: &[Cross] = &[
         gcc: "x86_64-linux-gnu-gcc",
         flags: &[],
         link_flags: &[],
-        final_flags: &[MERGE_SIMILAR],
     },
     Cross {
         target: "x86_64-unknown-linux-gnu",
@@ -91,7 +84,6 @@ const CROSS: &[Cross] = &[
         gcc: "x86_64-linux-gnu-gcc",
         flags: &[],
         link_flags: &[],
-        final_flags: &[MERGE_SIMILAR],
     },
 ];
 

@@ -119,13 +119,13 @@ impl Program {
 
         // These flags trade speed for size. The compiler is not kept in RAM, and pods wait for it.
         let is_shrunk = self == Self::Husk && board.optimization == Optimization::Full;
-        if is_shrunk && board.target.starts_with("aarch64") {
+        if is_shrunk && linker_lto::is_used_for(&board.target) {
             linker_lto::check_compiler(&cargo)?;
             cargo.args(linker_lto::flags());
         } else if is_shrunk {
             // Outlining everything would slow the interpreter of a 32-bit board down by 18 %.
             cargo.args((!board.target.starts_with("armv7")).then_some(small::OUTLINE_ALL));
-            cargo.args(small::final_flags(&board.target)).args(cross.final_flags);
+            cargo.args(small::FINAL_FLAGS);
         }
         let link_inputs = (is_shrunk && board.target.starts_with("riscv64")).then(|| build_dir.join("link.tar"));
         cargo.args(link_inputs.iter().map(|archive| format!("-Clink-arg=--reproduce={}", archive.display())));

@@ -36,6 +36,11 @@ const OPTIONS: &[&str] = &[
     "-enable-global-merge-func",
 ];
 
+/// Returns whether a target's program is optimised in this way.
+pub(super) fn is_used_for(target: &str) -> bool {
+    target.starts_with("aarch64") || target.starts_with("x86_64")
+}
+
 /// Returns rustc's flags for the final crate. With `lto = "fat"`, rustc then only joins all crates into one module of
 /// bitcode.
 pub(super) fn flags() -> Vec<String> {

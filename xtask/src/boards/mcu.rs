@@ -201,7 +201,7 @@ impl Mcu {
         let is_riscv = self.target.starts_with("riscv");
         let mut build = self.cargo("rustc")?;
         build.args(["--bin", program]).args(features.iter().flat_map(|feature| ["--features", feature]));
-        build.args(["--", "-Dwarnings", "-L"]).arg(layout).args(small::final_flags(&self.target));
+        build.args(["--", "-Dwarnings", "-L"]).arg(layout).args(small::FINAL_FLAGS);
         if self.file("loader").is_some() {
             // Both programs share any other linker script. `--nmagic` keeps the ELF header out of the loader's flash.
             build.arg("-L").arg(boards_dir().join(&self.board)).arg("-Clink-arg=--nmagic");
