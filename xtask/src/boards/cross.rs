@@ -55,7 +55,6 @@ const CROSS: &[Cross] = &[
         flags: &[],
         // The Cortex-A53 of a Raspberry Pi 3 has this erratum, which no emulator shows.
         link_flags: &["-Clink-arg=--fix-cortex-a53-843419"],
-        // They are in `linker_lto`.
     },
     Cross {
         target: "riscv64gc-unknown-linux-musl",
