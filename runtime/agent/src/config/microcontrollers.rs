@@ -29,7 +29,7 @@ pub(crate) struct MicrocontrollerEntry {
     pub(crate) name: String,
     /// `serial:PATH` or `tcp:HOST:PORT`. Default: none, so the board connects to `listen`.
     pub(crate) device: Option<String>,
-    /// The ID that `husk board image` has printed. Required without `device`. Default: any.
+    /// The ID that `husk board image` has printed. Required without `device`. Default: the first board on the line.
     pub(crate) id: Option<String>,
     /// Labels of its Node in a cluster. Default: none.
     pub(crate) labels: BTreeMap<String, String>,
