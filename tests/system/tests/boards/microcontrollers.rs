@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -22,6 +23,8 @@ use crate::boards::workstation::{Workstation, stdout_of};
 const NAMES: [&str; 2] = ["arm", "riscv"];
 /// Time in which all must be back, including the boot of the gateway and the back-off of its pods.
 const RECOVERY: Duration = Duration::from_secs(600);
+/// Temperature of the simulated sensor after a reset. It falls with each reading, until it stays at 0.
+const START_CELSIUS: i32 = 20;
 
 /// An emulated microcontroller.
 struct Chip {
@@ -117,14 +120,16 @@ fn ready_pods(site: &Site, label: &str) -> Option<[Value; 2]> {
         .then_some(pods)
 }
 
+/// Returns whether the subscriber's output has a reading of this chip within a range of degrees Celsius.
+fn has_reading(output: &str, name: &str, range: Range<i32>) -> bool {
+    let topic = format!("meters/{name}/celsius ");
+    output.lines().filter_map(|line| line.strip_prefix(&topic)?.parse().ok()).any(|celsius| range.contains(&celsius))
+}
+
 fn wait_for_new_readings(cloud: &Peer) {
     let seen = cloud.output().len();
     for name in NAMES {
-        let is_reading = |line: &str| {
-            let celsius = line.strip_prefix(&format!("meters/{name}/celsius ")).and_then(|text| text.parse().ok());
-            celsius.is_some_and(|celsius: i32| (10..40).contains(&celsius))
-        };
-        until_within(RECOVERY, name, || cloud.output()[seen..].lines().any(is_reading).then_some(()));
+        until_within(RECOVERY, name, || has_reading(&cloud.output()[seen..], name, 0..START_CELSIUS).then_some(()));
     }
 }
 
@@ -133,7 +138,9 @@ fn readings_outlive_a_rollout_and_a_hundred_power_cuts() {
     let Some(site) = Site::enter() else { return };
     let kubectl = |line: &str| stdout_of(site.plane.kubectl().current_dir(root()).args(line.split(' ')));
     let workstation = Workstation::new();
-    let broker = Peer::broker(&workstation.path(""));
+    // The gateway removes the workstation's directory before a failed test prints these logs.
+    let logs = tempfile::tempdir().expect("a directory");
+    let broker = Peer::broker(logs.path());
     let cloud = broker.subscribe("meters/# -v");
 
     workstation.husk(&["bundle", "keygen", "gateway"]);
@@ -208,6 +215,10 @@ fn readings_outlive_a_rollout_and_a_hundred_power_cuts() {
         ready_pods(&site, "thermometer").filter(|pods| has_image(pods, "thermometer:1"))
     });
     wait_for_new_readings(&cloud);
+    for name in NAMES {
+        assert!(has_reading(&cloud.output(), name, 1..START_CELSIUS), "{name} has published only zeros");
+    }
+
     let has_restarted = |pods: &[Value; 2]| pods.iter().all(|pod| app(pod)["restartCount"].as_u64() > Some(10));
     let restored = until_within(RECOVERY, "the neighbours", || ready_pods(&site, "neighbour").filter(has_restarted));
     assert_eq!(
