@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -21,6 +21,10 @@ pub const FAILED: i32 = 1;
 pub const BAD_INPUT: i32 = 2;
 /// Exit code of `husk run` after its `--timeout`.
 pub const TIMED_OUT: i32 = 124;
+
+/// The default of `husk.compileTimeout`. A run may take this much longer than other waits, because a
+/// JavaScript or Python guest compiles for minutes on a busy machine.
+const COMPILE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns the root of the repository.
 pub fn root() -> PathBuf {
@@ -169,7 +173,7 @@ impl Run {
     }
 
     fn next(&mut self) -> Option<Value> {
-        let left = TIMEOUT.saturating_sub(self.started_at.elapsed());
+        let left = (COMPILE_TIMEOUT + TIMEOUT).saturating_sub(self.started_at.elapsed());
         match self.objects.recv_timeout(left) {
             Ok(object) => Some(object),
             Err(RecvTimeoutError::Disconnected) => None,
