@@ -42,11 +42,20 @@ impl Workstation {
 
     /// Creates `VERSION.img`: the built image with another version, and with `files` replaced in its initramfs.
     pub(crate) fn slot_image(&self, version: &str, files: &[(&str, &str)]) {
+        self.patched_slot_image(version, files, |_| ());
+    }
+
+    /// Like [`slot_image`](Self::slot_image), but applies `patch` to the image and to the new files first, so that the
+    /// slot's checksum covers the result.
+    pub(crate) fn patched_slot_image(&self, version: &str, files: &[(&str, &str)], patch: impl Fn(&mut [u8])) {
         let (spec, path) = (&BOARD_SPEC.u_boot, self.path(&format!("{version}.img")));
-        fs::copy(&spec.slot, &path).expect("a slot image");
+        let mut built = fs::read(&spec.slot).expect("a slot image");
+        patch(&mut built);
+        fs::write(&path, built).expect("written");
         if version == first_version() {
             return;
         }
+
         let image = File::options().read(true).write(true).open(&path).expect("a file");
         image.set_len(SLOT_SIZE).expect("a size");
         let copy = |args: [&str; 3]| {
@@ -58,6 +67,8 @@ impl Workstation {
         for (name, content) in files.iter().chain(&[(RELEASE_FILE, release.as_str()), ("TRAILER!!!", "")]) {
             append_cpio_entry(&mut initramfs, name.trim_start_matches('/'), content);
         }
+        patch(&mut initramfs);
+
         self.write(checksums::FILE, checksums::list(&[("initramfs.img", &initramfs)]));
         self.write("initramfs.img", initramfs);
         copy(["-o", "initramfs.img", "::"]);

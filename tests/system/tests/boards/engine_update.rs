@@ -108,16 +108,13 @@ fn board_of_release_2_updates_and_rolls_back() {
 /// Creates an update whose agent and compiler report another engine version, and so reject all existing code.
 fn update_to_next_engine(workstation: &Workstation) {
     assert_eq!(ENGINE_VERSION.len(), NEXT_ENGINE.len());
-    workstation.slot_image(NEWER[0], &[]);
-    let path = workstation.path(&format!("{}.img", NEWER[0]));
-
-    let mut image = fs::read(&path).expect("an image");
-    let places: Vec<usize> =
-        (0..image.len()).filter(|at| image[*at..].starts_with(ENGINE_VERSION.as_bytes())).collect();
-    for at in places {
-        image[at..][..NEXT_ENGINE.len()].copy_from_slice(NEXT_ENGINE.as_bytes());
-    }
-    fs::write(path, image).expect("written");
+    workstation.patched_slot_image(NEWER[0], &[], |bytes| {
+        let places: Vec<usize> =
+            (0..bytes.len()).filter(|at| bytes[*at..].starts_with(ENGINE_VERSION.as_bytes())).collect();
+        for at in places {
+            bytes[at..][..NEXT_ENGINE.len()].copy_from_slice(NEXT_ENGINE.as_bytes());
+        }
+    });
 
     let mut release = crate::boards::card::release(NEWER[0]);
     release.engine = NEXT_ENGINE.into();
