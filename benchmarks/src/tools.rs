@@ -7,10 +7,16 @@ use anyhow::{Context, Result};
 use serde_json::json;
 use xtask::run::{cargo, run, target_dir, which};
 
+/// The features of the wasmtime CLI that the benchmarks use. The others would only lengthen its build.
+const WASMTIME_FEATURES: &str =
+    "run,serve,cache,cranelift,component-model-async,parallel-compilation,pooling-allocator";
+
 /// Returns the wasmtime CLI from the `PATH`, or else installs the major version that Husk uses from crates.io.
 pub(super) fn wasmtime() -> Result<PathBuf> {
     if installed_wasmtime().is_none() {
-        run(cargo().args(["install", "wasmtime-cli", "--version", "^48", "--locked", "--root"]).arg(tools_dir()))?;
+        let mut install = cargo();
+        install.args(["install", "wasmtime-cli", "--version", "^48", "--locked", "--root"]).arg(tools_dir());
+        run(install.args(["--no-default-features", "--features", WASMTIME_FEATURES]))?;
     }
     installed_wasmtime().context("`cargo install` has not installed wasmtime")
 }
