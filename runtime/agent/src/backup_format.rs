@@ -8,6 +8,7 @@ use std::path::{Component, Path};
 use flate2::read::GzDecoder;
 use husk_images::Digest;
 use husk_images::internal::{SavedIndex, hash_output};
+use husk_util::internal::data_dir::{self, Backup, Kind, paths_in};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tar::{Archive, Entry, EntryType};
@@ -31,9 +32,9 @@ pub(crate) const INDEX: &str = "images/index.json";
 pub(crate) const BLOBS: &str = "images/blobs/sha256";
 pub(crate) const BUNDLE_PODS: &str = "bundle-pods";
 /// The directories of images and bundles.
-pub(crate) const IMAGE_DIRS: [&str; 2] = ["images", BUNDLE_PODS];
+pub(crate) const IMAGE_DIRS: [&str; 2] = paths_in(Backup::Images);
 /// The directories that hold the data of claims.
-pub(crate) const CLAIM_DIRS: [&str; 2] = [husk_api::storage::VOLUMES_DIR, "claims"];
+pub(crate) const CLAIM_DIRS: [&str; 2] = paths_in(Backup::Claims);
 
 /// Maximum size of the header and of the summary in bytes.
 const MAX_DOCUMENT: u64 = 1 << 20;
@@ -205,13 +206,14 @@ fn is_plain(path: &Path) -> bool {
 /// Returns whether a backup may contain an entry other than a hard link. Only claims contain symlinks, which the agent
 /// never follows there.
 fn is_allowed(path: &Path, kind: EntryType) -> bool {
-    let is_in = |dirs: &[&str]| dirs.iter().any(|dir| path.starts_with(dir));
-    let depth = path.components().count();
-    let is_in_known_dir = is_in(&CLAIM_DIRS) || is_in(&IMAGE_DIRS) || is_in(&[CLUSTER]);
+    let top = path.iter().next().and_then(|name| data_dir::entry(Path::new(name)));
+    let Some(top) = top.filter(|top| top.backup.is_some_and(|part| part != Backup::Objects)) else { return false };
+
+    let is_top = path == Path::new(top.path);
     is_plain(path)
         && match kind {
-            EntryType::Directory => is_in_known_dir,
-            EntryType::Regular => (is_in_known_dir && depth > 1) || path == Path::new(AUTHORITY),
+            EntryType::Directory => top.kind != Kind::File,
+            EntryType::Regular => is_top == (top.kind == Kind::File),
             EntryType::Symlink | EntryType::GNUSparse => is_inside_claim(path),
             _ => false,
         }

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 
+use husk_util::internal::data_dir::owner_of;
+
 use crate::builtin::{ALIASES, BuiltinImage};
 use crate::reference::{InvalidName, Reference};
 
@@ -19,33 +21,6 @@ pub(crate) const NO_LINUX_IMAGES: &str = "Husk cannot run Linux images, only pro
 
 /// Environment variable that lists directories of guests.
 const IMAGES_VARIABLE: &str = "HUSK_IMAGES";
-
-/// The entries of the data directory that hold the agent's own state.
-const AGENT_STATE: &[&str] = &[
-    ".authority.pem.spare",
-    ".state.key.spare",
-    "authority.new",
-    "authority.pem",
-    "bundle-pods",
-    "bundles",
-    "claims",
-    "cluster",
-    "containers",
-    "credentials",
-    "images",
-    "memory-id",
-    "modules",
-    "pods",
-    "restore",
-    "restore.new",
-    "restore.old",
-    "state.journal-0",
-    "state.journal-1",
-    "state.key",
-    "state.redb",
-    "trust.d",
-    "volumes",
-];
 
 /// Resolves image names to files on the node.
 #[derive(Clone, Debug)]
@@ -218,7 +193,9 @@ fn beside(image: &str, base: &Path) -> Option<PathBuf> {
 /// The data directory is the `base` of API pods, so a name such as `volumes` would otherwise expose other pods' files.
 pub(crate) fn is_agent_state(image: &str, base: &Path, data_dir: &Path) -> bool {
     let overlaps_state = |path: PathBuf| {
-        let mut entries = AGENT_STATE.iter().filter_map(|name| data_dir.join(name).canonicalize().ok());
+        let Ok(entries) = data_dir.read_dir() else { return path.starts_with(data_dir) };
+        let own = entries.map_while(Result::ok).filter(|entry| entry.file_name().to_str().and_then(owner_of).is_some());
+        let mut entries = own.filter_map(|entry| entry.path().canonicalize().ok());
         entries.any(|entry| path.starts_with(&entry) || entry.starts_with(&path))
     };
     let path = base.join(image);

@@ -4,6 +4,7 @@ mod backoff;
 mod block_cache;
 #[cfg(feature = "tls")]
 mod certificate_time;
+mod data_dir;
 mod disk_fault;
 mod heap;
 mod http;
@@ -53,6 +54,11 @@ pub mod internal {
     #[cfg(feature = "tls")]
     pub mod certificate_time {
         pub use crate::certificate_time::{TIME_UNKNOWN_FILE, Verifier, verify_from};
+    }
+
+    /// The layout of the agent's data directory.
+    pub mod data_dir {
+        pub use crate::data_dir::{Backup, ENTRIES, Entry, Kind, Label, Spare, entry, is_pem, owner_of, paths_in};
     }
 
     /// Wrappers for spawning tasks.

@@ -19,6 +19,7 @@ mod crashes;
 mod cut_pulls;
 mod daemon;
 mod damage;
+mod data_dir;
 mod debugging;
 mod devices;
 mod diagnose;

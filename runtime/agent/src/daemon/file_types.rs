@@ -8,35 +8,34 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-/// The names that must not be directories. The store's lock works as one, and the absence of a marker such as
-/// `images/signed-only` would lift a restriction.
-const FILES: &str = "authority.pem husk.sock memory-id node-name state.journal-0 state.journal-1 state.key state.redb \
-                     state.redb.new bundle-pods/.turn cluster/authorities cluster/kubeconfig cluster/node-password \
-                     cluster/kubelet-server-current.pem cluster/recovery images/index.json images/lock images/retained";
-/// The names that must not be regular files.
-const DIRECTORIES: &str = "boards bundle-pods bundles claims cluster containers credentials drives images managed modules \
-                           otlp pods images/blobs images/blobs/sha256 images/copies images/leases images/parity \
-                           images/partial images/roots images/staging";
-/// Directories without which the agent runs. An empty file in their place is left, unless it has a second name.
-const OPTIONAL_DIRECTORIES: &str = "pod-logs volumes";
+use husk_util::internal::data_dir::{ENTRIES, Kind};
 
 /// Renames the entries of the wrong type, also those of microcontrollers. Deletes nothing, and leaves symlinks alone.
 pub(super) fn repair(data_dir: &Path) {
     let boards = fs::read_dir(data_dir.join("boards")).into_iter().flatten().map_while(Result::ok);
     for dir in boards.map(|board| board.path()).chain([data_dir.to_owned()]) {
-        repair_names(&dir, FILES, Metadata::is_dir);
-        repair_names(&dir, DIRECTORIES, Metadata::is_file);
-        repair_names(&dir, OPTIONAL_DIRECTORIES, |found| found.is_file() && (found.len() > 0 || found.nlink() > 1));
+        repair_entries(&dir);
     }
 }
 
-fn repair_names(dir: &Path, names: &str, is_wrong: fn(&Metadata) -> bool) {
-    for path in names.split_whitespace().map(|name| dir.join(name)) {
-        if let Some(found) = fs::symlink_metadata(&path).ok().filter(is_wrong)
+fn repair_entries(dir: &Path) {
+    for entry in ENTRIES {
+        let path = dir.join(entry.path);
+        if let Some(found) = fs::symlink_metadata(&path).ok().filter(|found| is_wrong(entry.kind, found))
             && let Err(error) = set_aside(&path, &found)
         {
             tracing::warn!("{}: cannot repair its file type: {error}; check the disk", path.display());
         }
+    }
+}
+
+fn is_wrong(expected: Kind, found: &Metadata) -> bool {
+    match expected {
+        Kind::File => found.is_dir(),
+        Kind::Directory => found.is_file(),
+        // An empty file is left, unless it has a second name.
+        Kind::OptionalDirectory => found.is_file() && (found.len() > 0 || found.nlink() > 1),
+        Kind::Other => false,
     }
 }
 

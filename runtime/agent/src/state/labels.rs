@@ -4,10 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use husk_util::internal::data_dir::{self, ENTRIES, Label};
 use husk_util::internal::lost_found::{label, label_entries};
-
-/// The directories whose entries are short-lived or can be created again, or that are not the agent's.
-const SKIPPED: [&str; 7] = ["claims", "containers", "lost+found", "modules", "otlp", "pod-logs", "pods"];
 
 /// Labels the directories that the start has created, which would otherwise cause a write on a node that has become idle.
 pub(crate) fn finish_start(data_dir: &Path) {
@@ -22,16 +20,18 @@ pub(crate) fn update(data_dir: &Path, period: Duration) {
         modified.is_ok_and(|modified| modified.elapsed().unwrap_or_else(|ahead| ahead.duration()) <= period)
     };
 
-    // The skipped directories themselves wait for a full pass.
+    // The directories with a shallow label wait for a full pass.
     if period == Duration::MAX {
         label_entries(data_dir);
     }
 
-    for parent in ["", "boards", "images/blobs"] {
+    let is_shallow = |path: &Path| data_dir::entry(path).is_some_and(|entry| entry.label == Label::Shallow);
+    let nested = ENTRIES.iter().filter(|entry| entry.label == Label::Nested).map(|entry| entry.path);
+    for parent in std::iter::once("").chain(nested) {
         let is_changed_top = parent.is_empty() && has_changed(data_dir);
         let entries = fs::read_dir(data_dir.join(parent)).into_iter().flatten().flatten();
 
-        for entry in entries.filter(|entry| !SKIPPED.iter().any(|name| entry.file_name() == *name)) {
+        for entry in entries.filter(|entry| !is_shallow(&Path::new(parent).join(entry.file_name()))) {
             let path = entry.path();
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) && has_changed(&path) {
                 label_entries(&path);

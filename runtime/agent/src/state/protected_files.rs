@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use husk_apiserver::Credentials;
+use husk_util::internal::data_dir::{ENTRIES, Spare, is_pem};
 use husk_util::internal::spare::{self, Removal, Writer};
 
 use crate::DaemonConfig;
@@ -66,30 +67,19 @@ pub fn protect_keys(data_dir: &Path, trusted_keys: &[PathBuf]) {
 
 /// Protects the data directory of the node, or that of one of its microcontrollers.
 fn protect_node(data_dir: &Path) {
-    spare::protect_directory(data_dir, Writer::Agent, &mut || {
-        // A mistyped new key is left for the user to correct.
-        let has_key = |text: &str| text.split_whitespace().any(is_256_bits);
-        spare::protect(&data_dir.join("state.key"), Removal::IsDamage, has_key);
-        spare::protect(&data_dir.join("authority.pem"), Removal::IsIntended, is_pem);
-    });
-
-    let dir = data_dir.join("cluster");
-    spare::protect_directory(&dir, Writer::Agent, &mut || {
-        let is_kubeconfig = |text: &str| text.contains("clusters") && text.contains("users");
-        spare::protect(&dir.join("kubeconfig"), Removal::IsDamage, is_kubeconfig);
-        spare::protect(&dir.join("recovery"), Removal::IsIntended, is_kubeconfig);
-        spare::protect(&dir.join("join"), Removal::IsIntended, |text| text.contains(' '));
-        spare::protect(&dir.join("authorities"), Removal::IsIntended, |text| text.ends_with('}'));
-        spare::protect(&dir.join("left"), Removal::IsIntended, |_| true);
-        spare::protect(&dir.join("node-password"), Removal::IsIntended, is_256_bits);
-        spare::protect(&dir.join("kubelet-server-current.pem"), Removal::IsIntended, is_pem);
-    });
+    protect_entries(data_dir, data_dir);
+    protect_entries(data_dir, &data_dir.join("cluster"));
 }
 
-fn is_256_bits(word: &str) -> bool {
-    word.len() == 64 && word.bytes().all(|digit| digit.is_ascii_hexdigit())
-}
-
-fn is_pem(text: &str) -> bool {
-    text.contains("-----END") && text.matches("-----BEGIN").count() == text.matches("-----END").count()
+/// Protects the files of one directory in `data_dir`.
+fn protect_entries(data_dir: &Path, dir: &Path) {
+    spare::protect_directory(dir, Writer::Agent, &mut || {
+        for entry in ENTRIES {
+            let Some(Spare { removal, is_valid }) = entry.spare else { continue };
+            let path = data_dir.join(entry.path);
+            if path.parent() == Some(dir) {
+                spare::protect(&path, removal, is_valid);
+            }
+        }
+    });
 }

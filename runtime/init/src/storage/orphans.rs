@@ -6,40 +6,32 @@
 use std::fs;
 use std::path::Path;
 
+use husk_util::internal::data_dir::{ENTRIES, Label};
 use husk_util::internal::lost_found;
 
-/// The paths in the encrypted directory that can return, parents first.
-const KNOWN: [&str; 16] = [
-    "board.yaml",
-    "hostname",
-    "credentials",
-    "pods",
-    "volumes",
-    "husk",
-    "husk/bundle-pods",
-    "husk/cluster",
-    "husk/images",
-    "husk/managed",
-    "husk/volumes",
-    "husk/state.journal-0",
-    "husk/state.journal-1",
-    "husk/state.key",
-    "husk/.state.key.spare",
-    "husk/state.redb",
-];
+/// The board's own entries of the encrypted directory that can return. The last is the agent's data directory.
+const KNOWN: [&str; 6] = ["board.yaml", "hostname", "credentials", "pods", "volumes", "husk"];
 
 /// The start of the paths of claims and of the files that record their owners.
 const CLAIMS: &str = "husk/volumes/pvc-";
 
 /// Moves the known paths and the claims back into the unlocked directory `vault`.
 pub(super) fn restore_all(lost_found: &Path, vault: &Path) {
-    KNOWN.iter().for_each(|name| restore(lost_found, name, &vault.join(name)));
+    let restore = |name: &str| restore(lost_found, name, &vault.join(name));
+    KNOWN.into_iter().for_each(restore);
+
+    for entry in ENTRIES.iter().filter(|entry| entry.label == Label::Trusted) {
+        restore(&format!("husk/{}", entry.path));
+        if entry.spare.is_some() {
+            restore(&format!("husk/.{}.spare", entry.path));
+        }
+    }
 
     for entry in fs::read_dir(lost_found).into_iter().flatten().map_while(Result::ok) {
         let label = lost_found::label_of(&entry.path()).unwrap_or_default();
         let name = label.to_str().unwrap_or_default();
         if name.strip_prefix(CLAIMS).is_some_and(|uid| !uid.contains('/')) {
-            restore(lost_found, name, &vault.join(name));
+            restore(name);
         }
     }
 }
@@ -69,6 +61,8 @@ mod tests {
     fn only_known_names_return() {
         for (label, is_known) in [
             ("husk/state.key", true),
+            ("husk/.state.key.spare", true),
+            ("husk/modules", false),
             ("unprovisioned/a", false),
             ("pods/a.yaml", false),
             ("husk/volumes/pvc-1", true),
