@@ -76,6 +76,7 @@ pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageErro
 #[doc(hidden)]
 pub mod internal {
     pub use crate::controllers::runner::{Controller, Next, Watches, run_controller};
+    pub use crate::storage::LAST_APPLIED;
     pub use husk_api::internal::object::Object;
 
     pub use crate::http::backup::{Backups, Claims, Existing, set_backups};

@@ -212,6 +212,9 @@ pub trait Storage: Send + Sync + 'static {
     }
 }
 
+/// The annotation in which `kubectl apply` repeats an object. It is empty in a [summary](Object::is_summary).
+pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
 /// Returns the whole object. A [summary](Object::is_summary) is completed from the disk, on a thread that may block.
 pub async fn load(object: Object) -> Result<Object, StorageError> {
     if !object.is_summary() {

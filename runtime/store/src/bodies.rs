@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use crate::cipher::DeviceKey;
 use crate::error::ReadError;
 use crate::object::Object;
+use crate::rows::MAX_CACHED;
 use crate::value::{ReadFailure, Value};
 
 /// Maximum total size of the replaced bodies that move into memory when their pages are freed. It covers the history.
@@ -29,9 +30,20 @@ pub(crate) struct Location {
 
 type Entry = (Weak<[u8]>, Location);
 
-/// Maps stubs to their locations. The lock is never held during I/O.
+/// A copy in memory of a stub's row, and the key that encrypts it.
+#[derive(Debug)]
+struct Resident {
+    stub: Arc<[u8]>,
+    row: Vec<u8>,
+    key: Option<DeviceKey>,
+}
+
+/// Maps stubs to their locations. The locks are never held during I/O.
 #[derive(Debug, Default)]
-pub(crate) struct Bodies(Mutex<HashMap<usize, Entry>>);
+pub(crate) struct Bodies {
+    entries: Mutex<HashMap<usize, Entry>>,
+    resident: Mutex<Vec<Resident>>,
+}
 
 impl Bodies {
     pub(crate) fn set(&self, stub: &Arc<[u8]>, location: Location) {
@@ -52,6 +64,10 @@ impl Bodies {
 
     /// Returns the stored bytes of a stub's row, and the key that encrypts them.
     pub(crate) fn read_row(&self, object: &Object) -> Result<(Vec<u8>, Option<DeviceKey>), ReadError> {
+        if let Some(copy) = self.resident().iter().find(|copy| Arc::ptr_eq(&copy.stub, &object.body)) {
+            return Ok((copy.row.clone(), copy.key.clone()));
+        }
+
         let failed = |cause| ReadError { key: object.key.clone(), cause };
         let locate = || {
             let location = self.entries().get(&object.body.as_ptr().addr()).map(|(_, location)| location.clone());
@@ -67,6 +83,36 @@ impl Bodies {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Returns whether all bodies are whole.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries().is_empty()
+    }
+
+    /// Keeps in memory the rows of the smallest `stubs`, up to [`MAX_CACHED`], and of no others.
+    pub(crate) fn set_resident(&self, mut stubs: Vec<Arc<Object>>) -> Result<(), ReadError> {
+        let mut chosen = Vec::new();
+        let mut budget = MAX_CACHED;
+        while let Some(smallest) = stubs.iter().min_by_key(|stub| stub.body_len()).cloned()
+            && smallest.body_len() <= budget
+        {
+            budget -= smallest.body_len();
+            stubs.retain(|stub| stub.key != smallest.key);
+            chosen.push(smallest);
+        }
+
+        self.resident().retain(|copy| chosen.iter().any(|object| Arc::ptr_eq(&copy.stub, &object.body)));
+        chosen.retain(|object| !self.resident().iter().any(|copy| Arc::ptr_eq(&copy.stub, &object.body)));
+
+        let mut result = Ok(());
+        for object in chosen {
+            match self.read_row(&object) {
+                Ok((row, key)) => self.resident().push(Resident { stub: object.body.clone(), row, key }),
+                Err(error) => result = Err(error),
+            }
+        }
+        result
     }
 
     /// Moves into memory the bodies that the snapshot `head` lacks, before their pages are used again. Only the history
@@ -95,6 +141,10 @@ impl Bodies {
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<usize, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn resident(&self) -> MutexGuard<'_, Vec<Resident>> {
+        self.resident.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

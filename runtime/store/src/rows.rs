@@ -12,6 +12,8 @@ pub(crate) const RESERVED_FACT: &str = "store.reserved";
 
 /// Size in bytes from which a Secret or a ConfigMap counts as large.
 pub(crate) const LARGE_ROW: usize = 8 << 10;
+/// Total size in bytes up to which large rows also stay in memory and in the database.
+pub(crate) const MAX_CACHED: usize = 1 << 20;
 
 /// A table of the store. The order of the variants is part of the journal's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

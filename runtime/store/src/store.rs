@@ -159,6 +159,23 @@ impl Store {
         if object.summary().is_some() { self.bodies.load(object).map(Arc::new) } else { Ok(object.clone()) }
     }
 
+    /// Returns whether any object may be a [stub](Object::summary).
+    #[doc(hidden)]
+    pub fn has_stubs(&self) -> bool {
+        !self.bodies.is_empty()
+    }
+
+    /// Lets [`load`](Self::load) return the present versions of these objects without the disk, in place of those of
+    /// the last call. If they exceed 1 MiB, the largest are left out. Must be called on a thread that may block.
+    ///
+    /// # Errors
+    /// Fails if a body cannot be read. The others are kept regardless.
+    #[doc(hidden)]
+    pub fn keep_in_memory(&self, keys: &[ObjectKey]) -> Result<(), ReadError> {
+        let objects = keys.iter().filter_map(|key| self.object(key));
+        self.bodies.set_resident(objects.filter(|object| object.summary().is_some()).collect())
+    }
+
     /// Returns all objects in a scope.
     pub fn list(&self, scope: Scope<'_>) -> List {
         let state = self.read();

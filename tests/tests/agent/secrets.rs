@@ -107,3 +107,26 @@ fn lost_key_locks_only_secrets() {
     let stored = world.get(&format!("{SECRETS}/db")).expect("a response").ok();
     assert_eq!(stored["data"]["password"], BASE64_STANDARD.encode(PASSWORD));
 }
+
+#[test]
+fn list_of_metadata_has_annotations_that_are_on_disk() {
+    use std::io::{Read as _, Write as _};
+
+    let world = World::with_empty_cache(&[]);
+    for name in ["a", "b", "c", "d"] {
+        let annotations = json!({"kubectl.kubernetes.io/last-applied-configuration": "the-copy"});
+        let metadata = json!({"name": name, "annotations": annotations});
+        let secret =
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"a": "A".repeat(400_000)}});
+        world.send("POST", "/api/v1/namespaces/default/secrets", &secret).ok();
+    }
+
+    let mut stream = std::os::unix::net::UnixStream::connect(world.path("husk.sock")).expect("connected");
+    let accept = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+    write!(stream, "GET /api/v1/secrets HTTP/1.0\r\nHost: localhost\r\nAccept: {accept}\r\n\r\n").expect("sent");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("a response");
+
+    assert_eq!(response.matches("the-copy").count(), 4);
+    assert!(response.contains("PartialObjectMetadataList"));
+}

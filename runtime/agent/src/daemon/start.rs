@@ -36,7 +36,7 @@ use crate::state::boot::boot;
 use crate::state::encryption;
 use crate::state::records::RecordWriter;
 use crate::state::recovery::{self, Bases, RecoveredPods};
-use crate::state::references::StoredReferences;
+use crate::state::references::{StoredReferences, resident};
 use crate::state::salvage::{self, PodHost};
 use crate::state::storage::StoreStorage;
 use crate::state::upkeep::{self, ProtectedFiles};
@@ -324,7 +324,7 @@ impl State {
     }
 }
 
-/// Serves backups, and starts the periodic verification of the agent's files.
+/// Serves backups, and starts the loops that guard against a failing disk.
 fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardStores, tasks: &mut Tasks) {
     let name = &config.node.node_name;
     let backups = Arc::new(NodeBackups::new(&state.store, config.node.data_dir.clone(), name.clone(), boards.clone()));
@@ -333,6 +333,9 @@ fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardS
 
     let verifying = upkeep::run(ProtectedFiles::new(config), state.store.clone(), state.objects.clone(), name.clone());
     tasks.spawn(named("the verification of files", verifying));
+
+    let loading = resident::run(state.store.clone(), state.version.clone());
+    tasks.spawn(named("the objects of pods", monitor("resident-objects", loading)));
 }
 
 /// Serves the uploads of modules and bundles, and starts to retain the modules that objects refer to.

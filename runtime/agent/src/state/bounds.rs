@@ -1,6 +1,7 @@
 //! The limits of the agent's store.
 
 use husk_api::internal::placeholder::is_placeholder;
+use husk_apiserver::internal::LAST_APPLIED;
 use husk_node::host::machine;
 use husk_store::internal::Bounds;
 use serde_json::Value;
@@ -24,6 +25,13 @@ fn without_data(body: &[u8]) -> Option<Vec<u8>> {
     let fields = object.as_object_mut()?;
     fields.remove("data");
     fields.remove("binaryData");
+
+    // This annotation repeats the data. Its key remains, to show that the metadata is incomplete.
+    if let Some(Value::String(copy)) =
+        object.pointer_mut("/metadata/annotations").and_then(|all| all.get_mut(LAST_APPLIED))
+    {
+        copy.clear();
+    }
 
     serde_json::to_vec(&object).ok().filter(|_| is_well_formed(&object) && !is_placeholder(&object))
 }

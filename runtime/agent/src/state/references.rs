@@ -2,6 +2,7 @@
 
 #[cfg(feature = "cluster")]
 mod cluster;
+pub(crate) mod resident;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -15,7 +15,7 @@ use crate::http::selection::Selection;
 use crate::http::serve::Completion;
 use crate::http::table::{Include, metadata_only, row};
 use crate::resource::Resource;
-use crate::storage::{Object, Snapshot, StorageError, load};
+use crate::storage::{LAST_APPLIED, Object, Snapshot, StorageError, load};
 
 /// Size in bytes at which a part of a streamed list is sent.
 const PART_BYTES: usize = 64 << 10;
@@ -146,7 +146,9 @@ impl Listing {
 
 /// Returns as much of an object as a format shows.
 pub(super) async fn load_for(form: Form, object: &Object) -> Result<Object, StorageError> {
-    if form == Form::Metadata { Ok(object.clone()) } else { load(object.clone()).await }
+    // A summary lacks the value of this annotation.
+    let is_sufficient = form == Form::Metadata && !object.meta().annotations().contains_key(LAST_APPLIED);
+    if is_sufficient { Ok(object.clone()) } else { load(object.clone()).await }
 }
 
 /// Returns the warning about an object, if it is a placeholder.

@@ -23,7 +23,7 @@ use crate::error::{is_fault, lacks_body};
 use crate::medium::Medium;
 use crate::meter::Meter;
 use crate::page::{self, Header, Kind, PAYLOAD, Page};
-use crate::rows::{Detail, Edit, RowKey, Rows};
+use crate::rows::{Detail, Edit, MAX_CACHED, RowKey, Rows};
 use crate::value::{Span, Value};
 
 /// Pages that are kept for deletions and pod records on a full disk.
@@ -34,8 +34,6 @@ const SMALL_GROWTH: usize = 16 << 10;
 const UNSEEN_FRAMES: u64 = 1 << 16;
 /// Number of frames between attempts to extend the files in advance, after a write error.
 const GROWTH_PAUSE: u64 = 128;
-/// Total size in bytes up to which large rows also stay in memory and in the database.
-const MAX_CACHED: usize = 1 << 20;
 /// Number of pages up to which a snapshot gets twice its size as room for transactions.
 const SMALL_SNAPSHOT: usize = 256;
 

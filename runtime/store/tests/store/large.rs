@@ -327,3 +327,19 @@ fn snapshot_without_restarts_serves_bodies() {
         assert_bodies(&store, (0..COUNT).chain([9, 0, 12]));
     }
 }
+
+#[test]
+fn chosen_bodies_outlast_the_disk_within_a_limit() {
+    let (machine, store) = filled();
+    let readable = || (0..COUNT).filter(|n| store.load(&object(&store, *n)).is_ok()).count();
+    let keys: Vec<ObjectKey> = (0..COUNT).flat_map(|n| [key(n), key(n)]).collect();
+    store.keep_in_memory(&keys).expect("readable");
+    compact(&store);
+
+    JOURNALS.iter().for_each(|name| machine.spoil(name, Bad::Unreadable, 0..usize::MAX));
+    assert_eq!(readable(), (1 << 20) / SIZE);
+
+    store.keep_in_memory(&[key(COUNT - 1), key(1)]).expect_err("one is unreadable");
+    assert_bodies(&store, [1]);
+    assert_eq!(readable(), 1);
+}

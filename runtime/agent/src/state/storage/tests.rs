@@ -83,6 +83,7 @@ async fn large_secrets_are_loaded_on_demand() {
     for name in ["a", "b", "c", "d", "e"] {
         let mut secret = object(name);
         secret["data"] = data.clone();
+        secret["metadata"]["annotations"][husk_apiserver::internal::LAST_APPLIED] = "x".repeat(9000).into();
         storage.write(&SECRETS.key("a", name), Expected::Absent, secret).await.expect("stored");
     }
 

@@ -6,16 +6,16 @@ use serde_json::Value;
 use super::set::FieldSet;
 use super::walk::{Comparison, fields_of};
 use crate::resources::put;
+use crate::storage::LAST_APPLIED;
 use crate::types::Type;
 
 /// The default manager of `kubectl apply --server-side`.
 pub(super) const KUBECTL: &str = "kubectl";
-const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Maximum total size of an object's annotations.
 const MAX_ANNOTATION_BYTES: usize = 256 << 10;
 
 fn annotation(object: &Value) -> Option<&str> {
-    view::meta(object).annotations().get(ANNOTATION).filter(|text| !text.is_empty())
+    view::meta(object).annotations().get(LAST_APPLIED).filter(|text| !text.is_empty())
 }
 
 /// Returns the fields that still have the values of the last client-side apply. `kubectl` takes them without a conflict.
@@ -39,7 +39,7 @@ pub(super) fn refresh(object: &mut Value, applied: &Value) {
     }
     let mut applied = applied.clone();
     if let Some(annotations) = applied.pointer_mut("/metadata/annotations") {
-        put(annotations, ANNOTATION, Value::Null);
+        put(annotations, LAST_APPLIED, Value::Null);
     }
     if applied.pointer("/metadata/annotations").is_some_and(Value::is_null) {
         put(&mut applied["metadata"], "annotations", Value::Null);
@@ -48,11 +48,11 @@ pub(super) fn refresh(object: &mut Value, applied: &Value) {
     // Go escapes these characters, which JSON has only within strings.
     let text = format!("{applied}\n").replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");
     let annotations = &mut object["metadata"]["annotations"];
-    annotations[ANNOTATION] = text.into();
+    annotations[LAST_APPLIED] = text.into();
 
     let entries = annotations.as_object().into_iter().flatten();
     if entries.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum::<usize>() > MAX_ANNOTATION_BYTES
     {
-        put(annotations, ANNOTATION, Value::Null);
+        put(annotations, LAST_APPLIED, Value::Null);
     }
 }
