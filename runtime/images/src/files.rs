@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use husk_util::internal::parent_dir;
 pub(crate) use husk_util::internal::sync_dir;
@@ -62,6 +63,12 @@ pub fn make_dir(path: &Path) -> io::Result<()> {
 /// Returns whether a path exists, or the disk has failed to look it up.
 pub(crate) fn may_exist(path: &Path) -> bool {
     path.try_exists().unwrap_or_else(|error| husk_util::internal::is_disk_fault(&error))
+}
+
+/// Returns the distance of a recorded time from the present. A time in the far future predates a reset of the clock, so
+/// it is old.
+pub(crate) fn age(time: SystemTime) -> Duration {
+    time.elapsed().unwrap_or_else(|ahead| ahead.duration())
 }
 
 /// Returns whether a file was modified in the last six hours. Marking it as used again is then not worth a write.

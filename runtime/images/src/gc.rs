@@ -7,8 +7,8 @@ use crate::config::ImagesConfig;
 use crate::digest::Digest;
 use crate::disk::Disk;
 use crate::error::{StoreError, io_error_at, is_full};
-use crate::partials;
 use crate::store::{ImageStore, StoredImage};
+use crate::{files, partials};
 
 /// Result of a garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -142,11 +142,11 @@ impl Disk {
 }
 
 fn is_old_enough(image: &StoredImage, config: &ImagesConfig) -> bool {
-    SystemTime::now().duration_since(image.imported).unwrap_or_default() >= config.minimum_age
+    files::age(image.imported) >= config.minimum_age
 }
 
 /// Returns the time since the image was last used, or imported if it was never used. Returns zero if the clock was set
-/// back.
+/// back, because a node that boots without the time must not lose its images while it has room for them.
 fn idle_time(image: &StoredImage, now: SystemTime) -> Duration {
     now.duration_since(image.last_used.unwrap_or(image.imported)).unwrap_or_default()
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crate::files;
 
@@ -15,7 +15,7 @@ pub(crate) fn sweep(dir: &Path, all: bool) -> u64 {
     let mut freed = 0;
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let (path, Ok(metadata)) = (entry.path(), entry.metadata()) else { continue };
-        let age = metadata.modified().ok().and_then(|time| SystemTime::now().duration_since(time).ok());
+        let age = metadata.modified().ok().map(files::age);
         if !all && age.is_none_or(|age| age < ABANDONED) {
             continue;
         }
@@ -35,6 +35,8 @@ pub(crate) fn sweep(dir: &Path, all: bool) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
     use super::*;
 
     #[test]
@@ -62,5 +64,16 @@ mod tests {
         drop(held);
         sweep(dir.path(), false);
         assert_eq!(left(), [""; 0]);
+    }
+
+    #[test]
+    fn only_the_far_future_is_old() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        for (name, lead) in [("near", Duration::from_secs(60)), ("far", ABANDONED * 365)] {
+            files::create(&dir.path().join(name)).expect("made").set_modified(SystemTime::now() + lead).expect("set");
+        }
+
+        sweep(dir.path(), false);
+        assert_eq!(["near", "far"].map(|name| dir.path().join(name).exists()), [true, false]);
     }
 }
