@@ -122,6 +122,13 @@ impl Node {
         self.retry_pending(now);
     }
 
+    /// Delays the next attempt to create a container or, without one, to set up the sandbox, after one has failed.
+    /// [`Input::TryAgain`] still applies.
+    #[doc(hidden)]
+    pub fn postpone_retry(&mut self, pod: &PodUid, container: Option<&str>, until: Instant) {
+        self.with_pod(self.now, pod, |pod, _| pod.postpone_retry(container, until));
+    }
+
     /// Records a warning event about a pod as a whole.
     #[doc(hidden)]
     pub fn warn(&mut self, now: Instant, pod: &PodUid, reason: &'static str, message: String) {

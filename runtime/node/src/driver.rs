@@ -13,6 +13,7 @@ mod network;
 mod pressure;
 mod readmission;
 mod restore;
+mod retries;
 mod sandboxes;
 mod saved_logs;
 mod shutdown;
@@ -370,6 +371,7 @@ impl Driver {
                     }
                 }
                 self.handle_input(Input::Applied { meta, spec: Box::new(spec) });
+                self.retry_if_unblocked(&pod);
                 self.update_endpoint(&pod);
             }
             Command::Update(local) => match PodUid::from(local.pod.metadata.uid.as_deref().unwrap_or_default()) {

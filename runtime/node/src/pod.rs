@@ -62,10 +62,24 @@ pub(crate) struct LocalPod {
     pub(crate) attached: Option<Attached>,
     /// The pod-level CPU and memory account in the engine. It exists for as long as the sandbox does.
     pub(crate) share: Option<husk_engine::Pod>,
-    /// Whether a setup or start failed, possibly because a referenced object is missing.
-    pub(crate) retry_on_reference_change: bool,
+    /// The parts of the pod whose last attempt to start has failed.
+    pub(crate) waits: Vec<Wait>,
     /// The sandbox operation in progress.
     pub(crate) operation: SandboxOperation,
+}
+
+/// A sandbox or a container that waits for another attempt.
+pub(crate) struct Wait {
+    /// The container's name, or `None` for the sandbox.
+    pub(crate) container: Option<Box<str>>,
+    /// The revisions of the required ConfigMaps and Secrets after the failure. A missing one has none.
+    pub(crate) revisions: Vec<Option<u64>>,
+}
+
+impl Wait {
+    pub(crate) fn lacks_object(&self) -> bool {
+        self.revisions.contains(&None)
+    }
 }
 
 /// A pod's network and the listeners of its host ports.
@@ -116,7 +130,7 @@ impl LocalPod {
             sandbox: None,
             attached: None,
             share: None,
-            retry_on_reference_change: false,
+            waits: Vec::new(),
             operation: SandboxOperation::None,
         }
     }
@@ -125,6 +139,11 @@ impl LocalPod {
     pub(crate) fn update(&mut self, new: Self) {
         self.pod.update(new.pod);
         (self.ephemeral, self.base, self.logs) = (new.ephemeral, new.base, new.logs);
+    }
+
+    /// Forgets the last failure of a container or, without one, of the sandbox.
+    pub(crate) fn end_wait(&mut self, container: Option<&str>) {
+        self.waits.retain(|wait| wait.container.as_deref() != container);
     }
 
     /// Returns the manifest file of a static pod.

@@ -1,6 +1,7 @@
 //! The objects that pods refer to: ConfigMaps, Secrets, claims, Services and NetworkPolicies.
 
 pub(crate) mod bound;
+pub(crate) mod required;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +33,16 @@ pub trait References: Send + Sync + 'static {
     #[doc(hidden)]
     fn read_error(&self, _resource: &str, _namespace: &str, _name: &str) -> Option<String> {
         None
+    }
+
+    /// Returns a number that increases with each change of an object of `configmaps` or `secrets`, if that may exist.
+    #[doc(hidden)]
+    fn revision(&self, resource: &str, namespace: &str, name: &str) -> Option<u64> {
+        let exists = match resource {
+            "secrets" => self.secret(namespace, name).is_some(),
+            _ => self.config_map(namespace, name).is_some(),
+        };
+        exists.then(|| *self.changes().borrow())
     }
 
     /// Returns the name under which this source provides a kept version of a ConfigMap or a Secret, if it has it.

@@ -172,3 +172,45 @@ fn pod_is_evicted_when_volume_exceeds_limit() {
     world.event("greedy", "Evicted", message);
     world.wait_until_running("modest");
 }
+
+/// Returns the number of a pod's failed attempts to start.
+fn failures(world: &World, pod: &str) -> u64 {
+    let path = format!("/api/v1/namespaces/default/events?fieldSelector=type=Warning,involvedObject.name={pod}");
+    let events = world.get(&path).expect("a response").ok();
+    events["items"].as_array().expect("a list").iter().filter_map(|event| event["count"].as_u64()).sum()
+}
+
+#[test]
+fn waiting_pods_are_retried_only_for_their_own_objects() {
+    let mut world = World::new(&[]);
+    let mounting = |volume: Value| {
+        let mut spec = shell("sleep 1000");
+        spec["volumes"] = json!([volume]);
+        spec["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+        spec
+    };
+    let mut spec = shell("sleep 1000");
+    spec["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "late"}}]);
+    world.create("env", &spec);
+    world.create("volume", &mounting(json!({"name": "v", "secret": {"secretName": "late"}})));
+    world.event("env", "Failed", "not found");
+    world.event("volume", "FailedMount", "not found");
+
+    // Nothing announces a host path, so the attempts of this pod show when the others would have had theirs.
+    world
+        .create("path", &mounting(json!({"name": "v", "hostPath": {"path": world.path("late"), "type": "Directory"}})));
+    world.event("path", "FailedMount", "");
+    let before = ["env", "volume"].map(|pod| failures(&world, pod));
+    put(&world, "Secret", "unrelated", &json!({}));
+    world.until("a second attempt", |world| (failures(world, "path") > 1).then_some(()));
+    std::fs::create_dir(world.path("late")).expect("created");
+    world.wait_until_running("path");
+    assert_eq!(["env", "volume"].map(|pod| failures(&world, pod)), before);
+
+    // The long delay does not outlast the agent.
+    world.terminate();
+    world.start();
+    put(&world, "Secret", "late", &json!({}));
+    world.wait_until_running("env");
+    world.wait_until_running("volume");
+}

@@ -213,6 +213,10 @@ impl References for StoredReferences {
         read_error(&self.store, &ObjectKey::new(resource, namespace, name), |summary| !is_replica(summary))
     }
 
+    fn revision(&self, resource: &str, namespace: &str, name: &str) -> Option<u64> {
+        Some(self.store.object(&key_for(resource, namespace, name))?.version)
+    }
+
     fn kept_name(&self, namespace: &str, id: &str) -> Option<String> {
         kept_name(&self.store, namespace, id)
     }

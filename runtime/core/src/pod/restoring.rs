@@ -135,6 +135,9 @@ impl Pod {
                 *at = (*at).min(latest);
             }
         }
+
+        // The driver that has postponed a retry no longer watches for the missing object.
+        self.try_again(now + super::starting::CREATE_RETRY_DELAY);
     }
 
     /// Drops a container's pending action and marks its running instance as exited.

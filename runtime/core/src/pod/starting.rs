@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::slot::{Hold, Pulling, SlotState};
-use super::{Pod, SyncContext};
+use super::{Pod, SandboxState, SyncContext};
 use crate::backoff::{self, BackoffConfig, GoDuration};
 use crate::event::EventKind;
 use crate::ids::InstanceRef;
@@ -15,7 +15,7 @@ use crate::status::CowStr;
 use crate::time::{Duration, Instant};
 
 /// Delay before retrying a container whose configuration or creation failed: upstream's pod back-off.
-const CREATE_RETRY_DELAY: Duration = Duration::from_secs(10);
+pub(super) const CREATE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// How long a failed pull is reported as `ErrImagePull` before it becomes `ImagePullBackOff`: upstream's sync period.
 const PULL_ERROR_DURATION: Duration = Duration::from_secs(1);
@@ -184,6 +184,22 @@ impl Pod {
     pub(super) fn schedule_retry(&mut self, index: usize, reason: CowStr, message: String, context: &SyncContext<'_>) {
         let retry_at = Some(context.now + CREATE_RETRY_DELAY);
         self.slots[index].hold = Some(Hold { reason, message, retry_at, then: None });
+    }
+
+    pub(crate) fn postpone_retry(&mut self, container: Option<&str>, until: Instant) {
+        let retry_at = match (container, &mut self.sandbox) {
+            (None, SandboxState::None { retry_at }) => retry_at.as_mut(),
+            (None, _) => None,
+            (Some(name), _) => {
+                let hold = self.slots.iter_mut().find(|slot| *slot.name == *name).and_then(|slot| slot.hold.as_mut());
+                let causes = [reasons::CREATE_CONTAINER_CONFIG_ERROR, reasons::CREATE_CONTAINER_ERROR];
+                hold.filter(|hold| causes.contains(&&*hold.reason)).and_then(|hold| hold.retry_at.as_mut())
+            }
+        };
+
+        if let Some(retry_at) = retry_at {
+            *retry_at = until.max(*retry_at);
+        }
     }
 
     /// Changes `ErrImagePull` to `ImagePullBackOff` once its time has passed.

@@ -306,3 +306,19 @@ fn exit_codes_pass_through_and_traps_are_mapped() {
         assert_eq!(world.phase(), phase, "{outcome:?}");
     }
 }
+
+#[test]
+fn postponed_retry_still_happens() {
+    let fails = Life::StartFails("CreateContainerConfigError", "secret \"s\" not found");
+    let script = Script { instance_runs: vec![fails, Life::Forever], ..Script::default() };
+    let mut world = World::empty(Default::default(), &[("a0", script)]);
+    world.sandbox_failures = 1;
+    world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
+
+    for (now, container, until) in [(1.0, None, 100), (101.0, Some("a0"), 300)] {
+        world.run_until(now);
+        world.node.postpone_retry(&world.uid, container, husk_core::Instant::from_secs(1000 + until));
+    }
+    world.run_until(400.0);
+    assert_eq!(world.starts("a0"), [100.0, 300.0]);
+}

@@ -235,12 +235,10 @@ impl Driver {
         let (container, user) = match result {
             Ok(created) => created,
             Err(StartError { reason, message, .. }) => {
-                if let Some(local) = self.pods.get_mut(&instance.pod) {
-                    local.retry_on_reference_change = true;
-                }
-                self.handle_input(Input::StartFailed { instance, reason: reason.into(), message });
+                self.handle_input(Input::StartFailed { instance: instance.clone(), reason: reason.into(), message });
+                self.schedule_retry(&instance.pod, Some(&instance.container));
                 if version != self.deps.references_version() {
-                    self.references_changed();
+                    self.handle_input(Input::TryAgain { pod: instance.pod });
                 }
                 return;
             }
@@ -254,6 +252,7 @@ impl Driver {
         let id = container.id().to_owned();
         if let Some(local) = self.pods.get_mut(&instance.pod) {
             local.users.insert(instance.container.to_string(), user);
+            local.end_wait(Some(&instance.container));
             local.pod.compact();
         }
         let spec = self.node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));

@@ -129,7 +129,8 @@ impl Driver {
         // The pod is forgotten only after its teardown, which waits for this setup.
         let Some(local) = self.pods.get_mut(&pod) else { return };
         let work = std::mem::take(&mut local.operation);
-        local.retry_on_reference_change = result.is_err();
+        let has_failed = result.is_err();
+        local.end_wait(None);
         let input = match result {
             Ok(sandbox) => {
                 let ips = local.set_addresses(&self.network.current_addresses());
@@ -151,10 +152,14 @@ impl Driver {
             SandboxOperation::SettingUp { then_tear_down: Some(attempt), .. } => return self.tear_down(pod, attempt),
             _ => self.handle_input(input),
         }
+        if has_failed {
+            self.schedule_retry(&pod, None);
+        }
         self.watch_limits(&pod);
         // A ConfigMap or Secret changed during the setup, which may have read the old version.
         if version != self.deps.references_version() {
-            self.references_changed();
+            self.handle_input(Input::TryAgain { pod });
+            self.update_volumes();
         }
     }
 
@@ -209,9 +214,9 @@ impl Driver {
     pub(super) fn references_changed(&mut self) {
         self.recheck_claims();
         let waiting: Vec<PodUid> =
-            self.pods.iter().filter(|(_, local)| local.retry_on_reference_change).map(|(pod, _)| pod.clone()).collect();
+            self.pods.iter().filter(|(_, local)| !local.waits.is_empty()).map(|(pod, _)| pod.clone()).collect();
         for pod in waiting {
-            self.handle_input(Input::TryAgain { pod });
+            self.retry_if_unblocked(&pod);
         }
         self.update_volumes();
     }

@@ -85,6 +85,13 @@ impl References for ClusterReferences {
         read_error(&self.copies.store, &ObjectKey::new(resource, namespace, name), is_replica)
     }
 
+    fn revision(&self, resource: &str, namespace: &str, name: &str) -> Option<u64> {
+        let kind = if resource == "secrets" { CopyKind::Secret } else { CopyKind::ConfigMap };
+        let stored =
+            kind.resources().filter_map(|resource| self.copies.store.object(&key_for(resource, namespace, name)));
+        stored.map(|object| object.version).max()
+    }
+
     fn kept_name(&self, namespace: &str, id: &str) -> Option<String> {
         kept_name(&self.copies.store, namespace, id)
     }
