@@ -162,3 +162,13 @@ fn unusable_output_is_an_error() {
     }
     assert!(world.path("link").is_symlink());
 }
+
+#[test]
+fn header_values_are_removed() {
+    let config =
+        format!("husk:\n  otlp:\n    headers: {{X-Team: {MARKER}-1,\n    X-Site: {MARKER}-2}}\n    logs: false\n");
+    let files = diagnose(&World::configured(&config), &[]);
+
+    assert!(files["system/config.yaml"].contains("logs: false"));
+    assert_eq!(files.iter().find(|(_, text)| text.contains(MARKER)), None);
+}

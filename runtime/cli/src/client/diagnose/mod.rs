@@ -1,6 +1,7 @@
 //! `husk diagnose`: writes the state and the logs of a node into one archive, without credentials.
 
 mod archive;
+mod config;
 mod forms;
 mod objects;
 mod redactor;
@@ -119,6 +120,9 @@ impl Diagnose {
             objects::strip(document, &mut report.redactor);
         }
         let files = self.system_files(source, &status).await;
+        if let Some(yaml) = files.get(config::NAME) {
+            config::collect_headers(yaml, &mut report.redactor);
+        }
         let pods = documents.get(PODS).cloned().unwrap_or_default();
         if let Some(events) = documents.get_mut(EVENTS) {
             unknown_secrets::remove_quotes(events, &pods, &unknown);
@@ -128,7 +132,7 @@ impl Diagnose {
         }
         for (name, content) in files {
             let content = report.redactor.redact(&content);
-            let content = if name == "config.yaml" { without_comments(&content) } else { content };
+            let content = if name == config::NAME { config::strip(&content) } else { content };
             report.archive.add(&format!("system/{name}"), &content)?;
         }
         if let Some(metrics) = source.text("/metrics").await {
@@ -141,7 +145,7 @@ impl Diagnose {
                     None => self.add_pod(pod, source, &mut report).await?,
                     Some(secret) => source.omissions.push(format!(
                         "logs and timeline of pod {name}: they cannot be redacted, because its Secret \"{secret}\" is \
-                         not on the node; read them with `husk logs`"
+                         not on the node or has changed; read them with `husk logs`"
                     )),
                 }
             }
@@ -232,16 +236,6 @@ fn names(pods: &Value) -> Vec<&str> {
         names.extend(containers::names(pod));
     }
     names
-}
-
-/// Returns YAML without its comments, which may hold a password in any form. The line numbers stay the same.
-fn without_comments(yaml: &str) -> String {
-    let is_comment = |line: &str, at: usize| line[..at].chars().next_back().is_none_or(char::is_whitespace);
-    let lines = yaml.lines().map(|line| {
-        let comment = line.match_indices('#').find(|(at, _)| is_comment(line, *at));
-        line[..comment.map_or(line.len(), |(at, _)| at)].trim_end()
-    });
-    lines.flat_map(|line| [line, "\n"]).collect()
 }
 
 /// Returns `husk-diagnose-NODE-TIME`, with only the characters of the node's name that are safe in a file name.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use husk_api::internal::trial::KEPT;
 use husk_api::replica::is_replica;
 use serde_json::Value;
 
@@ -17,18 +18,22 @@ const QUOTING_EVENTS: &[&str] = &["FailedPostStartHook", "FailedPreStopHook", "P
 pub(super) type UnknownSecrets = BTreeMap<String, String>;
 
 /// Returns the pods in a list that have run with a Secret that is not in `secrets`, and removes their termination
-/// messages. Such a Secret was deleted, cannot be decrypted, or is a cluster's and hidden by a local one.
+/// messages. Such a Secret was deleted, cannot be decrypted, is a cluster's and hidden by a local one, or is an earlier
+/// version that the node keeps for a held or restored pod.
 pub(super) fn find(pods: &mut Value, secrets: &Value) -> UnknownSecrets {
     let mut found = UnknownSecrets::new();
     for pod in pods["items"].as_array_mut().into_iter().flatten().filter(|pod| has_run(pod)) {
         let (metadata, mut names) = (&pod["metadata"], Vec::new());
         collect_references(&pod["spec"], &mut names);
+        let kept: Value = serde_json::from_slice(text(&metadata["annotations"][KEPT]).as_bytes()).unwrap_or_default();
         let is_listed = |name: &str| {
+            let pinned = kept["objects"][&format!("secrets/{name}")].as_str();
             items(&secrets["items"]).iter().any(|secret| {
                 let own = &secret["metadata"];
                 own["name"] == name
                     && own["namespace"] == metadata["namespace"]
                     && is_replica(secret) == is_replica(pod)
+                    && pinned.is_none_or(|id| id == format!("{}.{}", text(&own["uid"]), text(&own["resourceVersion"])))
             })
         };
         if let Some(name) = names.into_iter().find(|name| !is_listed(name)) {
@@ -103,9 +108,12 @@ mod tests {
             pod("deleted", "gone", "terminated", json!({})),
             pod("waiting", "gone", "waiting", json!({})),
             pod("hidden", "db", "running", json!({"husk.dev/replica": "true"})),
+            pod("reverted", "db", "running", json!({KEPT: r#"{"objects": {"secrets/db": "u.6"}}"#})),
+            pod("unchanged", "db", "running", json!({KEPT: r#"{"objects": {"secrets/db": "u.7"}}"#})),
         ]});
-        let found = find(&mut pods, &json!({"items": [{"metadata": {"namespace": "plant", "name": "db"}}]}));
-        assert_eq!(json!(found), json!({"plant/deleted": "gone", "plant/hidden": "db"}));
+        let metadata = json!({"namespace": "plant", "name": "db", "uid": "u", "resourceVersion": "7"});
+        let found = find(&mut pods, &json!({"items": [{"metadata": metadata}]}));
+        assert_eq!(json!(found), json!({"plant/deleted": "gone", "plant/hidden": "db", "plant/reverted": "db"}));
         let message = |n: usize| &pods["items"][n]["status"]["containerStatuses"][0]["state"]["terminated"]["message"];
         assert_eq!([message(0), message(1)], ["text", REDACTED]);
     }
