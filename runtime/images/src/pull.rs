@@ -13,6 +13,7 @@ mod signed_only;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{self, Arc, PoisonError};
 
 use husk_core::io::PodUid;
@@ -63,6 +64,7 @@ struct Inner {
     reserved: sync::Mutex<BTreeMap<PodUid, Vec<Arc<Lease>>>>,
     /// Garbage collection is paused while a clone of this exists.
     pause: Arc<()>,
+    is_importing: Arc<AtomicBool>,
 }
 
 /// Settings that can be replaced while the agent runs.
@@ -152,6 +154,7 @@ impl Images {
             refusals: Refusals::default(),
             reserved,
             pause: Arc::default(),
+            is_importing: Arc::default(),
         };
         Self(Arc::new(inner), LinuxImages::Inspected)
     }
@@ -168,6 +171,12 @@ impl Images {
     /// A stored image whose key is not among them counts as unsigned.
     pub fn set_trusted_keys(&self, paths: Vec<PathBuf>) {
         self.0.store.trust_only(paths, is_revoked);
+    }
+
+    /// Returns the flag to set while bundles are about to be imported. An absent image then does not count as unsigned.
+    #[doc(hidden)]
+    pub fn importing_flag(&self) -> Arc<AtomicBool> {
+        self.0.is_importing.clone()
     }
 
     /// Opens a stored image, unless it lacks a signature that the node requires.
@@ -268,7 +277,9 @@ impl Images {
         let PullRequest { name, pin, base, policy } = request;
         let here = |found| Ok(LocalLookup::Found(Box::new(found)));
         if self.0.signed_only {
-            let found = signed_only::find(name, base, &settings.table, &self.0.store);
+            let is_importing = self.0.is_importing.load(Ordering::Acquire);
+            let if_absent = if is_importing { signed_only::awaited } else { signed_only::absent };
+            let found = signed_only::find(name, base, &settings.table, &self.0.store, if_absent);
             let wants_pull = *policy == PullPolicy::Always || *policy == PullPolicy::IfNotPresent && found.is_err();
             let registries = settings.config.registries.as_ref().filter(|_| wants_pull);
             return match registries

@@ -317,3 +317,20 @@ fn rejected_bundle_does_not_replace_later_one() {
     assert_eq!(import_count(&world), 1, "{}", world.log());
     world.wait_until_running("two-edge-7");
 }
+
+#[test]
+fn absent_image_waits_for_an_arriving_bundle() {
+    let mut world = World::configured("husk: {requireSignedBundles: true}");
+    let file = world.data.join("bundles/edge.tar");
+    let waiting = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0]["state"]["waiting"].to_string();
+    world.until("the inbox", |_| fs::write(&file, "part").ok());
+
+    world.create("app", &json!({"containers": [{"name": "app", "image": "registry.example/app:1"}]}));
+    world.pod_until("app", |pod| {
+        fs::write(&file, "part").expect("written");
+        waiting(pod).contains("waiting for the import")
+    });
+
+    // The file stops changing, and is rejected.
+    world.pod_until("app", |pod| waiting(pod).contains("SignatureValidationFailed"));
+}

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use husk_apiserver::{Api, Listener, Memory, Objects, Registry, ServiceConfig, controllers, serve_connections};
@@ -121,6 +122,8 @@ impl Daemon {
             options.allowed_host_paths,
         )?;
         let node = Arc::new(LocalNode::from(kubelet));
+        // Pods can start before the first scan for bundles, which clears the flag.
+        node.images().importing_flag().store(config.bundles.is_some(), Ordering::Release);
         state.objects = with_resource_metrics(state.objects, &node);
         let inspector = Arc::new(NodeInspector::new(&node, state.clock, &config.node.data_dir));
         let api = new_api(&config, &state, &node, services).with_authority(authority).with_inspector(inspector.clone());
@@ -447,7 +450,7 @@ async fn start_bundles(
 ) -> Option<RescanHandle> {
     let source = config.bundles.clone()?;
     let target = bundle_target(config, node);
-    let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects).await;
+    let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects, node.images()).await;
     tasks.spawn(named("the bundles", monitor("bundles", importer)));
     Some(inbox)
 }

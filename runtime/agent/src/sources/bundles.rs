@@ -7,7 +7,7 @@ use std::path::Path;
 
 use husk_apiserver::Objects;
 use husk_images::bundle::{ForNode, finish_interrupted_import, pods_dir};
-use husk_images::{ImageStore, files};
+use husk_images::{ImageStore, Images, files};
 
 use crate::node_events::{self, NodeEvent};
 use crate::sources::bundles::inbox::{BundlesConfig, Inbox, InboxEvent, RescanHandle};
@@ -19,6 +19,7 @@ pub(crate) async fn start(
     data_dir: &Path,
     node: ForNode,
     objects: &Objects,
+    images: &Images,
 ) -> (RescanHandle, impl Future<Output = ()> + use<>) {
     let (dir, data, signed_only) = (config.folder.clone(), data_dir.to_owned(), config.signed_only);
     let prepared = husk_engine::task::spawn_blocking(move || prepare_state(&dir, &data, signed_only)).await;
@@ -29,6 +30,7 @@ pub(crate) async fn start(
     let (objects, name) = (objects.clone(), node.name.clone());
     let mut inbox = Inbox::new(config, data_dir.to_owned(), node);
     inbox.is_prepared = problems.is_empty();
+    inbox.is_importing = images.importing_flag();
     let rescan = inbox.rescan_handle();
     let watcher = inbox.run(move |event| {
         let (objects, name) = (objects.clone(), name.clone());

@@ -18,6 +18,7 @@ pub(super) fn find(
     base: &Path,
     table: &ImageTable,
     store: &ImageStore,
+    if_absent: fn(&str) -> ImageUnavailable,
 ) -> Result<ResolvedImage, ImageUnavailable> {
     if let Some(path) = table.user_mapping(name) {
         return open(path.clone());
@@ -35,7 +36,7 @@ pub(super) fn find(
             Some(key) => refused(name, &format!("is signed by key {key}, which is no longer trusted")),
             None => refused(name, "is not signed"),
         }),
-        Ok(None) => table.guest_of_node(name).map_err(|_| refused(name, "is not on the node")).and_then(open),
+        Ok(None) => table.guest_of_node(name).map_err(|_| if_absent(name)).and_then(open),
         Err(error) => Err(damaged(&error)),
     }
 }
@@ -48,6 +49,17 @@ pub(super) fn pullable(name: &str, base: &Path, table: &ImageTable, registries: 
         }
         _ => None,
     }
+}
+
+/// Returns the error for an image that the node lacks.
+pub(super) fn absent(name: &str) -> ImageUnavailable {
+    refused(name, "is not on the node")
+}
+
+/// Returns the error for an image that may be in a bundle that is not imported yet.
+pub(super) fn awaited(name: &str) -> ImageUnavailable {
+    let message = format!("`{name}` is not on the node yet: waiting for the import of the bundles in husk.bundlesPath");
+    ImageUnavailable { reason: reasons::ERR_IMAGE_PULL, message }
 }
 
 fn refused(name: &str, why: &str) -> ImageUnavailable {

@@ -92,6 +92,8 @@ pub(crate) struct Inbox {
     has_scanned: bool,
     /// Whether the bundle state of the previous run has been recovered.
     pub(super) is_prepared: bool,
+    /// Set while an entry is being written or imported.
+    pub(super) is_importing: Arc<AtomicBool>,
     /// State of each entry, by path.
     seen: BTreeMap<PathBuf, EntryState>,
     /// Key errors that have already been reported.
@@ -135,6 +137,7 @@ impl Inbox {
             retry_all,
             has_scanned: false,
             is_prepared: true,
+            is_importing: Arc::default(),
             seen,
             reported_key_errors,
         }
@@ -159,6 +162,7 @@ impl Inbox {
                 Err(panic) => std::panic::resume_unwind(panic.into_panic()),
             };
             self = inbox;
+            self.is_importing.store(!has_settled, Ordering::Release);
             if !events.is_empty() {
                 report(events).await;
             }
@@ -223,6 +227,7 @@ impl Inbox {
     }
 
     fn import_all(&mut self, paths: Vec<PathBuf>) -> Vec<InboxEvent> {
+        self.is_importing.store(true, Ordering::Release);
         let (trust, problems) =
             Trust::read(&husk_images::internal::managed_keys_or(self.config.keys.clone(), &self.data_dir));
         let may_lack_key = problems.iter().any(husk_images::internal::is_read_failure);
