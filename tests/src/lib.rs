@@ -3,5 +3,6 @@
 #![forbid(unsafe_code)]
 
 pub mod card;
+pub mod neighbours;
 pub mod tutorial;
 pub mod vectors;

@@ -41,6 +41,8 @@ pub mod registry;
 #[cfg(feature = "e2e")]
 pub mod site;
 #[cfg(feature = "e2e")]
+pub mod small_machine;
+#[cfg(feature = "e2e")]
 pub mod tls;
 #[cfg(feature = "e2e")]
 pub mod wat;

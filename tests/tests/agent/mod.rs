@@ -42,6 +42,7 @@ mod many_crashes;
 mod many_pods;
 mod memory;
 mod memory_qos;
+mod neighbours;
 mod observing;
 mod offline;
 mod owners;

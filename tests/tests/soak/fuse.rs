@@ -1,4 +1,4 @@
-//! Serves a card as a single file through FUSE, for a loop device.
+//! FUSE servers: a card as a single file for a loop device, and a directory that hangs.
 //!
 //! If the test is killed, its threads and the unmounting of ext4 may still wait for the card. They end only when the
 //! FUSE connection closes. The server's thread therefore shares neither its descriptors nor the mount namespace with
@@ -10,7 +10,8 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread;
 
 use husk_test_support::hosts::check;
@@ -19,20 +20,25 @@ use husk_tests::card::{Card, IoError};
 pub(crate) const DEVICE: &str = "/dev/fuse";
 
 /// Opcodes and flags of `linux/fuse.h`.
+const LOOKUP: u32 = 1;
 const FORGET: u32 = 2;
 const GETATTR: u32 = 3;
 const OPEN: u32 = 14;
 const READ: u32 = 15;
 const WRITE: u32 = 16;
+const STATFS: u32 = 17;
 const FSYNC: u32 = 20;
 const INIT: u32 = 26;
+const OPENDIR: u32 = 27;
+const READDIR: u32 = 28;
 const INTERRUPT: u32 = 36;
 const BATCH_FORGET: u32 = 42;
 const BIG_WRITES: u32 = 1 << 5;
 const DIRECT_IO: u32 = 1;
 
 const MAX_WRITE: u32 = 128 << 10;
-const MODE: u32 = libc::S_IFREG | 0o600;
+const FILE_MODE: u32 = libc::S_IFREG | 0o600;
+const DIR_MODE: u32 = libc::S_IFDIR | 0o777;
 /// Positions in a request. The last three are those of a read or a write.
 const OPCODE: usize = 4;
 const ID: usize = 8;
@@ -40,20 +46,71 @@ const OFFSET: usize = 48;
 const LENGTH: usize = 56;
 const DATA: usize = 80;
 
+/// The body of a response, or an error number.
+type Response = Result<Vec<u8>, i32>;
+
+/// A mounted directory in which looking up a file never returns, as on a stuck disk.
+pub(crate) struct Share {
+    target: CString,
+    is_hung: Arc<AtomicBool>,
+}
+
+impl Share {
+    pub(crate) fn mount(dir: &Path) -> Self {
+        std::fs::create_dir(dir).expect("a directory");
+        let is_hung = Arc::new(AtomicBool::new(false));
+        let share = Self { target: c_path(dir), is_hung: is_hung.clone() };
+
+        spawn_server(dir, DIR_MODE, move |opcode, _| match opcode {
+            _ if is_hung.load(Ordering::Relaxed) => None,
+            LOOKUP => None,
+            GETATTR => Some(Ok(attributes(DIR_MODE, 0, 0))),
+            // `fuse_statfs_out` and `fuse_open_out`.
+            STATFS => Some(Ok(words(&[0; 20]))),
+            OPENDIR => Some(Ok(words(&[0; 4]))),
+            READDIR => Some(Ok(Vec::new())),
+            _ => Some(Err(libc::ENOSYS)),
+        });
+        share
+    }
+
+    /// Leaves all further requests unanswered, like a dead file server.
+    pub(crate) fn hang(&self) {
+        self.is_hung.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Share {
+    /// Aborts the unanswered requests. Until then, not even SIGKILL ends a process that waits for one.
+    fn drop(&mut self) {
+        // SAFETY: The string ends with NUL.
+        unsafe { libc::umount2(self.target.as_ptr(), libc::MNT_FORCE | libc::MNT_DETACH) };
+    }
+}
+
 /// Mounts a card over a file. The server ends when the file is unmounted and closed.
 pub(crate) fn mount(card: Card, file: &Path) {
-    let target = CString::new(file.as_os_str().as_bytes()).expect("a path");
+    spawn_server(file, FILE_MODE, move |opcode, request| Some(respond(&card, opcode, request)));
+}
+
+/// Mounts a file system whose root has this mode. A request for which `respond` returns `None` hangs.
+fn spawn_server(target: &Path, mode: u32, respond: impl Fn(u32, &[u8]) -> Option<Response> + Send + 'static) {
+    let target = c_path(target);
     let (sender, mounted) = mpsc::channel();
 
     thread::spawn(move || {
-        let connection = connect(&target);
+        let connection = connect(&target, mode);
         sender.send(()).expect("the caller waits");
-        serve(&card, connection);
+        serve(connection, respond);
     });
-    mounted.recv().expect("the card is mounted");
+    mounted.recv().expect("mounted");
 }
 
-fn connect(target: &CString) -> File {
+fn c_path(path: &Path) -> CString {
+    CString::new(path.as_os_str().as_bytes()).expect("a path")
+}
+
+fn connect(target: &CString, mode: u32) -> File {
     // SAFETY: The calls take no pointers. They affect only this new thread, which owns no descriptor yet.
     unsafe {
         check(libc::unshare(libc::CLONE_FS));
@@ -61,7 +118,7 @@ fn connect(target: &CString) -> File {
     }
 
     let connection = File::options().read(true).write(true).open(DEVICE).expect("a FUSE connection");
-    let options = format!("fd={},rootmode={MODE:o},user_id=0,group_id=0\0", connection.as_raw_fd());
+    let options = format!("fd={},rootmode={mode:o},user_id=0,group_id=0\0", connection.as_raw_fd());
     // The main thread has stayed in the original namespace.
     let original = File::open("/proc/self/ns/mnt").expect("a namespace");
 
@@ -73,7 +130,7 @@ fn connect(target: &CString) -> File {
     connection
 }
 
-fn serve(card: &Card, mut connection: File) {
+fn serve(mut connection: File, respond: impl Fn(u32, &[u8]) -> Option<Response>) {
     let mut buffer = vec![0; 2 * MAX_WRITE as usize];
 
     loop {
@@ -83,12 +140,15 @@ fn serve(card: &Card, mut connection: File) {
             Err(_) => return,
         };
 
-        let opcode = u32::from_ne_bytes(field(request, OPCODE));
-        if matches!(opcode, FORGET | BATCH_FORGET | INTERRUPT) {
-            continue;
-        }
+        let response = match u32::from_ne_bytes(field(request, OPCODE)) {
+            FORGET | BATCH_FORGET | INTERRUPT => None,
+            // `fuse_init_out` of protocol 7.22: the version, read-ahead, flags, queue limits and the largest write.
+            INIT => Some(Ok(words(&[7, 22, 0, BIG_WRITES, 0, MAX_WRITE]))),
+            opcode => respond(opcode, request),
+        };
+        let Some(response) = response else { continue };
 
-        let (errno, body) = respond(card, opcode, request).map_or_else(|errno| (errno, Vec::new()), |body| (0, body));
+        let (errno, body) = response.map_or_else(|errno| (errno, Vec::new()), |body| (0, body));
         let length = 16 + body.len() as u32;
         let response = [&length.to_ne_bytes()[..], &(-errno).to_ne_bytes(), &field::<8>(request, ID), &body].concat();
         // The kernel rejects the response if the requesting process has been killed.
@@ -96,16 +156,13 @@ fn serve(card: &Card, mut connection: File) {
     }
 }
 
-/// Returns the body of the response, or an error number.
-fn respond(card: &Card, opcode: u32, request: &[u8]) -> Result<Vec<u8>, i32> {
+fn respond(card: &Card, opcode: u32, request: &[u8]) -> Response {
     let offset = || u64::from_ne_bytes(field(request, OFFSET)) as usize;
     let length = || u32::from_ne_bytes(field(request, LENGTH));
     let mut medium = card.medium();
 
     let result = match opcode {
-        // `fuse_init_out` of protocol 7.22: the version, read-ahead, flags, queue limits and the largest write.
-        INIT => Ok(words(&[7, 22, 0, BIG_WRITES, 0, MAX_WRITE])),
-        GETATTR => Ok(attributes(medium.size() as u64)),
+        GETATTR => Ok(attributes(FILE_MODE, medium.size() as u64, 86_400)),
         // `fuse_open_out`: a handle, flags and padding.
         OPEN => Ok(words(&[0, 0, DIRECT_IO, 0])),
         READ => medium.read(offset(), length() as usize),
@@ -116,12 +173,12 @@ fn respond(card: &Card, opcode: u32, request: &[u8]) -> Result<Vec<u8>, i32> {
     result.map_err(|IoError| libc::EIO)
 }
 
-/// Returns the `fuse_attr_out` of the file.
-fn attributes(size: u64) -> Vec<u8> {
+/// Returns the `fuse_attr_out` of the root.
+fn attributes(mode: u32, size: u64, valid_seconds: u64) -> Vec<u8> {
     // The validity in seconds and nanoseconds, the inode, the size, the blocks and three times.
-    let wide = [86_400, 0, 1, size, 0, 0, 0, 0].map(u64::to_ne_bytes).concat();
+    let wide = [valid_seconds, 0, 1, size, 0, 0, 0, 0].map(u64::to_ne_bytes).concat();
     // The nanoseconds of those times, the mode, the links, the owner, the group, the device, the block size and flags.
-    [wide, words(&[0, 0, 0, MODE, 1, 0, 0, 0, 0, 0])].concat()
+    [wide, words(&[0, 0, 0, mode, 1, 0, 0, 0, 0, 0])].concat()
 }
 
 fn field<const N: usize>(request: &[u8], position: usize) -> [u8; N] {

@@ -15,7 +15,7 @@ mod descriptors;
 pub(crate) mod disk;
 mod faults;
 mod filler;
-mod fuse;
+pub(crate) mod fuse;
 mod init;
 mod ledger;
 mod node;

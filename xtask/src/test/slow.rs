@@ -50,6 +50,7 @@ const SLOW: &[(&str, &str, &[&str])] = &[
             "many_crashes::",
             "many_pods::",
             "memory::",
+            "neighbours::service_survives_drawn_",
             "read_only::",
             "shortages::",
             "shutdown::clean_restart_resumes_a_thousand",

@@ -25,6 +25,7 @@ mod lan;
 mod microcontrollers;
 mod monitor;
 mod native;
+mod neighbours;
 mod network;
 mod outage;
 mod power_loss;

@@ -1,0 +1,133 @@
+//! Draws mixes of bad neighbours, and runs them beside a Guaranteed service on a node with 96 MB.
+
+mod run;
+mod workloads;
+
+use std::ops::Range;
+use std::{env, fmt};
+
+pub use self::run::{Node, run};
+
+/// Lines for the agent's configuration: the node has its disk to itself, and accepts pods soon after a shortage.
+pub const SETTINGS: &str =
+    "evictionHard: {memory.available: 5%, nodefs.available: 10%}\nevictionPressureTransitionPeriod: 5s";
+
+/// The behaviour of a bad neighbour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Leak,
+    FinishedJobs,
+    HungFiles,
+    StuckCronJobs,
+    Replicas,
+    Logs,
+    Tmpfs,
+    Users,
+    HungVolume,
+    Disk,
+    Descriptors,
+}
+
+const KINDS: [Kind; 11] = [
+    Kind::Leak,
+    Kind::FinishedJobs,
+    Kind::HungFiles,
+    Kind::StuckCronJobs,
+    Kind::Replicas,
+    Kind::Tmpfs,
+    Kind::Logs,
+    Kind::Users,
+    Kind::Descriptors,
+    Kind::HungVolume,
+    Kind::Disk,
+];
+
+/// Seeds in whose mixes every kind of neighbour comes first once.
+pub const EACH_KIND_FIRST: Range<usize> = 0..KINDS.len();
+/// Seeds in whose mixes every kind of neighbour occurs.
+pub const EACH_KIND: Range<usize> = 0..KINDS.len().div_ceil(2);
+
+impl Kind {
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+/// Whether a neighbour's manifest limits the resource that it consumes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Limits {
+    Unset,
+    Set,
+}
+
+#[derive(Clone, Copy)]
+struct Neighbour {
+    kind: Kind,
+    limits: Limits,
+}
+
+/// The state of the agent when the first neighbour arrives.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Agent {
+    Fresh,
+    /// The agent has run only the service for so long that its spare threads have ended.
+    Idle,
+}
+
+/// Neighbours in their order of arrival. The text form is a list such as `idle,leak,disk+limits`.
+pub struct Mix {
+    agent: Agent,
+    neighbours: Vec<Neighbour>,
+}
+
+impl Mix {
+    /// Returns the mixes in `HUSK_NEIGHBOURS`, or else those of the default seeds.
+    ///
+    /// The variable contains seeds or mixes in text form, separated by spaces.
+    pub fn selected(default_seeds: Range<usize>) -> Vec<Self> {
+        let Ok(selection) = env::var("HUSK_NEIGHBOURS") else { return default_seeds.map(Self::draw).collect() };
+        selection.split(' ').map(|word| word.parse().map_or_else(|_| Self::parse(word), Self::draw)).collect()
+    }
+
+    /// Parses the text form. Panics if it names an unknown kind.
+    pub fn parse(text: &str) -> Self {
+        let (agent, list) = text.strip_prefix("idle,").map_or((Agent::Fresh, text), |list| (Agent::Idle, list));
+        let neighbours = list.split(',').map(|word| {
+            let (name, limits) = word.strip_suffix("+limits").map_or((word, Limits::Unset), |name| (name, Limits::Set));
+            let Some(kind) = KINDS.into_iter().find(|kind| kind.name() == name) else {
+                panic!("{name:?} is not a kind of neighbour; use one of {:?}", KINDS.map(Kind::name));
+            };
+            Neighbour { kind, limits }
+        });
+        Self { agent, neighbours: neighbours.collect() }
+    }
+
+    fn draw(seed: usize) -> Self {
+        let mut rng = fastrand::Rng::with_seed(seed as u64);
+
+        // Two neighbours rotate with the seed, so that a few seeds cover all kinds in their worst form.
+        let rotating = [seed, seed + EACH_KIND.end].map(|index| KINDS[index % KINDS.len()]);
+        let mut neighbours = rotating.map(|kind| Neighbour { kind, limits: Limits::Unset }).to_vec();
+
+        let others = KINDS.into_iter().filter(|kind| !rotating.contains(kind));
+        for kind in rng.choose_multiple(others, 2) {
+            neighbours.push(Neighbour { kind, limits: if rng.u8(..3) == 0 { Limits::Unset } else { Limits::Set } });
+        }
+        rng.shuffle(&mut neighbours[1..]);
+
+        Self { agent: if rng.bool() { Agent::Idle } else { Agent::Fresh }, neighbours }
+    }
+}
+
+impl fmt::Display for Neighbour {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.kind.name(), if self.limits == Limits::Set { "+limits" } else { "" })
+    }
+}
+
+impl fmt::Display for Mix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let neighbours: Vec<_> = self.neighbours.iter().map(Neighbour::to_string).collect();
+        write!(f, "{}{}", if self.agent == Agent::Idle { "idle," } else { "" }, neighbours.join(","))
+    }
+}
