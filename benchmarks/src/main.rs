@@ -1,5 +1,6 @@
 //! `cargo xtask bench`: benchmarks a release build, side by side with other runtimes for the same module.
 
+mod ageing;
 mod agent;
 mod bridge;
 mod compute;
@@ -59,9 +60,10 @@ enum Section {
     Gateway,
     Fleet,
     Weight,
+    Ageing,
 }
 
-const SECTIONS: [(&str, Section); 21] = [
+const SECTIONS: [(&str, Section); 22] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -83,6 +85,7 @@ const SECTIONS: [(&str, Section); 21] = [
     ("gateway", Section::Gateway),
     ("fleet", Section::Fleet),
     ("weight", Section::Weight),
+    ("ageing", Section::Ageing),
 ];
 
 fn main() -> ExitCode {
@@ -94,6 +97,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     let husk_override: Option<PathBuf> = arguments.opt_value_from_str("--husk")?;
     let baseline: Option<PathBuf> = arguments.opt_value_from_str("--baseline")?;
     let pod_counts: Vec<usize> = arguments.values_from_str("--pods")?;
+    let cron_runs = arguments.opt_value_from_str("--cron-runs")?.unwrap_or(ageing::CRON_RUNS);
     let fleet = fleet::Settings::parse(&mut arguments)?;
     let mut selected = Vec::new();
     while let Some(name) = arguments.subcommand()? {
@@ -118,7 +122,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         guests::build_named(&["hello-http"])?;
     } else if selected == [Section::Link] || selected == [Section::Jitter] {
         guests::build_named(&["crasher", "net-bench"])?;
-    } else if !matches!(selected[..], [Section::Fleet | Section::Wear | Section::Gateway]) {
+    } else if !matches!(selected[..], [Section::Fleet | Section::Wear | Section::Gateway | Section::Ageing]) {
         guests::build_all_rust()?;
     }
     let release = target_dir().join("dist");
@@ -193,6 +197,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if selected.contains(&Section::Weight) {
         weight::measure(&husk, baseline.as_deref(), pod_counts.first().copied().unwrap_or(weight::POD_COUNT))?;
+    }
+    if selected.contains(&Section::Ageing) {
+        ageing::measure(&husk, cron_runs)?;
     }
     Ok(())
 }

@@ -251,7 +251,7 @@ impl BenchAgent {
         self.dir.join("data")
     }
 
-    fn socket(&self) -> PathBuf {
+    pub(super) fn socket(&self) -> PathBuf {
         self.dir.join("husk.sock")
     }
 

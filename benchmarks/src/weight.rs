@@ -1,6 +1,6 @@
 //! The CPU time, memory, flushes and wake-ups of an agent, beside those of another binary.
 
-mod counters;
+pub(super) mod counters;
 mod gateway;
 
 use std::hash::{DefaultHasher, Hasher as _};
@@ -151,7 +151,7 @@ fn restart(agent: &mut BenchAgent) -> Result<f64> {
     })
 }
 
-fn incompressible_base64(seed: &str) -> String {
+pub(super) fn incompressible_base64(seed: &str) -> String {
     let alphabet: Vec<char> = ('A'..='Z').chain('a'..='z').chain('0'..='9').chain(['+', '/']).collect();
     let mut hasher = DefaultHasher::new();
     let characters = (0..SECRET_LENGTH).map(|_| {

@@ -17,7 +17,7 @@ const WAKEUP_WINDOW: Duration = Duration::from_secs(30);
 /// Length of the clock tick of `/proc/PID/stat`, in milliseconds.
 const TICK_MS: f64 = 10.0;
 
-pub(super) fn anonymous_kb(agent: &BenchAgent) -> Result<f64> {
+pub(crate) fn anonymous_kb(agent: &BenchAgent) -> Result<f64> {
     Ok(agent.proc_value("smaps_rollup", "Anonymous")? as f64)
 }
 
@@ -37,7 +37,7 @@ pub(super) fn peak_anonymous_kb(agent: &BenchAgent, work: impl FnOnce() -> Resul
 }
 
 /// Returns the user and system time of all threads, including those that have ended.
-pub(super) fn cpu_ms(agent: &BenchAgent) -> Result<f64> {
+pub(crate) fn cpu_ms(agent: &BenchAgent) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", agent.pid()?))?;
     let (_, fields) = stat.rsplit_once(')').context("no command name in stat")?;
     let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?;
@@ -51,7 +51,7 @@ pub(super) fn tmpfs_kb() -> Result<f64> {
 }
 
 /// Returns the disk space of a directory.
-pub(super) fn files_kb(dir: &Path) -> Result<f64> {
+pub(crate) fn files_kb(dir: &Path) -> Result<f64> {
     first_number(&output(Command::new("du").arg("-sk").arg(dir))?)
 }
 
