@@ -148,7 +148,7 @@ pub fn rank_in_groups<T>(mut candidates: Vec<Candidate<T>>, pressure: Pressure) 
     groups
 }
 
-fn compare<T>(a: &Candidate<T>, b: &Candidate<T>, pressure: Pressure) -> Ordering {
+pub(crate) fn compare<T>(a: &Candidate<T>, b: &Candidate<T>, pressure: Pressure) -> Ordering {
     let key = |candidate: &Candidate<T>| {
         let excess = candidate.usage.as_ref().map(|usage| match pressure {
             Pressure::Memory | Pressure::Disk | Pressure::Inodes => {

@@ -57,6 +57,7 @@ pub mod restart;
 pub mod runtime;
 pub mod scheduling;
 pub mod selector;
+mod shortage;
 pub mod signal;
 pub mod spec;
 pub mod status;
@@ -79,5 +80,10 @@ pub use time::Instant;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::node::bound::readmit_evicted;
+    pub use crate::node::pressure::{evict, first_victim};
+    pub use crate::shortage::{
+        CacheBounds, Leftovers, NODE_IS_FULL, POD_BYTES, Relief, Shared, Supply, Work, ranked_memory, relief,
+        share_left,
+    };
     pub use crate::trial::{Health, Starts, Trial, Verdict};
 }

@@ -9,7 +9,7 @@ mod dispatch;
 mod groups;
 mod pods;
 mod preemption;
-mod pressure;
+pub(crate) mod pressure;
 mod resize;
 mod shutdown;
 

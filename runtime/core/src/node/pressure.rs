@@ -1,17 +1,15 @@
 //! Eviction of pods under node pressure (RES-09).
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Node;
-use crate::disruption::Disruption;
-use crate::event::EventKind;
 use crate::eviction::{self, Candidate, PodUsage, Pressure, Shortage};
 use crate::io::PodUid;
-use crate::pod::{NodeVerdict, Pod};
+use crate::pod::Pod;
 use crate::reasons;
 use crate::resources;
-use crate::status::CowStr;
 use crate::time::Instant;
 
 impl Node {
@@ -37,15 +35,7 @@ impl Node {
         let usage = shortage.usage.iter().find(|usage| usage.pod == uid);
         self.with_pod(now, &uid, |pod, context| {
             let message = eviction::message(pressure, shortage, &pod.spec, usage);
-            let pod_grace_seconds = pod.spec.termination_grace_period_seconds.unwrap_or(0);
-            pod.event(context, None, EventKind::Warning, reasons::EVICTED, message.clone());
-            let verdict = NodeVerdict {
-                reason: CowStr::Borrowed(reasons::EVICTED),
-                message,
-                disruption: Some(Disruption::TerminationByKubelet),
-                grace_seconds: Some(pod_grace_seconds.min(grace)),
-            };
-            pod.terminate(verdict, context);
+            pod.evict(message, grace, context);
         });
     }
 
@@ -78,7 +68,7 @@ impl Node {
     fn select_victim(&self, pressure: Pressure, shortage: &Shortage) -> Option<PodUid> {
         let usages: BTreeMap<&PodUid, &PodUsage> = shortage.usage.iter().map(|usage| (&usage.pod, usage)).collect();
         let is_evictable = |pod: &&Pod| pod.is_admitted() && !pod.is_terminating() && !pod.spec.is_critical(&pod.meta);
-        let mut candidates: Vec<Candidate<&PodUid>> = self
+        let candidates: Vec<Candidate<&PodUid>> = self
             .pods
             .iter()
             .filter(is_evictable)
@@ -90,7 +80,17 @@ impl Node {
             })
             .filter(|candidate| candidate.usage.as_ref().is_none_or(|usage| !usage.is_zero()))
             .collect();
-        eviction::rank(&mut candidates, pressure);
-        candidates.first().map(|candidate| candidate.pod.clone())
+        first_victim(candidates, pressure).cloned()
     }
+}
+
+/// Returns the pod that [`eviction::rank`] puts first.
+pub fn first_victim<T>(candidates: Vec<Candidate<T>>, pressure: Pressure) -> Option<T> {
+    candidates.into_iter().min_by(|a, b| eviction::compare(a, b, pressure)).map(|candidate| candidate.pod)
+}
+
+/// Evicts a pod without a grace period, for a resource that has no eviction threshold.
+pub fn evict(node: &mut Node, now: Instant, uid: &PodUid, message: String) {
+    let now = node.update_clock(now);
+    node.with_pod(now, uid, |pod, context| pod.evict(message, 0, context));
 }

@@ -45,6 +45,19 @@ impl Pod {
         }
     }
 
+    /// Evicts the pod for node pressure, with a grace period of at most `grace_seconds`.
+    pub(crate) fn evict(&mut self, message: String, grace_seconds: i64, context: &mut SyncContext<'_>) {
+        self.event(context, None, EventKind::Warning, reasons::EVICTED, message.clone());
+
+        let verdict = NodeVerdict {
+            reason: CowStr::Borrowed(reasons::EVICTED),
+            message,
+            disruption: Some(Disruption::TerminationByKubelet),
+            grace_seconds: Some(self.spec.termination_grace_period_seconds.unwrap_or(0).min(grace_seconds)),
+        };
+        self.terminate(verdict, context);
+    }
+
     /// Limits the remaining grace period of stopping containers to `seconds`.
     pub(crate) fn shorten_grace(&mut self, seconds: i64, context: &mut SyncContext<'_>) {
         let Ok(grace) = u64::try_from(seconds) else { return };

@@ -234,6 +234,7 @@ impl Pod {
                 context.emit(Action::CancelHook { instance: instance.clone(), hook });
             }
         }
+        let is_node_full = message.starts_with(crate::shortage::NODE_IS_FULL);
         if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *instance.container) {
             newest.state = InstanceState::Exited;
             newest.finished_at = Some(context.now);
@@ -247,7 +248,11 @@ impl Pod {
             self.report_failed_pre_stop(index, context);
         }
         if outcome == Outcome::Trap(Trap::OutOfMemory) {
-            let message = format!("Container {} exceeded its memory limit and was killed", instance.container);
+            let cause = match is_node_full {
+                true => "was killed because the node is out of memory",
+                false => "exceeded its memory limit and was killed",
+            };
+            let message = format!("Container {} {cause}", instance.container);
             self.event(context, Some(index), EventKind::Warning, "OOMKilling", message);
         }
         if stopped_for.is_none() {
