@@ -53,8 +53,6 @@ use self::otlp::OtlpSection;
 const COMPILE_TIME: Duration = Duration::from_secs(300);
 const COMPILE_MEMORY: u64 = 1 << 30;
 
-/// Default number of terminated pods to keep. Upstream keeps 12,500 per cluster, but a node's store is on flash.
-const TERMINATED_PODS: usize = 500;
 /// The fields whose new values take effect on `SIGHUP`, without a restart.
 const RELOADABLE_FIELDS: [&str; 22] = [
     "evictionHard",
@@ -313,8 +311,8 @@ pub struct HuskSettings {
     /// Maximum memory for compiling one module, at least `16Mi`. Default: half of the node's memory divided among the
     /// concurrent compilations, at most `1Gi` each.
     pub compile_memory: Option<String>,
-    /// Number of terminated pods to keep. The oldest are deleted first; `0` keeps all. The default is lower than
-    /// upstream's 12,500 to suit flash storage. Default: `500`.
+    /// Number of terminated pods to keep. The oldest are deleted first; `0` keeps all.
+    /// Default: two per MiB of the node's memory, at most 500.
     #[serde(rename = "terminatedPodGCThreshold")]
     pub terminated_pod_gc_threshold: Option<usize>,
     /// Directory from which bundles are imported as they appear, for example on a USB drive. Default: `bundles` in the
@@ -413,7 +411,10 @@ impl Configuration {
             true => BackoffConfig::reduced(longest),
             false => BackoffConfig::standard(longest),
         };
-        let terminated_pods = self.husk.terminated_pod_gc_threshold.unwrap_or(TERMINATED_PODS);
+        let terminated_pods = self
+            .husk
+            .terminated_pod_gc_threshold
+            .unwrap_or_else(|| husk_node::internal::cache_bounds().terminated_pods);
         let ids_per_pod = self.user_namespaces.ids_per_pod.unwrap_or(IDS_PER_POD);
         NodeLimits {
             crash_loop,

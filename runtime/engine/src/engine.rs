@@ -15,7 +15,7 @@ use rustix::process::{Resource, Rlimit};
 use tokio::sync::{Semaphore, watch};
 
 use crate::code::HAS_COMPILER;
-use crate::code::cache::Cache;
+use crate::code::cache::{Cache, StaleCode};
 use crate::code::compiler::Compiler;
 use crate::code::image::{Image, ImageError};
 use crate::code::runtimes::{Compilation, Runtimes};
@@ -247,7 +247,7 @@ impl Engine {
     /// Removes compiled code that no container uses from memory and disk, and returns the disk space freed in bytes.
     /// Blocks on disk I/O.
     pub fn forget_unused_code(&self) -> u64 {
-        self.0.forget_unused_code()
+        self.0.remove_code(StaleCode::Unused)
     }
 
     /// Listens on a port of the node, and hands each client to the guest that `dispatch` selects. Without `ip`, it

@@ -2,6 +2,8 @@
 
 #[cfg(target_os = "linux")]
 mod node;
+#[cfg(target_os = "linux")]
+mod shortage;
 
 pub use husk_compiler::MISALIGNED_FUNCTION;
 pub use husk_compiler::job::PROGRAM as COMPILER_PROGRAM;
@@ -13,6 +15,8 @@ pub use husk_compiler::working_dir::keep_release_1_conventions;
 
 #[cfg(target_os = "linux")]
 pub use self::node::*;
+#[cfg(target_os = "linux")]
+pub use self::shortage::{Counted, LoadedCode, StaleCode};
 pub use crate::code::compiler::{can_compile, installed_compiler};
 #[cfg(feature = "cross")]
 pub use crate::code::cross::CrossCompiler;

@@ -16,6 +16,7 @@ mod restore;
 mod retries;
 mod sandboxes;
 mod saved_logs;
+mod shortage;
 mod shutdown;
 mod views;
 
@@ -29,6 +30,7 @@ use husk_core::event::{Event, EventKind};
 use husk_core::eviction::EvictionConfig;
 use husk_core::io::{Hook, InstanceRef, PodUid, Urgency};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
+use husk_engine::internal::{LoadedCode, StaleCode};
 use husk_engine::{Container, Engine, StartError};
 use husk_images::ResolvedImage;
 use husk_util::internal::{delayed_ticks, idle, ticks};
@@ -41,6 +43,7 @@ use self::disks::Disks;
 use self::pressure::PressureState;
 use self::restore::DeferredRecord;
 use self::saved_logs::SavedLogs;
+use self::shortage::Shortages;
 use crate::checkpoint::Checkpointer;
 use crate::config::KubeletConfig;
 use crate::container::histories::Histories;
@@ -102,7 +105,7 @@ enum TaskResult {
     /// An input for the core.
     Input(Input),
     /// An instance's image is available.
-    Image { instance: InstanceRef, found: ResolvedImage },
+    Image { instance: InstanceRef, found: ResolvedImage, code: LoadedCode },
     /// The result of setting up a pod's sandbox. `version` is that of the referenced ConfigMaps and Secrets when the
     /// setup began, so that a change made meanwhile is not missed.
     SetUp {
@@ -193,6 +196,7 @@ pub(crate) struct Driver {
     probe_limiter: ProbeLimiter,
     disks: Disks,
     pressure: PressureState,
+    shortages: Shortages,
     measuring: Measuring,
     pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
     result_sender: mpsc::UnboundedSender<TaskResult>,
@@ -251,7 +255,8 @@ impl Driver {
             updating: Updating::Idle,
             probe_limiter: ProbeLimiter::default(),
             disks: Disks::default(),
-            pressure: PressureState::new(),
+            pressure: PressureState::new(clock.now()),
+            shortages: Shortages::new(),
             measuring: Measuring::default(),
             pressure_conditions,
             result_sender,
@@ -270,7 +275,8 @@ impl Driver {
         let mut disk_checks = ticks(disks::PERIOD);
         let mut readmissions = delayed_ticks(readmission::PERIOD);
         let mut measurements = delayed_ticks(crate::stats::usage::PERIOD);
-        let [mut memory, mut pressure] = [pressure::MEMORY_PERIOD, pressure::PERIOD].map(ticks);
+        let [mut shortages, mut pressure] = [shortage::PERIOD, pressure::PERIOD].map(ticks);
+        let full = self.engine.arbitrate_memory();
         let mut storage = ticks(disk_usage::PERIOD);
         let mut changes = self.deps.references.changes();
         let mut listener_retries = ticks(network::RETRY_INTERVAL);
@@ -279,6 +285,7 @@ impl Driver {
         self.refresh_addresses();
         self.load_network_objects();
         self.recheck_claims();
+        self.check_shortages();
         loop {
             while self.execute_pending() {}
             self.cancel_unneeded_pulls();
@@ -308,11 +315,12 @@ impl Driver {
                 }
                 _ = listener_retries.tick(), if self.publisher.has_problems() => self.publisher.reconcile(),
                 () = sleep => self.node.advance(self.now()),
-                _ = collection.tick() => self.collect_images(),
+                _ = collection.tick() => self.collect_images(StaleCode::Orphaned),
                 _ = disk_checks.tick() => self.check_disks(),
                 _ = readmissions.tick(), if !self.pods.is_empty() => self.readmit_evicted_pods(),
                 _ = measurements.tick() => self.measure(),
-                _ = memory.tick(), if !self.instances.is_empty() => self.check_memory(),
+                _ = shortages.tick(), if !self.instances.is_empty() => self.check_shortages(),
+                () = full.notified() => self.check_shortages(),
                 _ = pressure.tick() => self.check_pressure(),
                 _ = storage.tick(), if !self.instances.is_empty() => self.enforce_storage_limits(),
             }
@@ -368,6 +376,7 @@ impl Driver {
                         unknown.insert(local);
                         self.declare(&pod);
                         self.restore_deferred(&pod);
+                        self.count_new_pod();
                     }
                 }
                 self.handle_input(Input::Applied { meta, spec: Box::new(spec) });
@@ -388,7 +397,7 @@ impl Driver {
                     self.recheck_claims();
                 }
             }
-            Command::CollectImages => self.collect_images(),
+            Command::CollectImages => self.collect_images(StaleCode::Orphaned),
             Command::SetEvictions(config) => self.set_evictions(config),
             Command::ForgetUnclaimed => self.forget_unclaimed(),
             Command::DeferRecord(record) => self.defer_record(*record),
@@ -403,11 +412,13 @@ impl Driver {
 
     fn handle_task_result(&mut self, task_result: TaskResult) {
         match task_result {
-            TaskResult::Input(input) => {
-                if let Input::Exited { instance, outcome, message } = &input {
+            TaskResult::Input(mut input) => {
+                if let Input::Exited { instance, outcome, message } = &mut input {
+                    self.explain_kill(instance, outcome, message);
                     self.note_exit(instance, *outcome, message);
                     self.logs.ended(instance);
                     self.instances.remove(instance);
+                    self.bound_exited_logs(instance);
                 }
                 if let Input::TornDown { pod, .. } = &input
                     && let Some(local) = self.pods.get_mut(pod)
@@ -420,10 +431,11 @@ impl Driver {
                 }
                 self.handle_input(input);
             }
-            TaskResult::Image { instance, found } => {
+            TaskResult::Image { instance, found, code } => {
                 let (image_id, pulled) = (found.id.clone(), found.pulled);
                 if let Some(local) = self.pods.get_mut(&instance.pod) {
                     local.images.insert(instance.container.to_string(), found);
+                    local.code.insert(instance.container.to_string(), code);
                 }
                 self.handle_input(Input::ImageReady { instance, image_id, pulled });
             }

@@ -14,7 +14,13 @@ pub(crate) fn job_name(pod: &ObjectMeta) -> Option<&str> {
 
 /// Returns `namespace/name` of a pod's CronJob. A node of a cluster has no Job objects, so the name decides.
 pub(crate) fn cron_job(pod: &ObjectMeta) -> Option<String> {
-    let (name, time) = job_name(pod)?.rsplit_once('-')?;
+    let name = cron_job_name(job_name(pod)?)?;
+    Some(format!("{}/{name}", pod.namespace.as_deref().unwrap_or_default()))
+}
+
+/// Returns the name of the CronJob that has created the Job with this name.
+pub(crate) fn cron_job_name(job: &str) -> Option<&str> {
+    let (name, time) = job.rsplit_once('-')?;
     let is_scheduled = time.len() >= TIME_DIGITS && time.bytes().all(|byte| byte.is_ascii_digit());
-    is_scheduled.then(|| format!("{}/{name}", pod.namespace.as_deref().unwrap_or_default()))
+    is_scheduled.then_some(name)
 }

@@ -105,6 +105,11 @@ pub fn engine(kubelet: &Kubelet) -> &Engine {
     &kubelet.engine
 }
 
+/// Returns the workloads for which a kubelet has no room.
+pub fn backlog(kubelet: &Kubelet) -> crate::backlog::Backlog {
+    kubelet.deps.backlog.clone()
+}
+
 /// Returns the stop signals of the containers of a pod that this kubelet has started.
 pub fn stop_signals(kubelet: &Kubelet, pod: &PodUid) -> PodStopSignals {
     kubelet.deps.stop_signals.of_pod(pod)
@@ -192,6 +197,7 @@ impl Kubelet {
             devices: peripherals,
             users,
             memory,
+            backlog: Default::default(),
             claims: Default::default(),
             drives: restored.as_ref().map(|_| Drives::new(path)).unwrap_or_default(),
             stop_signals: Default::default(),

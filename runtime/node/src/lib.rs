@@ -19,6 +19,7 @@ pub use shares::MemoryQos;
 // Pods run only on Linux. Other systems use the modules above for microcontrollers.
 cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
+        mod backlog;
         mod checkpoint;
         mod compat;
         mod config;
@@ -62,10 +63,12 @@ cfg_if::cfg_if! {
 #[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::backlog::Backlog;
     pub use crate::container::log_store::format::saved_raw_lines;
     pub use crate::container::stop_signals::PodStopSignals;
+    pub use crate::host::machine::cache_bounds;
     pub use crate::job::JOB_NAME_LABEL;
-    pub use crate::kubelet::{engine, prepare, remote, start_trusting, stop_signals, verify_without};
+    pub use crate::kubelet::{backlog, engine, prepare, remote, start_trusting, stop_signals, verify_without};
     pub use crate::pod::annotations::annotation_errors;
     pub use crate::pod::preparation::Prepared;
     pub use crate::remote::{Remote, RemoteSockets};

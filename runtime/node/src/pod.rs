@@ -22,6 +22,7 @@ use husk_core::io::{Hook, InstanceRef};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, Resources};
 use husk_engine::Log;
+use husk_engine::internal::LoadedCode;
 use husk_engine::net::Published;
 use husk_images::ResolvedImage;
 use husk_images::internal::{MODULES_ANNOTATION, ModulePin};
@@ -50,6 +51,8 @@ pub(crate) struct LocalPod {
     pub(crate) logs: SmallMap<String, Log>,
     /// The resolved images, by container.
     pub(crate) images: SmallMap<String, ResolvedImage>,
+    /// The code of each container, which stays loaded until the pod is torn down.
+    pub(crate) code: SmallMap<String, LoadedCode>,
     /// The user of each container that this run of the agent has started.
     pub(crate) users: SmallMap<String, LinuxContainerUser>,
     /// The address that the pod had in the agent's previous run, or in a failed sandbox.
@@ -124,6 +127,7 @@ impl LocalPod {
             base,
             logs,
             images: SmallMap::default(),
+            code: SmallMap::default(),
             users: SmallMap::default(),
             reserved: None,
             volume_history: VolumeHistory::default(),

@@ -2,7 +2,7 @@
 
 use husk_core::admission::FUEL;
 use husk_core::cpu::CpuShare;
-use husk_core::memory::{self, Reservation, ReservationPolicy, Throttle};
+use husk_core::memory::{self, ReservationPolicy, Throttle};
 use husk_core::qos::qos_class;
 use husk_core::resources::{pod_limits, pod_requests};
 use husk_core::spec::{PodSpec, ResourceList, Resources};
@@ -31,6 +31,11 @@ pub(crate) fn pod_memory_limit(spec: &PodSpec) -> Option<u64> {
     spec.resources.as_ref().and_then(memory_limit)
 }
 
+/// Returns a pod's memory request in bytes.
+pub(crate) fn memory_request(spec: &PodSpec) -> u64 {
+    bytes(&pod_requests(spec)).unwrap_or(0)
+}
+
 /// Returns a container's memory limit in bytes. As elsewhere in Kubernetes, 0 means no limit.
 pub fn memory_limit(resources: &Resources) -> Option<u64> {
     bytes(&resources.limits)
@@ -53,9 +58,12 @@ impl MemoryQos {
         memory::throttle(qos_class(pod), request, limit, allocatable, self.throttling_factor?, PAGE)
     }
 
-    /// Returns the memory that is reserved for a pod.
-    pub(crate) fn reservation(self, pod: &PodSpec) -> Reservation {
-        memory::reservation(self.reservation, qos_class(pod), bytes(&pod_requests(pod)).unwrap_or(0))
+    /// Passes a pod's memory request and its reservation to the engine.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn reserve(self, share: &husk_engine::Pod, pod: &PodSpec) {
+        let request = memory_request(pod);
+        share.set_memory_request(request);
+        share.reserve_memory(memory::reservation(self.reservation, qos_class(pod), request));
     }
 }
 

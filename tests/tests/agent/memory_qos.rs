@@ -10,7 +10,7 @@ const HOG: &str = r#"(module (memory (export "memory") 1)
     (func (export "_start") (loop $l (drop (memory.grow (i32.const 16))) (br $l))))"#;
 
 /// Starts an agent with 64 MiB of allocatable memory and no eviction threshold.
-fn small_node(policy: &str) -> World {
+pub(super) fn small_node(policy: &str) -> World {
     let no_eviction = "evictionHard: {memory.available: 0%}";
     let mut world = World::configured(no_eviction);
     let node = world.get("/api/v1/nodes/edge-7").expect("a response").ok();

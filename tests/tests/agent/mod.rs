@@ -31,6 +31,7 @@ mod finished_pods;
 mod first_slice;
 mod flags;
 mod full_disk;
+mod full_node;
 mod image_faults;
 mod images;
 mod joining;

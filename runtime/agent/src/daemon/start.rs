@@ -10,7 +10,7 @@ use husk_core::record::Interruption;
 use husk_images::ImageStore;
 use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
-use husk_node::internal::{WriteBudget, start_trusting};
+use husk_node::internal::{WriteBudget, cache_bounds, start_trusting};
 use husk_node::pod::directory::remove;
 use husk_node::{KubeletConfig, KubeletOptions, RestoredState, volumes};
 use husk_store::{Opened, Store};
@@ -55,8 +55,6 @@ use crate::uploads::retention::Retention;
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
-/// Maximum total size of the stored events, as JSON.
-const MAX_EVENT_BYTES: usize = 4 << 20;
 /// Maximum delay between attempts to create the default namespaces.
 const MAX_NAMESPACE_BACKOFF: Duration = Duration::from_secs(60);
 
@@ -130,6 +128,8 @@ impl Daemon {
         if cfg!(feature = "controllers") {
             api.registry().expect_garbage_collector();
         }
+        let backlog = husk_node::internal::backlog(&node);
+        api.registry().refuse_work_with(Box::new(move |object| backlog.refusal(object)));
 
         let max_pods = watch::Sender::new(config.max_pods);
         let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);
@@ -319,7 +319,7 @@ impl State {
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
         // memory.
         let objects = Objects::new(Arc::new(storage))
-            .with("events", Arc::new(husk_apiserver::internal::evicting_memory(MAX_EVENT_BYTES)))
+            .with("events", Arc::new(husk_apiserver::internal::evicting_memory(cache_bounds().events)))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
         let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone(), wear));
         let references = Arc::new(StoredReferences::new(store.clone(), data_dir));

@@ -144,6 +144,13 @@ async fn store(
     }
     check_namespace(registry, target, &key.name).await?;
 
+    if matches!(resource.kind, "Pod" | "Job")
+        && let Some(reason) = registry.refusal.get().and_then(|refusal| refusal.0(&object))
+    {
+        // Status 403 would count as a fault of the version that is on trial.
+        return Err(ApiError::new(503, "ServiceUnavailable", reason));
+    }
+
     // The client was warned about the template from which a controller creates an object.
     if options.field_manager.is_some() {
         warnings.append(&mut husk_api::internal::warnings::for_write(&object, None));

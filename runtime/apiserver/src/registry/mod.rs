@@ -50,6 +50,18 @@ pub struct Registry {
     node_info: Arc<NodeInfo>,
     service_config: Arc<OnceLock<ServiceConfig>>,
     has_garbage_collector: Arc<AtomicBool>,
+    refusal: Arc<OnceLock<Refusal>>,
+}
+
+/// Returns the reason for which the node has no room for a new Pod or Job, if it has none.
+type RefusalFn = Box<dyn Fn(&serde_json::Value) -> Option<String> + Send + Sync>;
+
+struct Refusal(RefusalFn);
+
+impl std::fmt::Debug for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Refusal")
+    }
 }
 
 /// Identifies an object, or one of its subresources.
@@ -131,6 +143,7 @@ impl Registry {
             node_info: Arc::new(node_info),
             service_config: Arc::default(),
             has_garbage_collector: Arc::default(),
+            refusal: Arc::default(),
         }
     }
 
@@ -138,6 +151,12 @@ impl Registry {
     /// effect, because nothing would remove their finalizers.
     pub fn expect_garbage_collector(&self) {
         self.has_garbage_collector.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes this registry and its clones reject the new Pods and Jobs for which `refusal` returns a reason.
+    #[doc(hidden)]
+    pub fn refuse_work_with(&self, refusal: RefusalFn) {
+        self.refusal.get_or_init(|| Refusal(refusal));
     }
 
     fn has_garbage_collector(&self) -> bool {

@@ -47,6 +47,32 @@ pub(crate) struct Cache {
     used: Mutex<HashSet<[u8; 32]>>,
 }
 
+/// Selects cached code for removal. Each variant includes the preceding ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StaleCode {
+    /// Code whose module no longer exists.
+    Orphaned,
+    /// Code whose module is unknown, or was modified later.
+    Outdated,
+    /// Any code.
+    Unused,
+}
+
+impl StaleCode {
+    fn includes(self, cached: &Path) -> bool {
+        if self == Self::Unused {
+            return true;
+        }
+
+        let modified = |path: &Path| fs::metadata(path)?.modified();
+        match source(cached).map(|module| modified(&module)) {
+            Some(Err(error)) => error.kind() == io::ErrorKind::NotFound,
+            Some(Ok(module)) => self == Self::Outdated && modified(cached).is_ok_and(|code| module > code),
+            None => self == Self::Outdated,
+        }
+    }
+}
+
 /// Error returned when a directory cannot be used as the cache.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CacheError {
@@ -186,15 +212,15 @@ impl Cache {
         }
     }
 
-    /// Removes all code except that of the `used` modules, for any engine, and returns the number of bytes freed.
-    pub(crate) fn clear(&self, used: &HashSet<[u8; 32]>) -> u64 {
+    /// Removes stale code except that of the `used` modules, for any engine, and returns the number of bytes freed.
+    pub(crate) fn clear(&self, used: &HashSet<[u8; 32]>, stale: StaleCode) -> u64 {
         let used: HashSet<String> = used.iter().map(|module| hex(module)).collect();
         let mut freed = 0;
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let name = name.to_str().unwrap_or_default();
             let Some(CacheFile::Code { module, .. }) = CacheFile::from_name(name) else { continue };
-            if used.contains(module) {
+            if used.contains(module) || !stale.includes(&entry.path()) {
                 continue;
             }
             let bytes = entry.metadata().map_or(0, |metadata| metadata.len());

@@ -112,6 +112,15 @@ impl Code {
         }
     }
 
+    /// Returns the initial size of the largest memory, in bytes.
+    pub(crate) fn initial_memory(&self) -> u64 {
+        let required = match self {
+            Self::Core(module) => Some(module.resources_required()),
+            Self::Component(component, _) => component.resources_required(),
+        };
+        required.and_then(|required| required.max_initial_memory_size).unwrap_or(0).saturating_mul(64 << 10)
+    }
+
     /// Creates the initial contents of the memories, which may need descriptors. If the first instance did that, a
     /// shortage would count as a failed run of its container.
     pub(crate) fn create_memory_images(&self) -> wasmtime::Result<()> {

@@ -214,7 +214,7 @@ impl ExecContext {
         let host = Box::new(State {
             buffers,
             meter: MemoryLimiter::new(self.memory.clone()),
-            handles: Lease::new(self.engine.handles.clone()),
+            handles: Lease::new(self.engine.handles.clone()).counted_in(self.memory.clone()),
             devices: self.devices.clone(),
             signals: parts.signals,
             ready: parts.ready,

@@ -33,6 +33,8 @@ pub(crate) struct Program {
     pub(crate) handles_signals: bool,
     /// Whether it imports a function that sets the times of an open file or directory.
     pub(crate) sets_descriptor_times: bool,
+    /// The initial size of its memory, in bytes.
+    pub(crate) initial_memory: u64,
     /// The way in which it learns its working directory.
     pub(crate) working_dir: Support,
     /// The evidence that it selects preopened directories by position.
@@ -161,6 +163,7 @@ impl Program {
 impl Program {
     /// Resolves the imports of loaded code, and finds its entry points.
     fn link(code: Code, runtime: &Runtime<Guest>, file: &ModuleFile) -> Result<Self, ImageError> {
+        let initial_memory = code.initial_memory();
         match code {
             Code::Core(module) => {
                 let handles_signals = lifecycle::module_handles_signals(&module);
@@ -176,6 +179,7 @@ impl Program {
                     handler: None,
                     sets_descriptor_times: module.imports().any(|import| import.name() == "fd_filestat_set_times"),
                     handles_signals,
+                    initial_memory,
                     working_dir,
                     preopens: Usage::from_exports(module.exports().map(|export| export.name())),
                     debug_info: DebugInfo::new(file),
@@ -205,6 +209,7 @@ impl Program {
                     handler,
                     handles_signals,
                     sets_descriptor_times: imports_function(&component, "[method]descriptor.set-times"),
+                    initial_memory,
                     working_dir: Support::from_component(&component, engine),
                     preopens: Usage::from_exports(component.component_type().exports(engine).map(|(name, _)| name)),
                     debug_info: DebugInfo::new(file),

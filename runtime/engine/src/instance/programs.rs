@@ -10,6 +10,7 @@ use husk_compiler::binary::imports_only;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 
 use super::engine_state::EngineState;
+use crate::code::cache::StaleCode;
 use crate::code::image::{Image, ImageError, ModuleFile};
 use crate::instance::program::Program;
 
@@ -70,14 +71,33 @@ impl EngineState {
         self.compiled.load(Ordering::Relaxed)
     }
 
-    /// Implements [`Engine::forget_unused_code`](crate::Engine::forget_unused_code).
-    pub(crate) fn forget_unused_code(&self) -> u64 {
-        let used = {
-            let mut programs = self.programs.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Removes stale code that is not in use from the cache, and returns the bytes freed.
+    pub(crate) fn remove_code(&self, stale: StaleCode) -> u64 {
+        let used = self.programs().iter().filter(|(_, slot)| is_used(slot)).map(|(key, _)| *key).collect();
+        let freed = self.cache.as_ref().map_or(0, |cache| cache.clear(&used, stale));
+
+        // A removed file keeps its blocks while it is mapped, also one of an image.
+        if freed > 0 || stale != StaleCode::Orphaned {
+            self.unload_idle(0);
+        }
+        freed
+    }
+
+    /// Unloads the programs that are not in use, if there are more than `max`.
+    pub(crate) fn unload_idle(&self, max: usize) {
+        let mut programs = self.programs();
+        if programs.values().filter(|slot| !is_used(slot)).count() > max {
             programs.retain(|_, slot| is_used(slot));
-            programs.keys().copied().collect()
-        };
-        self.cache.as_ref().map_or(0, |cache| cache.clear(&used))
+        }
+    }
+
+    /// Returns the program for a module, if it is loaded.
+    pub(crate) fn loaded(&self, module: &ModuleFile) -> Option<Arc<Program>> {
+        self.programs().get(&module.translation.unwrap_or(module.key))?.get().cloned()
+    }
+
+    fn programs(&self) -> MutexGuard<'_, HashMap<[u8; 32], Slot>> {
+        self.programs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the compiled program for a module. Concurrent callers share one compilation.
@@ -196,7 +216,7 @@ impl EngineState {
     }
 
     fn slot(&self, key: &[u8; 32]) -> Slot {
-        let mut programs = self.programs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut programs = self.programs();
         if programs.len() > MAX_IDLE_PROGRAMS && !programs.contains_key(key) {
             programs.retain(|_, slot| is_used(slot));
         }

@@ -1,10 +1,14 @@
 //! Hierarchical memory accounting for containers, pods and the node (RES-04, RES-10, RES-12).
 
+mod waiting;
+
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use husk_core::memory::{Reservation, Throttle};
+use tokio::sync::Notify;
 
 /// An allocation would exceed the memory limit of the container, the pod or the node.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -51,9 +55,22 @@ pub(crate) struct Account {
     level: Level,
     parent: Option<Arc<Account>>,
     state: Mutex<AccountState>,
+    /// The numbers of the [`Counted`] resources.
+    counts: [AtomicU64; 2],
+    /// Notified when a guest begins to wait for memory. Only set for a node.
+    arbiter: OnceLock<Arc<Notify>>,
 }
 
-#[derive(Debug)]
+/// A resource that accounts count without limiting it, so that the kubelet can find its largest user.
+#[derive(Clone, Copy, Debug)]
+pub enum Counted {
+    /// Open files, sockets, streams and timers.
+    Handles,
+    /// Linear memories.
+    Memories,
+}
+
+#[derive(Debug, Default)]
 struct AccountState {
     limit: u64,
     used: u64,
@@ -66,9 +83,19 @@ struct AccountState {
     throttle: Option<Throttle>,
     /// For a pod, its whole reservation, used or not. For the node, the sum of the pods' unused reservations.
     reserved: Reservation,
+    /// The memory request of a pod.
+    request: u64,
+    /// Bytes that guests wait for, because the node is full.
+    awaited: u64,
+    /// Number of times that the waiting charges of a pod were denied.
+    denials: u64,
 }
 
 impl AccountState {
+    fn is_within_request(&self, more: u64) -> bool {
+        self.request > 0 && self.used.saturating_add(more) <= self.request
+    }
+
     /// Returns the usage that is compared with the limit at this level.
     fn firm_usage(&self, level: Level) -> u64 {
         match level {
@@ -111,6 +138,8 @@ pub struct InUse {
 enum ChargeKind {
     /// All limits apply.
     Ordinary,
+    /// Like `Assured` while the pod is within its request. A host call cannot wait for a neighbour to be ended.
+    Buffer,
     /// Only the container and pod limits apply. The node counts the charge but grants it even when full.
     Assured,
 }
@@ -126,7 +155,7 @@ pub(crate) struct Charge {
 impl Charge {
     /// Creates a charge of zero bytes.
     pub(crate) fn new(account: Arc<Account>) -> Self {
-        Self { account, kind: ChargeKind::Ordinary, bytes: 0 }
+        Self { account, kind: ChargeKind::Buffer, bytes: 0 }
     }
 
     /// Creates a charge of zero bytes that is exempt from the node's limit.
@@ -176,10 +205,8 @@ impl Account {
     }
 
     pub(crate) fn new(level: Level, parent: Option<Arc<Self>>, limit: Option<u64>) -> Self {
-        let limit = limit.unwrap_or(u64::MAX);
-        let reserved = Reservation::default();
-        let state = AccountState { limit, used: 0, transient: 0, peak: 0, refused: 0, throttle: None, reserved };
-        Self { level, parent, state: Mutex::new(state) }
+        let state = AccountState { limit: limit.unwrap_or(u64::MAX), ..AccountState::default() };
+        Self { level, parent, state: Mutex::new(state), counts: Default::default(), arbiter: OnceLock::new() }
     }
 
     /// Sets the limit unconditionally. If usage exceeds it, existing allocations remain and new ones fail.
@@ -208,6 +235,28 @@ impl Account {
         let before = state.unused_reservation();
         state.reserved = reserved;
         self.update_node_reservation(before, state.unused_reservation());
+    }
+
+    /// Sets a pod's memory request.
+    pub(crate) fn set_request(&self, bytes: u64) {
+        self.state().request = bytes;
+    }
+
+    /// Returns whether a pod has a request that covers `more` bytes.
+    pub(crate) fn is_within_request(&self, more: u64) -> bool {
+        self.state().is_within_request(more)
+    }
+
+    pub(crate) fn count(&self, counted: Counted) -> u64 {
+        self.counts[counted as usize].load(Ordering::Relaxed)
+    }
+
+    /// Changes one holder's part of a count from `before` to `after`.
+    pub(crate) fn recount(&self, counted: Counted, before: usize, after: usize) {
+        self.counts[counted as usize].fetch_add((after as u64).wrapping_sub(before as u64), Ordering::Relaxed);
+        if let Some(parent) = &self.parent {
+            parent.recount(counted, before, after);
+        }
     }
 
     /// Returns the node's account.
@@ -248,8 +297,9 @@ impl Account {
     pub(crate) fn has_room(&self, requested: u64) -> bool {
         let state = self.state();
         let has_room = state.firm_usage(self.level).saturating_add(requested) <= state.limit;
+        let is_requested = state.is_within_request(requested);
         drop(state);
-        has_room && self.parent.as_ref().is_none_or(|parent| parent.has_room(requested))
+        has_room && (is_requested || self.parent.as_ref().is_none_or(|parent| parent.has_room(requested)))
     }
 
     /// Checks that the node has `bytes` free for temporary use, ignoring the pod and container limits.
@@ -291,6 +341,8 @@ impl Account {
         }
         match &self.parent {
             Some(parent) => {
+                let is_requested = kind == ChargeKind::Buffer && state.is_within_request(asked);
+                let kind = if is_requested { ChargeKind::Assured } else { kind };
                 parent.charge_for_child(
                     asked,
                     kind,
@@ -356,6 +408,7 @@ mod tests {
         let refused = best_effort.charge(1).expect_err("60 bytes are reserved for other pods").to_string();
         let expected = "memory limit of the node (100 bytes) exceeded: 40 bytes in use, 1 more requested, 60 reserved for other pods";
         assert_eq!(refused, expected);
+        assert!(refused.starts_with(husk_core::internal::NODE_IS_FULL));
         assert!(burstable.charge(20).is_ok(), "within its reservation");
         assert!(burstable.charge(1).is_err(), "beyond its reservation");
         assert!(guaranteed.charge(40).is_ok());

@@ -8,9 +8,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use husk_core::internal::share_left;
 use wasmtime::component::{ResourceTable, ResourceTableError};
 
-/// Number of handles guaranteed to each instance. Further handles come from the shared pool, first come, first served.
+use super::account::{Account, Counted};
+
+/// Number of handles guaranteed to each instance. Further handles come from the shared pool.
 const GUARANTEED: usize = 64;
 /// Minimum spare quota leased after a count. A quarter of the open handles is leased if that is more.
 const MIN_HEADROOM: usize = 64;
@@ -36,11 +39,11 @@ impl HandlePool {
         Self { limit, available: AtomicUsize::new(pool_size) }
     }
 
-    /// Takes up to `requested` handles from the pool and returns how many were taken.
-    fn take(&self, requested: usize) -> usize {
+    /// Takes up to `requested` handles for an instance that has `held` from the pool, and returns their number.
+    fn take(&self, held: usize, requested: usize) -> usize {
         let mut got = 0;
         let _ = self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |available| {
-            got = requested.min(available);
+            got = requested.min(share_left(held as u64, available as u64) as usize);
             Some(available - got)
         });
         got
@@ -59,11 +62,25 @@ pub(crate) struct Lease {
     shared: usize,
     /// Number of handles that can be added before the table is counted again.
     uncounted: usize,
+    /// The account in which the open handles are counted, and their number there.
+    counted: Option<(Arc<Account>, usize)>,
 }
 
 impl Lease {
     pub(crate) fn new(pool: Arc<HandlePool>) -> Self {
-        Self { pool, shared: 0, uncounted: 0 }
+        Self { pool, shared: 0, uncounted: 0, counted: None }
+    }
+
+    /// Makes the lease count the open handles in a container's account.
+    pub(crate) fn counted_in(mut self, account: Arc<Account>) -> Self {
+        self.counted = Some((account, 0));
+        self
+    }
+
+    fn recount(&mut self, open: usize) {
+        if let Some((account, counted)) = &mut self.counted {
+            account.recount(Counted::Handles, std::mem::replace(counted, open), open);
+        }
     }
 
     /// Checks the quota before a host call, which may add entries to the table. Returns `true` if the table was
@@ -81,6 +98,7 @@ impl Lease {
         let wanted = open_count + MIN_HEADROOM.max(open_count / 4);
         if !(wanted..=wanted + MAX_SURPLUS).contains(&self.allowed()) {
             self.resize(wanted);
+            self.recount(open_count);
         }
 
         let allowed = self.allowed();
@@ -92,7 +110,7 @@ impl Lease {
     pub(crate) fn resize(&mut self, handles: usize) -> bool {
         let needed_from_pool = handles.min(self.pool.limit).saturating_sub(GUARANTEED);
         match needed_from_pool.checked_sub(self.shared) {
-            Some(more) => self.shared += self.pool.take(more),
+            Some(more) => self.shared += self.pool.take(self.shared, more),
             None => self.release(self.shared - needed_from_pool),
         }
         handles <= self.allowed()
@@ -116,6 +134,7 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.release(self.shared);
+        self.recount(0);
     }
 }
 
@@ -168,12 +187,11 @@ mod tests {
         let handles = Arc::new(HandlePool::new(1000, 4000));
         let [mut first, mut second, mut third, mut late] = [(); 4].map(|()| Hog::new(&handles));
         assert_eq!(first.open_until_limit(), 1000);
-        assert_eq!(second.open_until_limit(), 1000);
-        // The pool has 2,000 handles, and each of the first two instances holds 936 of them.
-        let held = third.open_until_limit();
-        assert!(is_about(held, GUARANTEED + 128), "{held}");
-        let held = late.open_until_limit();
-        assert!(is_about(held, GUARANTEED), "{held}");
+        // The first instance holds 936 of the pool's 2,000 handles. Each later one gets four fifths of the rest.
+        for (hog, shared) in [(&mut second, 851), (&mut third, 170), (&mut late, 34)] {
+            let held = hog.open_until_limit();
+            assert!(is_about(held, GUARANTEED + shared), "{held}");
+        }
         drop((first, second, third, late));
         assert_eq!(handles.available.load(Ordering::Relaxed), 2000, "the pool is full again");
     }
@@ -181,7 +199,7 @@ mod tests {
     // spec: RES-06
     #[test]
     fn closed_handles_return_to_the_pool() {
-        let handles = Arc::new(HandlePool::new(1000, 1000));
+        let handles = Arc::new(HandlePool::new(1000, 1250));
         let [mut first, mut second] = [(); 2].map(|()| Hog::new(&handles));
         for _ in 0..GUARANTEED + 500 {
             assert!(first.try_open());
@@ -192,7 +210,7 @@ mod tests {
         }
         // The first instance's table still has its old capacity.
         let held = first.open_until_limit();
-        assert!(held <= GUARANTEED + 101, "{held}");
+        assert!(held <= GUARANTEED + 181, "{held}");
     }
 
     #[test]

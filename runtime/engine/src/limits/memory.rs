@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use husk_compiler::address_space::reservation_here;
 use wasmtime::ResourceLimiterAsync;
 
-use crate::limits::account::Account;
+use crate::limits::account::{Account, Counted};
 use crate::limits::fuel::FuelAccount;
 
 /// Size of one table element, in bytes.
@@ -34,13 +34,14 @@ pub(crate) const MAX_PARTS: usize = 256;
 pub(crate) struct MemoryLimiter {
     account: Arc<Account>,
     charged_bytes: u64,
+    memories: usize,
     /// Set if the instance counts its own fuel.
     pub(crate) fuel: Option<FuelAccount>,
 }
 
 impl MemoryLimiter {
     pub(crate) fn new(account: Arc<Account>) -> Self {
-        Self { account, charged_bytes: 0, fuel: None }
+        Self { account, charged_bytes: 0, memories: 0, fuel: None }
     }
 
     /// Returns the size of the instance's memories and tables, in bytes.
@@ -53,7 +54,7 @@ impl MemoryLimiter {
     async fn grow(&mut self, bytes: u64) -> wasmtime::Result<bool> {
         // An error kills the guest, whereas `Ok(false)` would make `memory.grow` return -1. This matches Linux, where
         // exceeding the limit causes an OOM kill rather than a failed `malloc`.
-        self.account.charge(bytes).map_err(wasmtime::Error::from)?;
+        self.account.wait_for(bytes, Account::charge).await.map_err(wasmtime::Error::from)?;
         self.charged_bytes += bytes;
         let delay = self.account.throttle_delay(bytes);
         if !delay.is_zero() {
@@ -82,7 +83,12 @@ impl ResourceLimiterAsync for MemoryLimiter {
         // With a small reservation, that happens about once for each multiple of the reservation.
         let may_move = reservation_here().is_some_and(|bytes| current as u64 / bytes != desired as u64 / bytes);
         if cfg!(target_pointer_width = "32") || may_move {
-            self.account.check_node_headroom(desired as u64).map_err(wasmtime::Error::from)?;
+            self.account.wait_for(desired as u64, Account::check_node_headroom).await.map_err(wasmtime::Error::from)?;
+        }
+
+        if current == 0 && self.memories < MAX_MEMORIES {
+            self.account.recount(Counted::Memories, 0, 1);
+            self.memories += 1;
         }
         self.grow(requested).await
     }
@@ -119,6 +125,7 @@ impl ResourceLimiterAsync for MemoryLimiter {
 impl Drop for MemoryLimiter {
     fn drop(&mut self) {
         self.account.release(self.charged_bytes);
+        self.account.recount(Counted::Memories, self.memories, 0);
     }
 }
 

@@ -65,6 +65,30 @@ impl Pod {
         self.memory.set_reservation(reservation);
     }
 
+    /// Sets the pod's memory request, in bytes. A full node grants host buffers within it.
+    #[doc(hidden)]
+    pub fn set_memory_request(&self, bytes: u64) {
+        self.memory.set_request(bytes);
+    }
+
+    /// Returns whether the pod has a memory request that covers `more` bytes.
+    #[doc(hidden)]
+    pub fn is_within_request(&self, more: u64) -> bool {
+        self.memory.is_within_request(more)
+    }
+
+    /// Returns the bytes that the pod's guests wait for, because the node is full.
+    #[doc(hidden)]
+    pub fn awaited(&self) -> u64 {
+        self.memory.awaited()
+    }
+
+    /// Kills the pod's instances that wait for memory.
+    #[doc(hidden)]
+    pub fn deny_awaited(&self) {
+        self.memory.deny_awaited();
+    }
+
     /// Returns the CPU usage of the pod's containers, including those that have exited.
     pub fn cpu(&self) -> Usage {
         self.share.usage()

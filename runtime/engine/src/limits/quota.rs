@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use husk_core::internal::share_left;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::task::JoinHandle;
@@ -27,6 +28,8 @@ pub struct Quota {
     limit: AtomicU64,
     measure: fn(&Path) -> io::Result<u64>,
     boundary: Boundary,
+    /// Whether the directory is on a tmpfs that other pods use too.
+    shares_tmpfs: bool,
     state: Mutex<State>,
     /// Earliest time of the next measurement for a guest. The lock serializes these measurements.
     next_measurement: tokio::sync::Mutex<Instant>,
@@ -67,6 +70,7 @@ impl Quota {
             limit: limit.into(),
             measure,
             boundary: Boundary::Closed,
+            shares_tmpfs: false,
             state: Mutex::default(),
             next_measurement,
             layout: Arc::default(),
@@ -78,6 +82,25 @@ impl Quota {
     #[must_use]
     pub fn allowing_moves(self) -> Self {
         Self { boundary: Boundary::Open, ..self }
+    }
+
+    /// Also limits the directory to its share of the tmpfs that it is on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sharing_tmpfs(self) -> Self {
+        Self { shares_tmpfs: true, ..self }
+    }
+
+    /// Returns whether the directory's share of its tmpfs lets it grow from `used` by `bytes`.
+    fn fits_share(&self, used: u64, bytes: u64) -> bool {
+        // A tmpfs has no device to wait for.
+        let Some(Ok(tmpfs)) = (self.shares_tmpfs && bytes > 0).then(|| rustix::fs::statvfs(&self.root)) else {
+            return true;
+        };
+
+        // A sixteenth is kept for Secrets and tokens. A tmpfs without a size reports no blocks.
+        let available = tmpfs.f_bavail.saturating_sub(tmpfs.f_blocks / 16).saturating_mul(tmpfs.f_frsize);
+        tmpfs.f_blocks == 0 || bytes <= share_left(used, available)
     }
 
     /// Returns the bytes that count for a file of the given length: whole blocks, and at least one. Holes count too.
@@ -144,7 +167,8 @@ impl Quota {
     /// Charges `bytes` if they fit according to the estimate.
     pub(crate) fn try_charge(&self, bytes: u64) -> bool {
         let mut state = self.state();
-        let used = state.used.and_then(|used| used.checked_add(bytes)).filter(|used| *used <= self.limit());
+        let used = state.used.filter(|used| self.fits_share(*used, bytes));
+        let used = used.and_then(|used| used.checked_add(bytes)).filter(|used| *used <= self.limit());
         if used.is_some() {
             (state.used, state.charged) = (used, state.charged.wrapping_add(bytes));
         }

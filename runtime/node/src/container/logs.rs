@@ -1,7 +1,7 @@
 //! The logs of all pods. Each container has one log across all its instances (each restart is a new instance) and pod
 //! updates, with the position at which each instance started.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_api::container_names;
@@ -19,6 +19,8 @@ pub struct Logs {
     config: LogConfig,
     store: Option<LogStore>,
     outputs: Arc<Mutex<HashMap<PodUid, SmallMap<String, Output>>>>,
+    /// The exited containers whose output is still in memory, oldest first.
+    exited: Arc<Mutex<VecDeque<InstanceRef>>>,
 }
 
 /// The output of a container. Clones share the same state.
@@ -93,7 +95,7 @@ impl Instances {
 impl Logs {
     /// Creates an empty set of logs, each of which will have these limits.
     pub(crate) fn new(config: LogConfig, store: Option<LogStore>) -> Self {
-        Self { config, store, outputs: Arc::default() }
+        Self { config, store, outputs: Arc::default(), exited: Arc::default() }
     }
 
     /// Returns the logs on disk, or `None` if the kubelet saves none.
@@ -140,11 +142,46 @@ impl Logs {
                 last.state = State::Ended(output.log.written());
             }
         });
+
+        let mut exited = self.exited();
+        exited.retain(|earlier| earlier.pod != instance.pod || earlier.container != instance.container);
+        exited.push_back(instance.clone());
+    }
+
+    /// Reduces the logs of exited containers to `max_bytes` of memory, the oldest first, and returns their size. The
+    /// end of each log stays available from the disk.
+    pub(crate) fn release(&self, max_bytes: u64) -> u64 {
+        let Some(store) = &self.store else { return 0 };
+        let mut exited = self.exited();
+        let mut total = 0;
+
+        for instance in std::mem::take(&mut *exited).into_iter().rev() {
+            let output = self.output(&instance.pod, &instance.container);
+            let Some(Output { log, .. }) = output.filter(|it| it.instances.borrow().running().is_none()) else {
+                continue;
+            };
+
+            // A client that has waited for the latest exit is about to read its log.
+            let is_latest = exited.is_empty() && max_bytes > 0;
+            if total + log.memory() > max_bytes && !is_latest {
+                log.truncate(store.unsaved_tail(&instance.pod));
+            }
+            if log.memory() > 0 {
+                total += log.memory();
+                exited.push_front(instance);
+            }
+        }
+        total
+    }
+
+    fn exited(&self) -> MutexGuard<'_, VecDeque<InstanceRef>> {
+        self.exited.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Removes a pod's logs. Existing handles to them stay valid.
     pub(crate) fn forget(&self, uid: &PodUid) {
         self.lock().remove(uid);
+        self.exited().retain(|instance| instance.pod != *uid);
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PodUid, SmallMap<String, Output>>> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use husk_core::spec::PullPolicy;
+use husk_engine::internal::LoadedCode;
 use husk_engine::{Engine, Image, ToolboxSource};
 use husk_images::{ImageTable, Images, Keyring, PullContext, ResolvedImage, TOOLBOX};
 use tokio::sync::OnceCell;
@@ -24,15 +25,20 @@ impl Toolbox {
     }
 
     /// Compiles the toolbox if a container of `image` needs it for one of `programs`. Otherwise the first probes would
-    /// time out. An error is reported by the exec that it affects.
-    pub(crate) async fn prepare(&self, engine: &Engine, image: &Image, programs: &[String]) {
+    /// time out. An error is reported by the exec that it affects. Returns the code of both.
+    pub(crate) async fn prepare(&self, engine: &Engine, image: &Image, programs: &[String]) -> LoadedCode {
+        let mut code = LoadedCode::default();
+        code.add(engine, image);
+
         if !programs.is_empty()
             && !image.declares_commands()
             && let Some(toolbox) = self.toolbox().await
             && programs.iter().any(|program| image.needs_toolbox(program, &toolbox))
         {
             let _ = engine.prepare(&toolbox).await;
+            code.add(engine, &toolbox);
         }
+        code
     }
 
     /// Returns the image that a pod would get under this name, because a bundle may have brought precompiled code. If

@@ -8,7 +8,9 @@ use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
-use husk_engine::internal::{Warning, create_container, had_first_slice, profile_container, wait_for_first_slice};
+use husk_engine::internal::{
+    LoadedCode, StaleCode, Warning, create_container, had_first_slice, profile_container, wait_for_first_slice,
+};
 use husk_engine::{Container, StartError};
 use husk_images::internal::is_shell_in_builtin;
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
@@ -77,17 +79,17 @@ impl Driver {
                         Input::Remark { instance: instance.clone(), reason: reasons::COMPILING.into(), message };
                     let _ = sender.send(TaskResult::Input(event));
                 }
-                match engine.prepare(&found.image).await {
+                let code = match engine.prepare(&found.image).await {
                     Ok(()) => toolbox.prepare(&engine, &found.image, &programs).await,
                     // The image is present, so these errors are reported when the container is created.
-                    Err(error) if error.is_compile_error() || error.is_unsupported() => {}
+                    Err(error) if error.is_compile_error() || error.is_unsupported() => LoadedCode::default(),
                     Err(error) => return Err(error.into()),
-                }
-                Ok(found)
+                };
+                Ok((found, code))
             };
             let found = found.await;
             match found {
-                Ok(found) => TaskResult::Image { instance, found },
+                Ok((found, code)) => TaskResult::Image { instance, found, code },
                 Err(ImageUnavailable { reason, message }) => {
                     // A cluster's DaemonSet may put a Linux image on every device for an unlimited time.
                     let is_refused = is_replica && cause == Some(PullErrorKind::Refused);
@@ -139,8 +141,8 @@ impl Driver {
         });
     }
 
-    /// Runs image garbage collection, keeping the images that this node's pods may need.
-    pub(super) fn collect_images(&self) {
+    /// Runs image garbage collection, keeping the images that this node's pods may need, and removes `stale` code.
+    pub(super) fn collect_images(&self, stale: StaleCode) {
         // Any image may belong to a pod that cannot be read yet.
         if self.checkpointer.as_ref().is_some_and(|checkpointer| !checkpointer.has_all_records()) {
             return;
@@ -148,7 +150,12 @@ impl Driver {
 
         let needed_images = self.pods.values().flat_map(|local| local.image_names()).collect();
         let images = self.deps.images.clone();
-        let collection = async move { TaskResult::Collected(images.collect_and_report(needed_images).await) };
+        let engine = self.engine.clone();
+        let collection = async move {
+            let warning = images.collect_and_report(needed_images).await;
+            husk_engine::task::detach(move || _ = engine.remove_code(stale));
+            TaskResult::Collected(warning)
+        };
         self.spawn_task(inherit(monitor("image-gc", collection)));
     }
 
@@ -158,6 +165,14 @@ impl Driver {
     }
 
     pub(super) fn start(&mut self, instance: InstanceRef) {
+        if let Err(resource) = self.reserve_start(&instance) {
+            let message = format!(
+                "the node is low on {}; the container starts when there is room, so run fewer pods or set their requests",
+                resource.name()
+            );
+            return self.handle_input(Input::StartFailed { instance, reason: "CreateContainerError".into(), message });
+        }
+
         self.catch_up_with_network_objects();
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let target = local.target_of(&instance.container).and_then(|target| {
@@ -325,7 +340,7 @@ impl Driver {
         let share = self.pods.get(pod).and_then(|local| local.share.as_ref());
         if let (Some(share), Some(spec)) = (share, self.node.spec(pod)) {
             share.change_cpu(shares::of_pod(spec));
-            share.reserve_memory(self.config.limits.memory_qos.reservation(spec));
+            self.config.limits.memory_qos.reserve(share, spec);
             // Retried at the next status change. Until then the old limit applies.
             if let Err(error) = share.change_memory_limit(shares::pod_memory_limit(spec)) {
                 tracing::debug!(%pod, %error, "the pod holds more memory than it was granted");

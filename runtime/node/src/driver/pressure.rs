@@ -1,30 +1,29 @@
-//! Detects node pressure periodically and reports it to the core, which selects the pods to evict (RES-09).
+//! Evaluates the eviction thresholds and reports them to the core, which selects the pods to evict (RES-09).
 //!
-//! Memory runs out quickly and is cheap to measure, so it is checked often. The disk is checked in sequential
-//! background steps: measure the free space; if it is too low, remove unused images and code and measure again; if it
-//! is still too low, measure each pod's usage. A slow or hung disk therefore never delays a memory check.
+//! The disk is checked in sequential background steps: measure the free space; if it is too low, remove unused images and
+//! code and measure again; if it is still too low, measure each pod's usage. A hung disk therefore delays no other check.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::event::EventKind;
-use husk_core::eviction::{EvictionConfig, EvictionManager, Observation, Observations, PodUsage, Pressure, Verdict};
+use husk_core::eviction::{
+    EvictionConfig, EvictionManager, Observation, Observations, PodUsage, Pressure, Signal, Verdict,
+};
+use husk_core::internal::{Leftovers, Relief, Shared, Supply, Work, relief};
 use husk_core::io::PodUid;
 use husk_core::quantity::{Notation, Quantity};
+use husk_engine::internal::StaleCode;
 
 use super::disk_usage::PodDiskUsage;
 use super::{Driver, TaskResult};
 use crate::host::machine;
-use crate::pod::LocalPod;
 use crate::updates::NodeUpdate;
 use crate::volumes::DiskUsage;
 
-/// Interval between memory checks while pods run. Polling is needed because there is no kernel notification for low
-/// memory.
-pub(super) const MEMORY_PERIOD: Duration = Duration::from_secs(1);
-/// Interval between disk checks, and between memory checks when no pods run. It matches the kubelet's period.
+/// Interval between disk checks, and between the other checks when no pods run. It matches the kubelet's period.
 pub(super) const PERIOD: Duration = Duration::from_secs(10);
 
 /// Time for which cleanup and per-pod measurement are skipped after they found no pod to evict. Both cost disk I/O, and
@@ -34,12 +33,15 @@ const RECLAIM_BACKOFF: Duration = Duration::from_secs(60);
 /// The node's pressure state as of the latest checks.
 pub(super) struct PressureState {
     eviction_manager: EvictionManager,
+    config: EvictionConfig,
     /// The resources for which a pod must be evicted.
     urgent: BTreeSet<Pressure>,
     /// The permit that is held by the disk check in progress.
     permit: Weak<DiskCheckPermit>,
     /// The time at which a complete disk check last found no pod to evict.
     futile_reclaim: Option<Instant>,
+    /// The earliest time at which a disk that is nearly full starts the image garbage collector.
+    next_collection: Instant,
 }
 
 /// The permit for a disk check. At most one exists, and it is released however its holder ends.
@@ -67,10 +69,26 @@ enum Step {
 impl PressureState {
     /// Creates the state without thresholds. No pod is evicted until they are set, when subscribers are ready for the
     /// events.
-    pub(super) fn new() -> Self {
-        let eviction_manager =
-            EvictionManager::new(EvictionConfig { thresholds: Vec::new(), ..EvictionConfig::default() });
-        Self { eviction_manager, urgent: BTreeSet::new(), permit: Weak::new(), futile_reclaim: None }
+    pub(super) fn new(now: Instant) -> Self {
+        let config = EvictionConfig { thresholds: Vec::new(), ..EvictionConfig::default() };
+        Self {
+            eviction_manager: EvictionManager::new(config.clone()),
+            config,
+            urgent: BTreeSet::new(),
+            permit: Weak::new(),
+            futile_reclaim: None,
+            // Restored pods must load their code first.
+            next_collection: now + PERIOD,
+        }
+    }
+
+    /// Returns the supply of a resource, with the state of its signal's thresholds.
+    pub(super) fn supply(&self, resource: Shared, signal: Signal, observation: Observation) -> Supply {
+        Supply {
+            threshold: self.config.reserved(signal, observation.capacity),
+            is_exhausted: self.urgent.contains(&signal.pressure()),
+            ..Supply::new(resource, observation)
+        }
     }
 
     /// Returns the permit for a disk check, or `None` if a check is in progress.
@@ -87,13 +105,15 @@ impl PressureState {
 impl Driver {
     /// Sets the eviction thresholds and checks them immediately.
     pub(super) fn set_evictions(&mut self, config: EvictionConfig) {
-        self.pressure.eviction_manager.configure(config);
+        self.pressure.eviction_manager.configure(config.clone());
+        self.pressure.config = config;
         self.check_pressure();
     }
 
-    /// Checks memory and starts a disk check.
+    /// Starts a disk check, and checks the other resources.
     pub(super) fn check_pressure(&mut self) {
-        self.check_memory();
+        self.bound_idle_code();
+        self.check_shortages();
         if let Some(permit) = self.pressure.try_acquire_permit() {
             let (at, data_dir) = (self.now(), self.config.data_dir.clone());
             self.spawn_blocking_task(move || {
@@ -105,26 +125,6 @@ impl Driver {
                 })
             });
         }
-    }
-
-    pub(super) fn check_memory(&mut self) {
-        let (now, observations) = (self.now(), machine::observe_memory());
-        self.update_memory_limit(observations.values().find_map(|memory| *memory));
-        for verdict in self.evaluate(now, &observations) {
-            // Stop a running compilation before evicting a pod. The next check sees the freed memory.
-            let must_evict = verdict.is_urgent() && !self.engine.stop_compiling();
-            let usage = must_evict.then(|| self.memory_by_pod());
-            self.report_verdict(now, &verdict, usage);
-        }
-    }
-
-    /// Limits the guests' total memory to the allocatable amount and to what the machine has available. A guest that
-    /// grows faster than the checks then hits this limit instead of the kernel's OOM killer, which would kill all
-    /// guests.
-    fn update_memory_limit(&self, memory: Option<Observation>) {
-        let available = memory.map(|memory| self.engine.memory_used().saturating_add(memory.available));
-        let limits = [self.deps.machine.memory_for_pods(), available];
-        self.engine.set_memory_limit(limits.into_iter().flatten().min());
     }
 
     /// Reports a disk measurement to the core, and starts the next step if a pod would otherwise have to be evicted.
@@ -140,14 +140,26 @@ impl Driver {
             };
             self.report_verdict(at, &verdict, usage);
         }
-        match step {
-            Step::Measured
-                if is_urgent && self.pressure.futile_reclaim.is_none_or(|since| at >= since + RECLAIM_BACKOFF) =>
-            {
-                self.reclaim_disk_space(permit);
+
+        self.shortages.disk.clear();
+        for (resource, signal) in [(Shared::Disk, Signal::NodefsAvailable), (Shared::Inodes, Signal::NodefsInodesFree)]
+        {
+            let observation = observations.get(&signal).copied().flatten();
+            self.shortages.disk.extend(observation.map(|it| self.pressure.supply(resource, signal, it)));
+        }
+
+        let leftovers = if matches!(step, Step::Measured) { Leftovers::Kept } else { Leftovers::Released };
+        let needed = self.shortages.disk.iter().filter_map(|supply| relief(supply, leftovers, Work::Backlog)).max();
+        let is_futile = self.pressure.futile_reclaim.is_some_and(|since| at < since + RECLAIM_BACKOFF);
+        match (needed, step) {
+            (Some(Relief::Release), _) if is_urgent && !is_futile => self.reclaim_disk_space(permit),
+            // An offline node cannot pull an image again, so the settings of the collector apply until a pod is at stake.
+            (Some(Relief::Release), _) if !is_urgent && at >= self.pressure.next_collection => {
+                self.pressure.next_collection = at + RECLAIM_BACKOFF;
+                self.collect_images(StaleCode::Outdated);
             }
-            Step::Cleaned if is_urgent => self.measure_pod_disk_usage(permit),
-            Step::PodsMeasured(_) if is_urgent => {
+            (Some(Relief::End), Step::Cleaned) => self.measure_pod_disk_usage(permit),
+            (Some(Relief::End), Step::PodsMeasured(_)) => {
                 let futile_reclaim = self.node.last_evicted() == before.as_ref() && !self.node.has_terminating_pods();
                 self.pressure.futile_reclaim = futile_reclaim.then_some(at);
             }
@@ -192,7 +204,7 @@ impl Driver {
     }
 
     /// Evaluates observations against the thresholds and publishes the node's pressure conditions.
-    fn evaluate(&mut self, now: Instant, observations: &Observations) -> Vec<Verdict> {
+    pub(super) fn evaluate(&mut self, now: Instant, observations: &Observations) -> Vec<Verdict> {
         let before = self.conditions();
         let verdicts = self.pressure.eviction_manager.judge(now, observations);
         let observed: BTreeSet<Pressure> = observations.keys().map(|signal| signal.pressure()).collect();
@@ -223,7 +235,7 @@ impl Driver {
     }
 
     /// Reports a verdict to the core and counts the eviction, if it causes one.
-    fn report_verdict(&mut self, as_of: Instant, verdict: &Verdict, usage: Option<Vec<PodUsage>>) {
+    pub(super) fn report_verdict(&mut self, as_of: Instant, verdict: &Verdict, usage: Option<Vec<PodUsage>>) {
         let before = self.node.last_evicted().cloned();
         self.handle_input(verdict.input(as_of, usage));
         if let Verdict::Short { signal, .. } = verdict
@@ -235,24 +247,6 @@ impl Driver {
 
     fn record_node_event(&self, kind: EventKind, reason: &'static str, message: String) {
         self.notify(NodeUpdate::Node { at: self.now(), kind, reason, message });
-    }
-
-    /// Returns each pod's memory usage: its containers as counted by the engine, plus its memory-backed volumes. Pods
-    /// that have not started are included with zero.
-    fn memory_by_pod(&self) -> Vec<PodUsage> {
-        let usage_of = |uid: &PodUid, local: &LocalPod| {
-            let guests = local.share.as_ref().map_or(0, |share| share.memory().used);
-            let volumes = local.sandbox.as_ref().map_or(0, |sandbox| sandbox.volumes.memory());
-            let total = bytes(guests.saturating_add(volumes));
-            (uid.clone(), PodUsage { pod: uid.clone(), total, containers: Vec::new() })
-        };
-        let mut pods: HashMap<PodUid, PodUsage> = self.pods.iter().map(|(uid, local)| usage_of(uid, local)).collect();
-        for (instance, container) in self.running() {
-            if let Some(pod) = pods.get_mut(&instance.pod) {
-                pod.containers.push((instance.container.to_string(), bytes(container.memory().used)));
-            }
-        }
-        pods.into_values().collect()
     }
 }
 
@@ -269,7 +263,7 @@ fn usage_of_disk(pods: &[(PodUid, PodDiskUsage)], pressure: Pressure) -> Vec<Pod
     pods.iter().map(usage_of).collect()
 }
 
-fn bytes(bytes: u64) -> Quantity {
+pub(super) fn bytes(bytes: u64) -> Quantity {
     Quantity::new(i64::try_from(bytes).unwrap_or(i64::MAX), Notation::Binary)
 }
 
@@ -293,7 +287,7 @@ mod tests {
     // spec: RES-09
     #[test]
     fn disk_check_permit_is_exclusive_and_released() {
-        let mut state = PressureState::new();
+        let mut state = PressureState::new(Instant::ZERO);
         let permit = state.try_acquire_permit().expect("no check is in progress");
         assert!(state.try_acquire_permit().is_none());
         let broken = std::thread::spawn(move || {

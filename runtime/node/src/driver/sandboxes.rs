@@ -94,6 +94,7 @@ impl Driver {
             return;
         }
         local.operation = SandboxOperation::TearingDown;
+        local.code = Default::default();
         let sandbox = local.sandbox.take();
         local.reserved = None;
         let users = self.deps.users.clone();
@@ -139,7 +140,7 @@ impl Driver {
                 self.disks.forget(&pod);
                 local.share = self.node.spec(&pod).map(|spec| {
                     let share = self.engine.pod(shares::of_pod(spec), shares::pod_memory_limit(spec));
-                    share.reserve_memory(self.config.limits.memory_qos.reservation(spec));
+                    self.config.limits.memory_qos.reserve(&share, spec);
                     share
                 });
                 Input::SandboxReady { pod: pod.clone(), attempt, ips }

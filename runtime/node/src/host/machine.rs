@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
 use husk_core::eviction::{EvictionConfig, Observation, Observations, Signal};
+use husk_core::internal::CacheBounds;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
 
@@ -135,9 +136,17 @@ fn parse_meminfo(meminfo: &str) -> Option<Observation> {
     Some(Observation { available: amount_of("MemAvailable:")?, capacity: amount_of("MemTotal:")? })
 }
 
-/// Returns the current observation of the memory eviction signal.
-pub(crate) fn observe_memory() -> Observations {
-    [(Signal::MemoryAvailable, memory())].into()
+/// Returns the limits of the caches for this node's memory.
+#[doc(hidden)]
+pub fn cache_bounds() -> CacheBounds {
+    CacheBounds::for_memory(memory().map_or(u64::MAX, |memory| memory.capacity))
+}
+
+/// Returns the number of memory mappings that a process may have.
+pub(crate) fn max_mappings() -> Option<u64> {
+    static MAX: LazyLock<Option<u64>> =
+        LazyLock::new(|| std::fs::read_to_string("/proc/sys/vm/max_map_count").ok()?.trim().parse().ok());
+    *MAX
 }
 
 /// Returns the current observations of the disk eviction signals. Volumes, root directories and images share the
@@ -192,7 +201,7 @@ mod tests {
     // spec: RES-09
     #[test]
     fn observes_available_memory_and_disk() {
-        let observations = observe_memory().into_iter().chain(observe_disk(Path::new("/")));
+        let observations = [(Signal::MemoryAvailable, memory())].into_iter().chain(observe_disk(Path::new("/")));
         let observations: BTreeMap<_, _> = observations.filter_map(|(signal, left)| Some((signal, left?))).collect();
         assert!(observations[&Signal::MemoryAvailable].available > 0);
         assert!(observations.values().all(|left| left.available <= left.capacity), "{observations:?}");

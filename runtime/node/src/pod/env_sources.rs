@@ -80,6 +80,7 @@ mod tests {
 
     fn process(pod: &Pod, container: &Container) -> Result<Process, String> {
         let deps = NodeDeps {
+            backlog: Default::default(),
             stop_signals: Default::default(),
             prepared: Default::default(),
             references: Arc::new(MemoryReferences::default()),

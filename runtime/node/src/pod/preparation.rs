@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_core::io::PodUid;
 use husk_engine::Engine;
+use husk_engine::internal::LoadedCode;
 use husk_images::{PullContext, ResolvedImage, exec_programs};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -31,7 +32,7 @@ impl PreparedPods {
 pub struct Prepared {
     pod: PodUid,
     all: PreparedPods,
-    _images: Vec<ResolvedImage>,
+    _images: Vec<(ResolvedImage, LoadedCode)>,
 }
 
 impl Drop for Prepared {
@@ -59,8 +60,8 @@ pub(crate) async fn prepare(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &En
         let found = deps.images.ensure(name, base, policy, &context).await;
         let found = found.map_err(|error| format!("cannot pull image {name:?}: {error}"))?;
         engine.prepare(&found.image).await.map_err(|error| format!("cannot compile image {name:?}: {error}"))?;
-        toolbox.prepare(engine, &found.image, &exec_programs(container)).await;
-        images.push(found);
+        let code = toolbox.prepare(engine, &found.image, &exec_programs(container)).await;
+        images.push((found, code));
     }
     if let Some(problem) = preflight::check(pod, base, deps, engine, Scope::References).await.first() {
         return Err(format!("{}: {}", problem.field, problem.message));

@@ -87,12 +87,17 @@ pub(super) fn create(dir: &Path, source: &EmptyDirVolumeSource, owner: VolumeOwn
     super::set_mode(dir, mode)
 }
 
-/// Returns the quota that gives a memory-backed volume the size of its `sizeLimit`, like the kubelet's tmpfs.
+/// Returns the quota that limits a memory-backed volume to its `sizeLimit`, and to its share of the node's tmpfs.
 pub(super) fn quota(dir: &Path, source: &EmptyDirVolumeSource) -> io::Result<Option<Arc<Quota>>> {
-    let Some(limit) = size_limit(source).filter(|_| is_memory_backed(source)) else { return Ok(None) };
+    if !is_memory_backed(source) {
+        return Ok(None);
+    }
 
     // Guests of earlier releases rename files between volumes. `Limits` evicts a pod that exceeds the size in that way.
-    Ok(Some(Arc::new(Quota::new(fs::canonicalize(dir)?, limit.bytes, quota_usage).allowing_moves())))
+    let limit = size_limit(source).map_or(u64::MAX, |limit| limit.bytes);
+    let quota = Quota::new(fs::canonicalize(dir)?, limit, quota_usage).allowing_moves();
+    let is_in_memory = super::memory::is_in_memory(fs::File::open(dir)?)?;
+    Ok(Some(Arc::new(if is_in_memory { quota.sharing_tmpfs() } else { quota })))
 }
 
 fn size_limit(source: &EmptyDirVolumeSource) -> Option<Limit> {

@@ -19,6 +19,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use husk_core::eviction::Observation;
 use husk_core::io::PodUid;
 use husk_engine::internal::MemoryDir;
 use husk_engine::remove_tree_in;
@@ -128,6 +129,12 @@ impl MemoryVolumes {
         // What remains is removed with the pod.
         let _ = self.find(pod, ROOTS_DIR).map(|dir| husk_engine::remove_tree(&dir));
         Arc::new(Roots { memory: self.clone(), pod: pod.metadata.uid.clone().unwrap_or_default() })
+    }
+
+    /// Returns the available space of the agent's tmpfs.
+    pub(crate) fn observe(&self) -> Option<Observation> {
+        let tmpfs = rustix::fs::fstatvfs(&self.own.as_ref().ok()?.dir).ok()?;
+        Some(Observation { available: tmpfs.f_bavail * tmpfs.f_frsize, capacity: tmpfs.f_blocks * tmpfs.f_frsize })
     }
 
     /// Removes a pod's directory.

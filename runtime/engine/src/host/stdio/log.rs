@@ -11,6 +11,8 @@ use super::pipe::Pipe;
 
 /// Burst allowance of the rate limit, as a duration at the configured rate.
 const BURST: Duration = Duration::from_secs(1);
+/// Bytes that the allocation of a line needs besides its text.
+const ALLOCATION_OVERHEAD: usize = 32;
 
 /// A guest's stdout or stderr.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -219,6 +221,24 @@ impl Log {
         raw_lines(self).iter().map(Line::from).collect()
     }
 
+    /// Returns the memory that the retained lines occupy, in bytes.
+    #[doc(hidden)]
+    pub fn memory(&self) -> u64 {
+        let ring = self.ring();
+        let overhead = ring.lines.capacity() * size_of::<RawLine>() + ring.lines.len() * ALLOCATION_OVERHEAD;
+        (ring.bytes.iter().sum::<usize>() + overhead) as u64
+    }
+
+    /// Drops the oldest lines, until at most `bytes` of text and line feeds remain.
+    #[doc(hidden)]
+    pub fn truncate(&self, bytes: usize) {
+        let mut ring = self.ring();
+        while ring.bytes.iter().sum::<usize>() + ring.lines.len() > bytes {
+            ring.drop_oldest();
+        }
+        ring.lines.shrink_to_fit();
+    }
+
     /// Returns the number of lines ever written, which is the next sequence number.
     pub fn written(&self) -> u64 {
         self.ring().next
@@ -281,9 +301,13 @@ impl Ring {
         while self.lines.len() > config.max_lines
             || (self.bytes.iter().sum::<usize>() > config.max_bytes && self.lines.len() > 1)
         {
-            if let Some(oldest) = self.lines.pop_front() {
-                self.bytes[oldest.stream as usize] -= oldest.text.len();
-            }
+            self.drop_oldest();
+        }
+    }
+
+    fn drop_oldest(&mut self) {
+        if let Some(oldest) = self.lines.pop_front() {
+            self.bytes[oldest.stream as usize] -= oldest.text.len();
         }
     }
 }

@@ -136,6 +136,13 @@ impl LogStore {
         state.saving.as_ref() == Some(pod) || state.queue.has_due_exit(self.0.clock.now(), pod)
     }
 
+    /// Returns the bytes at the end of a pod's logs that must stay in memory, because they may not be on disk yet.
+    pub(crate) fn unsaved_tail(&self, pod: &PodUid) -> usize {
+        let state = self.state();
+        let is_unsaved = state.saving.as_ref() == Some(pod) || state.queue.contains(pod);
+        if is_unsaved { usize::try_from(self.0.policy.tail_size).unwrap_or(usize::MAX) } else { 0 }
+    }
+
     /// Returns a receiver that is notified whenever [`is_saving`](Self::is_saving) may have become false.
     pub fn written(&self) -> watch::Receiver<()> {
         self.0.written.subscribe()

@@ -162,6 +162,10 @@ impl Queue {
         }
     }
 
+    pub(super) fn contains(&self, pod: &PodUid) -> bool {
+        self.pending.contains_key(pod)
+    }
+
     /// Returns whether the pod has an exit that waits only for the writer, and not for the budget or a retry.
     pub(super) fn has_due_exit(&self, now: Instant, pod: &PodUid) -> bool {
         self.pending.get(pod).is_some_and(|batch| batch.has_exit() && self.ready_at(batch) <= now)

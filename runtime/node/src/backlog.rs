@@ -1,0 +1,115 @@
+//! The workloads that get no further pods, because their earlier ones still wait on a node that is short.
+//!
+//! A pod that waits costs the node memory, since the control plane runs in the same process. Refusing by workload keeps a
+//! stuck CronJob from blocking the rollout of a service.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use husk_api::internal::view;
+use husk_core::internal::Shared;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
+
+use crate::job::cron_job_name;
+
+/// Number of pods that a workload may always have waiting.
+const MIN_WAITING: usize = 8;
+/// The workload that stands for a whole namespace. No object has this name.
+const ALL: &str = "*";
+
+/// The refused workloads. Clones share the same state.
+#[derive(Clone, Debug, Default)]
+pub struct Backlog(Arc<Mutex<Option<Refused>>>);
+
+#[derive(Debug)]
+struct Refused {
+    resource: Shared,
+    /// The number of waiting pods, by `namespace/workload`.
+    waiting: HashMap<String, usize>,
+}
+
+impl Backlog {
+    /// Returns the reason for which a new Pod or Job is refused, if it is.
+    pub fn refusal(&self, object: &Value) -> Option<String> {
+        let refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Refused { resource, waiting } = refused.as_ref()?;
+
+        let meta = view::meta(object);
+        let owner = meta.owner_references().first();
+        let keys = keys(meta.namespace(), owner.kind(), owner.name());
+        keys.iter().any(|key| waiting.contains_key(key)).then(|| {
+            format!(
+                "the node is low on {} for further pods while earlier ones are pending; see their events, or delete them",
+                resource.name()
+            )
+        })
+    }
+
+    /// Derives the refused workloads from the pods that are pending, and from the resource that is `short`.
+    pub(crate) fn update(&self, pending: &[&ObjectMeta], max_pending: usize, short: Option<Shared>) {
+        let short = short.or((pending.len() >= max_pending).then_some(Shared::Memory));
+        let refused = short.map(|resource| {
+            let mut waiting = HashMap::new();
+            for meta in pending {
+                let owner = meta.owner_references.iter().flatten().next();
+                let (kind, name) = owner.map_or(("", ""), |owner| (&owner.kind, &owner.name));
+                for key in keys(meta.namespace.as_deref().unwrap_or_default(), kind, name) {
+                    *waiting.entry(key).or_default() += 1;
+                }
+            }
+
+            waiting.retain(|key, count| *count >= if key.ends_with(ALL) { 3 * max_pending } else { MIN_WAITING });
+            Refused { resource, waiting }
+        });
+
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = refused;
+    }
+}
+
+/// Returns the keys of an object's workload and of its namespace. Pods and Jobs without an owner form one workload.
+fn keys(namespace: &str, owner_kind: &str, owner: &str) -> [String; 2] {
+    let workload = if owner_kind == "Job" { cron_job_name(owner).unwrap_or_default() } else { owner };
+    [workload, ALL].map(|workload| format!("{namespace}/{workload}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn owned_by(namespace: &str, kind: &str, name: &str) -> Value {
+        let owner = json!({"apiVersion": "v1", "kind": kind, "name": name, "uid": "1"});
+        json!({"metadata": {"namespace": namespace, "ownerReferences": [owner]}})
+    }
+
+    fn with_stuck_runs(count: usize, short: Option<Shared>) -> Backlog {
+        let run = owned_by("plant", "Job", "report-29000000")["metadata"].take();
+        let run: ObjectMeta = serde_json::from_value(run).expect("metadata");
+
+        let backlog = Backlog::default();
+        backlog.update(&vec![&run; count], 20, short);
+        backlog
+    }
+
+    #[test]
+    fn only_the_stuck_workload_is_refused() {
+        let objects = [
+            owned_by("plant", "CronJob", "report"),
+            owned_by("plant", "ReplicaSet", "meter-1"),
+            owned_by("office", "CronJob", "report"),
+        ];
+
+        for (runs, short, expected) in [
+            (19, None, [false, false, false]),
+            (20, None, [true, false, false]),
+            (7, Some(Shared::Disk), [false, false, false]),
+            (8, Some(Shared::Disk), [true, false, false]),
+            (60, None, [true, true, false]),
+        ] {
+            let backlog = with_stuck_runs(runs, short);
+            assert_eq!(objects.each_ref().map(|object| backlog.refusal(object).is_some()), expected, "{runs}");
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Ends the pod that is first in the order of eviction, or its largest container.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use husk_core::Instant;
+use husk_core::eviction::{Candidate, PodUsage, Pressure, Verdict};
+use husk_core::internal::{NODE_IS_FULL, POD_BYTES, Shared, Supply, evict, first_victim, ranked_memory};
+use husk_core::io::{InstanceRef, Outcome, PodUid, Trap};
+use husk_engine::Container;
+use husk_engine::internal::Counted;
+
+use super::{Driver, MAPPINGS_PER_MEMORY};
+use crate::driver::pressure::bytes;
+use crate::pod::LocalPod;
+use crate::shares;
+
+/// Maximum wait for the resources of one victim, before the next is selected.
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(3);
+/// The descriptors or mappings that a pod with a memory request counts as having requested.
+const IMPLIED_REQUEST: u64 = 128;
+
+/// The victims whose resources are not free yet.
+#[derive(Default)]
+pub(super) struct Ending {
+    killed: Vec<(InstanceRef, Shared)>,
+    /// The time before which no further victim is selected.
+    until: Instant,
+}
+
+/// The usage of a resource by one pod's running containers.
+#[derive(Default)]
+struct Guests<'a> {
+    total: u64,
+    largest: Option<(u64, &'a InstanceRef, &'a Container)>,
+}
+
+impl Driver {
+    /// Ends one pod for an exhausted resource. `verdict` is that on the memory thresholds.
+    pub(super) fn end_pod(&mut self, supply: &Supply, verdict: Option<&Verdict>) {
+        let now = self.now();
+        let resource = supply.resource;
+        // A compilation is work that can be repeated. The next check sees its memory.
+        if now < self.shortages.ending.until || (self.is_physical(resource) && self.engine.stop_compiling()) {
+            return;
+        }
+
+        let guests = self.guests(resource);
+        let victim = self.select_victim(supply, &guests);
+        let Some((uid, local)) = victim.and_then(|uid| self.pods.get_key_value(uid)) else {
+            if let (Shared::Memory, Some(verdict)) = (resource, verdict) {
+                self.report_verdict(now, verdict, Some(self.memory_by_pod()));
+            }
+            return;
+        };
+
+        let largest = guests.get(uid).and_then(|guests| guests.largest);
+        let waiting = local.share.as_ref().filter(|share| resource == Shared::Allocatable && share.awaited() > 0);
+        match (waiting, largest) {
+            // Only the instance that grows is killed, which may be a probe or the handler of one request.
+            (Some(share), _) => return share.deny_awaited(),
+            (None, Some((used, instance, container))) if used >= self.evictable_volumes(uid, local, resource) => {
+                container.kill();
+                let killed = (instance.clone(), resource);
+                self.shortages.ending.killed.push(killed);
+            }
+            (None, _) => {
+                let uid = uid.clone();
+                let message = format!(
+                    "The node was low on resource: {}. The pod's memory-backed volumes were using {}; lower their sizeLimit. ",
+                    resource.name(),
+                    bytes(volume_memory(local))
+                );
+                evict(&mut self.node, now, &uid, message);
+            }
+        }
+        self.shortages.ending.until = now + RECLAIM_TIMEOUT;
+    }
+
+    /// Replaces the outcome of an instance that was killed for a shortage.
+    pub(in crate::driver) fn explain_kill(
+        &mut self,
+        instance: &InstanceRef,
+        outcome: &mut Outcome,
+        message: &mut String,
+    ) {
+        let ending = &mut self.shortages.ending;
+        let Some(index) = ending.killed.iter().position(|(killed, _)| killed == instance) else { return };
+        let (_, resource) = ending.killed.swap_remove(index);
+
+        // A waiting guest may need the memory of further victims.
+        ending.until = Instant::ZERO;
+        self.engine.arbitrate_memory().notify_one();
+
+        match (*outcome, resource) {
+            (Outcome::Signal(_), Shared::Memory | Shared::Allocatable) => {
+                *outcome = Outcome::Trap(Trap::OutOfMemory);
+                *message = format!(
+                    "{NODE_IS_FULL} exceeded, and this pod was furthest beyond its request; raise requests.memory"
+                );
+            }
+            (Outcome::Signal(_), _) => {
+                *message = format!(
+                    "the node ran out of {}, and this pod held the most; raise the agent's limit, or run fewer pods",
+                    resource.name()
+                );
+            }
+            // The instance had exited by itself.
+            (Outcome::Code(_) | Outcome::Trap(_), _) => {}
+        }
+    }
+
+    /// Returns the pod to end. For a memory threshold that is only a pod which the core cannot evict.
+    fn select_victim(&self, supply: &Supply, guests: &HashMap<&PodUid, Guests<'_>>) -> Option<&PodUid> {
+        let resource = supply.resource;
+        let mut candidates = Vec::new();
+        let mut total = 0;
+        for (uid, local) in &self.pods {
+            let (Some(spec), Some(share)) = (self.node.spec(uid), &local.share) else { continue };
+            let awaited = if resource == Shared::Allocatable { share.awaited() } else { 0 };
+            let own = guests.get(uid).map_or(0, |it| it.total) + awaited + self.evictable_volumes(uid, local, resource);
+            if own == 0 {
+                continue;
+            }
+
+            let memory_request = shares::memory_request(spec);
+            let (usage, request) = match resource {
+                Shared::Memory | Shared::Allocatable => {
+                    (ranked_memory(own, held(local), memory_request), memory_request)
+                }
+                // A request says nothing about the tmpfs, so every pod gets the same.
+                Shared::Tmpfs => (own, supply.reserve()),
+                _ => (own, memory_request.min(IMPLIED_REQUEST)),
+            };
+            let priority = if resource == Shared::Memory && self.is_critical(uid) { i32::MAX } else { spec.priority() };
+            let pod = (uid, usage.saturating_sub(request));
+            candidates.push(Candidate { pod, priority, usage: Some(bytes(usage)), request: bytes(request) });
+            total += own;
+        }
+
+        let (uid, excess) = first_victim(candidates, Pressure::Memory)?;
+        let is_cause = match resource {
+            Shared::Allocatable => true,
+            // The core would evict the pods that are within their requests in place of a static pod that leaks.
+            Shared::Memory => {
+                self.is_critical(uid) && (1..=excess).contains(&supply.threshold.saturating_sub(supply.available))
+            }
+            // Other programs share the tmpfs, and the API's clients take descriptors.
+            _ => total >= supply.capacity / 4,
+        };
+        is_cause.then_some(uid)
+    }
+
+    /// Returns the usage of the containers that can still be killed, by pod.
+    fn guests(&self, resource: Shared) -> HashMap<&PodUid, Guests<'_>> {
+        let mut pods: HashMap<&PodUid, Guests<'_>> = HashMap::new();
+        for (instance, container) in self.running() {
+            let used = match resource {
+                Shared::Memory | Shared::Allocatable => container.memory().used,
+                Shared::Descriptors => container.count(Counted::Handles),
+                Shared::Mappings => container.count(Counted::Memories) * MAPPINGS_PER_MEMORY,
+                Shared::Disk | Shared::Inodes | Shared::Tmpfs => continue,
+            };
+            if self.shortages.ending.killed.iter().any(|(killed, _)| killed == instance) {
+                continue;
+            }
+
+            let guests = pods.entry(&instance.pod).or_default();
+            guests.total += used;
+            if guests.largest.is_none_or(|(largest, ..)| used > largest) {
+                guests.largest = Some((used, instance, container));
+            }
+        }
+        pods
+    }
+
+    /// Returns the part of a resource that only the eviction of a pod would free.
+    fn evictable_volumes(&self, uid: &PodUid, local: &LocalPod, resource: Shared) -> u64 {
+        let is_evictable = !self.is_critical(uid) && !self.node.is_terminating(uid);
+        if is_evictable && (resource == Shared::Tmpfs || self.is_physical(resource)) { volume_memory(local) } else { 0 }
+    }
+
+    /// Returns whether the machine's free memory limits a resource, so that memory outside the guests relieves it.
+    fn is_physical(&self, resource: Shared) -> bool {
+        resource == Shared::Memory || (resource == Shared::Allocatable && self.shortages.is_machine_limiting)
+    }
+
+    fn is_critical(&self, uid: &PodUid) -> bool {
+        self.node.spec(uid).zip(self.node.meta(uid)).is_some_and(|(spec, meta)| spec.is_critical(meta))
+    }
+
+    /// Returns the memory usage of each pod, also of one that has not started.
+    fn memory_by_pod(&self) -> Vec<PodUsage> {
+        let usage_of = |uid: &PodUid, local: &LocalPod| {
+            let own = local.share.as_ref().map_or(0, |share| share.memory().used) + volume_memory(local);
+            let total = ranked_memory(own, held(local), self.node.spec(uid).map_or(0, shares::memory_request));
+
+            let running = local.logs.iter().filter_map(|(name, _)| {
+                let used = self.logs.output(uid, name)?.instances.borrow().running()?.memory().used;
+                Some((name.clone(), bytes(used)))
+            });
+            PodUsage { pod: uid.clone(), total: bytes(total), containers: running.collect() }
+        };
+        self.pods.iter().map(|(uid, local)| usage_of(uid, local)).collect()
+    }
+}
+
+/// Returns the memory that the agent holds for a pod, in bytes.
+fn held(local: &LocalPod) -> u64 {
+    POD_BYTES + local.logs.iter().map(|(_, log)| log.memory()).sum::<u64>()
+}
+
+fn volume_memory(local: &LocalPod) -> u64 {
+    local.sandbox.as_ref().map_or(0, |sandbox| sandbox.volumes.memory())
+}

@@ -1,0 +1,148 @@
+//! Refuses the start of a container, and further pods of workloads that are stuck.
+
+use husk_core::Input;
+use husk_core::internal::{Leftovers, POD_BYTES, Shared, Supply, Work, relief};
+use husk_core::io::InstanceRef;
+use husk_core::status::Phase;
+
+use super::{Driver, MAPPINGS_PER_MEMORY};
+use crate::host::open_files::FILES_PER_POD;
+use crate::shares;
+
+/// Memory that a program allocates at its start, beyond its initial size, in bytes.
+const START_BYTES: u64 = 128 << 10;
+
+/// The resources that the start of a container takes.
+#[derive(Clone, Copy)]
+pub(super) struct Need {
+    memory: u64,
+    work: fn(u64) -> Work,
+    exemption: Exemption,
+}
+
+/// The shortages in spite of which a container starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exemption {
+    None,
+    /// The pod has requested the memory, so other pods have to yield it.
+    Memory,
+    /// The pod is static or critical.
+    All,
+}
+
+impl Need {
+    fn amount(self, resource: Shared) -> Option<u64> {
+        match resource {
+            Shared::Memory | Shared::Allocatable => Some(self.memory),
+            Shared::Descriptors => Some(FILES_PER_POD),
+            Shared::Mappings => Some(MAPPINGS_PER_MEMORY),
+            // A container starts without writing, and may be the one that frees the space.
+            Shared::Disk | Shared::Inodes | Shared::Tmpfs => None,
+        }
+    }
+
+    pub(super) fn take_from(self, supplies: &mut [Supply]) {
+        for supply in supplies {
+            // A promise must not look like a shortage for which a pod is ended.
+            let floor = supply.available.min(supply.reserve() / 2);
+            supply.available = supply.available.saturating_sub(self.amount(supply.resource).unwrap_or(0)).max(floor);
+        }
+    }
+
+    /// Returns a resource for whose shortage the start is refused.
+    fn lacking(self, supplies: &[Supply]) -> Option<Shared> {
+        supplies.iter().find_map(|supply| match (self.exemption, supply.resource) {
+            (Exemption::All, _) | (Exemption::Memory, Shared::Memory | Shared::Allocatable) => None,
+            (_, resource) => relief(supply, Leftovers::Released, (self.work)(self.amount(resource)?)).map(|_| resource),
+        })
+    }
+}
+
+impl Driver {
+    /// Sets aside the resources for the start of an instance, or returns the one that is short.
+    pub(in crate::driver) fn reserve_start(&mut self, instance: &InstanceRef) -> Result<(), Shared> {
+        let Some(need) = self.need_of(instance) else { return Ok(()) };
+        self.shortages.refused.retain(|(old, _)| old.pod != instance.pod || old.container != instance.container);
+
+        // Between checks the supplies only fall, although containers may have exited.
+        if need.lacking(&self.shortages.supplies).is_some() {
+            self.relieve_shortages();
+        }
+        if let Some(resource) = need.lacking(&self.shortages.supplies) {
+            self.shortages.refused.push((instance.clone(), need));
+            return Err(resource);
+        }
+
+        need.take_from(&mut self.shortages.supplies);
+        self.shortages.starting.push((instance.clone(), need));
+        Ok(())
+    }
+
+    fn need_of(&self, instance: &InstanceRef) -> Option<Need> {
+        let local = self.pods.get(&instance.pod)?;
+        let spec = self.node.spec(&instance.pod)?;
+        let status = self.node.status(&instance.pod)?;
+
+        // A program that can never fit must start, so that it fails with the limit that it exceeds.
+        let limit = self.node.allocated(&instance.pod, &instance.container).and_then(shares::memory_limit);
+        let quarter = self.deps.machine.memory_for_pods().map(|bytes| bytes / 4);
+        let initial = local.code.get(&*instance.container)?.initial_memory();
+        let memory = limit.into_iter().chain(quarter).fold(initial.saturating_add(START_BYTES), u64::min);
+
+        let exemption = if spec.is_critical(self.node.meta(&instance.pod)?) {
+            Exemption::All
+        } else if local.share.as_ref()?.is_within_request(memory) {
+            Exemption::Memory
+        } else {
+            Exemption::None
+        };
+
+        // A pod that has begun holds resources until its other containers have run too.
+        let has_run = !local.users.is_empty() || status.container_statuses.iter().any(|it| it.last_state.is_some());
+        let work = if has_run || status.phase == Phase::Running { Work::Restart } else { Work::Start };
+        Some(Need { memory, work, exemption })
+    }
+
+    /// Retries as many refused containers as fit.
+    pub(super) fn retry_refused(&mut self) {
+        let mut supplies = self.shortages.supplies.clone();
+        for (instance, need) in std::mem::take(&mut self.shortages.refused) {
+            if self.node.is_terminating(&instance.pod) {
+                continue;
+            }
+
+            if need.lacking(&supplies).is_some() {
+                self.shortages.refused.push((instance, need));
+            } else {
+                need.take_from(&mut supplies);
+                self.handle_input(Input::TryAgain { pod: instance.pod });
+            }
+        }
+    }
+
+    /// Counts a new pod at once, because a controller can create hundreds between two checks.
+    pub(in crate::driver) fn count_new_pod(&mut self) {
+        for supply in &mut self.shortages.supplies {
+            supply.available = supply.available.saturating_sub(match supply.resource {
+                Shared::Memory | Shared::Allocatable => POD_BYTES,
+                Shared::Descriptors => 1,
+                Shared::Disk | Shared::Inodes | Shared::Tmpfs | Shared::Mappings => 0,
+            });
+        }
+        self.refuse_backlog();
+    }
+
+    /// Publishes the workloads that get no further pods.
+    pub(super) fn refuse_backlog(&self) {
+        let mut supplies = self.shortages.supplies.iter().chain(&self.shortages.disk);
+        let short = supplies.find(|supply| relief(supply, Leftovers::Released, Work::Backlog).is_some());
+        let max_waiting = self.shortages.bounds.waiting_pods;
+
+        let mut waiting = Vec::new();
+        if short.is_some() || self.pods.len() >= max_waiting {
+            let is_pending = |uid| self.node.status(uid).is_some_and(|status| status.phase == Phase::Pending);
+            waiting.extend(self.pods.iter().filter(|(uid, _)| is_pending(uid)).map(|(_, local)| &*local.pod.metadata));
+        }
+        self.deps.backlog.update(&waiting, max_waiting, short.map(|supply| supply.resource));
+    }
+}

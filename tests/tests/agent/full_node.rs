@@ -1,0 +1,173 @@
+//! A node that runs short releases its leftovers, then refuses new work, and only then ends a pod.
+
+use std::fs;
+
+use husk_test_support::world::{World, is_ready, restarts, shell};
+use serde_json::{Value, json};
+
+use crate::agent::memory_qos::small_node;
+use crate::agent::static_pods::write_manifest;
+
+const PODS: &str = "/api/v1/namespaces/default/pods";
+/// Wrapper that gives the agent a tmpfs of 4 MiB.
+const SMALL_TMPFS: &[&str] = &[
+    "unshare",
+    "--map-root-user",
+    "--mount",
+    "sh",
+    "-c",
+    "mount -t tmpfs -o size=4m,mode=755 run /run && exec \"$0\" \"$@\"",
+];
+
+/// Returns the spec of a pod that starts with `initial` MiB, grows to `total` MiB, prints a line and sleeps.
+fn holding(world: &World, initial: u32, total: u32) -> Value {
+    let module = format!(
+        r#"(module
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") {})
+  (data (i32.const 256) "\08\01\00\00\05\00\00\00held\n")
+  (func (export "_start")
+    (drop (memory.grow (i32.const {})))
+    (drop (call $write (i32.const 1) (i32.const 256) (i32.const 1) (i32.const 280)))
+    (i64.store (i32.const 24) (i64.const 3600000000000))
+    (loop (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 1) (i32.const 128))) (br 0))))"#,
+        initial * 16,
+        (total - initial) * 16
+    );
+
+    let image = world.path(&format!("holds-{initial}-{total}.wat"));
+    fs::write(&image, module).expect("written");
+    json!({"containers": [{"name": "app", "image": image}]})
+}
+
+fn wait_for_log(world: &mut World, pod: &str, end: &str) -> String {
+    world
+        .until(&format!("{pod} prints {end}"), |world| world.container_log(pod, "app").filter(|log| log.ends_with(end)))
+}
+
+fn assert_undisturbed(world: &mut World, name: &str) {
+    assert_eq!(restarts(&world.wait_until_running(name)), 0, "{name}");
+}
+
+// spec: RES-09
+#[test]
+fn pod_furthest_beyond_its_request_yields_memory() {
+    // The hog pays whether or not the growing pod has a request, and although a static pod cannot be evicted.
+    for (resources, mib) in [(json!({"limits": {"cpu": "1", "memory": "52Mi"}}), 50), (json!({}), 24)] {
+        let mut world = small_node("None");
+        let hog =
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "hog"}, "spec": holding(&world, 1, 48)});
+        write_manifest(&world, "hog.yaml", &hog.to_string());
+        wait_for_log(&mut world, "hog-edge-7", "held\n");
+        world.create("small", &holding(&world, 1, 2));
+        wait_for_log(&mut world, "small", "held\n");
+
+        let mut service = holding(&world, 1, mib);
+        service["containers"][0]["resources"] = resources;
+        world.create("service", &service);
+        wait_for_log(&mut world, "service", "held\n");
+
+        world.event("hog-edge-7", "OOMKilling", "because the node is out of memory");
+        let hog = world.pod_until("hog-edge-7", |pod| restarts(pod) > 0 && !is_ready(pod));
+        assert_eq!(hog["status"]["containerStatuses"][0]["lastState"]["terminated"]["reason"], "OOMKilled");
+        assert_undisturbed(&mut world, "service");
+        assert_undisturbed(&mut world, "small");
+    }
+}
+
+#[test]
+fn replicas_that_do_not_fit_wait_for_room() {
+    let mut world = small_node("None");
+    let spec = holding(&world, 14, 14);
+    let names: Vec<String> = (0..12).map(|number| format!("replica-{number}")).collect();
+    for name in &names {
+        world.create(name, &spec);
+    }
+
+    let running =
+        |world: &World| Vec::from_iter(names.iter().filter(|name| world.pod(name).is_some_and(|it| is_ready(&it))));
+    let first = world.until("four run", |world| Some(running(world)).filter(|running| running.len() == 4));
+    for name in names.iter().filter(|name| !first.contains(name)) {
+        world.event(name, "Failed", "the node is low on memory");
+    }
+
+    let further = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "further"}, "spec": spec});
+    let create = |world: &World, pods: &str| world.send("POST", &format!("{pods}?dryRun=All"), &further);
+    let refused = world.until("a refusal", |world| Some(create(world, PODS)).filter(|response| response.code == 503));
+    assert!(refused.body.contains("earlier ones are pending"), "{refused:?}");
+    assert_eq!(create(&world, "/api/v1/namespaces/kube-system/pods").code, 201);
+
+    world.delete(first[0]);
+    world.wait_until_gone(first[0]);
+    for name in world.until("four run again", |world| Some(running(world)).filter(|running| running.len() == 4)) {
+        assert_undisturbed(&mut world, name);
+    }
+    world.until("pods are accepted", |world| (create(world, PODS).code == 201).then_some(()));
+}
+
+#[test]
+fn short_node_keeps_only_the_end_of_finished_logs() {
+    let mut world = small_node("None");
+    let mut export = shell("seq 100000001 100003000");
+    export["restartPolicy"] = "Never".into();
+    world.create("export", &export);
+    let whole = wait_for_log(&mut world, "export", "100003000\n");
+    assert_eq!(whole.lines().count(), 3000);
+
+    world.create("large", &holding(&world, 1, 60));
+    let end = world.until("a release", |world| world.container_log("export", "app").filter(|log| *log != whole));
+    assert!(whole.ends_with(&end) && end.lines().count() > 100, "{end}");
+    assert_undisturbed(&mut world, "large");
+}
+
+#[test]
+fn full_memory_volume_leaves_room_for_neighbours() {
+    let Some(mut world) = World::isolated(SMALL_TMPFS) else { return };
+    world.start();
+    world.seed_code_cache();
+    let with_volume = |script: &str, volume: Value| {
+        let mut spec = shell(&format!("{script}; sleep 100000"));
+        spec["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+        spec["volumes"] = json!([volume]);
+        spec
+    };
+
+    let unlimited = json!({"name": "v", "emptyDir": {"medium": "Memory"}});
+    let oversized = json!({"name": "v", "emptyDir": {"medium": "Memory", "sizeLimit": "1Gi"}});
+    for (name, volume) in [("unlimited", unlimited.clone()), ("oversized", oversized)] {
+        world.create(name, &with_volume("cat /dev/zero >/v/all; echo full", volume));
+        assert!(wait_for_log(&mut world, name, "full\n").contains("No space left"));
+    }
+
+    let secret =
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": {"user": "meter\n"}});
+    world.send("POST", "/api/v1/namespaces/default/secrets", &secret).ok();
+    world.create("reader", &with_volume("cat /v/user", json!({"name": "v", "secret": {"secretName": "login"}})));
+    world.create("writer", &with_volume("echo state >/v/file; cat /v/file", unlimited));
+    wait_for_log(&mut world, "reader", "meter\n");
+    wait_for_log(&mut world, "writer", "state\n");
+    assert_undisturbed(&mut world, "unlimited");
+}
+
+#[test]
+fn full_disk_loses_only_the_code_of_removed_modules() {
+    let Some((mut world, _disk)) = crate::agent::full_disk::on_small_disk() else { return };
+    let old = holding(&world, 1, 1);
+    for (name, spec) in [("old", &old), ("new", &holding(&world, 1, 2))] {
+        world.create(name, spec);
+        wait_for_log(&mut world, name, "held\n");
+    }
+    world.delete("old");
+    world.wait_until_gone("old");
+    fs::remove_file(old["containers"][0]["image"].as_str().expect("a path")).expect("removed");
+
+    let cached = |world: &World| fs::read_dir(world.data.join("modules")).expect("a directory").count();
+    assert_eq!(cached(&world), 2);
+    assert!(fs::write(world.path("disk/filler"), vec![1; 32 << 20]).is_err());
+    world.until("the old code is removed and unmapped", |world| {
+        let mappings = fs::read_to_string(format!("/proc/{}/maps", world.pid())).ok()?;
+        (cached(world) == 1 && !mappings.contains(".cwasm (deleted)")).then_some(())
+    });
+    assert_undisturbed(&mut world, "new");
+}
