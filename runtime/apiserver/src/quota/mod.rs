@@ -54,6 +54,13 @@ impl Quota {
         scopes::matches(view::ResourceQuota::new(&self.object).spec(), object)
     }
 
+    /// Returns whether the quota selects pods by their PriorityClass.
+    pub(crate) fn has_priority_scope(&self) -> bool {
+        let spec = view::ResourceQuota::new(&self.object).spec();
+        let selected = spec.scope_selector().match_expressions().map(|term| term.scope_name());
+        spec.scopes().chain(selected).any(|scope| scope == "PriorityClass")
+    }
+
     /// Adds the limited names of `amounts` to the use.
     pub(crate) fn add(&mut self, amounts: &ResourceList) {
         for (name, amount) in amounts.iter().filter(|(name, _)| self.hard.contains_key(*name)) {

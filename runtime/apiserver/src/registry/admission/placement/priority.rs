@@ -5,15 +5,16 @@ use husk_api::scheduling::PREEMPT_LOWER_PRIORITY;
 use serde_json::Value;
 
 use super::{Admission, forbidden, get};
+use crate::quota::Quota;
 use crate::registry::priority_classes::system_class;
-use crate::resources::{PRIORITY_CLASSES, put};
+use crate::resources::{PRIORITY_CLASSES, RESOURCE_QUOTAS, put};
 use crate::status::{ApiError, api_error};
 use crate::storage::Object;
 
 /// Sets the priority fields of a new pod.
 ///
 /// Unlike upstream, the pod may set them itself unless a user's class applies, because manifests that predate
-/// PriorityClasses do so.
+/// PriorityClasses do so. Where a quota selects classes, it cannot raise its priority, because the quota would miss that.
 pub(super) async fn resolve(admission: &mut Admission<'_>) -> Result<(), ApiError> {
     let name = view::Pod::new(admission.object).spec().priority_class_name();
     let system = system_class(name).as_ref().map(Object::from_value);
@@ -27,6 +28,9 @@ pub(super) async fn resolve(admission: &mut Admission<'_>) -> Result<(), ApiErro
         Some(class) => (class.field("value").to_value(), class.field("preemptionPolicy").to_value()),
         None => (0.into(), PREEMPT_LOWER_PRIORITY.into()),
     };
+
+    let is_raised = admission.object["spec"]["priority"].as_i64() > priority.as_i64();
+    let is_strict = (class.is_some() && !is_system) || (is_raised && has_priority_quota(admission).await?);
     for (field, label, computed) in [
         ("priority", "integer value of priority", priority),
         ("preemptionPolicy", "string value of PreemptionPolicy", policy),
@@ -34,9 +38,9 @@ pub(super) async fn resolve(admission: &mut Admission<'_>) -> Result<(), ApiErro
         let written = &admission.object["spec"][field];
         if written.is_null() {
             put(&mut admission.object["spec"], field, computed);
-        } else if class.is_some() && *written != computed {
+        } else if (is_strict || is_system) && *written != computed {
             let (written, computed) = (unquoted(written), unquoted(&computed));
-            if !is_system {
+            if is_strict {
                 let why = format!(
                     "the {label} ({written}) must not be provided in pod spec; priority admission controller computed \
                      {computed} from the given PriorityClass name"
@@ -51,6 +55,11 @@ pub(super) async fn resolve(admission: &mut Admission<'_>) -> Result<(), ApiErro
         put(&mut admission.object["spec"], "priorityClassName", class.name().into());
     }
     Ok(())
+}
+
+async fn has_priority_quota(admission: &Admission<'_>) -> Result<bool, ApiError> {
+    let quotas = Quota::list(admission.registry.objects(), Some(view::meta(admission.object).namespace())).await;
+    Ok(quotas.map_err(|error| api_error(error, &RESOURCE_QUOTAS, ""))?.iter().any(Quota::has_priority_scope))
 }
 
 /// Keeps the fields that [`resolve`] has set if an update omits them.
