@@ -15,7 +15,8 @@ use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::route::{Location, Route, route};
 use crate::http::{
-    discovery, exec, health, logs, metrics, openapi, port_forward, proxy, read, scale, stream, timeline, write,
+    delete_collection, discovery, exec, health, logs, metrics, openapi, port_forward, proxy, read, scale, stream,
+    timeline, write,
 };
 use crate::resource::Endpoint;
 use crate::status::ApiError;
@@ -154,7 +155,7 @@ impl Api {
             "update" => write::replace(self, &req, body).await,
             "patch" => write::patch(self, &req, body).await,
             "delete" => write::delete(self, &req, body).await,
-            "deletecollection" => write::delete_collection(self, &req, body).await,
+            "deletecollection" => delete_collection::serve(self, &req, body).await,
             _ => Err(ApiError::method_not_allowed()),
         }
     }

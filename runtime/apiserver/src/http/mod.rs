@@ -9,6 +9,7 @@ mod body;
 mod compression;
 mod container;
 pub(crate) mod credentials;
+mod delete_collection;
 mod discovery;
 mod dispatch;
 mod exec;

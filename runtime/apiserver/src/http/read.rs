@@ -100,20 +100,8 @@ pub(crate) fn list_head(req: &ObjectRequest, metadata: &Value) -> Value {
     json!({"kind": format!("{}List", resource.kind), "apiVersion": resource.api_version(), "metadata": metadata})
 }
 
-/// Builds a list response from objects that are already loaded.
-pub(crate) fn list_response(head: &Value, items: &[Object]) -> Response {
-    let mut json = open_items(head, "items");
-    for (index, item) in items.iter().enumerate() {
-        json.extend((index > 0).then_some(b','));
-        item.write_json(&mut json);
-    }
-
-    json.extend_from_slice(b"]}");
-    respond::bytes(200, "application/json", json.into())
-}
-
 /// Returns the JSON of a list's head, with the start of the list `field` in place of the closing brace.
-fn open_items(head: &Value, field: &str) -> Vec<u8> {
+pub(super) fn open_items(head: &Value, field: &str) -> Vec<u8> {
     let mut start = serde_json::to_vec(head).unwrap_or_default();
     start.pop();
     start.extend_from_slice(format!(",\"{field}\":[").as_bytes());

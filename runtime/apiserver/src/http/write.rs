@@ -5,15 +5,14 @@ use serde_json::{Value, json};
 
 use crate::http::api::Api;
 use crate::http::body::Body;
-use crate::http::read::{list_head, list_response, object_response, stored_response};
+use crate::http::read::{object_response, stored_response};
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
-use crate::http::selection::Selection;
 use crate::http::write_options::{patch_options, write_options};
-use crate::registry::{DeleteOptions, ObjectRef, Patch, Stored};
+use crate::registry::{DeleteOptions, Patch, Stored};
 use crate::resource::Removal;
-use crate::status::{ApiError, api_error};
-use crate::storage::{Object, Shared, revision_of, set_revision};
+use crate::status::ApiError;
+use crate::storage::{Shared, revision_of, set_revision};
 
 /// The kinds for which upstream responds with the deleted object instead of a `Status`. Typed clients expect it.
 const RETURNED_WHEN_DELETED: [&str; 7] = [
@@ -77,33 +76,6 @@ pub(crate) async fn delete(api: &Api, req: &ObjectRequest, body: Body) -> Result
     object_response(req, 200, &outcome.object)
 }
 
-/// Deletes all objects that match the selectors.
-pub(crate) async fn delete_collection(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let options = delete_options(req, &body)?;
-    let resource = req.location.resource;
-    let selection = Selection::from_query(resource, &req.query)?;
-    let scope = resource.scope(req.location.namespace.as_deref());
-    let failed = |error| api_error(error, resource, "");
-    let snapshot = api.objects().snapshot(&scope).await.map_err(failed)?;
-    let revision = snapshot.revision;
-
-    let mut deleted = Vec::new();
-    for object in snapshot.summaries() {
-        let object = object.map_err(failed)?;
-        if !selection.matches(&object) || object.is_replica() {
-            continue;
-        }
-
-        match api.registry().delete(ObjectRef::new(resource, object.namespace(), object.name()), &options).await {
-            Ok(outcome) => deleted.push(Object::from_value(&outcome.object)),
-            // The object was deleted concurrently.
-            Err(error) if error.code == 404 => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(list_response(&list_head(req, &json!({"resourceVersion": revision.to_string()})), &deleted))
-}
-
 /// Evicts a pod if its disruption budget allows it.
 pub(crate) async fn evict(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
     let eviction = body.object()?.value;
@@ -144,7 +116,7 @@ fn response(req: &ObjectRequest, written: &Stored) -> Result<Response, ApiError>
 }
 
 /// Reads the options from the body if there is one, and otherwise from the query.
-fn delete_options(req: &ObjectRequest, body: &Body) -> Result<DeleteOptions, ApiError> {
+pub(super) fn delete_options(req: &ObjectRequest, body: &Body) -> Result<DeleteOptions, ApiError> {
     let mut options = DeleteOptions::from_json(&if body.is_empty() {
         json!({
             "gracePeriodSeconds": req.query.number("gracePeriodSeconds")?,
