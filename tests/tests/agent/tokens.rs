@@ -169,8 +169,14 @@ fn writes_are_logged_with_their_user() {
     assert_eq!(send(&world, &viewer, "DELETE", &format!("{SECRETS}/db"), None).code, 403);
     assert_eq!(send(&world, &viewer, "GET", &format!("{PODS}/web/exec?command=hunter2"), None).code, 403);
     world.send("DELETE", &format!("{SECRETS}/db"), &json!({})).ok();
+    for _ in 0..2 {
+        assert_eq!(send(&world, "hunter2", "GET", PODS, None).code, 401);
+    }
 
     let log = world.log();
+    let from_client = |text: &str| log.lines().filter(|line| line.contains(text) && line.contains("127.0.0.1")).count();
+    assert_eq!(["API write", "refuses a client: token"].map(from_client), [3, 1], "{log}");
+
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let writes: Value = lines
         .filter(|line| line["fields"]["message"] == "API write")

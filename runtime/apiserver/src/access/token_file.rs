@@ -41,6 +41,11 @@ pub struct ListedToken {
     pub expires: Option<Timestamp>,
 }
 
+/// Returns the ID of the token with this digest.
+pub(crate) fn token_id(digest: &str) -> &str {
+    digest.get(..ID_LEN).unwrap_or(digest)
+}
+
 impl ListedToken {
     /// Returns an administrator's token that does not expire.
     pub fn new(digest: String, user: String) -> Self {
@@ -49,7 +54,7 @@ impl ListedToken {
 
     /// Returns the first digits of the digest, which identify the token in lists and logs.
     pub fn id(&self) -> &str {
-        self.digest.get(..ID_LEN).unwrap_or(&self.digest)
+        token_id(&self.digest)
     }
 
     /// Parses a line. Returns `None` for a comment, and for a line with a restriction that is unknown or invalid.

@@ -2,7 +2,7 @@
 //! bearer tokens for the network.
 
 mod http2;
-mod limits;
+pub(super) mod limits;
 mod local_access;
 mod outgoing;
 mod refusals;
@@ -278,7 +278,9 @@ async fn serve_stream(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
                 Peer::ThisMachine if let Some(refusal) = reject_foreign_origin(&request) => respond::error(&refusal),
                 Peer::ThisUser if let Some(response) = local_access::handle(&api, &request) => response,
                 Peer::ThisUser | Peer::ThisMachine => api.handle_guarded(None, &mut request).await,
-                Peer::Remote(_, credentials) => api.handle_guarded(Some(credentials), &mut request).await,
+                Peer::Remote(client, credentials) => {
+                    api.handle_guarded(Some((client, credentials)), &mut request).await
+                }
                 Peer::Cluster(access) => Box::pin(kubelet::handle(&api, &**access, &mut request)).await,
             };
             if matches!(peer, Peer::Remote(..) | Peer::Cluster(_)) {

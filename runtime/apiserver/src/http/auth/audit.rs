@@ -1,5 +1,7 @@
-//! Logs each request that writes, or that connects to a container, with its user. Bodies and queries are never logged,
-//! because they may hold secrets.
+//! Logs each request that writes, or that connects to a container, with its user. Bodies and queries may hold secrets,
+//! so only the name and the digest of an upload are taken from them.
+
+use std::net::IpAddr;
 
 use hyper::Request;
 use hyper::body::Incoming;
@@ -18,31 +20,40 @@ const MAX_CHARS: usize = 256;
 /// The log entry of a request. It is logged when it is dropped, so that a client cannot avoid it by disconnecting.
 pub(super) struct AuditEntry {
     info: RequestInfo,
+    client: Option<IpAddr>,
     user: String,
     token: Option<String>,
     impersonated: Option<String>,
     is_dry_run: bool,
-    /// Name of the created object, which the URL does not contain.
+    /// Name of the created object or the uploaded file, which the path does not contain.
     created: Option<String>,
+    /// Digest of an uploaded module.
+    digest: Option<String>,
     /// Status code of the response, if there was one.
     code: Option<u16>,
 }
 
 impl AuditEntry {
     /// Returns the entry for a request, or `None` if it only reads.
-    pub(super) fn new(user: &User, request: &Request<Incoming>) -> Option<Self> {
+    pub(super) fn new(user: &User, client: Option<IpAddr>, request: &Request<Incoming>) -> Option<Self> {
         let info = RequestInfo::new(request.method(), request.uri());
         if !is_write(&info.attributes()) {
             return None;
         }
+
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        let is_upload = matches!(request.uri().path(), "/husk/modules" | "/husk/bundles");
+        let of_upload = |parameter| query.get(parameter).filter(|_| is_upload).map(str::to_owned);
         let impersonated = request.headers().get("impersonate-user");
         Some(Self {
             info,
+            client,
             user: user.name.clone(),
             token: user.token.as_ref().map(|used| used.token.id().to_owned()),
             impersonated: impersonated.map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned()),
-            is_dry_run: Query::parse(request.uri().query().unwrap_or_default()).dry_run().unwrap_or(false),
-            created: None,
+            is_dry_run: query.dry_run().unwrap_or(false),
+            created: of_upload("name"),
+            digest: of_upload("digest"),
             code: None,
         })
     }
@@ -68,6 +79,7 @@ impl Drop for AuditEntry {
             return;
         }
         tracing::info!(
+            client = self.client.map(tracing::field::display),
             user = self.user.as_str(),
             token = self.token.as_deref(),
             impersonated = self.impersonated.as_deref().and_then(truncated),
@@ -76,6 +88,7 @@ impl Drop for AuditEntry {
             resource = truncated(action.resource),
             namespace = truncated(action.namespace),
             name = truncated(self.created.as_deref().unwrap_or(action.name)),
+            digest = self.digest.as_deref().and_then(truncated),
             dry_run = self.is_dry_run.then_some(true),
             code = self.code,
             "API write"

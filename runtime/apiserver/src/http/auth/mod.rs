@@ -17,11 +17,13 @@ use hyper::{Method, Request};
 use self::audit::AuditEntry;
 use self::request_info::RequestInfo;
 use crate::access::rbac;
+use crate::access::token_file::token_id;
 use crate::access::tokens::API_AUDIENCE;
 use crate::access::user::{ADMIN, MASTERS, REQUESTER, Requester, User};
 use crate::http::api::Api;
 use crate::http::credentials::Credentials;
 use crate::http::respond::{self, Response};
+use crate::http::serve::limits::Client;
 use crate::http::{status_page, uploads};
 use crate::status::ApiError;
 
@@ -29,25 +31,37 @@ use crate::status::ApiError;
 const UNAUTHORIZED: &str = "Unauthorized";
 
 impl Api {
-    /// Handles a request if its user may make it. `credentials` are those of a TLS listener, or `None` for a local
-    /// listener, whose clients are administrators.
+    /// Handles a request if its user may make it. `remote` has the client and the credentials of a TLS listener. It is
+    /// `None` for a local listener, whose clients are administrators.
     ///
     /// The future contains those of all handlers. It is boxed, so that it is not copied into each enclosing future,
     /// and an idle connection does not reserve its memory.
     pub(super) fn handle_guarded<'a>(
         &'a self,
-        credentials: Option<&'a Credentials>,
+        remote: Option<(&'a Client, &'a Credentials)>,
         request: &'a mut Request<Incoming>,
     ) -> Pin<Box<dyn Future<Output = Response> + Send + 'a>> {
-        Box::pin(self.handle_audited(credentials, request))
+        Box::pin(self.handle_audited(remote, request))
     }
 
-    async fn handle_audited(&self, credentials: Option<&Credentials>, request: &mut Request<Incoming>) -> Response {
+    async fn handle_audited(
+        &self,
+        remote: Option<(&Client, &Credentials)>,
+        request: &mut Request<Incoming>,
+    ) -> Response {
+        let (client, credentials) = remote.unzip();
         let user = match self.authenticate(credentials, request).await {
             Ok(user) => user,
-            Err(message) => return status_page::sign_in(request).unwrap_or_else(|| unauthorized(message)),
+            Err(message) => {
+                if let Some((client, token)) = client.zip(bearer_token(request)) {
+                    client.log_rejected_token(token_id(&Credentials::digest(token)), &message);
+                }
+                return status_page::sign_in(request).unwrap_or_else(|| unauthorized(message));
+            }
         };
-        let (entry, token) = (AuditEntry::new(&user, request), user.token.clone());
+
+        let entry = AuditEntry::new(&user, client.map(|client| client.address), request);
+        let token = user.token.clone();
         let mut response = self.handle_authenticated(user, request).await;
         if let Some(entry) = entry {
             entry.finish(&response);
@@ -74,8 +88,7 @@ impl Api {
         credentials: Option<&Credentials>,
         request: &Request<Incoming>,
     ) -> Result<User, String> {
-        let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
-        let token = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
+        let token = bearer_token(request);
         // A known token is honoured on local listeners too, so that it never has more rights than its user.
         if let Some((authority, token)) = self.authority().zip(token)
             && let Some(claims) = authority.verify(token)
@@ -116,6 +129,11 @@ impl Api {
         }
         Ok(user)
     }
+}
+
+fn bearer_token(request: &Request<Incoming>) -> Option<&str> {
+    let (scheme, token) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 /// Returns the 401 response, which also closes the connection.

@@ -119,7 +119,7 @@ impl Connection {
             Ok(lease) => lease,
             Err(error) => return refuse(error),
         };
-        let mut response = self.api.handle_guarded(Some(&self.credentials), &mut request).await;
+        let mut response = self.api.handle_guarded(Some((&self.client, &self.credentials)), &mut request).await;
         crate::http::compression::compress(request.headers(), &mut response);
 
         if response.headers_mut().remove(CONNECTION).is_some() {

@@ -64,6 +64,8 @@ pub(super) struct Limits {
     pub(super) connections: Arc<Semaphore>,
     pool: Pool,
     refusals: Refusals,
+    /// These have their own rate, so that neither kind of refusal hides the other.
+    rejected_tokens: Refusals,
 }
 
 impl Limits {
@@ -73,6 +75,7 @@ impl Limits {
             connections: Arc::new(Semaphore::new(sizes.connections.0)),
             pool: Pool::new(sizes.requests.0, sizes.watches.0),
             refusals: Refusals::default(),
+            rejected_tokens: Refusals::default(),
         })
     }
 
@@ -88,8 +91,8 @@ impl Limits {
 }
 
 /// The state of the limits for one IP address.
-pub(super) struct Client {
-    address: IpAddr,
+pub(in crate::http) struct Client {
+    pub(in crate::http) address: IpAddr,
     limits: Arc<Limits>,
     connections: Arc<Semaphore>,
     pool: Pool,
@@ -110,6 +113,11 @@ impl Client {
             connections: Arc::new(Semaphore::new(connections.1)),
             pool: Pool::new(requests.1, watches.1),
         })
+    }
+
+    /// Logs that the token with this ID was rejected.
+    pub(in crate::http) fn log_rejected_token(&self, id: &str, cause: &str) {
+        self.limits.rejected_tokens.log(Some(self.address), &format!("token {id}: {cause}"));
     }
 
     /// Returns the right to keep a new connection, or logs why it must be closed.

@@ -1,4 +1,4 @@
-//! The log of connections and requests that a listener refuses because of its limits.
+//! The log of connections and requests that a listener refuses.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
