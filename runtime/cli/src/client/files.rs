@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use husk_api::manifest::{Audience, Classes};
+use husk_api::manifest::Audience;
 use husk_api::{Problem, Written};
 use husk_apiserver::ManifestKinds;
 
@@ -71,7 +71,6 @@ impl Files {
 
     fn read(&self, validate: bool) -> Result<(Vec<ManifestObject>, Vec<String>), Failure> {
         let (mut objects, mut warnings, mut errors) = (Vec::new(), Vec::new(), Vec::new());
-        let mut classes = Classes::default();
         for path in self.paths()? {
             let file = path.display().to_string();
             let text = match manifest::read_text(&path) {
@@ -91,7 +90,6 @@ impl Files {
                 }
             }
             let read = manifest::reader(Audience::Client).read(&text, &file);
-            classes.add(&read, &file);
             let first = objects.len();
             for entry in read.entries {
                 let generated_name = entry.has_generated_name().then(|| entry.name.clone());
@@ -119,7 +117,10 @@ impl Files {
                 errors.extend(read.errors.into_iter().filter(is_type));
             }
         }
-        classes.remove_warnings(&mut warnings);
+
+        // Only the agent has the classes. It warns about one that does not exist.
+        let names_class = |path: &str| path.ends_with(".priorityClassName") || path.ends_with(".runtimeClassName");
+        warnings.retain(|warning: &Problem| !names_class(&warning.path));
         check::problems(&warnings, &errors);
         if !errors.is_empty() {
             return Err(Failure::Reported);
