@@ -13,6 +13,7 @@ mod disk;
 mod error;
 pub mod files;
 mod gc;
+mod host_paths;
 mod index;
 mod layout;
 mod lease;
@@ -57,10 +58,13 @@ pub use toolbox::{TOOLBOX, exec_programs};
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use husk_api::internal::modules::MODULES_ANNOTATION;
+
     pub use crate::bundle::keys::key_seed;
     pub use crate::bundle::migrate::{Compilers, migrate};
     pub use crate::bundle::settings::{Document, DocumentError, Extension, MAX_DOCUMENT_BYTES};
     pub use crate::bundle::trust::is_read_failure;
+    pub use crate::host_paths::{Beneath, HostPathError, HostPaths, PathUse};
     pub use crate::paths::{MANAGED_KEYS, managed_keys_or};
     pub use crate::pin::ModulePin;
     pub use crate::pull::key_removal::KeyRemoval;
@@ -74,9 +78,7 @@ pub mod internal {
     pub use crate::store::export::{BlobSource, Export, SavedIndex, hash_output};
     pub use crate::store::other_engine::{ImageForEngine, images_for_engine};
     pub use crate::store::redundancy::protect_images;
-    pub use crate::store::uploads::{
-        MAX_UPLOADED_ARCHIVE, MODULES_ANNOTATION, Received, UploadFormat, pack_directory, upload_file_name,
-    };
+    pub use crate::store::uploads::{MAX_UPLOADED_ARCHIVE, Received, UploadFormat, pack_directory, upload_file_name};
     pub use crate::toolbox::is_shell_in_builtin;
 
     /// Path of the file that process 1 of a board creates if `update.downloadWhenMetered` is set.

@@ -7,6 +7,7 @@
 
 mod fetch;
 pub(crate) mod key_removal;
+mod paths;
 mod retention;
 mod signed_only;
 
@@ -27,6 +28,7 @@ use self::fetch::SourceLookup;
 use crate::bundle::trust::is_revoked;
 use crate::config::ImagesConfig;
 use crate::error::StoreError;
+use crate::host_paths::HostPaths;
 use crate::lease::Lease;
 use crate::limiter::{ImageLocks, PullLimiter, RateLimits, Refusals, RegistryBackoff};
 use crate::names::{ImageTable, Resolution, is_agent_state};
@@ -38,7 +40,7 @@ use crate::store::{ImageStore, LeasedImage};
 
 /// The agent's image manager.
 #[derive(Clone, Debug)]
-pub struct Images(Arc<Inner>, LinuxImages);
+pub struct Images(Arc<Inner>, LinuxImages, Arc<HostPaths>);
 
 /// The treatment of an image whose config declares Linux.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,14 +158,14 @@ impl Images {
             pause: Arc::default(),
             is_importing: Arc::default(),
         };
-        Self(Arc::new(inner), LinuxImages::Inspected)
+        Self(Arc::new(inner), LinuxImages::Inspected, Arc::default())
     }
 
     /// Returns a handle whose pulls refuse a large Linux image without downloading its layers.
     #[doc(hidden)]
     #[must_use]
     pub fn skipping_linux(self) -> Self {
-        Self(self.0, LinuxImages::Skipped)
+        Self(self.0, LinuxImages::Skipped, self.2)
     }
 
     /// Sets the keys that are trusted to sign pulled images: PEM files, or directories of them. Each pull reads them.
@@ -252,29 +254,31 @@ impl Images {
                 SourceLookup { fetched: Some(found), .. } => return Ok(found),
                 lookup => lookup,
             };
-            let Some(registries) = settings.registries(&reference, lookup.guest.is_ok()) else {
-                return lookup.fallback(None);
-            };
-            if lookup.present.is_some() && self.0.backoff.is_unreachable(reference.registry()) {
-                return lookup.fallback(None);
-            }
-            (context.on_event)(PullEvent::Started);
-            match self.pull_from_registry(&reference, registries, &lookup, context).await {
-                Ok(found) => Ok(found),
-                Err(failure) => {
-                    *cause = Some(failure.why);
-                    if lookup.present.is_some() {
-                        (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
-                    }
-                    lookup.fallback(Some(failure))
+
+            let mut failure = None;
+            if let Some(registries) = settings.registries(&reference, lookup.guest.is_ok())
+                && !(lookup.present.is_some() && self.0.backoff.is_unreachable(reference.registry()))
+            {
+                (context.on_event)(PullEvent::Started);
+                let failure = match self.pull_from_registry(&reference, registries, &lookup, context).await {
+                    Ok(found) => return Ok(found),
+                    Err(error) => failure.insert(error),
+                };
+
+                *cause = Some(failure.why);
+                if lookup.present.is_some() {
+                    (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
                 }
             }
+
+            let images = self.clone();
+            blocking(move || lookup.fallback(failure, &|path| images.open_file(&request, path))).await
         })
     }
 
     /// Returns the image if it is already on the node, unless the policy requires checking for a newer one.
     fn find_local(&self, request: &PullRequest, settings: &Settings) -> Result<LocalLookup, ImageUnavailable> {
-        let PullRequest { name, pin, base, policy } = request;
+        let PullRequest { name, base, policy, .. } = request;
         let here = |found| Ok(LocalLookup::Found(Box::new(found)));
         if self.0.signed_only {
             let is_importing = self.0.is_importing.load(Ordering::Acquire);
@@ -290,28 +294,19 @@ impl Images {
             };
         }
 
-        // Without an upload the file is used, because a client may record a digest without storing the module.
-        if let Some(pin) = pin.filter(|_| ImageTable::is_path(name) && settings.table.user_mapping(name).is_none())
-            && !pin.yields_to_file(&base.join(name), &self.0.store)
-            && let Some(held) =
-                self.0.store.open_upload(Path::new(name), pin.digest).map_err(|error| damaged(&error))?
-        {
-            return here(ResolvedImage {
-                id: pin.digest.to_string(),
-                image: held.image,
-                pulled: None,
-                _lease: held.lease,
-            });
+        if ImageTable::is_path(name) && settings.table.user_mapping(name).is_none() {
+            return self.find_path(request).and_then(here);
         }
 
+        let open_file = |path| self.open_file(request, path);
         let reference = match settings.table.classify(name, base) {
             Resolution::File(path) => return here(open(path)?),
             Resolution::MissingFile(message) => return Err(missing(*policy, message)),
             Resolution::Name(reference) => reference,
             Resolution::InvalidReference { invalid, beside } => {
                 let invalid = ImageUnavailable { reason: reasons::INVALID_IMAGE_NAME, message: invalid };
-                let beside = beside.filter(|_| !is_agent_state(name, base, &self.0.data_dir));
-                return beside.ok_or(invalid).and_then(open).and_then(here);
+                let beside = beside.filter(|_| self.may_be_file(request));
+                return beside.ok_or(invalid).and_then(open_file).and_then(here);
             }
         };
         let guest = self.guest(request, &settings.table);
@@ -324,19 +319,21 @@ impl Images {
             Ok(Some(held)) => here(present(&reference, held)),
             // A damaged image may be repaired by pulling it again.
             Ok(None) | Err(_) if can_pull => Ok(LocalLookup::NeedsPull(reference)),
-            Ok(None) => here(guest.map_err(|message| missing(*policy, message)).and_then(open)?),
+            Ok(None) => here(guest.map_err(|message| missing(*policy, message)).and_then(open_file)?),
             Err(error) => Err(damaged(&error)),
         }
     }
 
-    /// Like [`ImageTable::guest`], but never returns the agent's own state, or a file where signatures are required.
+    /// Like [`ImageTable::guest`], but ignores a file that the pod may not use.
     fn guest(&self, request: &PullRequest, table: &ImageTable) -> Result<PathBuf, String> {
         let PullRequest { name, base, .. } = request;
-        if self.0.signed_only || is_agent_state(name, base, &self.0.data_dir) {
-            table.guest_of_node(name)
-        } else {
-            table.guest(name, base)
-        }
+        if self.may_be_file(request) { table.guest(name, base) } else { table.guest_of_node(name) }
+    }
+
+    /// Returns whether a name that does not have the form of a path may resolve to a file beside the manifest.
+    fn may_be_file(&self, request: &PullRequest) -> bool {
+        let PullRequest { name, base, .. } = request;
+        !self.0.signed_only && self.decide(request).is_ok() && !is_agent_state(name, base, &self.0.data_dir)
     }
 }
 

@@ -12,7 +12,7 @@ use husk_core::io::PodUid;
 use husk_core::{Input, Instant};
 use husk_engine::{Engine, EngineConfig, EngineError, Log};
 use husk_images::Images;
-use husk_images::internal::{KeyRemoval, RegistryAccess};
+use husk_images::internal::{HostPaths, KeyRemoval, RegistryAccess};
 use husk_util::internal::task::BoxFuture;
 use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::Pod;
@@ -145,7 +145,7 @@ impl Kubelet {
         restored: Option<RestoredState>,
         options: KubeletOptions,
     ) -> Result<Self, KubeletError> {
-        Self::start_trusting(config, network, restored, options, None, RegistryAccess::default(), None)
+        Self::start_trusting(config, network, restored, options, None, RegistryAccess::default(), HostPaths::default())
     }
 
     fn start_trusting(
@@ -155,7 +155,7 @@ impl Kubelet {
         options: KubeletOptions,
         trusted_keys: Option<Vec<PathBuf>>,
         access: RegistryAccess,
-        allowed_host_paths: Option<Vec<PathBuf>>,
+        host_paths: HostPaths,
     ) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
@@ -183,7 +183,8 @@ impl Kubelet {
             path,
             config.limits.metering,
             access,
-        );
+        )
+        .with_host_paths(host_paths);
         // A restored pod must not start with the code of a removed key.
         trusted_keys.into_iter().for_each(|paths| images.set_trusted_keys(paths));
         let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
@@ -203,7 +204,6 @@ impl Kubelet {
             stop_signals: Default::default(),
             prepared: Default::default(),
             specs: Default::default(),
-            allowed_host_paths: allowed_host_paths.map(Arc::from),
         };
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
@@ -441,7 +441,7 @@ pub async fn verify_without(kubelet: &Kubelet, pod: &Pod, removal: &KeyRemoval) 
     for container in spec.init_containers.as_deref().unwrap_or_default().iter().chain(&spec.containers) {
         let name = container.image.as_deref().unwrap_or_default();
         // The tag of a held or restored pod may have moved to another image.
-        let kept = crate::references::pinned(&pod.metadata, "images", name);
+        let kept = crate::references::pinned_image(&pod.metadata, name);
         for name in [Some(name), kept.as_deref()] {
             let Some(name) = name else { continue };
             let verified = kubelet.deps.images.verify_without(name, removal, kubelet.deps.pull_secrets(pod).0).await;
@@ -466,8 +466,7 @@ pub fn remote(
     })
 }
 
-/// Like [`Kubelet::start_with_options`], with the keys that are trusted to sign images, and the directories to which
-/// host volumes are limited.
+/// Like [`Kubelet::start_with_options`], with the keys that are trusted to sign images, and the paths that pods may name.
 pub fn start_trusting(
     config: KubeletConfig,
     network: NetworkConfig,
@@ -475,7 +474,7 @@ pub fn start_trusting(
     options: KubeletOptions,
     trusted_keys: Option<Vec<PathBuf>>,
     access: RegistryAccess,
-    allowed_host_paths: Option<Vec<PathBuf>>,
+    host_paths: HostPaths,
 ) -> Result<Kubelet, KubeletError> {
-    Kubelet::start_trusting(config, network, restored, options, trusted_keys, access, allowed_host_paths)
+    Kubelet::start_trusting(config, network, restored, options, trusted_keys, access, host_paths)
 }

@@ -97,9 +97,15 @@ pub(crate) fn references_for<'a>(pod: &Pod, references: &'a dyn References) -> &
 }
 
 /// Returns the version of an object or an image to which a held or restored pod is pinned.
-pub(crate) fn pinned(metadata: &ObjectMeta, section: &str, name: &str) -> Option<String> {
+fn pinned(metadata: &ObjectMeta, section: &str, name: &str) -> Option<String> {
     let kept: serde_json::Value = serde_json::from_slice(metadata.annotations.as_ref()?.get(KEPT)?.as_bytes()).ok()?;
     kept[section][name].as_str().map(str::to_owned)
+}
+
+/// Returns the image ID to which a held or restored pod is pinned. Any other value is ignored, because earlier releases
+/// have stored the annotations of clients.
+pub(crate) fn pinned_image(metadata: &ObjectMeta, name: &str) -> Option<String> {
+    pinned(metadata, "images", name).filter(|id| id.contains('@') && id.parse::<husk_images::Reference>().is_ok())
 }
 
 /// Returns the name under which `references` has the pod's version of an object of `configmaps` or `secrets`.

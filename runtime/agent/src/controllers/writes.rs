@@ -1,7 +1,7 @@
 //! Performs the writes of a plan, and records its events.
 
 use husk_api::RawObject;
-use husk_api::internal::view;
+use husk_api::internal::{node_marks, trial, view};
 use husk_apiserver::internal::Object;
 use husk_apiserver::{
     ApiError, DeleteOptions, FieldValidation, ObjectRef, Preconditions, Registry, Resource, WriteOptions,
@@ -20,7 +20,7 @@ const FIELD_MANAGER: &str = "kube-controller-manager";
 pub(super) async fn perform(registry: &Registry, write: &Write) -> Result<Object, Failure> {
     let result = match write {
         Write::Create { kind, object } if kind.name == "Pod" => create_pod(registry, *kind, object).await,
-        Write::Create { kind, object } => create(registry, *kind, object).await,
+        Write::Create { kind, object } => create(registry, *kind, object.clone()).await,
         Write::Status { target, status } => {
             update_directly(registry, target, &|object| object["status"].clone_from(status)).await
         }
@@ -52,8 +52,16 @@ fn options() -> WriteOptions {
 
 /// Creates a pod, with the last good version if its own has failed a trial.
 async fn create_pod(registry: &Registry, kind: Kind, pod: &Value) -> Result<Object, ApiError> {
-    let substitute = creation::substitute(registry.objects(), pod).await;
-    let created = create(registry, kind, substitute.as_ref().unwrap_or(pod)).await;
+    // Without the label, the pod might not match its workload's selector, and would be created again and again.
+    if trial::is_restored(view::meta(pod)) {
+        let message = format!("the label {} is set only by the node; remove it from the template", trial::RESTORED);
+        return Err(ApiError::bad_request(message));
+    }
+
+    let mut unmarked = pod.clone();
+    node_marks::reset(&mut unmarked, &Value::Null);
+    let substitute = creation::substitute(registry.objects(), &unmarked).await;
+    let created = create(registry, kind, substitute.unwrap_or(unmarked)).await;
 
     if let Some(error) = created.as_ref().err().filter(|error| matches!(error.code, 400 | 403 | 422)) {
         // The controller repeats the creation, and thereby this call.
@@ -62,13 +70,13 @@ async fn create_pod(registry: &Registry, kind: Kind, pod: &Value) -> Result<Obje
     created
 }
 
-async fn create(registry: &Registry, kind: Kind, object: &Value) -> Result<Object, ApiError> {
-    let namespace = view::meta(object).namespace();
-    let mut raw = RawObject { value: object.clone(), repeated: Vec::new() };
+async fn create(registry: &Registry, kind: Kind, object: Value) -> Result<Object, ApiError> {
+    let namespace = view::meta(&object).namespace().to_owned();
+    let mut raw = RawObject { value: object, repeated: Vec::new() };
     (raw.value["apiVersion"], raw.value["kind"]) = (kind.api_version.into(), kind.name.into());
     // Without a manager, the object has no `managedFields`, which would double its size in memory and on flash.
     let options = WriteOptions { field_manager: None, ..options() };
-    Ok(registry.create_object(ObjectRef::new(served(kind)?, namespace, ""), raw, &options).await?.object)
+    Ok(registry.create_object(ObjectRef::new(served(kind)?, &namespace, ""), raw, &options).await?.object)
 }
 
 /// Changes fields that only a controller sets. It bypasses the registry, which would record the time of the write in

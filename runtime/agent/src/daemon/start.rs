@@ -9,6 +9,7 @@ use husk_apiserver::{Api, Listener, Memory, Objects, Registry, ServiceConfig, co
 use husk_core::record::Interruption;
 use husk_images::ImageStore;
 use husk_images::bundle::{ForNode, pods_dir};
+use husk_images::internal::HostPaths;
 use husk_node::host::clock::Clock;
 use husk_node::internal::{WriteBudget, cache_bounds, start_trusting};
 use husk_node::pod::directory::remove;
@@ -110,6 +111,8 @@ impl Daemon {
         let mut kubelet_options = KubeletOptions::default();
         (kubelet_options.logs, kubelet_options.fuel_counter) = (options.logs, options.fuel_counter);
         let keys = config.bundles.as_ref().map(|bundles| bundles.keys.clone());
+        let manifests = config.static_pods.as_ref().and_then(|source| source.folder.clone());
+        let host_paths = HostPaths { allowed: options.allowed_host_paths, manifests };
         let kubelet = start_trusting(
             node_config,
             network,
@@ -117,7 +120,7 @@ impl Daemon {
             kubelet_options,
             keys.clone(),
             options.access.clone(),
-            options.allowed_host_paths,
+            host_paths.clone(),
         )?;
         let node = Arc::new(LocalNode::from(kubelet));
         // Pods can start before the first scan for bundles, which clears the flag.
@@ -152,7 +155,7 @@ impl Daemon {
         tasks.spawn(named("the stall events", stalls::report(supervisor, state.objects.clone(), name.into())));
         let board_stores = BoardStores::default();
         start_upkeep(&config, &state, &api, &board_stores, &mut tasks);
-        start_uploads(&config, &state, &api, &node, &mut tasks);
+        start_uploads(&config, &state, &api, &node, host_paths, &mut tasks);
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
         if let Some(workers) = crate::system_update::Workers::detect() {
@@ -342,7 +345,14 @@ fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardS
 }
 
 /// Serves the uploads of modules and bundles, and starts to retain the modules that objects refer to.
-fn start_uploads(config: &DaemonConfig, state: &State, api: &Api, node: &LocalNode, tasks: &mut Tasks) {
+fn start_uploads(
+    config: &DaemonConfig,
+    state: &State,
+    api: &Api,
+    node: &LocalNode,
+    host_paths: HostPaths,
+    tasks: &mut Tasks,
+) {
     let data_dir = config.node.data_dir.clone();
     let retention = Arc::new(Retention::new(&state.store, ImageStore::of(&data_dir)));
     let retaining = retention.clone().run(state.version.clone());
@@ -356,6 +366,7 @@ fn start_uploads(config: &DaemonConfig, state: &State, api: &Api, node: &LocalNo
         bundles,
         objects: state.objects.clone(),
         retention,
+        host_paths,
         claimed: 0.into(),
     };
     husk_apiserver::internal::set_uploads(api, Arc::new(uploads));

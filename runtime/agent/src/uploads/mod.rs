@@ -11,7 +11,7 @@ use husk_apiserver::internal::{Upload, UploadKind, Uploads};
 use husk_apiserver::{ApiError, Objects};
 use husk_engine::Image;
 use husk_images::bundle::{BundleError, ForNode, TakenBundle, Trust, take};
-use husk_images::internal::{MAX_UPLOADED_ARCHIVE, UploadFormat, managed_keys_or};
+use husk_images::internal::{HostPaths, MAX_UPLOADED_ARCHIVE, PathUse, UploadFormat, managed_keys_or};
 use husk_images::{Digest, ImageStore, StoreError};
 use serde_json::{Value, json};
 
@@ -32,6 +32,7 @@ pub(crate) struct NodeUploads {
     pub(crate) bundles: Option<BundlesConfig>,
     /// `husk.requireSignedBundles`.
     pub(crate) signed_only: bool,
+    pub(crate) host_paths: HostPaths,
     pub(crate) objects: Objects,
     pub(crate) retention: Arc<Retention>,
     /// Disk space that the uploads in progress have claimed.
@@ -58,6 +59,10 @@ impl Drop for Claim<'_> {
 }
 
 impl Uploads for NodeUploads {
+    fn allows_path(&self, path: &str) -> bool {
+        self.host_paths.decide(Path::new(path), PathUse::Image { base: &self.data_dir }).is_ok()
+    }
+
     fn check(&self, upload: &Upload) -> Result<Value, ApiError> {
         self.check_policy(upload)?;
 

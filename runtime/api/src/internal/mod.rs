@@ -2,6 +2,8 @@
 
 mod board;
 pub mod go_json;
+pub mod modules;
+pub mod node_marks;
 pub mod object;
 pub mod placeholder;
 pub mod trial;

@@ -9,8 +9,8 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::access::attributes::Attributes;
-use crate::access::rbac;
 use crate::access::user::User;
+use crate::access::{pod_security, rbac};
 use crate::http::api::Api;
 use crate::http::backup::require_administrator;
 use crate::http::query::Query;
@@ -61,6 +61,9 @@ pub enum UploadKind {
 
 /// The receiver of uploads. Its methods are called on a thread that may block.
 pub trait Uploads: Send + Sync + 'static {
+    /// Returns whether the node's settings let a pod name this path as its image. This method must not block.
+    fn allows_path(&self, path: &str) -> bool;
+
     /// Runs the checks that need no content, and returns the body of the response.
     fn check(&self, upload: &Upload) -> Result<Value, ApiError>;
 
@@ -115,7 +118,18 @@ pub(crate) async fn serve(
     let upload = Upload { name: file_name(&query)?, size, kind: kind(api, route, &query).await? };
 
     let consumer: streamed_body::Consumer = if query.dry_run()? {
-        Box::new(move |_| uploads.check(&upload))
+        let namespace = query.get("namespace").unwrap_or_default();
+        let is_required = match query.get("path") {
+            Some(path) => !uploads.allows_path(path) || pod_security::is_enforced(api.objects(), namespace).await?,
+            None => false,
+        };
+        Box::new(move |_| {
+            let mut response = uploads.check(&upload)?;
+            if is_required {
+                response["required"] = true.into();
+            }
+            Ok(response)
+        })
     } else {
         let Ok(Ok(slot)) = tokio::time::timeout(STALL_TIMEOUT, SLOTS.acquire()).await else {
             return Err(ApiError::new(429, "TooManyRequests", "too many uploads are in progress; try again later"));

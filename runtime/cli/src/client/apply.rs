@@ -110,6 +110,7 @@ impl Apply {
             }
             // The template of a Job is immutable.
             (Some(live), _) if pinned.is_none() || live["kind"] == "Job" => false,
+            (Some(_), _) if modules.are_required => true,
             (Some(live), ModuleChange::None) => {
                 let (_, result) = self.patch(agent, resolved, &body, Mode::DryRun).await?;
                 modules::template(&result) != modules::template(live)
@@ -172,10 +173,9 @@ impl Apply {
 
 /// Returns whether applying `body` had no effect.
 ///
-/// A controller can write the object between the two requests, so a new resource version does not show an effect. Only
-/// the fields that `manager` owns, and their values, do.
+/// A controller can write the object between the two requests, and a dry run writes nothing, so the resource version
+/// does not show an effect. Only the fields that `manager` owns, and their values, do.
 fn is_unchanged(manager: &str, body: &Value, before: &Value, after: &Value) -> bool {
-    let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
     let owned = |object: &Value| {
         let mut entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
         entries
@@ -184,8 +184,12 @@ fn is_unchanged(manager: &str, body: &Value, before: &Value, after: &Value) -> b
     };
     let mut fields = body.as_object().into_iter().flatten().filter(|(key, _)| *key != "status");
 
-    version(before) == version(after)
-        || (owned(before) == owned(after) && fields.all(|(key, named)| is_equal_in(named, &before[key], &after[key])))
+    owned(before) == owned(after)
+        && fields.all(|(key, named)| {
+            // The server moves a Secret's `stringData` into `data`.
+            let key = if key == "stringData" { "data" } else { key.as_str() };
+            is_equal_in(named, &before[key], &after[key])
+        })
 }
 
 /// Compares two values in the fields that `named` has.

@@ -43,6 +43,8 @@ pub(super) struct Modules {
     ids: Digests,
     /// The images that the node stores.
     uploads: Vec<Upload>,
+    /// Whether new pods can start only from stored copies, because the node would not open one of the paths.
+    pub(super) are_required: bool,
 }
 
 impl Modules {
@@ -70,7 +72,7 @@ impl Modules {
             }
             (None, None) => false,
         };
-        if has_changed || recorded.is_some() || live.is_none() {
+        if has_changed || self.are_required || recorded.is_some() || live.is_none() {
             set_annotation(object, &self.annotation());
         }
 

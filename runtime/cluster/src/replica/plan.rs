@@ -1,7 +1,7 @@
 //! Decides what to do about one pod name, from the cluster's object and the node's. It does no I/O and reads no clock.
 
-use husk_api::internal::{trial, view};
-use husk_api::replica::{ANNOTATION, FINALIZER, HELD, LOCAL_IP, RESTART_IF_EVICTED, is_replica};
+use husk_api::internal::{node_marks, view};
+use husk_api::replica::{ANNOTATION, FINALIZER, RESTART_IF_EVICTED, is_replica};
 use husk_apiserver::PODS;
 use husk_apiserver::internal::Object;
 use husk_core::reasons::POD_SCHEDULED;
@@ -159,13 +159,8 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
     let spec = view::Pod::new(remote).spec();
     // These annotations would make the node treat the pod as static.
     let is_reserved = |key: &str| key.starts_with("kubernetes.io/config.") || key.starts_with("husk.dev/config.");
-    let is_own = |key: &str| [RESTART_IF_EVICTED, HELD, LOCAL_IP, trial::KEPT, trial::RESTORED].contains(&key);
-    let annotations = fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key) && !is_own(key));
+    let annotations = fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key));
     replica["metadata"]["annotations"] = annotations.map(|(key, value)| (key.clone(), value.clone())).collect();
-    replica["metadata"]["annotations"][ANNOTATION] = "true".into();
-    if spec.restart_policy() == "Always" && !has_finished(remote) {
-        replica["metadata"]["annotations"][RESTART_IF_EVICTED] = "true".into();
-    }
     if let Some(metadata) = replica["metadata"].as_object_mut() {
         for field in ["labels", "generation", "ownerReferences"] {
             match &remote["metadata"][field] {
@@ -174,6 +169,13 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
             };
         }
     }
+
+    node_marks::reset(replica, &Value::Null);
+    replica["metadata"]["annotations"][ANNOTATION] = "true".into();
+    if spec.restart_policy() == "Always" && !has_finished(remote) {
+        replica["metadata"]["annotations"][RESTART_IF_EVICTED] = "true".into();
+    }
+
     replica["spec"] = remote["spec"].clone();
     remove_past_ephemeral_containers(replica, &before, remote);
     for gate in spec.readiness_gates() {

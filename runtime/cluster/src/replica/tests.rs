@@ -289,6 +289,20 @@ fn large_cluster_prefetches_only_own_namespaces() {
 }
 
 #[test]
+fn cluster_cannot_set_the_marks_of_the_node() {
+    let mut remote = pod("a");
+    remote["metadata"]["labels"]["husk.dev/restored"] = "forged".into();
+    for key in ["kept", "restored", "held", "board-bundle", "config.file", "replica"] {
+        remote["metadata"]["annotations"][format!("husk.dev/{key}")] = "forged".into();
+    }
+
+    let mut local = replica("Running");
+    update_replica(&mut local, &remote);
+    assert!(!local.to_string().contains("forged"), "{local}");
+    assert!(!update_replica(&mut local, &remote));
+}
+
+#[test]
 fn eviction_is_final_once_reported() {
     let is_restarted = |replica: &Value| replica["metadata"]["annotations"][RESTART_IF_EVICTED].is_string();
     let mut remote = in_phase(pod("a"), "Failed");

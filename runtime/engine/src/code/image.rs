@@ -375,8 +375,9 @@ fn default_entry(
     root: &Path,
     modules: &BTreeMap<String, ModuleFile>,
 ) -> Result<(ModuleFile, Vec<String>), ImageError> {
-    let file = root.join(ENTRYPOINT);
-    if file.exists() && !file.is_dir() {
+    // A symlink must not turn a file of the node into the arguments, or into the text of an error.
+    let file = root.join(ENTRYPOINT).canonicalize().ok();
+    if let Some(file) = file.filter(|file| file.starts_with(root) && !file.is_dir()) {
         let text = read_bounded(&file, MAX_ENTRYPOINT)?;
         let text = String::from_utf8_lossy(&text);
         let mut words = text.lines().next().unwrap_or_default().split_whitespace().map(String::from);

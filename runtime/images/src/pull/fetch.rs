@@ -7,8 +7,7 @@ use husk_core::reasons;
 use husk_core::spec::PullPolicy;
 
 use super::{
-    ImageUnavailable, Images, PullContext, PullRequest, ResolvedImage, Settings, blocking, damaged, missing, open,
-    present,
+    ImageUnavailable, Images, PullContext, PullRequest, ResolvedImage, Settings, blocking, damaged, missing, present,
 };
 use crate::digest::Digest;
 use crate::reference::Reference;
@@ -138,7 +137,11 @@ pub(super) struct SourceLookup {
 impl SourceLookup {
     /// Returns the fallback when nothing could be pulled. A node whose sources are unreachable keeps using the image it
     /// has.
-    pub(super) fn fallback(self, failure: Option<PullFailure>) -> Result<ResolvedImage, ImageUnavailable> {
+    pub(super) fn fallback(
+        self,
+        failure: Option<PullFailure>,
+        open: &dyn Fn(PathBuf) -> Result<ResolvedImage, ImageUnavailable>,
+    ) -> Result<ResolvedImage, ImageUnavailable> {
         if let Some(found) = self.present {
             return Ok(found);
         }

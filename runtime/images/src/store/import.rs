@@ -8,8 +8,10 @@ use std::fs;
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
+use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt as _};
 use husk_engine::{Image, ImageError, Metering};
 use husk_util::internal::Shortage;
+use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -330,7 +332,7 @@ pub(crate) fn stage_module_manifest(
 fn stage_dir(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
     let tar = staging.scratch();
     let file = files::create(&tar).map_err(io_error_at(&tar))?;
-    write_tar(path, file).map_err(io_error_at(path))?;
+    write_tar(path, &mut &file).map_err(io_error_at(path))?;
     let (digest, size) = staging.copy(files::open(&tar).map_err(io_error_at(&tar))?, u64::MAX, path)?;
     files::remove(&tar).map_err(io_error_at(&tar))?;
     stage_dir_manifest(staging, digest, size)
@@ -353,31 +355,47 @@ fn stage_manifest(staging: &Staging, config: Descriptor, layer: Descriptor) -> R
 
 /// Writes a directory as a tar file, sorted and without timestamps or owners, so that the same files yield the same
 /// image on every node.
-pub(crate) fn write_tar(dir: &Path, to: impl io::Write) -> io::Result<()> {
+pub(crate) fn write_tar(dir: &Path, to: &mut dyn io::Write) -> io::Result<()> {
     let mut tar = tar::Builder::new(io::BufWriter::new(to));
-    tar.follow_symlinks(false);
     // The position of holes depends on the file system and on how the file was copied.
     tar.sparse(false);
     tar.mode(tar::HeaderMode::Deterministic);
-    append_dir_tree(&mut tar, dir, Path::new(""))?;
+
+    // A pod may be replacing entries with symlinks, so each is resolved without leaving the directory.
+    let root = Dir::open_ambient_dir(dir, cap_std::ambient_authority())?;
+    let mut read = OpenOptions::new();
+    read.read(true).custom_flags((OFlags::NONBLOCK | OFlags::NOCTTY).bits().cast_signed());
+
+    let mut dir_header = tar::Header::new_gnu();
+    dir_header.set_metadata_in_mode(&fs::metadata(dir)?, tar::HeaderMode::Deterministic);
+    let mut link_header = dir_header.clone();
+    link_header.set_entry_type(tar::EntryType::Symlink);
+
+    let mut pending = children(&root, Path::new(""))?;
+    while let Some(name) = pending.pop() {
+        let kind = root.symlink_metadata(&name)?.file_type();
+        if kind.is_dir() {
+            tar.append_data(&mut dir_header.clone(), &name, io::empty())?;
+            pending.append(&mut children(&root, &name)?);
+        } else if kind.is_file() {
+            tar.append_file(&name, &mut root.open_with(&name, &read)?.into_std())?;
+        } else if kind.is_symlink() {
+            tar.append_link(&mut link_header.clone(), &name, root.read_link_contents(&name)?)?;
+        }
+    }
     tar.into_inner()?.flush()
 }
 
-fn append_dir_tree(tar: &mut tar::Builder<impl io::Write>, dir: &Path, inside: &Path) -> io::Result<()> {
-    let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
-    entries.sort_by_key(fs::DirEntry::file_name);
-    for entry in entries {
-        let (path, name, kind) = (entry.path(), inside.join(entry.file_name()), entry.file_type()?);
-        if kind.is_dir() {
-            tar.append_dir(&name, &path)?;
-            append_dir_tree(tar, &path, &name)?;
-        } else if kind.is_file() {
-            tar.append_file(&name, &mut files::open(&path)?)?;
-        } else if kind.is_symlink() {
-            tar.append_path_with_name(&path, &name)?;
-        }
+/// Returns the paths of the entries of a directory below `root`, in descending order.
+fn children(root: &Dir, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in root.read_dir(Path::new(".").join(dir))? {
+        paths.push(dir.join(entry?.file_name()));
     }
-    Ok(())
+
+    paths.sort();
+    paths.reverse();
+    Ok(paths)
 }
 
 /// Replaces the path in a rejection with the source path, because a layer's path in the store means nothing to the

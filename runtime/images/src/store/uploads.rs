@@ -4,8 +4,10 @@
 //! registry and no tag, so an upload cannot replace another image, and no import or pull can replace an upload.
 
 use std::fs::File;
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
+
+use husk_engine::Image;
 
 use super::{ImageStore, LeasedImage};
 use crate::compression::{Compression, read_head};
@@ -16,9 +18,6 @@ use crate::files;
 use crate::reference::Reference;
 use crate::store::import::{stage_dir_manifest, stage_module_manifest, write_tar};
 use crate::store::staging::Staging;
-
-/// The annotation of a pod that maps the paths of its images to digests, as a JSON object.
-pub const MODULES_ANNOTATION: &str = "husk.dev/modules";
 
 /// Maximum size in bytes of the archive of an uploaded directory or bundle.
 pub const MAX_UPLOADED_ARCHIVE: u64 = 4 << 30;
@@ -106,6 +105,38 @@ impl ImageStore {
         self.commit_one(staged)
     }
 
+    /// Stores the module or directory at `source` as an upload of `name`, and returns its digest. Nothing is written if
+    /// the store has it.
+    pub(crate) fn import_copy(&self, name: &Path, source: &Path) -> Result<Digest, StoreError> {
+        if !source.is_dir() {
+            let module = Image::read_module(source)?;
+            let digest = Digest::of(&module);
+            if !self.has_upload(name, digest)? {
+                self.import_upload(name, UploadFormat::Module, digest, module.len() as u64, &mut module.as_slice())?;
+            }
+            return Ok(digest);
+        }
+
+        let (digest, size) = pack(source, &mut io::sink()).map_err(io_error_at(name))?;
+        if self.has_upload(name, digest)? {
+            return Ok(digest);
+        }
+
+        // The archive is on the disk together with its staged copy and its contents.
+        let needed = 3 * size;
+        if self.free_space().is_some_and(|free| free < needed) {
+            return Err(StoreError::refused(name, format!("a copy needs {needed} bytes; free some disk space")));
+        }
+
+        let staging = Staging::begin(self)?;
+        let mut archive = tempfile::tempfile_in(staging.root()).map_err(io_error_at(name))?;
+        let (digest, size) = pack(source, &mut archive).map_err(io_error_at(name))?;
+        archive.rewind().map_err(io_error_at(name))?;
+
+        self.import_upload(name, UploadFormat::Directory, digest, size, &mut archive)?;
+        Ok(digest)
+    }
+
     /// Returns whether the store has an intact upload of this file.
     #[doc(hidden)]
     pub fn has_upload(&self, name: &Path, digest: Digest) -> Result<bool, StoreError> {
@@ -148,13 +179,17 @@ fn upload_name(path: &Path, digest: Digest) -> String {
 
 /// Packs a directory into a temporary file for an upload. Equal contents give equal digests.
 pub fn pack_directory(dir: &Path) -> io::Result<(File, Digest)> {
+    let mut file = tempfile::tempfile()?;
+    let (digest, _) = pack(dir, &mut file)?;
+    Ok((file, digest))
+}
+
+/// Writes the archive of a directory, and returns its digest and size.
+fn pack(dir: &Path, output: &mut dyn io::Write) -> io::Result<(Digest, u64)> {
     husk_util::internal::check_size(files::dir_size(dir), MAX_UPLOADED_ARCHIVE)?;
 
-    let file = tempfile::tempfile()?;
-    let mut writer = Hashing::new(&file);
+    let mut writer = Hashing::new(output);
     write_tar(dir, &mut writer)?;
     writer.flush()?;
-
-    let (digest, _) = writer.finish();
-    Ok((file, digest))
+    Ok(writer.finish())
 }

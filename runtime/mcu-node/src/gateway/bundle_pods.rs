@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use husk_api::internal::json::is_terminating;
+use husk_api::internal::node_marks::{self, BOARD_BUNDLE};
 use husk_apiserver::{PODS, Shared, StorageError};
 use husk_mcu_wire::manifest;
 use husk_mcu_wire::message::{PodAdmissionState, Request, Running, Subject};
@@ -12,12 +13,9 @@ use serde_json::{Value, json};
 use super::session::{Session, grace_period, key};
 use crate::messages::{self, meta};
 
-/// The annotation with the name of a pod's bundle.
-const BUNDLE: &str = "husk.dev/board-bundle";
-
 /// Returns whether an object stands for a pod of a bundle. A client can copy the annotation, but not choose a uid.
 pub(super) fn is_of_bundle(pod: &Value) -> bool {
-    pod["metadata"]["annotations"][BUNDLE].is_string() && meta(pod, "uid").matches('-').count() == 1
+    pod["metadata"]["annotations"][BOARD_BUNDLE].is_string() && meta(pod, "uid").matches('-').count() == 1
 }
 
 impl Session<'_> {
@@ -82,9 +80,8 @@ impl Session<'_> {
             serde_json::to_value(husk_api::from_json::<husk_api::k8s::Pod>(&serde_json::from_slice(&text)?)?)?;
 
         // Only the gateway decides which pods belong to its cluster.
-        let annotations = pod["metadata"]["annotations"].as_object_mut();
-        annotations.into_iter().for_each(|all| all.retain(|key, _| key != husk_api::replica::ANNOTATION));
-        pod["metadata"]["annotations"][BUNDLE] = bundle.into();
+        node_marks::reset(&mut pod, &Value::Null);
+        pod["metadata"]["annotations"][BOARD_BUNDLE] = bundle.into();
         pod["metadata"]["uid"] = uid.into();
         pod["metadata"]["creationTimestamp"] = Timestamp::from_second(Timestamp::now().as_second())?.to_string().into();
         pod["spec"]["nodeName"] = self.node.name.as_str().into();

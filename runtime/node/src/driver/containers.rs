@@ -48,7 +48,7 @@ impl Driver {
         let image = local.container(&instance.container).and_then(|c| c.image.clone()).unwrap_or_default();
         let (images, engine, base) = (self.deps.images.clone(), self.engine.clone(), local.base.clone());
         // A later release may have moved the tag of a held or restored pod.
-        let kept = crate::references::pinned(&local.pod.metadata, "images", &image);
+        let kept = crate::references::pinned_image(&local.pod.metadata, &image);
         let policy = match self.pull_policy(&instance).unwrap_or_default() {
             PullPolicy::Always if kept.is_some() => PullPolicy::IfNotPresent,
             PullPolicy::Always if self.deps.prepared.contains(&instance.pod) => PullPolicy::IfNotPresent,

@@ -92,7 +92,6 @@ mod tests {
             drives: Default::default(),
             claims: Default::default(),
             specs: Default::default(),
-            allowed_host_paths: None,
         };
         Process::new(pod, container, &Sources::new(pod, &deps, None)).map_err(|error| error.to_string())
     }

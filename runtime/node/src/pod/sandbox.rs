@@ -2,7 +2,7 @@
 //! Also defines the node-wide dependencies from which it is created.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use husk_engine::Quota;
@@ -80,8 +80,6 @@ pub(crate) struct NodeDeps {
     pub(crate) stop_signals: StopSignals,
     /// The specs of recent pods, which replicas share.
     pub(crate) specs: Arc<Interner<PodSpec>>,
-    /// `husk.allowedHostPaths`, or `None` if host volumes are not limited.
-    pub(crate) allowed_host_paths: Option<Arc<[PathBuf]>>,
 }
 
 impl NodeDeps {
@@ -100,7 +98,7 @@ impl NodeDeps {
             memory: &self.memory,
             claims: &self.claims,
             drives: &self.drives,
-            allowed_host_paths: self.allowed_host_paths.as_deref(),
+            host_paths: self.images.host_paths(),
         }
     }
 

@@ -2,15 +2,15 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use husk_engine::internal::Warning;
+use husk_images::internal::{Beneath, HostPathError, PathUse};
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
-use super::allowed::Beneath;
 use super::{FieldError, VolumeContext, drives};
 use crate::references::bound::Origin;
 
@@ -21,8 +21,17 @@ pub(super) struct HostPath {
     pub(super) held: Option<Arc<OwnedFd>>,
 }
 
-fn limit<'a>(path: &'a Path, origin: Origin, context: VolumeContext<'a>) -> Result<Option<Beneath<'a>>, FieldError> {
-    if origin == Origin::User { Beneath::find(path, context.allowed_host_paths) } else { Ok(None) }
+impl HostPath {
+    /// Opens a path in the way that the limit on host paths has decided.
+    pub(super) fn open(path: PathBuf, beneath: Option<Beneath<'_>>) -> Result<Self, HostPathError> {
+        let Some(beneath) = beneath else { return Ok(Self { path, held: None }) };
+        beneath.open().map(|(path, held)| Self { path, held: Some(Arc::new(held)) })
+    }
+}
+
+fn limit<'a>(path: &Path, origin: Origin, context: VolumeContext<'a>) -> Result<Option<Beneath<'a>>, FieldError> {
+    let decision = if origin == Origin::User { context.host_paths.decide(path, PathUse::Volume) } else { Ok(None) };
+    decision.map_err(|error| ("hostPath.path", error.to_string()))
 }
 
 /// Fails if a path without a type must wait for its drive. Returns the warning for one that may yet get a drive.
@@ -72,15 +81,7 @@ pub(super) fn create(
         Err(error) => return Err(("hostPath.path", format!("can't make {}: {error}", path.display()))),
     }
 
-    let path = check(source, origin, context)?;
-    let Some(beneath) = beneath else { return Ok(HostPath { path, held: None }) };
-    let held = beneath.open().map_err(|error| {
-        let rule = "a symlink must be relative, and stay inside its directory of husk.allowedHostPaths";
-        ("hostPath.path", format!("can't open {}: {error}; {rule}", path.display()))
-    })?;
-    // With the dot, even a call that follows no symlink finds the directory.
-    let path = format!("/proc/self/fd/{}{}", held.as_raw_fd(), if path.is_dir() { "/." } else { "" });
-    Ok(HostPath { path: path.into(), held: Some(Arc::new(held)) })
+    HostPath::open(check(source, origin, context)?, beneath).map_err(|error| ("hostPath.path", error.to_string()))
 }
 
 /// Returns the path if it matches its `type` or can be created.

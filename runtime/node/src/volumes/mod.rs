@@ -8,7 +8,6 @@
 //! | `configMap`, `secret`, `downwardAPI`, `projected` | files from objects, kept up to date | no |
 //! | `image` | the files of an image | no |
 
-mod allowed;
 mod atomic;
 mod claims;
 mod confined;
@@ -39,6 +38,7 @@ use std::time::{Duration, Instant};
 use husk_core::expansion::{ByteBudget, expand};
 use husk_engine::internal::Warning;
 use husk_engine::{Mount, Quota};
+use husk_images::internal::HostPaths;
 use husk_util::internal::SmallMap;
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, HostPathVolumeSource, Pod, PodSpec, Volume, VolumeMount,
@@ -109,8 +109,8 @@ pub(crate) struct VolumeContext<'a> {
     pub(crate) claims: &'a MountedClaims,
     /// The drives that the node expects.
     pub(crate) drives: &'a Drives,
-    /// The directories to which host volumes are limited, if any.
-    pub(crate) allowed_host_paths: Option<&'a [PathBuf]>,
+    /// The paths that the pod may name.
+    pub(crate) host_paths: &'a HostPaths,
 }
 
 /// The state of a pod's volumes that outlives a failed sandbox or setup.
@@ -419,13 +419,10 @@ fn make(
             let disk = disk_of(&source).map_err(|why| ("", why))?;
             Ok(CreatedVolume { path, held, disk: Some(disk), read_only, tracks_objects: false })
         }
-        Kind::Image => Ok(CreatedVolume {
-            path: context.images.dir(volume)?,
-            held: None,
-            disk: None,
-            read_only: true,
-            tracks_objects: false,
-        }),
+        Kind::Image => {
+            let HostPath { path, held } = context.images.dir(volume, context.host_paths)?;
+            Ok(CreatedVolume { path, held, disk: None, read_only: true, tracks_objects: false })
+        }
         Kind::Files(files) => {
             let mut own_dir = if files.has_secrets() {
                 secrets::location(own_dir, &volume.name, context)
@@ -456,7 +453,7 @@ fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> 
         Kind::EmptyDir(_) => Ok(()),
         Kind::HostPath(source) => host_path::check(source, Origin::User, context).map(|_| ()),
         Kind::Claim => claims::check(volume, context),
-        Kind::Image => context.images.dir(volume).map(|_| ()),
+        Kind::Image => context.images.dir(volume, context.host_paths).map(|_| ()),
         Kind::Files(files) => files.collect(context).map(|_| ()).map_err(|why| ("", why)),
     }
 }

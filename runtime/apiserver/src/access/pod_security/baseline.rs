@@ -1,7 +1,8 @@
 //! The checks of the level `baseline`.
 
-use husk_api::internal::view::{Container, SecurityContext, Sysctl};
+use husk_api::internal::view::{SecurityContext, Sysctl};
 
+use super::images::image_paths;
 use super::rule::{Rule, Violation};
 use super::subject::{Scope, Subject, counted, except, plural, quoted};
 
@@ -173,18 +174,4 @@ fn host_process(pod: &Subject<'_>) -> Option<Violation> {
     let names =
         pod.names_where(Scope::PodAndContainers, &|context| context.windows_options().host_process() == Some(true))?;
     Some(("hostProcess", format!("{names} must not set securityContext.windowsOptions.hostProcess=true")))
-}
-
-/// Forbids image names that can refer to any file on the node. Upstream has no such names, and so no such rule.
-fn image_paths(pod: &Subject<'_>) -> Option<Violation> {
-    // This must cover every name that `ImageTable::is_path` in `husk-images` accepts.
-    let is_path = |name: &str| {
-        let names_module = [".wasm", ".wat"].iter().any(|suffix| name.ends_with(suffix));
-        name.starts_with(['.', '/']) || name.contains("..") || names_module
-    };
-
-    let of_volumes = pod.spec().volumes().map(|volume| volume.image().reference());
-    let names = pod.spec().all_containers().map(Container::image).chain(of_volumes);
-    let paths: Vec<String> = names.filter(|name| is_path(name)).map(str::to_owned).collect();
-    (!paths.is_empty()).then(|| ("image paths", counted("image", &paths)))
 }

@@ -1,6 +1,7 @@
 //! Pod Security admission: applies the level in a namespace's labels to its pods and pod templates.
 
 mod baseline;
+mod images;
 mod policy;
 mod restricted;
 mod rule;
@@ -8,10 +9,11 @@ mod subject;
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::view::{self, Container, Pod};
+use husk_api::internal::view::{self, Pod};
 use husk_api::manifest::template_path;
 use serde_json::Value;
 
+use self::images::{images, with_stored_names};
 use self::policy::{Level, Policy, Standard};
 use self::rule::{Rule, Violation};
 use self::subject::Subject;
@@ -20,34 +22,53 @@ use crate::resource::Resource;
 use crate::resources::{NAMESPACES, PODS};
 use crate::status::{ApiError, api_error};
 
-/// Checks an object that is being written, and returns warnings for the client.
+/// Checks an object that is being written, and returns warnings for the client. Under an enforced level, the paths of a
+/// pod's uploaded modules become the names of their stored copies.
 pub(crate) async fn admit(
     objects: &Objects,
     resource: &Resource,
-    object: &Value,
+    object: &mut Value,
     old: Option<&Value>,
 ) -> Result<Vec<String>, ApiError> {
     let is_pod = resource.kind == PODS.kind;
+    // Other changes must stay possible for a pod that is older than the label.
+    let has_old_images = |pod: &Value| is_pod && old.is_some_and(|old| images(old) == images(pod));
     let pod = match resource.kind {
         "Namespace" => return admit_namespace(objects, object, old).await,
-        // Other changes must stay possible for a pod that is older than the label.
-        "Pod" if old.is_some_and(|old| images(old) == images(object)) => return Ok(Vec::new()),
-        "Pod" => object,
-        kind => template_path(kind).unwrap_or("spec.template").split('.').fold(object, |value, field| &value[field]),
+        "Pod" => &*object,
+        kind => template_path(kind).unwrap_or("spec.template").split('.').fold(&*object, |value, field| &value[field]),
     };
-    if pod.is_null() {
+    if pod.is_null() || has_old_images(pod) {
         return Ok(Vec::new());
     }
-    let name = view::meta(object).namespace();
-    let namespace = objects.read(&NAMESPACES.key("", name)).await;
-    let Some(namespace) = namespace.map_err(|error| api_error(error, &NAMESPACES, name))? else {
-        return Ok(Vec::new());
-    };
-    let Policy { enforce, warn, .. } = Policy::from_labels(namespace.labels());
-    if let Some(found) = is_pod.then(|| describe(enforce, pod)).flatten() {
+
+    let policy = read_policy(objects, view::meta(object).namespace()).await?;
+    let policy = policy.filter(|it| it.enforce.level != Level::Privileged || it.warn.level != Level::Privileged);
+    let Some(Policy { enforce, warn, .. }) = policy else { return Ok(Vec::new()) };
+
+    let renamed = with_stored_names(pod, old.filter(|_| is_pod));
+    let pod = renamed.as_ref().unwrap_or(pod);
+    if let Some(found) = (is_pod && !has_old_images(pod)).then(|| describe(enforce, pod)).flatten() {
         return Err(ApiError::forbidden(resource, view::meta(object).name(), &format!("violates {found}")));
     }
-    Ok(describe(warn, pod).map(|found| format!("would violate {found}")).into_iter().collect())
+
+    let warning = describe(warn, pod).map(|found| format!("would violate {found}"));
+    if let Some(renamed) = renamed.filter(|_| is_pod && enforce.level != Level::Privileged) {
+        *object = renamed;
+    }
+    Ok(warning.into_iter().collect())
+}
+
+/// Returns whether a namespace enforces a level that forbids image paths.
+pub(crate) async fn is_enforced(objects: &Objects, namespace: &str) -> Result<bool, ApiError> {
+    Ok(read_policy(objects, namespace).await?.is_some_and(|policy| policy.enforce.level != Level::Privileged))
+}
+
+/// Returns the policy of a namespace, if the namespace exists.
+async fn read_policy(objects: &Objects, name: &str) -> Result<Option<Policy>, ApiError> {
+    let namespace =
+        objects.read(&NAMESPACES.key("", name)).await.map_err(|error| api_error(error, &NAMESPACES, name))?;
+    Ok(namespace.map(|namespace| Policy::from_labels(namespace.labels())))
 }
 
 /// Validates the labels of a namespace, and warns about the pods that violate a new enforced level.
@@ -98,11 +119,6 @@ fn violations(standard: Standard, pod: &Value) -> Vec<Violation> {
     };
     let subject = Subject { pod: Pod::new(pod), minor: standard.minor.unwrap_or(u32::MAX) };
     rules.iter().copied().flatten().filter_map(|rule| rule.check(standard.level, &subject)).collect()
-}
-
-/// Returns the image of each container of a pod.
-fn images(pod: &Value) -> Vec<&str> {
-    Pod::new(pod).spec().all_containers().map(Container::image).collect()
 }
 
 /// Describes the standard and its violations, or returns `None` if the pod complies.

@@ -1,7 +1,8 @@
-//! Admission for access control: privilege escalation, the ServiceAccounts of pods, and Pod Security.
+//! Admission for access control: the node's marks, privilege escalation, the ServiceAccounts of pods, and Pod Security.
 
-use husk_api::internal::view;
-use serde_json::Value;
+use husk_api::internal::{node_marks, view};
+use husk_api::manifest::template_path;
+use serde_json::{Value, json};
 
 use super::Admission;
 use crate::access::attributes::Attributes;
@@ -28,6 +29,7 @@ pub(super) async fn admit(admission: &mut Admission<'_>) -> Result<(), ApiError>
             rbac::authorize(objects, user, &create).await?;
         }
         escalation::check(objects, user, resource, admission.object, old).await?;
+        ignore_node_marks(admission);
     }
     admission.warnings.extend(pod_security::admit(objects, resource, admission.object, old).await?);
     if resource.kind == PODS.kind {
@@ -37,6 +39,24 @@ pub(super) async fn admit(admission: &mut Admission<'_>) -> Result<(), ApiError>
         }
     }
     Ok(())
+}
+
+/// Undoes a client's changes to the node's marks on a pod. Those of a template are removed from each of its pods.
+fn ignore_node_marks(admission: &mut Admission<'_>) {
+    let (prefix, fields) = match template_path(admission.resource.kind) {
+        Some(path) => {
+            let template = path.split('.').fold(&*admission.object, |value, field| &value[field]);
+            (format!("{path}."), node_marks::reset(&mut json!({"metadata": template["metadata"]}), &Value::Null))
+        }
+        None if admission.resource.kind == PODS.kind => {
+            (String::new(), node_marks::reset(admission.object, admission.old.unwrap_or(&Value::Null)))
+        }
+        None => return,
+    };
+
+    for field in fields {
+        admission.warnings.push(format!("{prefix}{field}: only the node can set, change or remove it"));
+    }
 }
 
 /// Names the default account in a pod that projects a token, which is invalid without one. Other pods stay as written.

@@ -29,16 +29,22 @@ pub fn static_pod_uid(meta: view::ObjectMeta<'_>) -> Option<&str> {
 
 /// Rejects mirror annotations on a pod that a client creates.
 pub(super) fn validate_create(new: &Value) -> Vec<FieldError> {
-    forbidden_changes(&Value::Null, new)
+    forbidden_changes(&MIRROR_ANNOTATIONS, &Value::Null, new)
 }
 
 /// Rejects any change to the mirror annotations.
 pub(super) fn validate_update(old: &Value, new: &Value) -> Vec<FieldError> {
-    forbidden_changes(old, new)
+    let mut errors = forbidden_changes(&MIRROR_ANNOTATIONS, old, new);
+
+    // The pods of a bundle's workloads have this annotation too, but the node reads it only from a mirror pod.
+    if annotation(old, SOURCE).is_some() {
+        errors.append(&mut forbidden_changes(&["husk.dev/config.images"], old, new));
+    }
+    errors
 }
 
-fn forbidden_changes(old: &Value, new: &Value) -> Vec<FieldError> {
-    let changed = MIRROR_ANNOTATIONS.into_iter().filter(|key| annotation(old, key) != annotation(new, key));
+fn forbidden_changes(keys: &[&str], old: &Value, new: &Value) -> Vec<FieldError> {
+    let changed = keys.iter().filter(|key| annotation(old, key) != annotation(new, key));
     changed
         .map(|key| FieldError {
             field: format!("metadata.annotations[{key}]"),

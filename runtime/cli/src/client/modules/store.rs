@@ -10,12 +10,14 @@ use serde_json::Value;
 
 use super::{Digests, Modules, has_rollouts, recorded_digests, template_annotation};
 use crate::client::apply::Mode;
-use crate::client::connection::{Agent, Server};
+use crate::client::connection::{Agent, ApiRequest, Server};
 use crate::client::failure::Failure;
 use crate::client::files::ResolvedObject;
 use crate::client::query::Query;
 use crate::client::upload::Upload;
 use crate::out::{err, printable};
+
+const ROUTE: &str = "/husk/modules";
 
 /// The use that an object makes of an image.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +36,8 @@ impl Modules {
         live: Option<&Value>,
         mode: Mode,
     ) -> Result<Self, Failure> {
-        let mut modules = Self { server, current: Digests::new(), ids: Digests::new(), uploads: Vec::new() };
+        let mut modules =
+            Self { server, current: Digests::new(), ids: Digests::new(), uploads: Vec::new(), are_required: false };
         if server == Server::Microcontroller {
             return Ok(modules);
         }
@@ -67,8 +70,13 @@ impl Modules {
                 }
             };
 
+            let gets_pinned = is_pinned || (needs_copies && live.is_none());
+            if usage == Usage::Container && !gets_pinned {
+                modules.are_required |= is_required(agent, resolved, &path, &id).await;
+            }
+
             let mut digest = id.clone();
-            if needs_copies && usage == Usage::Container {
+            if (needs_copies || modules.are_required) && usage == Usage::Container {
                 match store_one(agent, resolved, Path::new(&path), mode).await {
                     Ok((upload, stored)) => {
                         modules.uploads.push(upload);
@@ -131,17 +139,29 @@ async fn store_one(
         (file, digest(&module))
     };
 
-    let query = Query::default()
+    let upload = Upload::new(ROUTE, describe(resolved, path, &digest.to_string()), file).map_err(failed)?;
+    send_if_missing(agent, &upload, mode).await?;
+    Ok((upload, digest.to_string()))
+}
+
+/// Returns whether Pod Security or `husk.allowedHostPaths` keeps the object's pods from opening a path.
+async fn is_required(agent: &Agent, resolved: &ResolvedObject, path: &str, id: &str) -> bool {
+    let query = describe(resolved, Path::new(path), id).with("path", path).with("size", 0).with("dryRun", "All");
+    let request = ApiRequest { method: "POST", ..ApiRequest::get(ROUTE) };
+
+    // An agent that rejects this request would reject the upload too.
+    agent.json(request.query(query)).await.is_ok_and(|response| response["required"] == true)
+}
+
+/// Returns the parameters of an upload.
+fn describe(resolved: &ResolvedObject, path: &Path, digest: &str) -> Query {
+    Query::default()
         .with("name", upload_file_name(path))
         .with("digest", digest)
         .flag("directory", path.is_dir())
         .with("resource", &resolved.target.resource.plural)
         .maybe("namespace", resolved.namespace.as_ref())
-        .maybe("object", resolved.target.name.as_ref());
-    let upload = Upload::new("/husk/modules", query, file).map_err(failed)?;
-
-    send_if_missing(agent, &upload, mode).await?;
-    Ok((upload, digest.to_string()))
+        .maybe("object", resolved.target.name.as_ref())
 }
 
 async fn send_if_missing(agent: &Agent, upload: &Upload, mode: Mode) -> Result<(), Failure> {

@@ -23,7 +23,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
         return Ok(bytes);
     }
     #[cfg(feature = "compile")]
-    if path.extension().is_some_and(|extension| extension == "wat") || bytes.trim_ascii_start().starts_with(b"(") {
+    if path.extension().is_some_and(|extension| extension == "wat")
+        || matches!(bytes.trim_ascii_start(), [b'(', ..] | [b';', b';', ..])
+    {
         let text = wat::parse_bytes(&bytes).map_err(|error| ImageError::Text {
             path: path.to_path_buf(),
             detail: summarize_wat_error(&error.to_string()),
