@@ -26,7 +26,6 @@ use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
 use crate::instance::engine_state::EngineState;
 use crate::instance::options::ContainerOptions;
-use crate::instance::owner::Owners;
 use crate::instance::scratch::ScratchArea;
 use crate::instance::server::Pools;
 use crate::limits::account::Account;
@@ -144,7 +143,7 @@ impl Engine {
         let scratch =
             ScratchArea::open(config.scratch_dir.as_deref(), config.leftovers_after).map_err(EngineError::Scratch)?;
         let workers = config.workers.max(1);
-        let threads = Threads::start(workers, || {}).map_err(EngineError::Threads)?;
+        let threads = Threads::start(workers).map_err(EngineError::Threads)?;
         let ticker = match config.metering {
             Metering::Fuel => None,
             Metering::Epochs => {
@@ -176,7 +175,6 @@ impl Engine {
             handles: Arc::new(HandlePool::new(config.bounds.handles, open_files)),
             memory: Arc::new(Account::for_node(None)),
             threads,
-            owners: Owners::default(),
             debugging: OnceLock::new(),
         })))
     }

@@ -1,11 +1,13 @@
-//! The resources that guests share: CPU time, fuel, memory, handles and disk space.
+//! The resources that guests share: CPU time, fuel, memory, handles, threads and disk space.
 
 pub(crate) mod account;
 pub(crate) mod cpu_clock;
+pub(crate) mod file_threads;
 pub(crate) mod first_slice;
 pub(crate) mod fuel;
 pub(crate) mod handles;
 pub(crate) mod memory;
+pub(crate) mod owner;
 pub(crate) mod pod;
 pub(crate) mod quota;
 pub(crate) mod scheduler;

@@ -35,7 +35,7 @@ use husk_engine::{Container, Engine, StartError};
 use husk_images::ResolvedImage;
 use husk_util::internal::{delayed_ticks, idle, ticks};
 use k8s_openapi::api::core::v1::LinuxContainerUser;
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
 use self::disk_usage::Measuring;
@@ -57,7 +57,7 @@ use crate::net::host_addresses::AddressMonitor;
 use crate::net::publisher::Publisher;
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::upkeep::Updating;
-use crate::pod::{LocalPod, SandboxOperation};
+use crate::pod::{LocalPod, SandboxOperation, hung};
 use crate::probes::ProbeLimiter;
 use crate::stats::metrics::Metrics;
 use crate::stats::usage::UsageSampler;
@@ -115,6 +115,10 @@ enum TaskResult {
         result: Result<Arc<Sandbox>, (&'static str, String)>,
         history: VolumeHistory,
     },
+    /// A setup has waited long for a volume.
+    SetUpDelayed(PodUid),
+    /// A setup has ended after the teardown of its pod.
+    SetUpLate(PodUid),
     /// A volume of a pod has failed.
     VolumeFailed { pod: PodUid, message: String },
     /// The result of running a hook.
@@ -133,7 +137,7 @@ enum TaskResult {
 /// The state of an instance between its start and its exit.
 enum Slot {
     /// The instance is being created. If `kill` is set, it is killed as soon as it exists.
-    Starting { kill: bool },
+    Starting { kill: bool, cancelled: Arc<Notify> },
     /// The instance is running.
     Running(Container),
 }
@@ -439,6 +443,8 @@ impl Driver {
                 }
                 self.handle_input(Input::ImageReady { instance, image_id, pulled });
             }
+            TaskResult::SetUpDelayed(pod) => self.node.warn(self.now(), &pod, "FailedMount", hung::MESSAGE.into()),
+            TaskResult::SetUpLate(pod) => self.remove_late_files(pod),
             TaskResult::VolumeFailed { pod, message } => self.node.volume_failed(self.now(), &pod, message),
             TaskResult::SetUp { pod, attempt, version, result, history } => {
                 self.keep_volume_history(&pod, history);
@@ -521,12 +527,8 @@ impl Driver {
                     );
                 }
             }
-            Action::Kill { instance } => match self.instances.get_mut(&instance) {
-                Some(Slot::Running(running)) => running.kill(),
-                Some(Slot::Starting { kill }) => *kill = true,
-                // The instance has already exited, and the core has been notified.
-                None => {}
-            },
+            // Without a slot, the instance has already exited, and the core has been notified.
+            Action::Kill { instance } => self.instances.get_mut(&instance).into_iter().for_each(Slot::kill),
             Action::RunProbe { instance, kind, run, timeout } => self.probe(instance, kind, run, timeout),
             Action::RunHook { instance, hook } => self.run_hook(instance, hook),
             Action::CancelHook { instance, hook } => {

@@ -3,6 +3,7 @@
 pub(crate) mod annotations;
 pub mod directory;
 pub(crate) mod env_sources;
+pub(crate) mod hung;
 pub(crate) mod preflight;
 pub(crate) mod preparation;
 mod pull_secrets;
@@ -22,7 +23,7 @@ use husk_core::io::{Hook, InstanceRef};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, Resources};
 use husk_engine::Log;
-use husk_engine::internal::LoadedCode;
+use husk_engine::internal::{FileThreads, LoadedCode};
 use husk_engine::net::Published;
 use husk_images::ResolvedImage;
 use husk_images::internal::{MODULES_ANNOTATION, ModulePin};
@@ -67,6 +68,8 @@ pub(crate) struct LocalPod {
     pub(crate) share: Option<husk_engine::Pod>,
     /// The parts of the pod whose last attempt to start has failed.
     pub(crate) waits: Vec<Wait>,
+    /// The pod's share of the threads that use its volumes.
+    pub(crate) file_threads: FileThreads,
     /// The sandbox operation in progress.
     pub(crate) operation: SandboxOperation,
 }
@@ -101,7 +104,7 @@ pub(crate) enum SandboxOperation {
     SettingUp {
         /// The attempt number of the requested teardown.
         then_tear_down: Option<u32>,
-        /// Notified when a teardown is requested, to cancel the pulls of image volumes.
+        /// Notified when a teardown is requested, to end the wait for images and volumes.
         cancelled: Arc<Notify>,
     },
     /// The sandbox is being torn down.
@@ -135,6 +138,7 @@ impl LocalPod {
             attached: None,
             share: None,
             waits: Vec::new(),
+            file_threads: FileThreads::default(),
             operation: SandboxOperation::None,
         }
     }

@@ -6,7 +6,6 @@
 #![cfg(target_os = "linux")]
 #![forbid(unsafe_code)]
 
-mod descriptors;
 mod guest;
 mod linker;
 

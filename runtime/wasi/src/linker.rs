@@ -10,7 +10,7 @@ use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsView as _};
 
 use crate::guest::Guest;
 
-/// Adds WASI 0.2, except for TCP, UDP, name lookups and most file operations, which the engine implements.
+/// Adds WASI 0.2, except for TCP, UDP, name lookups and file operations, which the engine implements.
 #[inline(never)]
 pub fn add_p2(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     // `wasi:io`, the clocks, secure random numbers and the standard streams.
@@ -25,7 +25,6 @@ pub fn add_p2(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     cli::terminal_stderr::add_to_linker::<_, WasiCli>(linker, Guest::cli)?;
 
     filesystem::preopens::add_to_linker::<_, WasiFilesystem>(linker, Guest::filesystem)?;
-    crate::descriptors::add_to_linker(linker)?;
 
     random::insecure::add_to_linker::<_, WasiRandom>(linker, |guest| guest.ctx().ctx.random())?;
     random::insecure_seed::add_to_linker::<_, WasiRandom>(linker, |guest| guest.ctx().ctx.random())?;

@@ -54,6 +54,31 @@ fn file_modes_ignore_the_agents_umask() {
     assert_eq!(fs::metadata(&name).expect("it exists").permissions().mode() & 0o777, 0o644);
 }
 
+#[test]
+fn first_writes_of_different_users_succeed_on_an_idle_agent() {
+    let mut world = World::new(&[]);
+    let secret = world.path("secret");
+    fs::write(&secret, "").expect("written");
+    fs::set_permissions(&secret, Permissions::from_mode(0o600)).expect("changed");
+
+    // Idle threads exit after 10 s. The first two commands need the agent's credentials, which the third must not keep.
+    let script = "sleep 12; echo 1 >/tmp/a && cat /etc/hosts >/dev/null && \
+                  if cat /secret 2>/dev/null; then echo read; else echo denied; fi; sleep 1000";
+    let users = [1000, 2000, 0];
+    for user in users {
+        let mut spec = shell(script);
+        spec["securityContext"] = json!({"runAsUser": user});
+        spec["volumes"] = json!([{"name": "secret", "hostPath": {"path": secret}}]);
+        spec["containers"][0]["volumeMounts"] = json!([{"name": "secret", "mountPath": "/secret"}]);
+        world.create(&format!("user-{user}"), &spec);
+    }
+
+    for user in users {
+        let log = |world: &World| world.container_log(&format!("user-{user}"), "app").filter(|log| !log.is_empty());
+        assert_eq!(world.until("it has written", log), if user != 0 && is_root() { "denied\n" } else { "read\n" });
+    }
+}
+
 // spec: META-06
 #[test]
 fn file_access_uses_the_pods_user_and_groups() {

@@ -1,5 +1,6 @@
 //! Connects the waits of each WASI version to the engine's [`Timers`], in place of Tokio's.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -16,6 +17,8 @@ use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 use wiggle::{GuestMemory, GuestPtr};
 
 use crate::host::abi::{WasiState, enter};
+use crate::host::fs::{self, Files, FsView};
+use crate::limits::file_threads::FileThreads;
 use crate::limits::timers::Timers;
 
 /// Maximum number of subscriptions of `poll_oneoff` that are searched for a timeout.
@@ -93,7 +96,7 @@ pub(crate) fn add_to_p3<G: ClocksView>(linker: &mut component::Linker<G>) -> was
 }
 
 /// Wraps `poll_oneoff` of preview 1, so that its earliest timeout is precise.
-pub(crate) fn add_to_modules<G: ClocksView>(linker: &mut wasmtime::Linker<G>) -> wasmtime::Result<()> {
+pub(crate) fn add_to_modules<G: ClocksView + FsView>(linker: &mut wasmtime::Linker<G>) -> wasmtime::Result<()> {
     linker.func_wrap_async(
         "wasi_snapshot_preview1",
         "poll_oneoff",
@@ -105,12 +108,16 @@ pub(crate) fn add_to_modules<G: ClocksView>(linker: &mut wasmtime::Linker<G>) ->
 
                 // wasmtime-wasi handles errors, descriptors and timeouts that have already expired.
                 let deadline = after(nanoseconds).filter(|_| nanoseconds > 0);
+                let threads =
+                    file_threads(guest.fs().files, &memory, subscriptions.cast_unsigned(), count.cast_unsigned());
                 let (wasi, timers) = guest.wasi_and_timers();
+                let polling = async {
+                    fs::forward(threads, pin!(p1::poll_oneoff(wasi, &mut memory, subscriptions, events, count, result)))
+                        .await
+                };
                 tokio::select! {
                     biased;
-                    errno = p1::poll_oneoff(wasi, &mut memory, subscriptions, events, count, result) => {
-                        return errno;
-                    }
+                    errno = polling => return errno,
                     () = timers.wait_until(deadline) => {}
                 }
 
@@ -123,6 +130,15 @@ pub(crate) fn add_to_modules<G: ClocksView>(linker: &mut wasmtime::Linker<G>) ->
         },
     )?;
     Ok(())
+}
+
+/// Returns the instance's file threads if a subscription makes wasmtime-wasi read a file.
+fn file_threads(files: &Files, memory: &GuestMemory<'_>, address: u32, count: u32) -> Option<FileThreads> {
+    let subscriptions = GuestPtr::<Subscription>::new(address).as_array(count);
+    subscriptions.iter().map_while(|pointer| memory.read(pointer.ok()?).ok()).find_map(|subscription| {
+        let SubscriptionU::FdRead(read) = subscription.u else { return None };
+        files.threads_for(read.file_descriptor.into())
+    })
 }
 
 /// Returns the nanoseconds until the earliest clock subscription is due, and its user data.

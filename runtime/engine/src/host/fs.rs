@@ -9,17 +9,18 @@
 //! 2. [`overlay`] checks it for the operation's [`intent`], and yields a directory of the host and one name.
 //! 3. [`operations`], [`open`] or [`permissions`] makes a system call on that name, which follows no symlink.
 //!
-//! wasmtime-wasi performs only the calls on open descriptors.
+//! wasmtime-wasi performs only the calls on open descriptors. All calls run on the pod's [`FileThreads`].
 
-mod agent;
-mod blocking;
+mod closing;
 mod components;
 mod copy_up;
 mod creation;
 mod credentials;
 mod deferred;
+mod directories;
 mod dot_locks;
 mod entry;
+mod file_streams;
 mod guessed;
 mod intent;
 mod listing;
@@ -47,39 +48,43 @@ mod walk;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
 use husk_util::internal::SmallMap;
-use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemView as _};
+use wasmtime_wasi::filesystem::{Dir, WasiFilesystemView as _};
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::p2::FsResult;
-use wasmtime_wasi::p2::bindings::filesystem::preopens::Host as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, PathFlags};
 
 pub(crate) use husk_compiler::preopens::FIRST_PREOPEN;
 
-pub(crate) use self::agent::AgentThreads;
+pub(crate) use self::closing::wait_until_closed;
 pub(crate) use self::components::add_to_components;
 use self::creation::Creation;
 pub(crate) use self::credentials::Credentials;
 pub use self::deferred::{DEFERRED_DIR, DeferredFile, MemoryDir};
+pub(crate) use self::directories::{Directories, MountError};
 use self::intent::At;
 pub(crate) use self::modules::add_to_modules;
 pub(crate) use self::namespace::{Namespace, NamespaceConfig};
-pub(crate) use self::positions::Preopen;
 pub(crate) use self::root::{Places, Root, TemplateUsers};
 use self::route::Route;
 pub(crate) use self::state::{FsState, FsView, WithGuest};
 use self::streams::Stream;
 pub(crate) use self::streams::Streams;
 use self::walk::View;
+use crate::limits::file_threads::FileThreads;
 
 /// The file system state of one instance.
 pub(crate) struct Files {
     view: Arc<View>,
+    /// The pod's threads, with the credentials of the container's user.
+    threads: FileThreads,
+    open: Vec<closing::OpenFile>,
     /// The routes of the open directories, by address. The weak reference keeps the address from being reused.
     routes: SmallMap<usize, (Weak<File>, Route)>,
-    /// The preview 1 descriptors of directories and streams. The complete table is private to wasmtime-wasi.
+    /// The preview 1 descriptors that have a path. The complete table is private to wasmtime-wasi.
     descriptors: BTreeMap<u32, Opened>,
     /// The entry that a component has last received from a listing.
     last_listed: Option<components::LastListed>,
@@ -88,54 +93,46 @@ pub(crate) struct Files {
     streams: Streams,
     /// The umask, if the instance has set one.
     umask: Option<u32>,
-    /// Must be the last field, because the locks are kept while the other fields refer to directories.
+    /// Must be the last field, because the locks are kept while the other fields refer to `threads`.
     dot_locks: dot_locks::DotLocks,
 }
 
-/// The object behind a preview 1 descriptor that is not an ordinary file.
+/// The object behind a preview 1 descriptor.
 #[derive(Clone)]
 enum Opened {
+    File,
     Dir(Dir),
     Stream(Stream),
 }
 
 impl Files {
-    /// Creates the state of an instance. `wasi` must have the directories of `preopens`.
-    pub(crate) fn new(
-        namespace: Arc<Namespace>,
-        preopens: Vec<Preopen>,
-        wasi: &mut WasiP1Ctx,
-        streams: Streams,
-    ) -> wasmtime::Result<Self> {
-        let mut filesystem = wasi.filesystem();
-        let mut dirs = Vec::new();
-        for (handle, _) in filesystem.get_directories()? {
-            if let Descriptor::Dir(dir) = filesystem.table.delete(handle)? {
-                dirs.push(dir);
-            }
-        }
-        let descriptors = (FIRST_PREOPEN..).zip(dirs.iter().cloned().map(Opened::Dir)).collect();
+    /// Creates the state of an instance, and adds the directories to `wasi`.
+    pub(crate) fn new(directories: &Directories, threads: FileThreads, wasi: &mut WasiP1Ctx, streams: Streams) -> Self {
+        let Directories { preopens, dirs, view, .. } = directories;
+        wasi.filesystem().ctx.clone_from(&directories.wasi);
 
         let mut routes = SmallMap::default();
-        let mut mounted = SmallMap::default();
-        for (dir, Preopen { index, route, mount }) in dirs.into_iter().zip(preopens) {
-            if namespace.deferred_dir(index).is_none() {
-                namespace.root.track(&dir.dir, &mount.host)?;
-            }
-            routes.insert(Arc::as_ptr(&dir.dir).addr(), (Arc::downgrade(&dir.dir), route));
-            mounted.get_or_insert_with(index, || dir);
+        for (dir, preopen) in dirs.iter().zip(preopens) {
+            routes.insert(Arc::as_ptr(&dir.dir).addr(), (Arc::downgrade(&dir.dir), preopen.route.clone()));
         }
 
-        Ok(Self {
+        Self {
             routes,
-            descriptors,
-            view: Arc::new(View::new(namespace, mounted.values().cloned().collect())),
+            descriptors: (FIRST_PREOPEN..).zip(dirs.iter().cloned().map(Opened::Dir)).collect(),
+            view: view.clone(),
+            threads,
+            open: Vec::new(),
             snapshots: BTreeMap::new(),
             last_listed: None,
             umask: None,
             streams,
             dot_locks: dot_locks::DotLocks::default(),
-        })
+        }
+    }
+
+    /// Returns the threads for a call on a preview 1 descriptor, unless it is a stream.
+    pub(crate) fn threads_for(&self, fd: u32) -> Option<FileThreads> {
+        matches!(self.descriptors.get(&fd)?, Opened::File | Opened::Dir(_)).then(|| self.threads.clone())
     }
 
     fn route(&self, dir: &Dir) -> Result<Route, ErrorCode> {
@@ -157,5 +154,16 @@ impl Files {
             self.routes.retain(|_, (known, _)| known.strong_count() > 0);
         }
         self.routes.insert(Arc::as_ptr(&dir.dir).addr(), (Arc::downgrade(&dir.dir), route));
+    }
+}
+
+/// Runs a preview 1 function of wasmtime-wasi, with the result of [`Files::threads_for`].
+pub(crate) async fn forward<T: Send>(
+    threads: Option<FileThreads>,
+    call: Pin<&mut (dyn Future<Output = T> + Send)>,
+) -> T {
+    match threads {
+        Some(threads) => threads.forward(call).await,
+        None => call.await,
     }
 }

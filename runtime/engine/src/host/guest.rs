@@ -144,7 +144,7 @@ impl FsView for Guest {
             buffers: &mut state.buffers,
             devices: &state.devices,
             signals: &state.signals,
-            threads: &state.threads,
+            tasks: &state.threads,
             #[cfg(feature = "wasi-p3")]
             p3: &mut state.p3,
         }

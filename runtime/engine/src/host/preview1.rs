@@ -2,19 +2,24 @@
 //!
 //! Its own `add_to_linker` would also link the code of all functions that the engine replaces.
 
+use std::pin::pin;
+
 use wasmtime::{Caller, Linker};
+use wasmtime_wasi::p1::types::Whence;
 use wasmtime_wasi::p1::wasi_snapshot_preview1 as p1;
 
-use crate::host::abi::{WasiState, enter};
+use crate::host::abi::enter;
+use crate::host::fs::{self, FsView};
 
 const MODULE: &str = "wasi_snapshot_preview1";
 
 macro_rules! forward {
-    ($linker:ident, async fn $name:ident($($argument:ident: $type:ty),*)) => {
-        $linker.func_wrap_async(MODULE, stringify!($name), |mut caller: Caller<'_, G>, ($($argument,)*): ($($type,)*)| {
+    ($linker:ident, async fn $name:ident(fd: i32, $($argument:ident: $type:ty),*) $(if $uses_file:expr)?) => {
+        $linker.func_wrap_async(MODULE, stringify!($name), |mut caller: Caller<'_, G>, (fd, $($argument,)*): (i32, $($type,)*)| {
             Box::new(async move {
                 let (mut memory, guest) = enter(&mut caller)?;
-                p1::$name(guest.wasi(), &mut memory, $($argument),*).await
+                let threads = guest.fs().files.threads_for(fd.cast_unsigned())$(.filter(|_| $uses_file))?;
+                fs::forward(threads, pin!(p1::$name(guest.wasi(), &mut memory, fd, $($argument),*))).await
             })
         })?
     };
@@ -27,7 +32,7 @@ macro_rules! forward {
 }
 
 /// Adds the functions to the core module linker.
-pub(crate) fn add_to_modules<G: WasiState>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
+pub(crate) fn add_to_modules<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
     forward!(linker, fn args_get(pointers: i32, buffer: i32));
     forward!(linker, fn args_sizes_get(count: i32, size: i32));
     forward!(linker, fn environ_get(pointers: i32, buffer: i32));
@@ -50,6 +55,6 @@ pub(crate) fn add_to_modules<G: WasiState>(linker: &mut Linker<G>) -> wasmtime::
     forward!(linker, async fn fd_fdstat_get(fd: i32, result: i32));
     forward!(linker, async fn fd_filestat_get(fd: i32, result: i32));
     forward!(linker, async fn fd_pread(fd: i32, buffers: i32, count: i32, offset: i64, result: i32));
-    forward!(linker, async fn fd_seek(fd: i32, offset: i64, whence: i32, result: i32));
+    forward!(linker, async fn fd_seek(fd: i32, offset: i64, whence: i32, result: i32) if whence == Whence::End as i32);
     Ok(())
 }

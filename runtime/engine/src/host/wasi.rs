@@ -1,11 +1,8 @@
-//! Building the WASI context of an instance: arguments, environment, directories and output.
+//! Building the WASI context of an instance: arguments, environment and output.
 
-use std::path::PathBuf;
-
+use wasmtime_wasi::WasiCtxBuilder;
 use wasmtime_wasi::p1::WasiP1Ctx;
-use wasmtime_wasi::{FsPerms, WasiCtxBuilder};
 
-use crate::host::fs::Preopen;
 use crate::host::stdio::{Input, Output, Stdio};
 
 /// Settings for an instance's WASI context.
@@ -14,21 +11,11 @@ pub(crate) struct WasiConfig<'a> {
     /// The shared variables, and then the container's own.
     pub(crate) env: [&'a [(String, String)]; 2],
     pub(crate) working_dir: Option<&'a str>,
-    pub(crate) preopens: &'a [Preopen],
     pub(crate) stdio: Stdio,
 }
 
-/// Error returned when a directory cannot be mounted.
-#[derive(Debug, thiserror::Error)]
-#[error("mount {guest}: {}: {source}", host.display())]
-pub(crate) struct MountError {
-    guest: String,
-    host: PathBuf,
-    pub(crate) source: wasmtime::Error,
-}
-
 /// Builds the WASI context of an instance, for both modules and components.
-pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
+pub(crate) fn context(config: WasiConfig<'_>) -> WasiP1Ctx {
     let mut builder = WasiCtxBuilder::new();
     // A second call of `envs` would double the capacity of the context's vector.
     let env: Vec<_> = config.env.into_iter().flatten().map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -36,18 +23,10 @@ pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
     if let Some(directory) = config.working_dir {
         builder.initial_cwd(directory);
     }
-    for Preopen { mount, .. } in config.preopens {
-        let permissions = if mount.read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
-        builder.preopened_dir(&mount.host, &mount.guest, permissions).map_err(|source| MountError {
-            guest: mount.guest.clone(),
-            host: mount.host.clone(),
-            source,
-        })?;
-    }
     let Stdio { stdin, stdout, stderr, is_terminal } = config.stdio;
     if let Some(stdin) = stdin {
         builder.stdin(Input::new(stdin, is_terminal));
     }
     builder.stdout(Output { sink: stdout, is_terminal }).stderr(Output { sink: stderr, is_terminal });
-    Ok(builder.build_p1())
+    builder.build_p1()
 }

@@ -45,7 +45,7 @@ pub(crate) struct HostCallHook {
 impl CallHookHandler<Guest> for HostCallHook {
     fn handle_call_event<'hook, 'store, 'future>(
         &'hook self,
-        store: StoreContextMut<'store, Guest>,
+        mut store: StoreContextMut<'store, Guest>,
         hook: CallHook,
     ) -> Pin<Box<dyn Future<Output = wasmtime::Result<()>> + Send + 'future>>
     where
@@ -57,13 +57,22 @@ impl CallHookHandler<Guest> for HostCallHook {
         }
 
         #[cfg(feature = "wasi-p3")]
-        let mut store = store;
-        #[cfg(feature = "wasi-p3")]
         if store.engine().get_concurrency_support()
             && let Err(error) = crate::host::p3::on_call(&mut store, hook)
         {
             return Box::pin(ready(Err(error)));
         }
+
+        // A file that the guest has dropped is closed before its next call.
+        if matches!(hook, CallHook::CallingHost)
+            && let Some(closing) = store.data_mut().state_mut().files.close_dropped()
+        {
+            return Box::pin(async move {
+                closing.await;
+                self.check(store)
+            });
+        }
+
         let result = match hook {
             CallHook::CallingHost if scheduler::is_quantum_expired() => {
                 return Box::pin(async move {

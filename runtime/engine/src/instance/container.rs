@@ -15,7 +15,6 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use crate::code::image::DEFAULT_PATH;
 use crate::code::working_dir::Support;
 use crate::error::StartError;
-use crate::host::fs::{AgentThreads, Credentials, Namespace, NamespaceConfig};
 use crate::host::http::Outbound;
 use crate::host::lifecycle::Readiness;
 use crate::host::mailbox;
@@ -30,14 +29,13 @@ use crate::instance::config::ContainerConfig;
 use crate::instance::context::{ExecContext, GuestParts, ServerParts};
 use crate::instance::engine_state::EngineState;
 use crate::instance::exec::{Exec, Process, Streams};
+use crate::instance::files::{self, Mounted};
 use crate::instance::options::ContainerOptions;
 use crate::instance::outcome::Ended;
-use crate::instance::scratch::ContainerDirs;
 use crate::instance::toolbox::{Searches, ToolboxSource};
 use crate::instance::{network, server};
 use crate::limits::account::{InUse, MemoryUse};
 use crate::limits::pod::Pod;
-use crate::spec::conventions::Warnings;
 use crate::spec::metering::Metering;
 use crate::spec::mount::relative_path;
 
@@ -83,46 +81,18 @@ impl Container {
         options: ContainerOptions,
         log: Log,
     ) -> Result<Self, StartError> {
-        let ContainerOptions {
-            conventions,
-            privileges,
-            command_source,
-            mailbox,
-            attempt,
-            deferred_files,
-            deferred_dir,
-            memory_dir,
-        } = options;
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
             return Err(StartError { reason: "CreateContainerError", message });
         }
-        let acts_as = config.owner.as_ref().map(|owner| engine.owners().threads_for(owner)).transpose()?;
-        let agent = AgentThreads(config.owner.as_ref().map(|_| engine.threads().clone()));
-        let (scratch, message_file) =
-            ContainerDirs::create(engine.scratch(), &mut config, &agent, memory_dir.as_deref())?;
-        let warnings = Warnings::default();
-        let mut credentials = Credentials::from_agent(privileges);
-        if let Some(owner) = &config.owner {
-            credentials = credentials.with_ids(owner.user, owner.group, &owner.groups);
-        }
-        let paths = NamespaceConfig {
-            credentials: Arc::new(credentials),
-            mounts: &config.mounts,
-            devices: &config.devices,
-            image_root: config.image.root(),
-            working_dir: config.working_dir.as_deref(),
-            deferred_files: &deferred_files,
-            deferred_dir: deferred_dir.as_ref(),
-            agent,
-        };
-        let namespace =
-            Arc::new(Namespace::new(&paths, scratch.has_private_root, scratch.root.clone(), warnings.clone())?);
 
-        // The namespace has the mounts now, but their descriptors must stay open.
-        config.mounts.retain(|mount| mount.held.is_some());
-        config.mounts.shrink_to_fit();
+        let file_threads = config.pod.as_ref().map(|pod| pod.file_threads.clone()).unwrap_or_default();
+        let mounting = engine.clone();
+        let mount = move || files::mount(mounting, &mut config, &options).map(|mounted| (mounted, config, options));
+        let (mounted, mut config, options) = file_threads.run(mount).await?;
+        let Mounted { owner, namespace, warnings, directories, files } = mounted;
+        let ContainerOptions { conventions, command_source, mailbox, attempt, .. } = options;
 
         // Replicas differ only in the host name, which is among the last variables.
         let last_shared = config.env.iter().rposition(|(name, _)| name != "HOSTNAME" && name != "PWD");
@@ -136,7 +106,8 @@ impl Container {
         };
         let (sched_entity, memory) = (Arc::new(sched_entity), Arc::new(memory));
         memory.set_throttle(config.memory_throttle);
-        let interface = network::interface(&engine, &attachment, config.ip, &memory, &sched_entity);
+        let interface =
+            network::interface(&engine, &attachment, config.ip, &memory, &sched_entity, file_threads.clone());
         let interface = Arc::new(Interface { is_enabled: config.network, ..interface });
         let Attachment { client, server: server_config, .. } = attachment;
         let devices = std::mem::take(&mut config.devices);
@@ -170,7 +141,9 @@ impl Container {
             sched_entity,
             devices,
             quotas,
-            owner_threads: acts_as,
+            file_threads,
+            owner,
+            has_exited: false.into(),
             first_slice: Arc::default(),
             ended: watch::Sender::new(None),
             termination_message: OnceLock::new(),
@@ -193,7 +166,7 @@ impl Container {
 
         let support = program.working_dir;
         context.find_paths_into_volumes(module, &program, &argv).await;
-        let layout = context.layout(&program);
+        let directories = context.directories(&program, Some(directories)).await?;
 
         let (stdin, guest_stdin) = match context.config.stdin {
             true => Some(mpsc::channel(STDIN_CHUNKS)).unzip(),
@@ -207,9 +180,9 @@ impl Container {
             let (context, stdout, stderr, ready) = (context.clone(), stdout.clone(), stderr.clone(), ready.clone());
             match program.handler.clone() {
                 Some(handler) => {
-                    context.prepare_root(&program)?;
                     let debug_info = program.debug_info.clone();
-                    let parts = ServerParts { argv, stdout, stderr, signals, ready, layout, start, stop, debug_info };
+                    let parts =
+                        ServerParts { argv, stdout, stderr, signals, ready, directories, start, stop, debug_info };
                     Box::pin(async move {
                         // The reference marks the program as in use.
                         let _program = program;
@@ -218,7 +191,7 @@ impl Container {
                 }
                 None => {
                     let stdio = Stdio { stdin: guest_stdin, stdout, stderr, is_terminal: tty };
-                    let parts = GuestParts { argv: &argv, stdio, signals, ready, layout };
+                    let parts = GuestParts { argv: &argv, stdio, signals, ready, directories: &directories };
                     let guest = Box::new(context.command_guest(&program, parts)?);
                     Box::pin(async move { context.run(program, guest, start, stop).await })
                 }
@@ -226,7 +199,7 @@ impl Container {
         };
 
         let inner = Inner {
-            scratch_dirs: scratch.own_paths(),
+            scratch_dirs: files.scratch.as_ref().map(|scratch| scratch.own_paths()).unwrap_or_default(),
             id: new_id(),
             support,
             command_warning,
@@ -243,8 +216,9 @@ impl Container {
         let engine = context.engine.clone();
         engine.threads().spawn(async move {
             // The guard notifies waiters however this task ends.
-            let end = ExitGuard { context, log, scratch: Some(scratch) };
+            let end = ExitGuard { context, log };
             let ended = main_process.await;
+            end.context.has_exited.store(true, Ordering::Release);
             Box::pin(end.context.devices.release()).await;
             if let Some(backtrace) = ended.backtrace() {
                 end.log.end_lines();
@@ -252,13 +226,15 @@ impl Container {
                 stderr.write(format!("husk: {backtrace}\n").into());
             }
             end.log.flush();
-            if let Some(last_words) = message_file.and_then(|file| file.read(&end.context.namespace.root)) {
-                let _ = end.context.termination_message.set(last_words);
-            }
-            end.context.ended.send_replace(Some(ended));
-            for output in [stdout, stderr] {
-                output.finish(end.context.engine.threads());
-            }
+
+            let context = end.context.clone();
+            let report = move || {
+                end.context.ended.send_replace(Some(ended));
+                for output in [stdout, stderr] {
+                    output.finish(end.context.engine.threads());
+                }
+            };
+            Box::pin(files.finish(context, report)).await;
         });
         Ok(Self(Arc::new(inner)))
     }
@@ -322,7 +298,8 @@ impl Container {
         self.0.control.deliver(signal::KILL);
     }
 
-    /// Waits for the container to exit. When this returns, the guest's memory, files and sockets have been released.
+    /// Waits for the container to exit. When this returns, the guest's memory, files and sockets have been released,
+    /// except for the files on a volume that does not respond.
     pub async fn wait(&self) -> Outcome {
         let mut ended = self.0.context.ended.subscribe();
         signal::wait_for_value(&mut ended).await.unwrap_or_else(Ended::lost).outcome
@@ -459,7 +436,6 @@ impl Container {
 struct ExitGuard {
     context: Arc<ExecContext>,
     log: Log,
-    scratch: Option<ContainerDirs>,
 }
 
 impl Drop for ExitGuard {
@@ -472,10 +448,6 @@ impl Drop for ExitGuard {
         // Normally the peripherals are already released. This covers a panic.
         let devices = self.context.devices.clone();
         self.context.engine.threads().spawn(async move { devices.release().await });
-        // Removing a large directory is slow, so do it in the background.
-        if let Some(scratch) = self.scratch.take() {
-            self.context.engine.threads().spawn_blocking(move || scratch.release());
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! State shared by the instances of a container, and the code that creates and runs an instance.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
 use husk_compiler::Preemption;
@@ -12,7 +12,7 @@ use crate::error::StartError;
 use crate::host::buffers::Buffers;
 use crate::host::dialer::Dialer;
 use crate::host::fs::preopens::Layout;
-use crate::host::fs::{Files, Namespace, Streams};
+use crate::host::fs::{Directories, Files, Namespace, Streams};
 use crate::host::guest::{ENTRY_KINDS, Guest, Portable, State, StateView as _};
 use crate::host::http::{self, Outbound};
 use crate::host::lifecycle::Readiness;
@@ -29,10 +29,10 @@ use crate::instance::config::ContainerConfig;
 use crate::instance::debugging::{ContainerProfile, Sampler};
 use crate::instance::engine_state::EngineState;
 use crate::instance::outcome::Ended;
-use crate::instance::owner::OwnerThreads;
 use crate::instance::program::Program;
 use crate::instance::toolbox::{Searches, ToolboxSource};
 use crate::limits::account::Account;
+use crate::limits::file_threads::FileThreads;
 use crate::limits::first_slice::FirstSlice;
 use crate::limits::fuel::FuelAccount;
 use crate::limits::handles::Lease;
@@ -40,6 +40,7 @@ use crate::limits::memory::MemoryLimiter;
 use crate::limits::quota::{Quota, Quotas};
 use crate::limits::scheduler::SchedEntity;
 use crate::spec::conventions::{Conventions, PreopenOrder, Warnings};
+use crate::spec::owner::Owner;
 
 /// State shared by all instances of a container: the main process and exec processes.
 #[derive(Debug)]
@@ -63,8 +64,12 @@ pub(crate) struct ExecContext {
     pub(crate) sched_entity: Arc<SchedEntity>,
     pub(crate) devices: Arc<Claims>,
     pub(crate) quotas: Vec<Arc<Quota>>,
-    /// Threads that run with the credentials of the container's user. `None` if it runs as the agent's user.
-    pub(crate) owner_threads: Option<OwnerThreads>,
+    /// The pod's share of threads, with the agent's credentials.
+    pub(crate) file_threads: FileThreads,
+    /// The container's user, unless it is the agent's.
+    pub(crate) owner: Option<Arc<Owner>>,
+    /// Whether the main process has ended. `ended` follows when its files are closed.
+    pub(crate) has_exited: AtomicBool,
     pub(crate) first_slice: Arc<FirstSlice>,
     pub(crate) ended: watch::Sender<Option<Ended>>,
     pub(crate) termination_message: OnceLock<Vec<u8>>,
@@ -91,7 +96,7 @@ pub(crate) struct GuestParts<'a> {
     pub(crate) stdio: Stdio,
     pub(crate) signals: Arc<Pending>,
     pub(crate) ready: Readiness,
-    pub(crate) layout: Layout,
+    pub(crate) directories: &'a Directories,
 }
 
 /// Settings of a server container, whose instances are created per request.
@@ -103,7 +108,7 @@ pub(crate) struct ServerParts {
     /// The container's signals, which the server handles.
     pub(crate) signals: Arc<Pending>,
     pub(crate) ready: Readiness,
-    pub(crate) layout: Layout,
+    pub(crate) directories: Directories,
     pub(crate) start: watch::Receiver<bool>,
     pub(crate) stop: watch::Receiver<Option<i32>>,
     pub(crate) debug_info: Arc<DebugInfo>,
@@ -125,10 +130,34 @@ impl ExecContext {
         Search::new(&self.shared_env, self.config.working_dir.as_deref())
     }
 
-    /// Selects the preopened directories for a program.
-    pub(crate) fn layout(&self, program: &Program) -> Layout {
+    /// Opens the directories for a program, unless those in `opened` suit it.
+    pub(crate) async fn directories(
+        &self,
+        program: &Program,
+        opened: Option<Directories>,
+    ) -> Result<Directories, StartError> {
         let support = program.working_dir.for_directory(self.config.working_dir.as_deref());
-        Layout::select(&self.namespace, self.conventions.preopen_order, support, program.preopens)
+        let layout = Layout::select(&self.namespace, self.conventions.preopen_order, support, program.preopens);
+        // Such a program could change a shared root without naming a path.
+        let needs_own_root = program.sets_descriptor_times && self.namespace.root.has_common_template();
+        if let Some(suitable) = opened.filter(|_| !needs_own_root).and_then(|opened| opened.with_layout(layout)) {
+            return Ok(suitable);
+        }
+
+        let namespace = self.namespace.clone();
+        let open = move || {
+            if needs_own_root && let Err(error) = namespace.root.make_own() {
+                let message = format!("cannot create the container's root directory: {error}");
+                return Err(StartError::new(Shortage::from_error(&error), message));
+            }
+            Ok(Directories::open(namespace, layout)?)
+        };
+        self.file_threads.run(open).await
+    }
+
+    /// Returns the threads for the file system calls of a new instance.
+    pub(crate) fn instance_threads(&self) -> FileThreads {
+        self.file_threads.for_instance(self.owner.clone(), &self.sched_entity)
     }
 
     /// Settles the order of the preopened directories if the main program has a path into a volume in its data or its
@@ -156,8 +185,6 @@ impl ExecContext {
 
     /// Creates the store data for an instance that runs a program as a command.
     pub(crate) fn command_guest(&self, program: &Program, parts: GuestParts<'_>) -> Result<Guest, StartError> {
-        self.prepare_root(program)?;
-
         let portable = program.portable_function(parts.argv).map(|function| {
             let dialer = Dialer::new(self.interface.clone(), self.memory.clone(), self.engine.threads().clone(), 0);
             Box::new(Portable { function: function.to_owned(), mailbox: self.mailbox.clone(), dialer })
@@ -165,20 +192,6 @@ impl ExecContext {
         let mut guest = self.guest(parts)?;
         guest.state_mut().portable = portable;
         Ok(guest)
-    }
-
-    /// Gives the container its own root if a program could change a shared one without naming a path.
-    pub(crate) fn prepare_root(&self, program: &Program) -> Result<(), StartError> {
-        if !program.sets_descriptor_times || !self.namespace.root.has_common_template() {
-            return Ok(());
-        }
-
-        self.namespace.root.make_own().map_err(|error| {
-            StartError::new(
-                Shortage::from_error(&error),
-                format!("cannot create the container's root directory: {error}"),
-            )
-        })
     }
 
     pub(crate) fn main_program(&self) -> Option<Arc<Program>> {
@@ -201,16 +214,13 @@ impl ExecContext {
         }
         let buffers = Buffers::new(self.memory.clone(), bounds.socket_buffer, &parts.stdio, ENTRY_KINDS);
         let streams = Streams::new(&parts.stdio, self.outputs.clone());
-        let preopens = self.namespace.preopens(parts.layout);
         let mut wasi = wasi::context(WasiConfig {
             argv: parts.argv,
             env,
             working_dir: self.config.working_dir.as_deref(),
-            preopens: &preopens,
             stdio: parts.stdio,
-        })?;
-        let files = Files::new(self.namespace.clone(), preopens, &mut wasi, streams)
-            .map_err(|error| StartError::new(error.chain().find_map(Shortage::from_cause), format!("{error:#}")))?;
+        });
+        let files = Files::new(parts.directories, self.instance_threads(), &mut wasi, streams);
         let host = Box::new(State {
             buffers,
             meter: MemoryLimiter::new(self.memory.clone()),
@@ -255,7 +265,7 @@ impl ExecContext {
                 Err(error) => Box::pin(Ended::from_error(error, &self.engine, &program.debug_info)).await,
             }
         });
-        self.supervise(start, stop, self.with_credentials(running)).await
+        self.supervise(start, stop, running).await
     }
 
     /// Waits for the start signal, then runs `work` on the container's CPU share until it ends or is stopped.
@@ -317,14 +327,6 @@ impl ExecContext {
                 store.epoch_deadline_async_yield_and_update(1);
                 Ok(())
             }
-        }
-    }
-
-    /// Polls an instance with the file system credentials of the container's user.
-    pub(crate) async fn with_credentials<T>(&self, running: impl Future<Output = T>) -> T {
-        match &self.owner_threads {
-            Some(owner) => owner.run(running).await,
-            None => running.await,
         }
     }
 }

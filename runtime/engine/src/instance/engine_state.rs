@@ -11,7 +11,6 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use super::debugging::Debugging;
-use super::owner::Owners;
 use super::programs::{Failure, Slot};
 use super::scratch::ScratchArea;
 use super::server::Pools;
@@ -57,7 +56,6 @@ pub(crate) struct EngineState {
     pub(crate) handles: Arc<HandlePool>,
     pub(crate) memory: Arc<Account>,
     pub(crate) threads: Threads,
-    pub(crate) owners: Owners,
     /// Set if the engine debugs its guests.
     pub(crate) debugging: OnceLock<Debugging>,
 }
@@ -98,11 +96,6 @@ impl EngineState {
     /// Returns the CPU scheduler for the guest threads.
     pub(crate) fn scheduler(&self) -> &CpuScheduler {
         &self.scheduler
-    }
-
-    /// Returns the registry of identities under which guests access files.
-    pub(crate) fn owners(&self) -> &Owners {
-        &self.owners
     }
 
     pub(crate) async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {

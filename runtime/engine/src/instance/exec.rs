@@ -102,6 +102,7 @@ impl Process {
                 );
                 return Err(StartError { reason: "ExecError", message });
             }
+            let directories = context.directories(&program, None).await?;
             let control = Control::new(program.handles_signals);
             let guest = context.command_guest(
                 &program,
@@ -110,7 +111,7 @@ impl Process {
                     stdio,
                     signals: control.pending.clone(),
                     ready: Default::default(),
-                    layout: context.layout(&program),
+                    directories: &directories,
                 },
             )?;
             let (ended, receiver) = watch::channel(None);

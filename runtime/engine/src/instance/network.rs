@@ -11,6 +11,7 @@ use crate::host::net::tls::TlsClient;
 use crate::host::net::{Attachment, BufferBudget, Interface};
 use crate::instance::engine_state::EngineState;
 use crate::limits::account::Account;
+use crate::limits::file_threads::FileThreads;
 use crate::limits::pod::Pod;
 use crate::limits::scheduler::SchedEntity;
 
@@ -21,13 +22,14 @@ pub(crate) fn interface(
     ip: Ipv4Addr,
     memory: &Arc<Account>,
     cpu: &Arc<SchedEntity>,
+    files: FileThreads,
 ) -> Interface {
     let Attachment { network, client, tls, udp, .. } = attachment.clone();
     let threads = engine.threads();
 
     Interface {
         lingering: Interface::linger_permits(),
-        tls: TlsClient::new(tls, network.clone(), client, memory.clone(), cpu.clone(), threads.clone()),
+        tls: TlsClient::new(tls, network.clone(), client, memory.clone(), cpu.clone(), threads.clone(), files),
         udp: udp.map(|access| Grants::new(access, threads.clone())),
         buffer_budget: BufferBudget::new(memory.clone(), threads.clone()),
         ip,
@@ -42,6 +44,6 @@ pub(crate) fn interface(
 pub(crate) fn remote_dialer(engine: &EngineState, attachment: &Attachment, ip: Ipv4Addr, last: u16) -> Dialer {
     let (cpu, memory) = Pod::standalone(engine.scheduler(), engine.memory(), CpuShare::default(), None);
     let memory = Arc::new(memory);
-    let interface = interface(engine, attachment, ip, &memory, &Arc::new(cpu));
+    let interface = interface(engine, attachment, ip, &memory, &Arc::new(cpu), FileThreads::default());
     Dialer::new(Arc::new(interface), memory, engine.threads().clone(), last)
 }

@@ -4,9 +4,9 @@ use husk_util::internal::Shortage;
 
 use crate::code::image::ImageError;
 use crate::error::{RootError, StartError};
+use crate::host::fs::MountError;
 use crate::host::peripherals::ClaimError;
-use crate::host::wasi::MountError;
-use crate::instance::owner::OwnerError;
+use crate::limits::owner::OwnerError;
 
 const CREATE_ERROR: &str = "CreateContainerError";
 /// The reason for a [`Shortage::Transient`]. The released type cannot get a field for it.

@@ -46,6 +46,7 @@ pub(crate) struct TerminationMessageFile {
     owner: Option<(u32, u32)>,
     /// Version of the file that a volume held when the container started. It is not this container's message.
     initial_version: Option<Stamp>,
+    pub(crate) is_in_volume: bool,
 }
 
 /// Identifies a version of a file.
@@ -66,10 +67,13 @@ impl Stamp {
 impl TerminationMessageFile {
     /// Creates the empty file, and adds any directory created for it to `scratch_dirs`. In a volume, an existing file
     /// is kept, and a guest that runs as another user must create the file itself, subject to its permissions.
-    pub(crate) fn prepare(
+    ///
+    /// `lock_root` excludes the other containers that share the root. It is not held while a volume is used.
+    pub(crate) fn prepare<Guard>(
         config: &mut ContainerConfig,
         scratch: Option<&Path>,
         scratch_dirs: &mut Vec<Arc<Scratch>>,
+        lock_root: impl FnOnce() -> Guard,
     ) -> Result<Option<Self>, RootError> {
         let Some(path) = config.last_words.clone() else { return Ok(None) };
         let failed = |source| RootError::TerminationMessage { path: path.clone(), source };
@@ -77,27 +81,28 @@ impl TerminationMessageFile {
         let (Some(dir), Some(name)) = (rest.parent(), rest.file_name()) else { return Ok(None) };
         let (dir, name) = (dir.to_path_buf(), PathBuf::from(name));
         let is_in_scratch = scratch_dirs.iter().any(|scratch_dir| scratch_dir.path() == mount.host);
+        let _preparing = is_in_scratch.then(lock_root);
         let owner = config.owner.as_ref().map(|owner| (owner.user, owner.group));
         let is_read_only = mount.read_only;
         // A template that is in use has the file already. No guest has changed it, so the path has no symlink.
         let is_ready = is_in_scratch && is_blank(&mount.host.join(&rest), owner);
-        let (mut file, is_volume) = if is_in_scratch {
+        let mut file = if is_in_scratch {
             if !is_ready {
                 create_dir_all_nofollow(&mount.host, &dir).map_err(failed)?;
             }
-            (Self { host: mount.host.clone(), dir, name, owner, initial_version: None }, false)
+            Self { host: mount.host.clone(), dir, name, owner, initial_version: None, is_in_volume: false }
         } else if !dir.as_os_str().is_empty() && is_empty_or_missing(&mount.host, &dir) {
             let Some(scratch) = scratch else { return Ok(None) };
             let new_dir = Scratch::new("last-words-", scratch).map_err(failed)?;
             let host = new_dir.path().to_path_buf();
             scratch_dirs.push(Arc::new(new_dir));
-            (Self { host, dir: PathBuf::new(), name, owner, initial_version: None }, false)
+            Self { host, dir: PathBuf::new(), name, owner, initial_version: None, is_in_volume: false }
         } else if !mount.read_only {
-            (Self { host: mount.host.clone(), dir, name, owner, initial_version: None }, true)
+            Self { host: mount.host.clone(), dir, name, owner, initial_version: None, is_in_volume: true }
         } else {
             return Ok(None);
         };
-        if is_volume {
+        if file.is_in_volume {
             // An unwritable volume must not prevent the container from starting.
             return Ok(file.create_if_missing().is_ok().then_some(file));
         }

@@ -1,6 +1,7 @@
 //! The internal items that run guests.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::watch;
 
@@ -23,6 +24,8 @@ use crate::instance::container::Container;
 use crate::instance::debugging::Debugging;
 pub use crate::instance::debugging::{Profiler, profile_container};
 pub use crate::instance::options::ContainerOptions;
+pub use crate::limits::file_threads::FileThreads;
+use crate::limits::pod::Pod;
 pub use crate::spec::conventions::{Conventions, InvalidOrder, Warning};
 pub use crate::spec::privileges::{FilePrivileges, IdMap};
 
@@ -46,6 +49,16 @@ pub async fn create_container(
 ) -> Result<Container, StartError> {
     let attachment = attachment.unwrap_or_else(|| config.standalone_attachment());
     Container::create(engine.0.clone(), config, attachment, options.into(), log).await.map_err(StartError::into_public)
+}
+
+/// Makes the new containers of a pod use an existing share of the file threads.
+pub fn set_file_threads(pod: &mut Pod, threads: FileThreads) {
+    pod.file_threads = threads;
+}
+
+/// Returns whether a container's main process has ended. Its outcome follows when its files are closed.
+pub fn has_exited(container: &Container) -> bool {
+    container.0.context.has_exited.load(Ordering::Acquire) || container.outcome().is_some()
 }
 
 /// Like [`Container::lines`], without the backtrace that the engine appends after a trap.

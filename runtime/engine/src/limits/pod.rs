@@ -6,6 +6,7 @@ use husk_core::cpu::{CpuShare, Usage};
 use husk_core::memory::Reservation;
 
 use crate::limits::account::{Account, InUse, MemoryUse};
+use crate::limits::file_threads::FileThreads;
 use crate::limits::quota::Quota;
 use crate::limits::scheduler::{CpuScheduler, PodShare, SchedEntity};
 
@@ -16,12 +17,13 @@ pub struct Pod {
     share: PodShare,
     memory: Arc<Account>,
     pub(crate) quotas: Vec<Arc<Quota>>,
+    pub(crate) file_threads: FileThreads,
 }
 
 impl Pod {
     pub(crate) fn new(scheduler: &CpuScheduler, node: &Arc<Account>, cpu: CpuShare, memory_limit: Option<u64>) -> Self {
         let memory = Arc::new(Account::for_pod(node.clone(), memory_limit));
-        Self { share: scheduler.pod(cpu), memory, quotas: Vec::new() }
+        Self { share: scheduler.pod(cpu), memory, quotas: Vec::new(), file_threads: FileThreads::default() }
     }
 
     /// Returns a handle to the same pod whose new containers are subject to the given directory quotas.

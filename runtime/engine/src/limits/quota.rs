@@ -10,13 +10,14 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
+use std::time::Instant;
 
 use husk_core::internal::share_left;
-use tokio::runtime::Handle;
-use tokio::sync::{OwnedRwLockReadGuard, RwLock};
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use rustix::fs::{AtFlags, Statx, StatxFlags, makedev, statx};
+
+use crate::limits::file_threads::FileThreads;
+use crate::limits::owner::as_agent;
 
 /// Spend at most 1/5 of the time on measuring a full directory, however often guests retry.
 const PAUSE_FACTOR: u32 = 4;
@@ -32,10 +33,10 @@ pub struct Quota {
     shares_tmpfs: bool,
     state: Mutex<State>,
     /// Earliest time of the next measurement for a guest. The lock serializes these measurements.
-    next_measurement: tokio::sync::Mutex<Instant>,
+    next_measurement: Mutex<Instant>,
     /// Held shared while an entry is renamed or linked, and exclusively during a measurement, which could otherwise
     /// miss the entry.
-    layout: Arc<RwLock<()>>,
+    layout: RwLock<()>,
 }
 
 /// Whether entries can be renamed and linked into and out of a directory with a quota.
@@ -64,7 +65,7 @@ impl Quota {
     /// Creates the quota of a directory, which must be given by its canonical path. `measure` returns the sum of
     /// [`cost`](Self::cost) over the entries below a directory. It is first called when a guest adds data.
     pub fn new(root: PathBuf, limit: u64, measure: fn(&Path) -> io::Result<u64>) -> Self {
-        let next_measurement = tokio::sync::Mutex::new(Instant::now());
+        let next_measurement = Mutex::new(Instant::now());
         Self {
             root,
             limit: limit.into(),
@@ -73,7 +74,7 @@ impl Quota {
             shares_tmpfs: false,
             state: Mutex::default(),
             next_measurement,
-            layout: Arc::default(),
+            layout: RwLock::default(),
         }
     }
 
@@ -165,7 +166,7 @@ impl Quota {
     }
 
     /// Charges `bytes` if they fit according to the estimate.
-    pub(crate) fn try_charge(&self, bytes: u64) -> bool {
+    fn try_charge(&self, bytes: u64) -> bool {
         let mut state = self.state();
         let used = state.used.filter(|used| self.fits_share(*used, bytes));
         let used = used.and_then(|used| used.checked_add(bytes)).filter(|used| *used <= self.limit());
@@ -175,41 +176,50 @@ impl Quota {
         used.is_some() || bytes == 0
     }
 
-    /// Measures the directory and then charges `bytes` if they fit. `threads` must have the agent's credentials.
-    pub(crate) fn charge_after_measuring(self: &Arc<Self>, bytes: u64, threads: &Handle) -> JoinHandle<bool> {
-        let quota = self.clone();
-        threads.spawn(async move {
-            let mut next_measurement = quota.next_measurement.lock().await;
-            // Another guest may have measured in the meantime.
-            if quota.try_charge(bytes) {
-                return true;
-            }
-            tokio::time::sleep_until(*next_measurement).await;
-            let layout = quota.layout.write().await;
-            let (started, measured) = (Instant::now(), quota.clone());
-            let _ = tokio::task::spawn_blocking(move || measured.measure_now()).await;
-            drop(layout);
-            *next_measurement = Instant::now() + started.elapsed() * PAUSE_FACTOR;
-            quota.try_charge(bytes)
-        })
+    /// Charges `bytes` on a file thread, and returns whether they fit.
+    ///
+    /// Pods share the locks of a claim, so none is held while a pod waits for its share of threads or of the CPU.
+    pub(crate) fn charge_blocking(&self, bytes: u64) -> bool {
+        if self.try_charge(bytes) {
+            return true;
+        }
+
+        let mut next_measurement = self.next_measurement.lock().unwrap_or_else(PoisonError::into_inner);
+        // Another guest may have measured in the meantime.
+        if self.try_charge(bytes) {
+            return true;
+        }
+        std::thread::sleep(next_measurement.saturating_duration_since(Instant::now()));
+
+        let _layout = self.layout.write().unwrap_or_else(PoisonError::into_inner);
+        let started = Instant::now();
+        as_agent(|| self.measure_now());
+        *next_measurement = Instant::now() + started.elapsed() * PAUSE_FACTOR;
+        self.try_charge(bytes)
     }
 
     /// Measures the directory, at the rate that guests are allowed, and returns its usage.
-    pub(crate) async fn measure_for_guest(self: &Arc<Self>, threads: &Handle) -> Option<u64> {
+    pub(crate) async fn measure_for_guest(self: &Arc<Self>, threads: &FileThreads) -> Option<u64> {
         // A charge that cannot fit only causes the measurement.
-        self.charge_after_measuring(u64::MAX, threads).await.ok()?;
+        self.charge(u64::MAX, threads).await;
         self.used()
     }
 
     /// Charges `bytes`, and returns whether they fit.
-    pub(crate) async fn charge(self: &Arc<Self>, bytes: u64, threads: &Handle) -> bool {
-        self.try_charge(bytes) || self.charge_after_measuring(bytes, threads).await.unwrap_or(false)
+    pub(crate) async fn charge(self: &Arc<Self>, bytes: u64, threads: &FileThreads) -> bool {
+        let quota = self.clone();
+        self.try_charge(bytes) || threads.run(move || quota.charge_blocking(bytes)).await
     }
+}
+
+/// Returns the attributes that the kernel has in memory for an open file. Unlike `fstat`, this waits for no file server.
+fn cached_attributes(file: &File) -> Option<Statx> {
+    statx(file, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::INO | StatxFlags::SIZE).ok()
 }
 
 /// Returns the additional cost of writing `length` bytes to a file, at an offset or, with `None`, at its end.
 pub(crate) fn growth(file: &File, offset: Option<u64>, length: u64) -> u64 {
-    let size = file.metadata().map_or(0, |metadata| metadata.len());
+    let size = cached_attributes(file).map_or(0, |stat| stat.stx_size);
     Quota::cost(offset.unwrap_or(size).saturating_add(length)).saturating_sub(Quota::cost(size))
 }
 
@@ -221,15 +231,15 @@ pub(crate) fn crosses(from: Option<&Arc<Quota>>, to: Option<&Arc<Quota>>) -> boo
 }
 
 /// Waits until the destination of a move is not being measured, and prevents measurements until the guard is dropped.
-pub(crate) async fn lock_for_move(
-    from: Option<Arc<Quota>>,
-    to: Option<Arc<Quota>>,
-) -> Option<OwnedRwLockReadGuard<()>> {
+pub(crate) fn lock_for_move<'a>(
+    from: Option<&Arc<Quota>>,
+    to: Option<&'a Arc<Quota>>,
+) -> Option<RwLockReadGuard<'a, ()>> {
     let to = to?;
-    let guard = to.layout.clone().read_owned().await;
+    let guard = to.layout.read().unwrap_or_else(PoisonError::into_inner);
 
     // An entry from outside has not been charged, so the next write must measure.
-    if from.is_none_or(|from| !Arc::ptr_eq(&from, &to)) {
+    if from.is_none_or(|from| !Arc::ptr_eq(from, to)) {
         to.state().used = None;
     }
     Some(guard)
@@ -268,7 +278,8 @@ impl Quotas {
     pub(crate) fn find(&self, file: &File) -> Option<Arc<Quota>> {
         self.all.first()?;
         self.containing(fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))).or_else(|| {
-            let id = file.metadata().map(|metadata| (metadata.dev(), metadata.ino())).ok()?;
+            let stat = cached_attributes(file)?;
+            let id = (makedev(stat.stx_dev_major, stat.stx_dev_minor), stat.stx_ino);
             self.all.iter().find(|quota| quota.state().linked.contains(&id)).cloned()
         })
     }

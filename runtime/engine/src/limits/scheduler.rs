@@ -201,6 +201,15 @@ impl SchedEntity {
         self.scheduler().state().queue.usage(self.member).unwrap_or_default()
     }
 
+    /// Charges CPU time that another thread has used for the container.
+    pub(crate) fn charge(&self, used: Duration) {
+        let scheduler = self.scheduler();
+        let mut state = scheduler.state();
+        let now = scheduler.now();
+        state.queue.spend(now, self.member, used);
+        scheduler.dispatch(&mut state, now, None);
+    }
+
     /// Runs an instance under the scheduler, charging this container.
     pub(crate) async fn run<F: Future>(&self, guest: F) -> F::Output {
         let guest = std::pin::pin!(guest);

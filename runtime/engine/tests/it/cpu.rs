@@ -188,3 +188,25 @@ async fn sleeping_guest_uses_no_cpu() {
     wait_for_cpu_time([&busy], ms(300)).await;
     assert_eq!(asleep.cpu().cpu, before);
 }
+
+#[tokio::test]
+async fn file_calls_count_towards_the_limit() {
+    // The guest makes one call, which lists the directory on a file thread.
+    let lists = r#"(module
+        (import "wasi_snapshot_preview1" "fd_readdir" (func $list (param i32 i32 i32 i64 i32) (result i32)))
+        (memory (export "memory") 1)
+        (func (export "_start")
+            (drop (call $list (i32.const 3) (i32.const 8) (i32.const 64) (i64.const 0) (i32.const 0)))))"#;
+    let dir = tempfile::tempdir().expect("a directory");
+    let first = dir.path().join("first");
+    std::fs::write(&first, "").expect("written");
+    (0..30_000).for_each(|n| std::fs::hard_link(&first, dir.path().join(n.to_string())).expect("linked"));
+
+    let mut config = ContainerConfig::new(image(lists).await);
+    config.cpu = CpuShare { request: 50, limit: Some(50) };
+    config.mounts = vec![husk_engine::Mount::new(dir.path(), "/", true)];
+    let container = start(&engine(1), config).await;
+
+    assert_eq!(container.wait().await, Outcome::Code(0));
+    wait_for_throttling(|| container.cpu()).await;
+}

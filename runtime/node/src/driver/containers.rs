@@ -9,22 +9,24 @@ use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
 use husk_engine::internal::{
-    LoadedCode, StaleCode, Warning, create_container, had_first_slice, profile_container, wait_for_first_slice,
+    LoadedCode, StaleCode, Warning, create_container, had_first_slice, has_exited, profile_container,
+    wait_for_first_slice,
 };
 use husk_engine::{Container, StartError};
 use husk_images::internal::is_shell_in_builtin;
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::{LinuxContainerUser, PodSpec};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use super::{Driver, Slot, TaskResult};
 use crate::container::instance::{self, MessagePolicy};
 use crate::container::toolbox::Toolbox;
-use crate::pod::LocalPod;
 use crate::pod::directory::pod_dir;
 use crate::pod::start::{self, Prepared};
 use crate::pod::target_view::TargetView;
+use crate::pod::{LocalPod, hung};
 use crate::probes::{self, Target};
 use crate::{hooks, shares};
 
@@ -40,6 +42,18 @@ fn is_for_any_node(spec: &PodSpec) -> bool {
         && !tolerated().any(|key| key.starts_with("husk.dev/"))
         && spec.runtime_class_name.is_none()
         && !has_selector
+}
+
+impl Slot {
+    pub(super) fn kill(&mut self) {
+        match self {
+            Self::Running(container) => container.kill(),
+            Self::Starting { kill, cancelled } => {
+                *kill = true;
+                cancelled.notify_one();
+            }
+        }
+    }
 }
 
 impl Driver {
@@ -194,7 +208,10 @@ impl Driver {
         let name = format!("{}/{}/{}", namespace.unwrap_or_default(), pod.unwrap_or_default(), instance.container);
         let (engine, deps, toolbox) = (self.engine.clone(), self.deps.clone(), self.toolbox());
         let sidecars = self.new_sidecars_before(&instance);
-        self.instances.insert(instance.clone(), Slot::Starting { kill: false });
+        let threads = local.file_threads.clone();
+        let sender = self.result_sender.clone();
+        let cancelled = Arc::new(Notify::new());
+        self.instances.insert(instance.clone(), Slot::Starting { kill: false, cancelled: cancelled.clone() });
         self.spawn_task(async move {
             let deadline = time::Instant::now() + MAX_SIDECAR_DELAY;
             for sidecar in sidecars {
@@ -202,28 +219,38 @@ impl Driver {
             }
 
             let version = deps.references_version();
-            let config = match start.may_block() {
-                true => husk_engine::task::spawn_blocking(move || start.config(&deps)).await,
-                false => Ok(start.config(&deps)),
-            };
-            let config = config
-                .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
-            let result = match config {
-                Ok(Prepared { config, attachment, mut options, view, user }) => {
-                    if is_shell_in_builtin(&config.image, &config.command) {
-                        options.command_source = Some(toolbox.clone());
+            let failed = |message| StartError { reason: "CreateContainerError", message };
+            let mut create = Box::pin(async {
+                let prepared = match start.may_block() {
+                    true => {
+                        threads.try_run(move || start.config(&deps)).await.map_err(|error| failed(error.to_string()))?
                     }
-                    create_container(&engine, config, Some(attachment), options, log).await.map(|container| {
-                        container.set_toolbox(toolbox);
-                        profile_container(&container, name);
-                        if let Some(view) = view {
-                            husk_engine::task::spawn(update_view_while_running(container.clone(), view));
-                        }
-                        (container, user)
-                    })
+                    false => start.config(&deps),
+                };
+                let Prepared { config, attachment, mut options, view, user } = prepared?;
+                if is_shell_in_builtin(&config.image, &config.command) {
+                    options.command_source = Some(toolbox.clone());
                 }
-                Err(error) => Err(error),
+
+                let container = create_container(&engine, config, Some(attachment), options, log).await?;
+                container.set_toolbox(toolbox);
+                profile_container(&container, name);
+                if let Some(view) = view {
+                    husk_engine::task::spawn(update_view_while_running(container.clone(), view));
+                }
+                Ok((container, user))
+            });
+
+            let warn = || {
+                let event = Input::Remark {
+                    instance: instance.clone(),
+                    reason: "FailedMount".into(),
+                    message: hung::MESSAGE.into(),
+                };
+                let _ = sender.send(TaskResult::Input(event));
             };
+            let result = hung::wait_for(create.as_mut(), &threads, &cancelled, &warn).await;
+            let result = result.unwrap_or_else(|| Err(failed(hung::MESSAGE.into())));
             TaskResult::Created { instance, version, result }
         });
     }
@@ -258,7 +285,7 @@ impl Driver {
                 return;
             }
         };
-        if matches!(slot, Some(Slot::Starting { kill: true })) {
+        if matches!(slot, Some(Slot::Starting { kill: true, .. })) {
             container.kill();
         }
         self.logs.started(&instance, &container);
@@ -406,7 +433,7 @@ impl Driver {
             tokio::select! {
                 _ = container.wait() => {}
                 result = work => {
-                    if container.outcome().is_none() {
+                    if !has_exited(&container) {
                         let _ = sender.send(result);
                     }
                 }

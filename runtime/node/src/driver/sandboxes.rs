@@ -8,16 +8,16 @@ use husk_core::io::PodUid;
 use husk_core::quantity::Quantity;
 use husk_core::resources::pod_limits;
 use husk_core::spec::ResourceList;
-use husk_engine::internal::Warning;
+use husk_engine::internal::{Warning, set_file_threads};
 use husk_images::PullContext;
 use tokio::sync::Notify;
 
 use super::{Driver, TaskResult};
 use crate::job::job_name;
-use crate::pod::SandboxOperation;
 use crate::pod::directory::{pod_dir, remove};
 use crate::pod::sandbox::Sandbox;
 use crate::pod::upkeep::{self, RefreshTarget, Updating};
+use crate::pod::{SandboxOperation, hung};
 use crate::shares;
 use crate::volumes::{Limits, MountedImages, VolumeHistory};
 use crate::write_budget::{DIRECTORY_BYTES, WriteSource};
@@ -40,6 +40,8 @@ impl Driver {
         let (addresses, reserved) = (self.addresses.clone(), local.reserved.clone());
         let (dir, deps) = (pod_dir(&self.config.data_dir, &pod), self.deps.clone());
         let network = self.network.clone();
+        let threads = local.file_threads.clone();
+        let sender = self.result_sender.clone();
         self.spawn_task(async move {
             let version = deps.references_version();
             let images = async {
@@ -54,11 +56,18 @@ impl Driver {
             let images = tokio::select! {
                 images = images => images,
                 // The pod is being torn down, so its image volumes are not needed.
-                () = cancelled.notified() => MountedImages::default(),
+                () = cancelled.notified() => {
+                    cancelled.notify_one();
+                    MountedImages::default()
+                }
             };
             let make = move || {
                 if let Some(failed) = failed {
                     failed.close();
+                }
+
+                if let Err(message) = hung::check(&object.metadata, object.spec()) {
+                    return (Err(("FailedMount", message)), history);
                 }
 
                 let address = || reserved.map_or_else(|| addresses.allocate().map(Arc::new), Ok);
@@ -68,9 +77,21 @@ impl Driver {
                     history,
                 )
             };
-            let made = husk_engine::task::spawn_blocking(make).await;
-            let (result, history) = made
-                .unwrap_or_else(|error| (Err(("FailedCreatePodSandBox", error.to_string())), VolumeHistory::default()));
+
+            let share = threads.clone();
+            let mut making = Box::pin(async move { share.try_run(make).await.map_err(|error| error.to_string()) });
+            let warn = || drop(sender.send(TaskResult::SetUpDelayed(pod.clone())));
+            let made = hung::wait_for(making.as_mut(), &threads, &cancelled, &warn).await.unwrap_or_else(|| {
+                let pod = pod.clone();
+                husk_engine::task::spawn(async move {
+                    drop(making.await);
+                    let _ = sender.send(TaskResult::SetUpLate(pod));
+                });
+                Err(hung::MESSAGE.into())
+            });
+
+            let (result, history) =
+                made.unwrap_or_else(|message| (Err(("FailedCreatePodSandBox", message)), VolumeHistory::default()));
             TaskResult::SetUp { pod, attempt, version, result, history }
         });
     }
@@ -97,20 +118,41 @@ impl Driver {
         local.code = Default::default();
         let sandbox = local.sandbox.take();
         local.reserved = None;
-        let users = self.deps.users.clone();
         local.share = None;
-        let (dir, memory) = (pod_dir(&self.config.data_dir, &pod), self.deps.memory.clone());
+        hung::abandon(&local.pod.metadata, local.pod.spec(), std::mem::take(&mut local.file_threads));
+
+        let remove_files = self.removal_of_files(pod.clone());
         self.spawn_blocking_task(move || {
             if let Some(sandbox) = &sandbox {
                 sandbox.close();
             }
-            memory.remove(&pod);
-            remove(&dir);
-            users.release(&dir);
+            remove_files();
             // Release the address only after everything else of the pod is gone.
             drop(sandbox);
             TaskResult::Input(Input::TornDown { pod, attempt })
         });
+    }
+
+    /// Removes the files that an abandoned setup has created, unless a pod with the same UID uses them.
+    pub(super) fn remove_late_files(&self, pod: PodUid) {
+        let is_used = self.pods.get(&pod).is_some_and(|local| {
+            local.sandbox.is_some() || matches!(local.operation, SandboxOperation::SettingUp { .. })
+        });
+        if !is_used {
+            husk_engine::task::detach(self.removal_of_files(pod));
+        }
+    }
+
+    /// Returns the blocking work that removes a pod's own files. It uses no volume outside the node's directories.
+    fn removal_of_files(&self, pod: PodUid) -> impl FnOnce() + Send + use<> {
+        let dir = pod_dir(&self.config.data_dir, &pod);
+        let memory = self.deps.memory.clone();
+        let users = self.deps.users.clone();
+        move || {
+            memory.remove(&pod);
+            remove(&dir);
+            users.release(&dir);
+        }
     }
 
     pub(super) fn handle_setup_result(
@@ -139,8 +181,9 @@ impl Driver {
                 local.reserved = None;
                 self.disks.forget(&pod);
                 local.share = self.node.spec(&pod).map(|spec| {
-                    let share = self.engine.pod(shares::of_pod(spec), shares::pod_memory_limit(spec));
+                    let mut share = self.engine.pod(shares::of_pod(spec), shares::pod_memory_limit(spec));
                     self.config.limits.memory_qos.reserve(&share, spec);
+                    set_file_threads(&mut share, local.file_threads.clone());
                     share
                 });
                 Input::SandboxReady { pod: pod.clone(), attempt, ips }

@@ -14,12 +14,13 @@ impl Driver {
     pub(super) async fn kill_all_and_clean_up(mut self) {
         self.hooks.drain().for_each(|(_, task)| task.abort());
         self.pulls.drain().for_each(|(_, task)| task.abort());
-        for slot in self.instances.values_mut() {
-            match slot {
-                Slot::Starting { kill } => *kill = true,
-                Slot::Running(running) => running.kill(),
+        self.instances.values_mut().for_each(Slot::kill);
+        for local in self.pods.values() {
+            if let SandboxOperation::SettingUp { cancelled, .. } = &local.operation {
+                cancelled.notify_one();
             }
         }
+
         let idle = async {
             while self.is_busy() {
                 // Actions that the core returns from here on are not executed.

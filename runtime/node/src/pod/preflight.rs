@@ -4,12 +4,14 @@ use std::path::Path;
 
 use husk_core::spec::PullPolicy;
 use husk_engine::Engine;
+use husk_engine::internal::FileThreads;
 use husk_images::{Images, PullContext};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 use crate::ephemeral::ephemeral_containers;
 use crate::pod::annotations::annotation_errors;
 use crate::pod::env_sources::Sources;
+use crate::pod::hung;
 use crate::pod::sandbox::NodeDeps;
 use crate::process::Process;
 use crate::volumes::{MountedImages, VolumeError, Volumes};
@@ -42,8 +44,10 @@ pub(crate) async fn check(
     let Some(spec) = &pod.spec else { return Vec::new() };
     let pull_context = PullContext::with(deps.pull_secrets(pod).0);
     let mounted = MountedImages::ensure_pulled(&pod.metadata, spec, base, &deps.images, &pull_context).await;
-    let mut found: Vec<PreflightError> =
-        Volumes::check(deps.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
+    let mut found = match check_volumes(pod, mounted, deps).await {
+        Ok(errors) => errors.into_iter().map(PreflightError::from).collect(),
+        Err(message) => vec![PreflightError { field: "spec.volumes".into(), message }],
+    };
     found.append(&mut annotation_errors(pod));
 
     let ephemeral: Vec<_> = ephemeral_containers(Some(spec)).collect();
@@ -75,6 +79,19 @@ pub(crate) async fn check(
         }
     }
     found
+}
+
+async fn check_volumes(pod: &Pod, images: MountedImages, deps: &NodeDeps) -> Result<Vec<VolumeError>, String> {
+    hung::check(&pod.metadata, pod.spec.as_ref())?;
+
+    let threads = FileThreads::default();
+    let owned = pod.clone();
+    let deps = deps.clone();
+    let checking = threads.run(move || Volumes::check(deps.volume_context(&owned, &images)));
+    let checked = tokio::time::timeout(hung::WARNING_DELAY, checking).await;
+
+    hung::abandon(&pod.metadata, pod.spec.as_ref(), threads);
+    checked.map_err(|_| hung::MESSAGE.to_owned())
 }
 
 /// Returns the container without its `fileKeyRef` variables, because their files have not been written yet.

@@ -9,17 +9,19 @@ use wasmtime_wasi::cli::WasiCliView as _;
 use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemView as _};
 use wasmtime_wasi::p2::bindings::cli::stdin::Host as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
-    DescriptorFlags, DescriptorType, DirectoryEntry, ErrorCode, HostDescriptor as _, NewTimestamp, OpenFlags, PathFlags,
+    Advice, DescriptorFlags, DescriptorType, DirectoryEntry, ErrorCode, Host as _, HostDescriptor, NewTimestamp,
+    OpenFlags, PathFlags,
 };
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult};
 
+use super::file_streams::{Reader, Writer};
 use super::intent::{At, Intent};
 use super::listing::{self, Listed, Listing};
 use super::names::{from_guest, to_guest as to_guest_name};
 use super::open::open;
 use super::streams::Stream;
 use super::{metadata, operations, permissions};
-use crate::host::fs::quota::components::{call, to_guest, write_stream};
+use crate::host::fs::quota::components::{call, to_guest};
 use crate::host::fs::{FsState, FsView, WithGuest};
 use crate::host::peripherals::poll_file;
 use crate::host::signal::SignalPollable;
@@ -52,16 +54,50 @@ macro_rules! method {
     };
 }
 
-/// Replaces the functions of `wasi:filesystem` that take a path, list a directory or create a stream, and adds
-/// `husk:files`.
+/// Defines a method that wasmtime-wasi performs on an open descriptor.
+macro_rules! forward {
+    ($types:ident, $name:literal, $method:ident($($argument:ident: $type:ty),*)) => {
+        method!($types, $name, |guest, $($argument: $type),*| {
+            guest.files.threads.forward(guest.wasi.filesystem().$method($($argument),*)).await
+        })
+    };
+}
+
+/// Adds `husk:files`, and `wasi:filesystem/types` except for the functions that a [quota](super::quota) wraps.
 pub(crate) fn add_to_components<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
     permissions::add_to_components(linker)?;
 
     let mut types = linker.instance(&crate::host::abi::interface("filesystem/types"))?;
+    add_descriptors(&mut types)?;
     add_queries(&mut types)?;
     add_changes(&mut types)?;
     add_listings(&mut types)?;
     add_streams(&mut types)
+}
+
+fn add_descriptors<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result<()> {
+    types.resource("descriptor", ResourceType::host::<Descriptor>(), |mut store, handle| {
+        HostDescriptor::drop(&mut store.data_mut().filesystem(), Resource::new_own(handle))
+    })?;
+
+    forward!(types, "advise", advise(fd: Fd, offset: u64, length: u64, advice: Advice));
+    forward!(types, "get-flags", get_flags(fd: Fd));
+    forward!(types, "get-type", get_type(fd: Fd));
+    forward!(types, "metadata-hash", metadata_hash(fd: Fd));
+    forward!(types, "read", read(fd: Fd, length: u64, offset: u64));
+    forward!(types, "stat", stat(fd: Fd));
+    forward!(types, "sync", sync(fd: Fd));
+    forward!(types, "sync-data", sync_data(fd: Fd));
+
+    types.func_wrap_async("[method]descriptor.is-same-object", |mut store: Store<'_, G>, (one, other): (Fd, Fd)| {
+        Box::new(async move {
+            let guest = store.data_mut().fs();
+            Ok((guest.files.threads.forward(guest.wasi.filesystem().is_same_object(one, other)).await?,))
+        })
+    })?;
+    types.func_wrap("filesystem-error-code", |mut store: Store<'_, G>, (error,): (Resource<wasmtime::Error>,)| {
+        Ok((store.data_mut().filesystem().filesystem_error_code(error)?,))
+    })
 }
 
 fn add_queries<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result<()> {
@@ -102,10 +138,10 @@ fn add_changes<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result
     });
     method!(types, "set-times", |guest, fd: Fd, read: NewTimestamp, written: NewTimestamp| {
         let mut filesystem = guest.wasi.filesystem();
-        match filesystem.get_type(Resource::new_borrow(fd.rep())).await? {
+        match guest.files.threads.forward(filesystem.get_type(Resource::new_borrow(fd.rep()))).await? {
             // The times of a device belong to the host.
             DescriptorType::CharacterDevice => Ok(()),
-            _ => filesystem.set_times(fd, read, written).await,
+            _ => guest.files.threads.forward(filesystem.set_times(fd, read, written)).await,
         }
     });
     method!(types, "create-directory-at", |guest, dir: Fd, path: String| {
@@ -218,14 +254,39 @@ pub(super) fn reader(guest: &mut FsState<'_>, file: Fd, offset: u64) -> FsResult
             let stream = poll_file::stream(guest.devices, index).ok_or(ErrorCode::NoDevice)?;
             Ok(guest.wasi.filesystem().table.push(stream)?)
         }
-        _ => guest.wasi.filesystem().read_via_stream(file, offset),
+        _ => {
+            let mut filesystem = guest.wasi.filesystem();
+            let reader = Reader::new(host_file(filesystem.table.get(&file)?), guest.files.threads.clone(), offset);
+
+            // wasmtime-wasi checks the descriptor, and its stream is then replaced.
+            let handle = filesystem.read_via_stream(file, offset)?;
+            *filesystem.table.get_mut(&handle)? = Box::new(reader);
+            Ok(handle)
+        }
     }
 }
 
 /// Performs `write-via-stream` or, without an offset, `append-via-stream`.
 pub(super) fn writer(guest: &mut FsState<'_>, file: Fd, offset: Option<u64>) -> FsResult<Resource<DynOutputStream>> {
-    match stream(guest, &file).and_then(|stream| guest.files.streams.writer(stream)) {
-        Some(writer) => Ok(guest.wasi.filesystem().table.push(writer)?),
-        None => write_stream(guest, file, offset),
+    if let Some(writer) = stream(guest, &file).and_then(|stream| guest.files.streams.writer(stream)) {
+        return Ok(guest.wasi.filesystem().table.push(writer)?);
+    }
+
+    let mut filesystem = guest.wasi.filesystem();
+    let host = host_file(filesystem.table.get(&file)?);
+    let handle = match offset {
+        Some(offset) => filesystem.write_via_stream(file, offset)?,
+        None => filesystem.append_via_stream(file)?,
+    };
+
+    let quota = guest.quotas.find(&host);
+    *filesystem.table.get_mut(&handle)? = Box::new(Writer::new(host, guest.files.threads.clone(), offset, quota));
+    Ok(handle)
+}
+
+fn host_file(descriptor: &Descriptor) -> Arc<File> {
+    match descriptor {
+        Descriptor::File(file) => file.file.clone(),
+        Descriptor::Dir(dir) => dir.dir.clone(),
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::agent::AgentThreads;
+use crate::limits::owner::as_agent;
 
 const MODE: u32 = 0o644;
 
@@ -49,14 +49,13 @@ impl DeferredFile {
     }
 
     /// Returns the current copy of the file.
-    pub(super) fn open(self: &Arc<Self>, agent: &AgentThreads) -> io::Result<Arc<File>> {
+    pub(super) fn open(&self) -> io::Result<Arc<File>> {
         let mut copies = self.copies();
         if let Some(file) = copies.stored.as_ref().or(copies.in_memory.as_ref()) {
             return Ok(file.clone());
         }
 
-        let this = self.clone();
-        let file = agent.run(move || this.fill(memfd_create("file", MemfdFlags::CLOEXEC)?.into()))?;
+        let file = as_agent(|| self.fill(memfd_create("file", MemfdFlags::CLOEXEC)?.into()))?;
         Ok(copies.in_memory.insert(file).clone())
     }
 
@@ -66,18 +65,17 @@ impl DeferredFile {
     }
 
     /// Stores the file at its path, unless that has been done.
-    pub(super) fn store(self: &Arc<Self>, agent: &AgentThreads) -> io::Result<()> {
+    pub(super) fn store(&self) -> io::Result<()> {
         let mut copies = self.copies();
         if copies.stored.is_some() {
             return Ok(());
         }
 
-        let this = self.clone();
-        copies.stored = Some(agent.run(move || {
-            this.path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        copies.stored = Some(as_agent(|| {
+            self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
             // Before a restart of the agent, a container may have left a read-only file. If it stays, the next step fails.
-            let _ = fs::remove_file(&this.path);
-            this.fill(File::create_new(&this.path)?)
+            let _ = fs::remove_file(&self.path);
+            self.fill(File::create_new(&self.path)?)
         })?);
         Ok(())
     }
@@ -102,16 +100,15 @@ mod tests {
     fn leftover_is_ignored_and_replaced_at_the_first_change() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = DeferredFile::new(dir.path().join("hosts"), "new".into());
-        let agent = AgentThreads::default();
         fs::write(file.path(), "left over").expect("written");
         fs::set_permissions(file.path(), Permissions::from_mode(0o444)).expect("changed");
 
-        let before = file.open(&agent).expect("opened");
+        let before = file.open().expect("opened");
         assert_eq!(fs::read_to_string(proc_path(&before)).expect("readable"), "new");
         assert_eq!(fs::read_to_string(file.path()).expect("readable"), "left over");
 
-        file.store(&agent).expect("stored");
-        assert!(file.is_in_memory(&before) && !file.is_in_memory(&file.open(&agent).expect("opened")));
+        file.store().expect("stored");
+        assert!(file.is_in_memory(&before) && !file.is_in_memory(&file.open().expect("opened")));
         assert_eq!(fs::read_to_string(file.path()).expect("readable"), "new");
         assert_eq!(fs::metadata(file.path()).expect("a file").permissions().mode() & 0o777, MODE);
     }

@@ -24,10 +24,10 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, PathFlags};
 
 use self::directory::Attempt;
 pub(super) use self::held::DotLocks;
-use super::blocking::spawn_blocking;
 use super::intent::{At, Intent, Place, Target};
 use super::operations;
 use crate::host::fs::WithGuest;
+use crate::limits::owner::as_agent;
 
 /// The end of the name of a lock directory.
 const SUFFIX: &str = ".lock";
@@ -60,32 +60,32 @@ pub(super) async fn acquire(guest: &mut impl WithGuest, at: &At) -> FsResult<boo
     operations::charge_entry(guest, &place).await?;
 
     held::wait_for_ended_holder(database.id).await;
-    let threads = guest.with(|guest| guest.threads.clone());
-    let lock = match spawn_blocking(move || directory::lock(place, database)).await? {
+    let threads = guest.threads();
+    let lock = match threads.run(move || directory::lock(place, database)).await? {
         Attempt::Locked(lock) => lock,
         Attempt::Ordinary => return Ok(true),
         Attempt::Busy => return Err(ErrorCode::Exist.into()),
         Attempt::Unmarked(candidate) => {
             // Only the agent's own credentials can read the descriptors of other users' processes.
-            if threads.spawn_blocking(move || processes::have_open(database.id)).await.unwrap_or(true) {
+            if threads.run(move || as_agent(|| processes::have_open(database.id))).await {
                 return Err(ErrorCode::Exist.into());
             }
-            spawn_blocking(move || candidate.lock()).await?.ok_or(ErrorCode::Exist)?
+            threads.run(move || candidate.lock()).await?.ok_or(ErrorCode::Exist)?
         }
     };
 
-    guest.with(|guest| guest.files.dot_locks.insert(lock, guest.wasi.ctx().table, threads))?;
+    guest.with(|guest| guest.files.dot_locks.insert(lock, guest.wasi.ctx().table, threads, guest.tasks.clone()))?;
     Ok(true)
 }
 
 /// Releases the kernel lock of a directory that the instance has removed, if it holds one.
-pub(super) fn release(guest: &mut impl WithGuest, place: &Place) -> FsResult<()> {
+pub(super) async fn release(guest: &mut impl WithGuest, place: Place) -> FsResult<()> {
     if database_name(&place.name).is_none() || guest.with(|guest| guest.files.dot_locks.is_empty()) {
         return Ok(());
     }
 
     // The removal has succeeded. A lock that cannot be found here ends when it is next acquired, or with the instance.
-    let Ok(key) = place.key() else { return Ok(()) };
+    let Ok(key) = key(guest, place).await else { return Ok(()) };
     Ok(guest.with(|guest| guest.files.dot_locks.remove(&key, guest.wasi.ctx().table))?)
 }
 
@@ -93,13 +93,17 @@ pub(super) fn release(guest: &mut impl WithGuest, place: &Place) -> FsResult<()>
 ///
 /// Before version 3.47, SQLite takes its own lock directory for that of a writer. It then skips the rollback of the
 /// journal, and reads a half-written transaction.
-pub(super) fn is_hidden(guest: &mut impl WithGuest, place: &Place) -> FsResult<bool> {
+pub(super) async fn is_hidden(guest: &mut impl WithGuest, place: Place) -> FsResult<bool> {
     if database_name(&place.name).is_none() || !guest.with(|guest| guest.files.dot_locks.any_beside_journal()) {
         return Ok(false);
     }
 
-    let key = place.key()?;
+    let key = key(guest, place).await?;
     Ok(guest.with(|guest| guest.files.dot_locks.is_beside_journal(&key)))
+}
+
+fn key(guest: &mut impl WithGuest, place: Place) -> impl Future<Output = io::Result<directory::Key>> {
+    guest.threads().run(move || place.key())
 }
 
 /// Returns the name or the path of the database that a directory would lock.

@@ -15,7 +15,6 @@ use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 use wasmtime_wasi::p2::{FsError, FsResult};
 
 use super::FsState;
-use super::blocking::spawn_blocking;
 use super::entry::{Directory, to_errno};
 use super::intent::Intent;
 use super::metadata::{describe, inode};
@@ -52,6 +51,7 @@ struct Collector {
 pub(super) fn read(guest: &FsState<'_>, dir: &Dir) -> impl Future<Output = FsResult<Listing>> + use<> {
     let route = guest.files.route(dir);
     let view = guest.files.view.clone();
+    let threads = guest.files.threads.clone();
     let charge = guest.buffers.reserve(0);
     // An anchored route needs the directory to stay open.
     let held = dir.dir.clone();
@@ -59,11 +59,12 @@ pub(super) fn read(guest: &FsState<'_>, dir: &Dir) -> impl Future<Output = FsRes
     async move {
         let route = route?;
         let collector = Collector { entries: Vec::new(), bytes: 0, charge: charge.map_err(FsError::trap)? };
-        spawn_blocking(move || {
-            let _held = held;
-            view.list(&route, collector)
-        })
-        .await
+        threads
+            .run(move || {
+                let _held = held;
+                view.list(&route, collector)
+            })
+            .await
     }
 }
 
@@ -102,7 +103,7 @@ impl View {
                     .map(|stat| describe(&stat)),
                 Mounted::Leaf(Leaf::File { file, .. }) => rustix::fs::fstat(file).map(|stat| describe(&stat)),
                 Mounted::Deferred { file, .. } => {
-                    let file = file.open(&self.namespace.agent).map_err(to_errno);
+                    let file = file.open().map_err(to_errno);
                     file.and_then(rustix::fs::fstat).map(|stat| describe(&stat))
                 }
                 Mounted::Leaf(Leaf::Device(_)) => synthetic(DescriptorType::CharacterDevice),

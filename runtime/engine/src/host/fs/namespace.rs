@@ -9,7 +9,6 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use husk_util::internal::SmallMap;
 use rustix::fs::{Mode, OFlags};
 
-use super::agent::AgentThreads;
 use super::credentials::Credentials;
 use super::deferred::{DEFERRED_DIR, DeferredFile, MemoryDir};
 use super::guessed::Written;
@@ -81,7 +80,6 @@ pub(crate) struct Namespace {
     /// Whether the root is a scratch directory, and not a volume.
     pub(super) has_private_root: bool,
     pub(crate) root: Arc<Root>,
-    pub(super) agent: AgentThreads,
     /// The files of the image, which are the lower layer of a private root.
     pub(super) image: Option<Arc<File>>,
     pub(super) working_dir: PathBuf,
@@ -103,7 +101,6 @@ pub(crate) struct NamespaceConfig<'a> {
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) deferred_files: &'a [Arc<DeferredFile>],
     pub(crate) deferred_dir: Option<&'a Arc<dyn MemoryDir>>,
-    pub(crate) agent: AgentThreads,
 }
 
 impl Namespace {
@@ -161,7 +158,6 @@ impl Namespace {
             warnings,
             has_private_root,
             root,
-            agent: config.agent.clone(),
             image: image.transpose()?,
             working_dir: relative_path(config.working_dir.unwrap_or_default()),
             hidden: Mutex::default(),

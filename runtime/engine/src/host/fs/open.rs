@@ -10,6 +10,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorFlags, ErrorCode,
 use wasmtime_wasi::{FsPerms, OpenMode};
 
 use super::WithGuest;
+use super::closing::OpenFile;
 use super::entry::proc_path;
 use super::intent::{At, Intent, Layer, New, Place, Target};
 use super::namespace::Leaf;
@@ -69,13 +70,12 @@ pub(super) async fn open(
     let request = Request::new(how, flags)?;
     let opened = match resolve(guest, at, request.intent).await? {
         Target::At(place) => open_place(guest, place, request).await?,
-        Target::Leaf(leaf) => Descriptor::File(open_leaf(guest, leaf, request).await?),
+        Target::Leaf(leaf) => open_leaf(guest, leaf, request).await?,
         Target::Removed => return Err(ErrorCode::NoEntry.into()),
     };
 
     if let Descriptor::File(file) = &opened {
         guest.with(|guest| guest.quotas.track(&file.file));
-        guest.with(|guest| guest.files.dot_locks.track(&file.file));
     }
     Ok(opened)
 }
@@ -85,27 +85,22 @@ async fn open_place(guest: &mut impl WithGuest, place: Place, request: Request) 
         charge_entry(guest, &place).await?;
     }
 
-    let creation = guest.with(|guest| guest.files.creation());
-    let open = move || {
-        let file = creation.open(&place, request.flags)?;
-        let kind = FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode);
-        Ok::<_, Errno>((file, kind, place))
-    };
-    let (file, kind, place) = blocking(open).await?;
-
     let is_read_only = place.layer == Layer::Lower || guest.with(|guest| guest.files.view.is_read_only(place.mount));
     let perms = if is_read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
-    if kind != FileType::Directory {
-        return Ok(Descriptor::File(File::new(file, perms, request.mode, false)));
-    }
+    let creation = guest.with(|guest| guest.files.creation());
+    let target = place.clone();
 
-    let dir = Dir::new(file, perms, request.mode, false);
+    let dir =
+        match open_with(guest, Box::new(move || creation.open(&target, request.flags)), perms, request.mode).await? {
+            Descriptor::Dir(dir) => dir,
+            file @ Descriptor::File(_) => return Ok(file),
+        };
     let route = place.fixed_route.unwrap_or_else(|| Route::anchored(place.mount, &dir.dir));
     guest.with(|guest| guest.files.add_route(&dir, route));
     Ok(Descriptor::Dir(dir))
 }
 
-async fn open_leaf(guest: &mut impl WithGuest, leaf: Leaf, request: Request) -> FsResult<File> {
+async fn open_leaf(guest: &mut impl WithGuest, leaf: Leaf, request: Request) -> FsResult<Descriptor> {
     if request.flags.contains(OFlags::DIRECTORY) {
         return Err(ErrorCode::NotDirectory.into());
     }
@@ -113,15 +108,41 @@ async fn open_leaf(guest: &mut impl WithGuest, leaf: Leaf, request: Request) -> 
     let writes = request.intent != Intent::Read;
     let (path, is_writable, held): (String, bool, Option<Arc<std::fs::File>>) = match leaf {
         Leaf::Stream(stream) if writes == stream.is_input() => return Err(ErrorCode::Access.into()),
-        Leaf::Stream(stream) => return Ok(guest.with(|guest| guest.files.streams.placeholder(stream))?),
+        Leaf::Stream(stream) => {
+            return Ok(Descriptor::File(guest.with(|guest| guest.files.streams.placeholder(stream))?));
+        }
         Leaf::Device(path) => (path.into(), writes, None),
         Leaf::File { file, read_only } => (proc_path(&file), !read_only, Some(file)),
     };
     let open = move || {
         let _held = held;
-        rustix::fs::open(path, request.flags - OFlags::CREATE, Mode::empty())
+        rustix::fs::open(path, request.flags - OFlags::CREATE, Mode::empty()).map(Into::into)
     };
 
     let perms = if is_writable { FsPerms::ReadWrite } else { FsPerms::ReadOnly };
-    Ok(File::new(blocking(open).await?.into(), perms, request.mode, false))
+    open_with(guest, Box::new(open), perms, request.mode).await
+}
+
+/// Calls `open` on a file thread, and ensures that a file is closed on one too.
+async fn open_with(
+    guest: &mut impl WithGuest,
+    open: Box<dyn FnOnce() -> Result<std::fs::File, Errno> + Send>,
+    perms: FsPerms,
+    mode: OpenMode,
+) -> FsResult<Descriptor> {
+    let last = guest.with(|guest| OpenFile::new(guest.threads(), guest.tasks.clone()));
+    let open = move || {
+        let file = open()?;
+        if FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) == FileType::Directory {
+            return Ok((Descriptor::Dir(Dir::new(file, perms, mode, false)), None));
+        }
+
+        let file = File::new(file, perms, mode, false);
+        let last = last.with_file(&file.file);
+        Ok((Descriptor::File(file), Some(last)))
+    };
+
+    let (opened, last) = blocking(&guest.threads(), open).await?;
+    guest.with(|guest| guest.files.open.extend(last));
+    Ok(opened)
 }

@@ -7,11 +7,9 @@ use std::sync::Arc;
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
 use rustix::io::Errno;
-use tokio::sync::OwnedRwLockReadGuard;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, NewTimestamp};
 use wasmtime_wasi::p2::{FsError, FsResult};
 
-use super::blocking::spawn_blocking;
 use super::copy_up::Caller;
 use super::entry::proc_path;
 use super::intent::{At, Intent, New, Place, Target};
@@ -19,6 +17,7 @@ use super::metadata::Metadata;
 use super::namespace::Leaf;
 use super::walk::{MAX_PATH, View};
 use super::{WithGuest, dot_locks, statfs};
+use crate::limits::file_threads::FileThreads;
 use crate::limits::quota::{self, Quota};
 
 /// Converts an error number. wasmtime-wasi would report some of them as `EIO`.
@@ -35,16 +34,17 @@ pub(super) fn to_error(errno: Errno) -> FsError {
 
 /// Runs system calls on a thread that has the credentials of the container's user.
 pub(super) async fn blocking<T: Send + 'static>(
+    threads: &FileThreads,
     work: impl FnOnce() -> Result<T, Errno> + Send + 'static,
 ) -> FsResult<T> {
-    spawn_blocking(work).await.map_err(to_error)
+    threads.run(work).await.map_err(to_error)
 }
 
 /// Makes the entries of a directory durable.
-pub(super) async fn sync_directory(dir: Arc<std::fs::File>) -> FsResult<()> {
+pub(super) async fn sync_directory(guest: &mut impl WithGuest, dir: Arc<std::fs::File>) -> FsResult<()> {
     // `fsync` rejects a descriptor that was opened with `O_PATH`.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    blocking(move || rustix::fs::fsync(rustix::fs::openat(&dir, c".", flags, Mode::empty())?)).await
+    blocking(&guest.threads(), move || rustix::fs::fsync(rustix::fs::openat(&dir, c".", flags, Mode::empty())?)).await
 }
 
 /// Like [`blocking`], with the instance's view of the namespace.
@@ -55,18 +55,12 @@ pub(super) async fn with_view<T: Send + 'static>(
     let view = guest.with(|guest| guest.files.view.clone());
     let alive = Arc::new(());
     let caller = Arc::downgrade(&alive);
-    blocking(move || work(&view, &caller)).await
+    blocking(&guest.threads(), move || work(&view, &caller)).await
 }
 
 /// Resolves a path for an operation.
 pub(super) async fn resolve(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<Target> {
-    let target = with_view(guest, move |view, caller| view.prepare(&at, intent, caller)).await?;
-    if let Target::At(place) = &target
-        && intent != Intent::Read
-    {
-        guest.with(|guest| guest.files.dot_locks.track(&place.dir));
-    }
-    Ok(target)
+    with_view(guest, move |view, caller| view.prepare(&at, intent, caller)).await
 }
 
 /// Resolves the path of a new entry, and charges it.
@@ -90,7 +84,7 @@ pub(super) async fn stat(guest: &mut impl WithGuest, at: At) -> FsResult<Metadat
 
     let stat = match with_view(guest, find).await? {
         (Target::At(place), stat) => {
-            if dot_locks::is_hidden(guest, &place)? {
+            if dot_locks::is_hidden(guest, place).await? {
                 None
             } else {
                 stat
@@ -113,7 +107,7 @@ pub(super) async fn set_times(
 ) -> FsResult<()> {
     let times = Timestamps { last_access: timespec(accessed)?, last_modification: timespec(modified)? };
     let target = resolve(guest, at, Intent::Modify).await?;
-    blocking(move || match target {
+    blocking(&guest.threads(), move || match target {
         Target::At(place) => rustix::fs::utimensat(&place.dir, &place.name, &times, AtFlags::SYMLINK_NOFOLLOW),
         Target::Leaf(Leaf::File { file, .. }) => rustix::fs::utimensat(CWD, proc_path(&file), &times, AtFlags::empty()),
         // The times of a device belong to the host.
@@ -153,7 +147,7 @@ pub(super) async fn create_directory(guest: &mut impl WithGuest, at: At) -> FsRe
 
     let place = resolve_new(guest, at, New::Directory).await?;
     let creation = guest.with(|guest| guest.files.creation());
-    blocking(move || creation.create_directory(&place)).await
+    blocking(&guest.threads(), move || creation.create_directory(&place)).await
 }
 
 /// Creates a symlink. Its target may be anything, because only a [walk](super::walk) interprets it.
@@ -163,59 +157,61 @@ pub(super) async fn symlink(guest: &mut impl WithGuest, target: OsString, at: At
     }
 
     let place = resolve_new(guest, at, New::Link).await?;
-    blocking(move || rustix::fs::symlinkat(target, &place.dir, &place.name)).await
+    blocking(&guest.threads(), move || rustix::fs::symlinkat(target, &place.dir, &place.name)).await
 }
 
 /// Removes a file or a directory, as `intent` specifies.
 pub(super) async fn remove(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<()> {
     let Target::At(place) = resolve(guest, at, intent).await? else { return Ok(()) };
     let flags = if intent == Intent::RemoveDirectory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-    let place = blocking(move || rustix::fs::unlinkat(&place.dir, &place.name, flags).map(|()| place)).await?;
+    let place =
+        blocking(&guest.threads(), move || rustix::fs::unlinkat(&place.dir, &place.name, flags).map(|()| place))
+            .await?;
 
-    if intent == Intent::RemoveDirectory { dot_locks::release(guest, &place) } else { Ok(()) }
+    if intent == Intent::RemoveDirectory { dot_locks::release(guest, place).await } else { Ok(()) }
 }
 
 pub(super) async fn link(guest: &mut impl WithGuest, from: At, to: At) -> FsResult<()> {
     let [from, to] = with_view(guest, move |view, caller| view.prepare_link(&from, &to, caller)).await?;
-    // A charge may wait for a measurement, which the lock for the move prevents.
     charge_entry(guest, &to).await?;
 
-    let _layout = begin_move(guest, &from, &to).await?;
-    blocking(move || rustix::fs::linkat(&from.dir, &from.name, &to.dir, &to.name, AtFlags::empty())).await
+    move_entry(guest, from, to, |from, to| {
+        rustix::fs::linkat(&from.dir, &from.name, &to.dir, &to.name, AtFlags::empty())
+    })
+    .await
 }
 
 pub(super) async fn rename(guest: &mut impl WithGuest, from: At, to: At) -> FsResult<()> {
     let prepared = with_view(guest, move |view, caller| view.prepare_rename(&from, &to, caller)).await?;
     let Some([from, to]) = prepared else { return Ok(()) };
 
-    let _layout = begin_move(guest, &from, &to).await?;
-    blocking(move || rustix::fs::renameat(&from.dir, &from.name, &to.dir, &to.name)).await
+    move_entry(guest, from, to, |from, to| rustix::fs::renameat(&from.dir, &from.name, &to.dir, &to.name)).await
 }
 
-/// Checks that two places have the same quota, and returns the guard that delays its measurement.
-async fn begin_move(
+/// Links or renames an entry, if both places have the same quota.
+async fn move_entry(
     guest: &mut impl WithGuest,
-    from: &Place,
-    to: &Place,
-) -> FsResult<Option<OwnedRwLockReadGuard<()>>> {
-    let [from, to] = [from, to].map(|place| {
-        guest.with(|guest| {
-            guest.files.dot_locks.track(&place.dir);
-            guest.quotas.find(&place.dir)
-        })
-    });
-    if quota::crosses(from.as_ref(), to.as_ref()) {
+    from: Place,
+    to: Place,
+    call: fn(&Place, &Place) -> Result<(), Errno>,
+) -> FsResult<()> {
+    let [old, new] = [&from, &to].map(|place| guest.with(|guest| guest.quotas.find(&place.dir)));
+    if quota::crosses(old.as_ref(), new.as_ref()) {
         return Err(ErrorCode::CrossDevice.into());
     }
-    Ok(quota::lock_for_move(from, to).await)
+
+    blocking(&guest.threads(), move || {
+        let _layout = quota::lock_for_move(old.as_ref(), new.as_ref());
+        call(&from, &to)
+    })
+    .await
 }
 
 /// Charges a new entry of a directory, unless it exists.
 pub(super) async fn charge_entry(guest: &mut impl WithGuest, place: &Place) -> FsResult<()> {
     let Some(quota) = guest.with(|guest| guest.quotas.find(&place.dir)) else { return Ok(()) };
-    let existing = place.clone();
-    let exists = blocking(move || existing.stat()).await.is_ok();
+    let place = place.clone();
 
-    let fits = exists || quota.charge(Quota::BLOCK, &guest.with(|guest| guest.threads.clone())).await;
+    let fits = guest.threads().run(move || place.stat().is_ok() || quota.charge_blocking(Quota::BLOCK)).await;
     if fits { Ok(()) } else { Err(ErrorCode::InsufficientSpace.into()) }
 }

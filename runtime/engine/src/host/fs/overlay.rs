@@ -78,7 +78,7 @@ impl View {
             if let Found::Leaf(Leaf::File { file, .. }) = &found
                 && let Some(deferred) = self.namespace.deferred(file)
             {
-                deferred.store(&self.namespace.agent).map_err(to_errno)?;
+                deferred.store().map_err(to_errno)?;
                 return self.resolve(at, intent);
             }
 

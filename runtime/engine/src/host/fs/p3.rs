@@ -22,8 +22,8 @@ use self::call::Call;
 use super::intent::Intent;
 use super::open::open;
 use super::{components, metadata, names, operations};
-use crate::host::fs::FsView;
 use crate::host::fs::quota::components::charge_length;
+use crate::host::fs::{FsView, WithGuest as _};
 use crate::host::p3::streams::{self, Completion, Input, Output};
 
 type Fd = Resource<Descriptor>;
@@ -71,7 +71,9 @@ macro_rules! with_descriptor {
 macro_rules! on_descriptor {
     ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
         async fn $name(store: &Store<G>, fd: Fd, $($argument: $type),*) -> FilesystemResult<$result> {
-            with_descriptor!(store, fd, |caller| WasiFilesystem::$name(&caller.inner(), fd, $($argument),*).await)
+            with_descriptor!(store, fd, |mut caller| {
+                caller.threads().forward(WasiFilesystem::$name(&caller.inner(), fd, $($argument),*)).await
+            })
         }
     )*};
 }
@@ -88,8 +90,8 @@ impl<G: FsView> HostDescriptorWithStore<G> for Filesystem {
     }
 
     async fn is_same_object(store: &Store<G>, fd: Fd, other: Fd) -> wasmtime::Result<bool> {
-        let call = Call::start(store, 0).await?;
-        WasiFilesystem::is_same_object(&call.caller.inner(), fd, other).await
+        let mut call = Call::start(store, 0).await?;
+        call.caller.threads().forward(WasiFilesystem::is_same_object(&call.caller.inner(), fd, other)).await
     }
 
     async fn set_times(
@@ -101,8 +103,8 @@ impl<G: FsView> HostDescriptorWithStore<G> for Filesystem {
         match Self::get_type(store, Resource::new_borrow(fd.rep())).await? {
             // The times of a device belong to the host.
             DescriptorType::CharacterDevice => Ok(()),
-            _ => with_descriptor!(store, fd, |caller| {
-                WasiFilesystem::set_times(&caller.inner(), fd, accessed, modified).await
+            _ => with_descriptor!(store, fd, |mut caller| {
+                caller.threads().forward(WasiFilesystem::set_times(&caller.inner(), fd, accessed, modified)).await
             }),
         }
     }
@@ -110,7 +112,7 @@ impl<G: FsView> HostDescriptorWithStore<G> for Filesystem {
     async fn set_size(store: &Store<G>, fd: Fd, size: u64) -> FilesystemResult<()> {
         with_descriptor!(store, fd, |mut caller| {
             charge_length(&mut caller, &fd, size).await.map_err(convert::error)?;
-            WasiFilesystem::set_size(&caller.inner(), fd, size).await
+            caller.threads().forward(WasiFilesystem::set_size(&caller.inner(), fd, size)).await
         })
     }
 

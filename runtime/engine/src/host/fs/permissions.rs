@@ -18,6 +18,7 @@ use super::entry::proc_path;
 use super::intent::{At, Intent, Layer, Target};
 use super::namespace::Leaf;
 use super::operations::{blocking, to_error, with_view};
+use crate::limits::owner::as_agent;
 
 /// The mode of the devices and streams that every container has.
 const BUILT_IN_MODE: u32 = 0o666;
@@ -127,10 +128,12 @@ async fn access(guest: &mut FsState<'_>, at: At, wanted: u32) -> FsResult<()> {
     if object.layer == Layer::Lower || is_overridden {
         wanted -= Access::WRITE_OK;
     }
-    blocking(move || match rustix::fs::accessat(CWD, proc_path(&object.file), wanted, AtFlags::EACCESS) {
-        // Before Linux 5.8, only the real IDs can be checked, which are the agent's.
-        Err(Errno::NOSYS) => rustix::fs::access(proc_path(&object.file), wanted),
-        checked => checked,
+    blocking(&guest.files.threads, move || {
+        match rustix::fs::accessat(CWD, proc_path(&object.file), wanted, AtFlags::EACCESS) {
+            // Before Linux 5.8, only the real IDs can be checked, which are the agent's.
+            Err(Errno::NOSYS) => rustix::fs::access(proc_path(&object.file), wanted),
+            checked => checked,
+        }
     })
     .await
 }
@@ -141,7 +144,7 @@ async fn perform(
     change: impl FnOnce() -> Result<(), Errno> + Send + 'static,
 ) -> FsResult<()> {
     match actor {
-        Actor::Container => blocking(change).await,
-        Actor::Agent => guest.threads.spawn_blocking(change).await.map_err(|_| ErrorCode::Io)?.map_err(to_error),
+        Actor::Container => blocking(&guest.files.threads, change).await,
+        Actor::Agent => blocking(&guest.files.threads, || as_agent(change)).await,
     }
 }

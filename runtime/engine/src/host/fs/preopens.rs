@@ -40,6 +40,14 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
+    /// The layout of most programs.
+    pub(crate) const USUAL: Self = Self {
+        support: Support::Patched,
+        order: PreopenOrder::RootFirst,
+        first: Ambiguity::None,
+        later: Ambiguity::None,
+    };
+
     /// Selects the layout for a program, and records a warning if the order is a guess.
     pub(crate) fn select(namespace: &Namespace, setting: Option<PreopenOrder>, support: Support, usage: Usage) -> Self {
         let fixed = |order| Self { support, order, first: Ambiguity::None, later: Ambiguity::None };

@@ -2,4 +2,3 @@
 
 pub(crate) mod components;
 pub(crate) mod modules;
-mod stream;

@@ -16,12 +16,12 @@ use husk_util::internal::remove_tree;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{DupFlags, Errno};
 
-use super::agent::AgentThreads;
+use crate::limits::owner::as_agent;
 
 /// The state of a container's root. The default is that of a root that has no template.
 #[derive(Debug, Default)]
 pub(crate) struct Root {
-    places: Option<Arc<Places>>,
+    places: Option<Box<Places>>,
     state: Mutex<State>,
 }
 
@@ -32,7 +32,6 @@ pub(crate) struct Places {
     pub(crate) users: TemplateUsers,
     /// The path of the copy.
     pub(crate) own: PathBuf,
-    pub(crate) agent: AgentThreads,
     /// Counts the directories that the engine has created.
     pub(crate) created: Arc<AtomicU32>,
 }
@@ -56,7 +55,7 @@ enum State {
 
 impl Root {
     pub(crate) fn shared(places: Places) -> Self {
-        Self { places: Some(Arc::new(places)), state: Mutex::new(State::Shared(Vec::new())) }
+        Self { places: Some(Box::new(places)), state: Mutex::new(State::Shared(Vec::new())) }
     }
 
     pub(super) fn is_shared(&self) -> bool {
@@ -111,11 +110,10 @@ impl Root {
             State::Released => return Err(Errno::ROFS.into()),
         };
 
-        let owned = places.clone();
-        let opened = places.agent.run(move || {
-            let opened = owned.copy(descriptors);
+        let opened = as_agent(|| {
+            let opened = places.copy(descriptors);
             if opened.is_err() {
-                let _ = remove_tree(&owned.own);
+                let _ = remove_tree(&places.own);
             }
             opened
         })?;
@@ -202,12 +200,10 @@ mod tests {
     fn shared_root(dir: &Path) -> Root {
         fs::create_dir_all(dir.join("template/dev")).expect("created");
         fs::write(dir.join("template/dev/log"), "").expect("created");
-        let agent = AgentThreads::default();
         Root::shared(Places {
             template: dir.join("template"),
             users: TemplateUsers::Many,
             own: dir.join("own"),
-            agent,
             created: Arc::default(),
         })
     }

@@ -11,6 +11,7 @@ use crate::host::buffers::Buffers;
 use crate::host::p3;
 use crate::host::peripherals::Claims;
 use crate::host::signal::Pending;
+use crate::limits::file_threads::FileThreads;
 use crate::limits::quota::Quotas;
 
 /// The state that the file system functions of one instance use.
@@ -23,8 +24,8 @@ pub(crate) struct FsState<'a> {
     pub(crate) devices: &'a Arc<Claims>,
     /// The signals behind `/proc/self/signals`.
     pub(crate) signals: &'a Arc<Pending>,
-    /// The engine's threads, which run with the agent's credentials.
-    pub(crate) threads: &'a tokio::runtime::Handle,
+    /// The engine's runtime, for the tasks that outlive the instance.
+    pub(crate) tasks: &'a tokio::runtime::Handle,
     #[cfg(feature = "wasi-p3")]
     pub(crate) p3: &'a mut p3::State,
 }
@@ -38,6 +39,10 @@ pub(crate) trait FsView: WasiState {
 /// for longer, because other calls run concurrently.
 pub(crate) trait WithGuest: Send {
     fn with<R>(&mut self, work: impl FnOnce(&mut FsState<'_>) -> R) -> R;
+
+    fn threads(&mut self) -> FileThreads {
+        self.with(|guest| guest.files.threads.clone())
+    }
 }
 
 impl WithGuest for FsState<'_> {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::ErrorCode;
 
-use super::blocking::spawn_blocking;
 use super::intent::At;
 use super::operations::to_error;
 use crate::host::fs::{FsState, WithGuest};
@@ -21,11 +20,12 @@ pub(super) fn index(guest: &FsState<'_>, at: &At) -> Option<usize> {
 
 /// Returns the target of the symlink for a mounted directory.
 pub(super) async fn describe(guest: &mut impl WithGuest, index: usize) -> FsResult<String> {
-    let (view, threads) = guest.with(|guest| (guest.files.view.clone(), guest.threads.clone()));
+    let view = guest.with(|guest| guest.files.view.clone());
+    let threads = guest.threads();
     let ((path, _), dir) = view.namespace.directories.get(index).zip(view.dirs.get(index)).ok_or(ErrorCode::NoEntry)?;
     let owned = view.clone();
     let measure = move || owned.provide(index).and_then(|()| rustix::fs::fstatvfs(&*owned.dirs[index].dir));
-    let host = spawn_blocking(measure).await.map_err(to_error)?;
+    let host = threads.run(measure).await.map_err(to_error)?;
     let [mut size, mut used, mut available] =
         [host.f_blocks, host.f_blocks.saturating_sub(host.f_bfree), host.f_bavail]
             .map(|blocks| blocks.saturating_mul(host.f_frsize));

@@ -21,6 +21,8 @@ use super::entry::{Directory, Entry, proc_path, to_errno};
 use super::namespace::{Leaf, Mounted, Namespace};
 use super::root::{open_like, redirect};
 use super::route::{Origin, Route};
+use crate::limits::file_threads::assert_file_thread;
+use crate::limits::owner::as_agent;
 
 /// Maximum length of a path in bytes, as on Linux.
 pub(super) const MAX_PATH: usize = 4095;
@@ -103,17 +105,18 @@ impl View {
     /// Creates a mounted directory if it is deferred, and redirects its handle to it. The next use repeats a failed attempt.
     pub(super) fn provide(&self, mount: usize) -> Result<()> {
         let missing = self.namespace.deferred_dir(mount).filter(|_| !self.has_deferred_dir.load(Ordering::Acquire));
-        let Some(source) = missing.cloned() else { return Ok(()) };
+        let Some(source) = missing else { return Ok(()) };
 
-        let handle = self.dirs[mount].dir.clone();
-        let create = move || redirect(&handle, &open_like(&handle, &source.create()?)?);
-        self.namespace.agent.run(create).map_err(to_errno)?;
+        let handle = &self.dirs[mount].dir;
+        as_agent(|| redirect(handle, &open_like(handle, &source.create()?)?)).map_err(to_errno)?;
         self.has_deferred_dir.store(true, Ordering::Release);
         Ok(())
     }
 
     /// Resolves a path below a descriptor.
     pub(super) fn walk(&self, route: &Route, path: &OsStr, last: LastSymlink) -> Result<(Found, Slash)> {
+        assert_file_thread();
+
         let is_absolute = path.as_bytes().starts_with(b"/");
         if path.is_empty() {
             return Err(Errno::NOENT);
@@ -154,7 +157,7 @@ impl View {
             }
             Some(Mounted::Leaf(leaf)) => return Ok(Found::Leaf(leaf.clone())),
             Some(Mounted::Deferred { file, read_only }) => {
-                let file = file.open(&self.namespace.agent).map_err(to_errno)?;
+                let file = file.open().map_err(to_errno)?;
                 return Ok(Found::Leaf(Leaf::File { file, read_only: *read_only }));
             }
             None => {}

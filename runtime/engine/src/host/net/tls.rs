@@ -29,6 +29,7 @@ pub(crate) use self::failure::Reporter;
 pub(crate) use self::session::Session;
 use super::{HttpClient, Network, Refused, Resolution};
 use crate::limits::account::{Account, Charge};
+use crate::limits::file_threads::FileThreads;
 use crate::limits::scheduler::SchedEntity;
 
 /// Memory for the records and the handshake messages of one connection, in bytes.
@@ -49,6 +50,7 @@ pub(crate) struct TlsClient {
     pub(crate) memory: Arc<Account>,
     cpu: Arc<SchedEntity>,
     threads: Handle,
+    files: FileThreads,
     /// Admits one reader of credentials at a time, because files are charged only after they are read.
     loading: Arc<Mutex<()>>,
 }
@@ -69,10 +71,11 @@ impl TlsClient {
         memory: Arc<Account>,
         cpu: Arc<SchedEntity>,
         threads: Handle,
+        files: FileThreads,
     ) -> Option<Arc<Self>> {
         (!destinations.is_empty()).then(|| {
             let destinations = Destinations::new(destinations);
-            Arc::new(Self { destinations, network, http, memory, cpu, threads, loading: Arc::default() })
+            Arc::new(Self { destinations, network, http, memory, cpu, threads, files, loading: Arc::default() })
         })
     }
 
@@ -165,7 +168,7 @@ impl TlsClient {
             config.alpn_protocols.clone_from(&destination.alpn);
             Ok((config, charge))
         };
-        husk_util::internal::task::spawn_blocking(load).await.map_err(|error| Failure::Node(error.to_string()))?
+        self.files.try_run(load).await.map_err(|error| Failure::Node(error.to_string()))?
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use super::{ScratchArea, is_nearly_full, own_prefix};
 use crate::error::RootError;
-use crate::host::fs::{AgentThreads, MemoryDir, Places, Root, TemplateUsers};
+use crate::host::fs::{MemoryDir, Places, Root, TemplateUsers};
 use crate::host::peripherals::poll_file;
 use crate::instance::config::ContainerConfig;
 use crate::instance::root::{self, find_mount};
@@ -53,7 +53,7 @@ impl Layout {
 #[derive(Debug)]
 struct Template {
     dir: Arc<Scratch>,
-    /// The time at which a container last ended. It is also locked while a container creates what is missing in `dir`.
+    /// The time at which a container last ended. It is also locked while a container creates a file in `dir`.
     last_used: Mutex<Instant>,
 }
 
@@ -101,11 +101,10 @@ impl ContainerDirs {
     pub(crate) fn create(
         area: &Arc<ScratchArea>,
         config: &mut ContainerConfig,
-        agent: &AgentThreads,
         memory: Option<&dyn MemoryDir>,
     ) -> Result<(Self, Option<TerminationMessageFile>), RootError> {
         let in_memory =
-            |config: &mut ContainerConfig| Self::in_memory(area, config, agent, memory?).ok()?.prepare(config).ok();
+            |config: &mut ContainerConfig| Self::in_memory(area, config, memory?).ok()?.prepare(config).ok();
         if memory.is_some()
             && area.is_unusable()
             && let Some(created) = in_memory(config)
@@ -113,7 +112,7 @@ impl ContainerDirs {
             return Ok(created);
         }
 
-        let on_disk = Self::on_disk(area, config, agent).and_then(|dirs| dirs.prepare(config));
+        let on_disk = Self::on_disk(area, config).and_then(|dirs| dirs.prepare(config));
         on_disk.or_else(|error| in_memory(config).ok_or(error))
     }
 
@@ -131,7 +130,7 @@ impl ContainerDirs {
     }
 
     /// Finds or creates a root directory, unless the container mounts one.
-    fn on_disk(area: &Arc<ScratchArea>, config: &ContainerConfig, agent: &AgentThreads) -> Result<Self, RootError> {
+    fn on_disk(area: &Arc<ScratchArea>, config: &ContainerConfig) -> Result<Self, RootError> {
         let failed = |source| RootError::Root { dir: area.place.clone(), source };
         let parent = area.dir().map_err(failed)?;
         let mut dirs = Self::empty(area, config, Some(parent.clone()));
@@ -143,39 +142,34 @@ impl ContainerDirs {
             area.check_space(&parent).map_err(failed)?;
         }
         match area.shares_roots {
-            true => dirs.share_root(config, &parent, agent).map_err(failed)?,
+            true => dirs.share_root(config, &parent).map_err(failed)?,
             false => dirs.mounted.push(dirs.create_root(config, &parent).map_err(failed)?),
         }
         Ok(dirs)
     }
 
     /// Creates a template in memory, unless the container mounts a root.
-    fn in_memory(
-        area: &Arc<ScratchArea>,
-        config: &ContainerConfig,
-        agent: &AgentThreads,
-        memory: &dyn MemoryDir,
-    ) -> std::io::Result<Self> {
+    fn in_memory(area: &Arc<ScratchArea>, config: &ContainerConfig, memory: &dyn MemoryDir) -> std::io::Result<Self> {
         let mut dirs = Self::empty(area, config, None);
         if dirs.has_private_root {
             let template = Arc::new(root::create(config, &memory.create()?)?);
             let path = template.path().to_string_lossy();
             let random = path.rsplit('-').next().unwrap_or_default();
             let own = area.place.join(own_prefix() + random);
-            dirs.use_template(&template, TemplateUsers::One, own, agent);
+            dirs.use_template(&template, TemplateUsers::One, own);
         }
         Ok(dirs)
     }
 
-    fn use_template(&mut self, dir: &Arc<Scratch>, users: TemplateUsers, own: PathBuf, agent: &AgentThreads) {
+    fn use_template(&mut self, dir: &Arc<Scratch>, users: TemplateUsers, own: PathBuf) {
         let created = self.area.new_roots.clone();
-        let places = Places { template: dir.path().into(), users, own: own.clone(), agent: agent.clone(), created };
+        let places = Places { template: dir.path().into(), users, own: own.clone(), created };
         self.root = Arc::new(Root::shared(places));
         self.copy = Some(Scratch::at(own));
         self.mounted.push(dir.clone());
     }
 
-    fn share_root(&mut self, config: &ContainerConfig, parent: &Path, agent: &AgentThreads) -> std::io::Result<()> {
+    fn share_root(&mut self, config: &ContainerConfig, parent: &Path) -> std::io::Result<()> {
         static COPIES: AtomicU64 = AtomicU64::new(0);
 
         let layout = Layout::new(config);
@@ -192,7 +186,7 @@ impl ContainerDirs {
         };
 
         let own = parent.join(format!("container-own-{}", COPIES.fetch_add(1, Ordering::Relaxed)));
-        self.use_template(&template.dir, TemplateUsers::Many, own, agent);
+        self.use_template(&template.dir, TemplateUsers::Many, own);
         self.template = Some(template);
         Ok(())
     }
@@ -212,10 +206,9 @@ impl ContainerDirs {
 
     /// Mounts the root, and creates the working directory and the termination message file for the container's user.
     fn mount(&mut self, config: &mut ContainerConfig) -> Result<Option<TerminationMessageFile>, RootError> {
-        let _preparing = self.template.as_deref().map(Template::last_used);
-
         root::add(config, &self.mounted)?;
-        let message_file = TerminationMessageFile::prepare(config, self.parent.as_deref(), &mut self.mounted)?;
+        let lock = || self.template.as_deref().map(Template::last_used);
+        let message_file = TerminationMessageFile::prepare(config, self.parent.as_deref(), &mut self.mounted, lock)?;
         if let Some(owner) = &config.owner {
             root::chown_all(&self.mounted, owner)?;
         }

@@ -222,7 +222,7 @@ impl Instances {
         let call = call(&mut instance, request, response, verdict.clone());
         let result = tokio::select! {
             biased;
-            result = self.context.with_credentials(call) => result,
+            result = call => result,
             is_overdue = wait_for_cancellation(completed) => {
                 if is_overdue {
                     report(&format!("the handler was still running {LINGER_TIMEOUT:?} after its response"));
@@ -259,16 +259,11 @@ impl Instances {
     }
 
     async fn instantiate(&self) -> Result<Instance, Ended> {
-        let ServerParts { argv, stdout, stderr, ready, stop, layout, .. } = &self.parts;
+        let ServerParts { argv, stdout, stderr, ready, stop, directories, .. } = &self.parts;
         let (stdout, stderr) = (stdout.clone(), stderr.clone());
         let stdio = Stdio { stdin: None, stdout, stderr, is_terminal: self.context.config.tty };
-        let guest = self.context.guest(GuestParts {
-            argv,
-            stdio,
-            signals: Arc::default(),
-            ready: ready.clone(),
-            layout: *layout,
-        });
+        let guest =
+            self.context.guest(GuestParts { argv, stdio, signals: Arc::default(), ready: ready.clone(), directories });
         let instantiate = async {
             let (handler, slot) = match self.pooled.get().map(|pooled| (pooled, pooled.reserve())) {
                 Some((pooled, Some(slot))) => (&pooled.exports, Some(slot)),
@@ -278,7 +273,7 @@ impl Instances {
             let exports = handler.instantiate(&mut store).await?;
             Ok(Instance { store, exports, requests: 0, _slot: slot })
         };
-        match self.context.with_credentials(instantiate).await {
+        match instantiate.await {
             Ok(instance) => Ok(instance),
             Err(error) => Err(self.ended(error).await),
         }

@@ -1,10 +1,11 @@
 //! Capacity and usage of the mounted PersistentVolumeClaims.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use husk_engine::Quota;
+use husk_engine::internal::FileThreads;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -30,13 +31,13 @@ const GAUGES: [Gauge; 3] = [
 #[derive(Debug)]
 pub(super) struct ClaimCollector {
     claims: MountedClaims,
-    /// End of the last measurement. The lock is held while one is running.
-    measured_at: Arc<Mutex<Option<Instant>>>,
+    /// Start of the last measurement.
+    measured_at: Mutex<Option<Instant>>,
 }
 
 impl ClaimCollector {
     pub(super) fn new(claims: MountedClaims) -> Self {
-        Self { claims, measured_at: Arc::default() }
+        Self { claims, measured_at: Mutex::default() }
     }
 }
 
@@ -54,13 +55,14 @@ impl Collector for ClaimCollector {
                 ConstGauge::new(value).encode(metric.encode_family(&labels)?)?;
             }
         }
-        if self.measured_at.try_lock().is_ok_and(|time| time.is_none_or(|time| time.elapsed() >= PERIOD)) {
-            let measured_at = self.measured_at.clone();
-            husk_engine::task::detach(move || {
-                let mut measured_at = measured_at.lock().unwrap_or_else(PoisonError::into_inner);
-                claims.iter().for_each(|(_, _, quota)| quota.remeasure());
-                *measured_at = Some(Instant::now());
-            });
+
+        let mut measured_at = self.measured_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if measured_at.is_none_or(|time| time.elapsed() >= PERIOD) {
+            *measured_at = Some(Instant::now());
+            // A hung claim stops only one round, because later ones skip a claim that is being measured.
+            let quotas = Vec::from_iter(claims.iter().map(|(_, _, quota)| Arc::downgrade(quota)));
+            let measure = move || quotas.iter().filter_map(Weak::upgrade).for_each(|quota| quota.remeasure());
+            husk_engine::task::spawn(FileThreads::default().run(measure));
         }
         Ok(())
     }

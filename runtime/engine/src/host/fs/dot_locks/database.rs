@@ -13,7 +13,6 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorFlags, Descriptor
 
 use super::FileId;
 use crate::host::fs::WithGuest;
-use crate::host::fs::blocking::spawn_blocking;
 use crate::host::fs::intent::At;
 use crate::host::fs::open::open;
 use crate::host::fs::operations;
@@ -53,11 +52,11 @@ pub(super) async fn find(guest: &mut impl WithGuest, at: At) -> FsResult<Option<
     };
 
     let open_files: Vec<_> = guest.with(|guest| open_files(guest.wasi.ctx().table).cloned().collect());
-    Ok(spawn_blocking(move || classify(&file, &open_files)).await?)
+    Ok(guest.threads().run(move || classify(&file, &open_files)).await?)
 }
 
 /// Returns the files that an instance has open.
-pub(super) fn open_files(table: &mut ResourceTable) -> impl Iterator<Item = &Arc<File>> {
+fn open_files(table: &mut ResourceTable) -> impl Iterator<Item = &Arc<File>> {
     table.iter_mut().filter_map(|entry| match (*entry).downcast_ref()? {
         Descriptor::File(file) => Some(&file.file),
         Descriptor::Dir(_) => None,

@@ -1,23 +1,20 @@
 //! The locks of one instance.
 //!
 //! A file system call runs on a blocking thread, and continues after its instance has been killed. A write or a removal
-//! that ended after the next holder had begun would corrupt the database. Each such call owns a reference to its file or
-//! directory, so the locks are released only when all those references are gone.
+//! that ended after the next holder had begun would corrupt the database. Each such call owns a reference to the
+//! instance's [`FileThreads`], so the locks are released only when all those references are gone.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use husk_util::internal::task::BoxFuture;
 use tokio::runtime::Handle;
 use wasmtime::component::{Resource, ResourceTable, ResourceTableError};
 
 use super::FileId;
-use super::database::open_files;
 use super::directory::{Key, Lock};
-
-/// Interval between two checks for the end of a killed instance's calls.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+use crate::host::fs::closing::poll_until;
+use crate::limits::file_threads::FileThreads;
 
 /// The databases that are locked by instances which have ended, but still have calls in progress.
 static ENDING: Mutex<Vec<FileId>> = Mutex::new(Vec::new());
@@ -29,10 +26,8 @@ struct LockHandle;
 #[derive(Default)]
 pub(in crate::host::fs) struct DotLocks {
     held: BTreeMap<Key, (Lock, Resource<LockHandle>)>,
-    /// The files and directories that the instance may have changed while it has held a lock, by address.
-    used: BTreeMap<usize, Weak<File>>,
-    /// The engine's threads, once a lock has been acquired.
-    threads: Option<Handle>,
+    /// The instance's threads and the engine's runtime, once a lock has been acquired.
+    threads: Option<(FileThreads, Handle)>,
 }
 
 impl DotLocks {
@@ -52,14 +47,14 @@ impl DotLocks {
         &mut self,
         lock: Lock,
         table: &mut ResourceTable,
-        threads: Handle,
+        threads: FileThreads,
+        tasks: Handle,
     ) -> Result<(), ResourceTableError> {
         // Another program may have removed the directory of an earlier lock.
         self.remove(&lock.key, table)?;
 
         self.held.insert(lock.key.clone(), (lock, table.push(LockHandle)?));
-        self.threads = Some(threads);
-        open_files(table).for_each(|file| self.track(file));
+        self.threads = Some((threads, tasks));
         Ok(())
     }
 
@@ -67,38 +62,23 @@ impl DotLocks {
         if let Some((_, handle)) = self.held.remove(key) {
             table.delete(handle)?;
         }
-        if self.held.is_empty() {
-            self.used.clear();
-        }
         Ok(())
-    }
-
-    /// Records a file or directory that a call may change. Only the instance and its calls may own it.
-    pub(in crate::host::fs) fn track(&mut self, file: &Arc<File>) {
-        if self.held.is_empty() {
-            return;
-        }
-
-        if self.used.len().is_power_of_two() {
-            self.used.retain(|_, known| known.strong_count() > 0);
-        }
-        self.used.insert(Arc::as_ptr(file).addr(), Arc::downgrade(file));
     }
 }
 
 impl Drop for DotLocks {
     fn drop(&mut self) {
-        let used = std::mem::take(&mut self.used);
-        let is_in_use = move || used.values().any(|file| file.strong_count() > 0);
-        let Some(threads) = self.threads.take().filter(|_| is_in_use()) else { return };
+        let Some((threads, tasks)) = self.threads.take() else { return };
+        if self.held.is_empty() || !threads.is_in_use() {
+            return;
+        }
 
         let locks = Ending::new(std::mem::take(&mut self.held).into_values().map(|(lock, _)| lock).collect());
-        threads.spawn(async move {
-            while is_in_use() {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+        let releasing: BoxFuture<'_, ()> = Box::pin(async move {
+            poll_until(&|| !threads.is_in_use()).await;
             drop(locks);
         });
+        tasks.spawn(releasing);
     }
 }
 
@@ -122,9 +102,7 @@ impl Drop for Ending {
 /// Waits until no instance that has ended still locks a database. On Linux, a killed process likewise ends only after its
 /// last call, so its successor does not find the database busy.
 pub(super) async fn wait_for_ended_holder(database: FileId) {
-    while ending().contains(&database) {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    poll_until(&|| !ending().contains(&database)).await;
 }
 
 fn ending() -> MutexGuard<'static, Vec<FileId>> {
@@ -133,6 +111,10 @@ fn ending() -> MutexGuard<'static, Vec<FileId>> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
+    use std::sync::Arc;
+    use std::time::Duration;
+
     use super::super::database::{Database, Evidence};
     use super::super::directory::{Attempt, lock};
     use super::*;
@@ -141,8 +123,8 @@ mod tests {
     #[tokio::test]
     async fn lock_outlasts_calls_in_progress() {
         let dir = tempfile::tempdir().expect("a directory");
-        let file_of_call = Arc::new(File::create(dir.path().join("db")).expect("created"));
-        let database = Database { id: FileId::from_file(&file_of_call).expect("an ID"), evidence: Evidence::Header };
+        let file = Arc::new(File::create(dir.path().join("db")).expect("created"));
+        let database = Database { id: FileId::from_file(&file).expect("an ID"), evidence: Evidence::Header };
         let attempt = || {
             let parent = Arc::new(File::open(dir.path()).expect("opened"));
             let place = Place { dir: parent, name: "db.lock".into(), mount: 0, layer: Layer::Upper, fixed_route: None };
@@ -150,15 +132,15 @@ mod tests {
         };
 
         let Attempt::Locked(first) = attempt() else { panic!("the database is not locked yet") };
+        let call = FileThreads::default();
         let mut locks = DotLocks::default();
-        locks.insert(first, &mut ResourceTable::new(), Handle::current()).expect("a free handle");
-        locks.track(&file_of_call);
+        locks.insert(first, &mut ResourceTable::new(), call.clone(), Handle::current()).expect("a free handle");
         drop(locks);
 
-        assert!(tokio::time::timeout(4 * POLL_INTERVAL, wait_for_ended_holder(database.id)).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_millis(20), wait_for_ended_holder(database.id)).await.is_err());
         assert!(matches!(attempt(), Attempt::Busy));
 
-        drop(file_of_call);
+        drop(call);
         wait_for_ended_holder(database.id).await;
         assert!(matches!(attempt(), Attempt::Locked(_)));
     }

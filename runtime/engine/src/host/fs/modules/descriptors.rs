@@ -1,6 +1,7 @@
 //! The preview 1 functions on descriptors of directories and streams.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use wiggle::{GuestMemory, GuestPtr};
 
 use super::{directory, function, readdir};
 use crate::host::fs::streams::Stream;
-use crate::host::fs::{FsState, FsView, Opened, operations, quota};
+use crate::host::fs::{FsState, FsView, Opened, forward, operations, quota};
 use crate::limits::scheduler;
 
 /// Maximum number of buffers in one write, as on Linux.
@@ -44,7 +45,11 @@ pub(super) fn add_to_linker<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Resu
             Some(Stream::Signals) => return Ok(memory.write(GuestPtr::new(result), 0_u32)?),
             _ => fd,
         };
-        let read = guest.wasi.fd_read(memory, fd.into(), GuestPtr::new((buffers, count))).await?;
+        let read = forward(
+            guest.files.threads_for(fd),
+            pin!(guest.wasi.fd_read(memory, fd.into(), GuestPtr::new((buffers, count)))),
+        )
+        .await?;
         Ok(memory.write(GuestPtr::new(result), read)?)
     });
     function!(linker, "fd_write", |guest, memory, fd: u32, buffers: u32, count: u32, result: u32| {
@@ -57,23 +62,30 @@ pub(super) fn add_to_linker<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Resu
     });
     function!(linker, "fd_filestat_set_times", |guest, memory, fd: u32, read: u64, written: u64, flags: i32| {
         let flags = Fstflags::try_from(flags)?;
-        match guest.wasi.fd_filestat_get(memory, fd.into()).await?.filetype {
+        let stat = forward(guest.files.threads_for(fd), pin!(guest.wasi.fd_filestat_get(memory, fd.into()))).await?;
+        match stat.filetype {
             // The times of a device belong to the host.
             Filetype::CharacterDevice => Ok(()),
-            _ => guest.wasi.fd_filestat_set_times(memory, fd.into(), read, written, flags).await,
+            _ => {
+                forward(
+                    guest.files.threads_for(fd),
+                    pin!(guest.wasi.fd_filestat_set_times(memory, fd.into(), read, written, flags)),
+                )
+                .await
+            }
         }
     });
     // wasmtime-wasi accepts only files in these two.
     function!(linker, "fd_sync", |guest, memory, fd: u32| {
         match directory(guest, fd).ok() {
-            Some(dir) => Ok(operations::sync_directory(dir.dir).await?),
-            None => guest.wasi.fd_sync(memory, fd.into()).await,
+            Some(dir) => Ok(operations::sync_directory(guest, dir.dir).await?),
+            None => forward(guest.files.threads_for(fd), pin!(guest.wasi.fd_sync(memory, fd.into()))).await,
         }
     });
     function!(linker, "fd_datasync", |guest, memory, fd: u32| {
         match directory(guest, fd).ok() {
-            Some(dir) => Ok(operations::sync_directory(dir.dir).await?),
-            None => guest.wasi.fd_datasync(memory, fd.into()).await,
+            Some(dir) => Ok(operations::sync_directory(guest, dir.dir).await?),
+            None => forward(guest.files.threads_for(fd), pin!(guest.wasi.fd_datasync(memory, fd.into()))).await,
         }
     });
     function!(linker, "fd_readdir", |guest, memory, fd: u32, buffer: u32, room: u32, cookie: u64, result: u32| {
@@ -92,7 +104,7 @@ fn renumber<T>(descriptors: &mut BTreeMap<u32, T>, from: u32, to: u32) {
 fn stream(guest: &FsState<'_>, fd: u32) -> Option<Stream> {
     match guest.files.descriptors.get(&fd)? {
         Opened::Stream(stream) => Some(*stream),
-        Opened::Dir(_) => None,
+        Opened::File | Opened::Dir(_) => None,
     }
 }
 
@@ -157,7 +169,10 @@ pub(super) async fn adopt(guest: &mut FsState<'_>, dir: u32, opened: Descriptor,
         Descriptor::Dir(dir) => drop(guest.files.descriptors.insert(fd.into(), Opened::Dir(dir))),
         Descriptor::File(file) => match guest.files.streams.find(&file) {
             Some(stream) => drop(guest.files.descriptors.insert(fd.into(), Opened::Stream(stream))),
-            None => quota::modules::opened(guest, fd.into(), &file.file, flags),
+            None => {
+                guest.files.descriptors.insert(fd.into(), Opened::File);
+                quota::modules::opened(guest, fd.into(), &file.file, flags);
+            }
         },
     }
     Ok(fd)

@@ -12,7 +12,6 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 
 use super::{directory, file_type};
 use crate::host::fs::FsState;
-use crate::host::fs::blocking::spawn_blocking;
 use crate::host::fs::listing::{self, Listing};
 use crate::host::fs::metadata::describe;
 use crate::host::fs::operations::to_error;
@@ -64,7 +63,7 @@ impl Snapshot {
             snapshot.offsets.shrink_to_fit();
             Ok(snapshot)
         };
-        Ok(spawn_blocking(read).await?)
+        Ok(guest.files.threads.run(read).await?)
     }
 
     /// Charges an entry to the container's memory, and adds it.

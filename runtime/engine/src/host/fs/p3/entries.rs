@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use tokio::sync::oneshot;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Destination, FutureReader, StreamProducer, StreamReader, StreamResult};
-use wasmtime_wasi::p2::{FsError, FsResult};
+use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p3::bindings::filesystem::types::{DirectoryEntry, ErrorCode};
 
 use super::{Fd, code, convert};
@@ -39,8 +39,8 @@ pub(super) fn read<G: FsView>(
     let file_lock = guest.p3.file_lock.clone();
     let state = State::Reading(Box::pin(async move {
         let lock = file_lock.lock_owned().await;
-        // A blocking thread cannot be interrupted, so a task keeps the lock and the charge if the stream is dropped.
-        tokio::spawn(async move { (listing.await, lock).0 }).await.map_err(FsError::trap)?
+        // A task releases the lock even if the guest stops reading the stream.
+        wasmtime_wasi::runtime::spawn(async move { (listing.await, lock).0 }).await
     }));
     let (sender, error) = oneshot::channel();
     let producer = Producer { state, error: Some(sender), _handle: Held::marker(guest, ())? };

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi::filesystem::{Descriptor, WasiFilesystemView as _};
+use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, HostDescriptor as _};
-use wasmtime_wasi::p2::{DynOutputStream, FsResult};
 
-use super::stream::{ChargedStream, State};
 use crate::host::fs::{FsState, FsView, WithGuest};
 use crate::limits::quota::{Quota, growth};
 
@@ -28,7 +27,7 @@ pub(crate) fn add_to_linker<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Resu
                 if !bytes.is_empty() {
                     charge_length(guest, &file, offset.saturating_add(bytes.len() as u64)).await?;
                 }
-                guest.wasi.filesystem().write(file, bytes, offset).await
+                guest.files.threads.forward(guest.wasi.filesystem().write(file, bytes, offset)).await
             })
         },
     )?;
@@ -36,7 +35,7 @@ pub(crate) fn add_to_linker<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Resu
         call(async move {
             let guest = &mut store.data_mut().fs();
             charge_length(guest, &file, size).await?;
-            guest.wasi.filesystem().set_size(file, size).await
+            guest.files.threads.forward(guest.wasi.filesystem().set_size(file, size)).await
         })
     })
 }
@@ -54,24 +53,6 @@ pub(crate) fn to_guest<T>(result: FsResult<T>) -> wasmtime::Result<(Result<T, Er
     },))
 }
 
-/// Performs `write-via-stream` or, without an offset, `append-via-stream`.
-pub(crate) fn write_stream(
-    guest: &mut FsState<'_>,
-    fd: Fd,
-    offset: Option<u64>,
-) -> FsResult<Resource<DynOutputStream>> {
-    let limited = find(guest, &fd);
-    let mut filesystem = guest.wasi.filesystem();
-    let stream = match offset {
-        Some(offset) => filesystem.write_via_stream(fd, offset)?,
-        None => filesystem.append_via_stream(fd)?,
-    };
-    let Some((quota, file)) = limited else { return Ok(stream) };
-    let (inner, threads) = (filesystem.table.delete(stream)?, guest.threads.clone());
-    let charged = ChargedStream { inner, file, offset, quota, threads, state: State::Forwarded };
-    Ok(filesystem.table.push(Box::new(charged) as DynOutputStream)?)
-}
-
 /// Returns the quota and the host's file of a descriptor, if it is subject to a quota.
 fn find(guest: &mut FsState<'_>, fd: &Fd) -> Option<(Arc<Quota>, Arc<File>)> {
     let file = match guest.wasi.filesystem().table.get(fd).ok()? {
@@ -84,7 +65,7 @@ fn find(guest: &mut FsState<'_>, fd: &Fd) -> Option<(Arc<Quota>, Arc<File>)> {
 /// Charges the extension of a file to a length.
 pub(crate) async fn charge_length(guest: &mut impl WithGuest, fd: &Fd, length: u64) -> FsResult<()> {
     let Some((quota, file)) = guest.with(|guest| find(guest, fd)) else { return Ok(()) };
-    let threads = guest.with(|guest| guest.threads.clone());
+    let threads = guest.threads();
     let fits = quota.charge(growth(&file, Some(0), length), &threads).await;
     if fits { Ok(()) } else { Err(ErrorCode::InsufficientSpace.into()) }
 }

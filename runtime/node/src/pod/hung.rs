@@ -1,0 +1,86 @@
+//! Keeps a volume that does not respond from blocking a pod's deletion, and from using more threads with each new pod.
+
+use std::pin::{Pin, pin};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use husk_engine::internal::FileThreads;
+use k8s_openapi::api::core::v1::PodSpec;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+/// Time after which a wait for a pod's volumes is reported.
+pub(crate) const WARNING_DELAY: Duration = Duration::from_secs(30);
+/// Time for which cancelled work can still complete.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of abandoned calls at which further pods with the same volumes wait.
+const MAX_ABANDONED_CALLS: usize = 16;
+
+pub(crate) const MESSAGE: &str = "a volume of the pod does not respond; check its disk or file server";
+
+/// The shares whose calls have outlived their pods, with the [`sources`] of those pods.
+static ABANDONED: Mutex<Vec<(String, FileThreads)>> = Mutex::new(Vec::new());
+
+/// Waits for work that uses a pod's volumes. Returns `None` if it is cancelled while a call does not return.
+pub(crate) async fn wait_for<T>(
+    work: Pin<&mut (dyn Future<Output = T> + Send)>,
+    threads: &FileThreads,
+    cancelled: &Notify,
+    warn: &(dyn Fn() + Sync),
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        output = work => Some(output),
+        () = wait_until_abandoned(threads, cancelled, warn) => None,
+    }
+}
+
+async fn wait_until_abandoned(threads: &FileThreads, cancelled: &Notify, warn: &(dyn Fn() + Sync)) {
+    let mut cancelled = pin!(cancelled.notified());
+    while tokio::time::timeout(WARNING_DELAY, &mut cancelled).await.is_err() {
+        if threads.calls() > 0 {
+            warn();
+        }
+    }
+
+    loop {
+        sleep(CANCEL_TIMEOUT).await;
+        if threads.calls() > 0 {
+            return;
+        }
+    }
+}
+
+/// Records the calls that a pod still has in progress, and for which nothing waits any longer.
+pub(crate) fn abandon(metadata: &ObjectMeta, spec: Option<&PodSpec>, threads: FileThreads) {
+    if threads.calls() > 0 {
+        abandoned().push((sources(metadata, spec), threads));
+    }
+}
+
+/// Fails if earlier pods with the same volumes, such as the runs of a CronJob, have left too many calls behind.
+pub(crate) fn check(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> Result<(), String> {
+    let own = sources(metadata, spec);
+    let calls: usize = abandoned().iter().filter(|(sources, _)| *sources == own).map(|(_, it)| it.calls()).sum();
+    if own.is_empty() || calls < MAX_ABANDONED_CALLS {
+        return Ok(());
+    }
+    Err(format!("{own}: {calls} file system calls of earlier pods have not returned; check the disk or file server"))
+}
+
+/// Returns the host paths and the claims of a pod.
+fn sources(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> String {
+    let namespace = metadata.namespace.as_deref().unwrap_or_default();
+    let sources = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten()).filter_map(|volume| {
+        let claim = volume.persistent_volume_claim.as_ref().map(|claim| format!("{namespace}/{}", claim.claim_name));
+        volume.host_path.as_ref().map(|source| source.path.clone()).or(claim)
+    });
+    Vec::from_iter(sources).join(", ")
+}
+
+fn abandoned() -> MutexGuard<'static, Vec<(String, FileThreads)>> {
+    let mut all = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);
+    all.retain(|(_, threads)| threads.calls() > 0);
+    all
+}
