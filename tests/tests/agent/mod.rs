@@ -33,6 +33,7 @@ mod flags;
 mod full_disk;
 mod full_node;
 mod guards;
+mod hung_volumes;
 mod image_faults;
 mod image_paths;
 mod images;

@@ -4,6 +4,8 @@
 //! FUSE connection closes. The server's thread therefore shares neither its descriptors nor the mount namespace with
 //! them, so that its own exit closes the connection and waits for nothing.
 
+mod watched;
+
 use std::ffi::CString;
 use std::fs::File;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -16,6 +18,8 @@ use std::thread;
 
 use husk_test_support::hosts::check;
 use husk_tests::card::{Card, IoError};
+
+pub(crate) use self::watched::WatchedShare;
 
 pub(crate) const DEVICE: &str = "/dev/fuse";
 

@@ -46,6 +46,7 @@ const SLOW: &[(&str, &str, &[&str])] = &[
             "evictions::",
             "examples::",
             "full_disk::",
+            "hung_volumes::hung_",
             "joining::",
             "many_crashes::",
             "many_pods::",

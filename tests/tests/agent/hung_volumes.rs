@@ -1,0 +1,131 @@
+//! Only a pod's share of the file threads waits for its volumes.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use husk_prerequisites::{MOUNTS, built};
+use husk_test_support::world::{World, is_ready, shell};
+use serde_json::{Value, json};
+
+use crate::soak::disk::output_of;
+use crate::soak::fuse::{DEVICE, WatchedShare};
+use crate::soak::site::FUSE;
+
+/// The second value must be dropped first, because the agent cannot exit while a request hangs.
+fn world_with_share() -> Option<(World, WatchedShare)> {
+    // SAFETY: The call takes no pointers, and affects only this thread and what it starts.
+    let is_isolated = unsafe { libc::unshare(libc::CLONE_NEWNS) } == 0;
+
+    (MOUNTS.check(is_isolated) && FUSE.check(Path::new(DEVICE).exists())).then(|| {
+        output_of(Command::new("mount").args(["--make-rprivate", "/"]));
+        let world = World::new(&[]);
+        let watched = WatchedShare::mount(&world.path("share"));
+        (world, watched)
+    })
+}
+
+/// Returns a pod that has its working directory and its termination message in the volume `source`.
+fn with_volume(source: &Path, script: &str) -> Value {
+    let mut spec = shell(script);
+    // With a quota, the engine examines each file that the pod opens.
+    let limited = json!({"name": "limited", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}});
+    spec["volumes"] = json!([{"name": "share", "hostPath": {"path": source}}, limited]);
+
+    let container = &mut spec["containers"][0];
+    container["volumeMounts"] = json!([{"name": "share", "mountPath": "/share"}]);
+    container["workingDir"] = json!("/share");
+    container["terminationMessagePath"] = json!("/share/message");
+    spec
+}
+
+fn exec(script: &str) -> Value {
+    json!({"exec": {"command": ["sh", "-c", script]}})
+}
+
+fn run_to_success(world: &mut World, name: &str, mut spec: Value) {
+    spec["restartPolicy"] = json!("Never");
+    world.create(name, &spec);
+
+    let pod = world.pod_until(name, |pod| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")));
+    assert_eq!(pod["status"]["phase"], "Succeeded", "{:?}", world.container_log(name, "app"));
+}
+
+#[test]
+fn only_file_threads_use_a_volume() {
+    let Some((mut world, watched)) = world_with_share() else { return };
+    let dir = world.path("share");
+
+    let mut component =
+        with_volume(&dir, "set -e; cat a /single; echo 1 >a; echo 2 >>a; touch a; chmod 600 a; ls -l; df; sleep 2");
+    let container = &mut component["containers"][0];
+    container["lifecycle"] = json!({"postStart": exec("cat a")});
+    let single = json!({"name": "share", "mountPath": "/single", "subPath": "a"});
+    container["volumeMounts"].as_array_mut().expect("a list").push(single);
+    run_to_success(&mut world, "component", component);
+
+    fs::write(world.path("module.wat"), include_str!("hung_volumes.wat")).expect("written");
+    let operations = ["write /share/a one", "append /share/a two", "read /share/a", "size /share/a", "list /share"];
+    for (name, image) in [("module", world.path("module.wat")), ("p3", built::guest("p3-tool.wasm"))] {
+        let mut spec = with_volume(&dir, "");
+        let args = operations.map(|operation| format!("file {operation}"));
+        let mounts = spec["containers"][0]["volumeMounts"].take();
+        spec["containers"][0] = json!({"name": "app", "image": image, "args": args, "volumeMounts": mounts});
+        run_to_success(&mut world, name, spec);
+    }
+
+    assert!(world.container_log("p3", "app").expect("a log").starts_with("remote\n"));
+    assert_eq!(watched.threads(), ["pod-files"]);
+}
+
+#[test]
+fn hung_volume_stops_only_its_pods() {
+    let Some((mut world, watched)) = world_with_share() else { return };
+    let dir = world.path("share");
+    let mut probed = with_volume(&dir, "exec 3>>a; sleep 1000");
+    probed["containers"][0]["lifecycle"] = json!({"preStop": exec("cat a")});
+    let mut restarted = probed.clone();
+    let probe = json!({"exec": {"command": ["cat", "a"]}, "periodSeconds": 1, "failureThreshold": 6});
+    probed["containers"][0]["readinessProbe"] = probe.clone();
+    restarted["containers"][0]["livenessProbe"] = probe;
+
+    for (name, spec) in [("probed", &probed), ("restarted", &restarted)] {
+        world.create(name, spec);
+        world.pod_until(name, is_ready);
+    }
+    watched.share.hang();
+    world.create("late", &probed);
+    world.pod_until("probed", |pod| !is_ready(pod));
+    world.pod_until("restarted", |pod| pod["status"]["containerStatuses"][0]["state"]["running"].is_null());
+
+    // This pod has the same template for its root.
+    let neighbour = with_volume(&world.path("healthy"), "echo 1 >a && echo 1 >/tmp/a");
+    run_to_success(&mut world, "neighbour", neighbour);
+    world.event("late", "FailedMount", "does not respond");
+
+    let names = ["probed", "restarted", "late"];
+    names.iter().for_each(|name| world.delete(name));
+    names.iter().for_each(|name| world.wait_until_gone(name));
+    assert_eq!(watched.threads(), ["pod-files"]);
+}
+
+#[test]
+fn successive_pods_leave_a_limited_number_of_calls() {
+    let Some((mut world, watched)) = world_with_share() else { return };
+    let spec = with_volume(&world.path("share"), "sleep 1000");
+    watched.share.hang();
+
+    let names = Vec::from_iter((0..16).map(|run| format!("run-{run}")));
+    for name in &names {
+        world.create(name, &spec);
+        world.pod_until(name, |pod| pod["status"]["startTime"].is_string());
+        world.delete(name);
+    }
+    names.iter().for_each(|name| world.wait_until_gone(name));
+    world.create("next", &spec);
+    world.event("next", "FailedMount", "16 file system calls of earlier pods have not returned");
+
+    // The unmount ends the calls, and uncovers an ordinary directory.
+    drop(watched);
+    world.wait_until_running("next");
+}

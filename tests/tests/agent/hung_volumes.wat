@@ -1,0 +1,50 @@
+;; Makes each preview 1 call on a file of the first volume, and exits with a second file still open.
+(module
+  (import "wasi_snapshot_preview1" "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_pread" (func $pread (param i32 i32 i32 i64 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_pwrite" (func $pwrite (param i32 i32 i32 i64 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_seek" (func $seek (param i32 i64 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_fdstat_get" (func $flags (param i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_filestat_get" (func $stat (param i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_filestat_set_size" (func $resize (param i32 i64) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_filestat_set_times" (func $touch (param i32 i64 i64 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_sync" (func $sync (param i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_datasync" (func $datasync (param i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_close" (func $close (param i32) (result i32)))
+  (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") 1)
+  (data (i32.const 0) "share/file")
+  ;; A buffer of 16 bytes at address 32.
+  (data (i32.const 16) "\20\00\00\00\10")
+
+  (func $ok (param $errno i32) (if (local.get $errno) (then unreachable)))
+
+  (func $file (result i32)
+    (call $ok (call $open (i32.const 3) (i32.const 0) (i32.const 0) (i32.const 10) (i32.const 0)
+      (i64.const 66) (i64.const 0) (i32.const 0) (i32.const 64)))
+    (i32.load (i32.const 64)))
+
+  (func (export "_start") (local $fd i32)
+    (local.set $fd (call $file))
+    (call $ok (call $read (local.get $fd) (i32.const 16) (i32.const 1) (i32.const 64)))
+    (call $ok (call $write (local.get $fd) (i32.const 16) (i32.const 1) (i32.const 64)))
+    (call $ok (call $pread (local.get $fd) (i32.const 16) (i32.const 1) (i64.const 0) (i32.const 64)))
+    (call $ok (call $pwrite (local.get $fd) (i32.const 16) (i32.const 1) (i64.const 0) (i32.const 64)))
+    (call $ok (call $seek (local.get $fd) (i64.const 0) (i32.const 2) (i32.const 64)))
+    (call $ok (call $flags (local.get $fd) (i32.const 64)))
+    (call $ok (call $stat (local.get $fd) (i32.const 64)))
+    (call $ok (call $resize (local.get $fd) (i64.const 1)))
+    (call $ok (call $touch (local.get $fd) (i64.const 0) (i64.const 0) (i32.const 10)))
+    (call $ok (call $sync (local.get $fd)))
+    (call $ok (call $datasync (local.get $fd)))
+
+    ;; Wait until the file is readable, or for a minute.
+    (i32.store (i32.const 264) (i32.const 1))
+    (i32.store (i32.const 272) (local.get $fd))
+    (i64.store (i32.const 328) (i64.const 60000000000))
+    (call $ok (call $poll (i32.const 256) (i32.const 512) (i32.const 2) (i32.const 64)))
+
+    (call $ok (call $close (local.get $fd)))
+    (drop (call $file))))
