@@ -5,6 +5,8 @@ use std::io;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
+/// The `User-Agent` header of downloads and of requests for a tunnel.
+pub const USER_AGENT: &str = concat!("husk/", env!("CARGO_PKG_VERSION"));
 /// Maximum size of a proxy's response to `CONNECT`, in bytes.
 const MAX_TUNNEL_RESPONSE: usize = 8 << 10;
 /// All characters except for the unreserved ones of RFC 3986.
@@ -29,7 +31,8 @@ pub async fn open_tunnel<S>(stream: &mut S, authority: &str, credentials: Option
 where
     S: AsyncRead + AsyncWrite + Unpin + ?Sized,
 {
-    let mut request = format!("CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\n").into_bytes();
+    let mut request =
+        format!("CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\nUser-Agent: {USER_AGENT}\r\n").into_bytes();
     if let Some(credentials) = credentials {
         request.extend([b"Proxy-Authorization: ", credentials, b"\r\n"].concat());
     }
@@ -69,7 +72,9 @@ mod tests {
             let mut stream = tokio::io::join(response.as_bytes(), Vec::new());
             assert_eq!(open_tunnel(&mut stream, "a:1", Some(b"Basic x")).await.expect("in memory"), expected);
             assert_eq!(stream.reader().len(), unread);
-            assert_eq!(stream.writer(), b"CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\nProxy-Authorization: Basic x\r\n\r\n");
+
+            let headers = format!("Host: a:1\r\nUser-Agent: {USER_AGENT}\r\nProxy-Authorization: Basic x");
+            assert_eq!(stream.writer(), format!("CONNECT a:1 HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes());
         }
     }
 }

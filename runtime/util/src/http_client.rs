@@ -3,7 +3,7 @@
 //! hyper is compiled again for each type of stream, body and executor. All three are erased here, so that the executable
 //! contains each protocol once.
 
-use std::io;
+use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -20,7 +20,19 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub type Driver = BoxFuture<hyper::Result<()>>;
 
 /// The body of a request. The default is empty.
-pub type Body = UnsyncBoxBody<Bytes, io::Error>;
+pub type Body = UnsyncBoxBody<Bytes, BodyError>;
+
+/// The error of a [`Body`]. hyper reports the original error as the source of its own.
+///
+/// With a bare box, rustc cannot prove that the futures of a connection are `Send`.
+#[derive(Debug)]
+pub struct BodyError(Box<dyn Error + Send + Sync>);
+
+impl From<BodyError> for Box<dyn Error + Send + Sync> {
+    fn from(error: BodyError) -> Self {
+        error.0
+    }
+}
 
 /// A connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -54,9 +66,9 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executo
 pub fn erase<B>(body: B) -> Body
 where
     B: hyper::body::Body<Data = Bytes> + Send + 'static,
-    B::Error: std::error::Error + Send + Sync,
+    B::Error: Error + Send + Sync,
 {
-    body.map_err(io::Error::other).boxed_unsync()
+    body.map_err(|error| BodyError(Box::new(error))).boxed_unsync()
 }
 
 /// Returns a body of known length.

@@ -87,7 +87,7 @@ pub mod internal {
     pub use crate::block_cache::CachingAllocator;
     pub use crate::disk_fault::{is_disk_fault, refuses_writes};
     pub use crate::heap::trim_heap;
-    pub use crate::http::{Tunnel, open_tunnel, percent_encode};
+    pub use crate::http::{Tunnel, USER_AGENT, open_tunnel, percent_encode};
     pub use crate::inodes::{has_space, separate_inode};
     pub use crate::interner::Interner;
     pub use crate::limited::{check_size, read_file_limited, read_limited};

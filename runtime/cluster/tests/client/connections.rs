@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use husk_cluster::{Backoff, CertificateManager, Client, Error, JoinConfig};
 use husk_control_plane::Authority;
+use husk_util::internal::USER_AGENT;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -208,7 +209,8 @@ async fn proxy_url_and_path_prefix_are_used() {
     let client = Client::new(credentials(&credentials(&kubeconfig.to_string()).to_kubeconfig()));
     tokio::spawn(async move { client.get("/a").await });
     let (mut socket, _) = soon(proxy.accept()).await.expect("a client");
-    let expected = format!("CONNECT 127.0.0.1:{port} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\n\r\n");
+    let expected =
+        format!("CONNECT 127.0.0.1:{port} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nUser-Agent: {USER_AGENT}\r\n\r\n");
     let mut request = vec![0; expected.len()];
     soon(socket.read_exact(&mut request)).await.expect("a request");
     assert_eq!(request, expected.as_bytes());

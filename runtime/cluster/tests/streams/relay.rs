@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
 use husk_cluster::{Client, Credentials, Identity, Relay, RelayConfig};
 use husk_control_plane::Link;
+use husk_util::internal::USER_AGENT;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::{Request, Response};
@@ -229,7 +230,7 @@ async fn tunnel_uses_the_proxy() {
         Device::behind(fleet.address, "n1", Client::new(Credentials::read(&file).expect("a kubeconfig"))).await;
 
     let (mut socket, _) = within("a connection", proxy.accept()).await.expect("a connection");
-    let expected = format!("CONNECT {0} HTTP/1.1\r\nHost: {0}\r\n\r\n", fleet.address);
+    let expected = format!("CONNECT {0} HTTP/1.1\r\nHost: {0}\r\nUser-Agent: {USER_AGENT}\r\n\r\n", fleet.address);
     let mut request = vec![0; expected.len()];
     within("a request", socket.read_exact(&mut request)).await.expect("a request");
     assert_eq!(request, expected.as_bytes());

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use husk_util::internal::ReceiveWindow;
-use reqwest::header::{ACCEPT, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, RANGE};
-use reqwest::{Method, Response, StatusCode, Url};
+use hyper::header::{ACCEPT, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, RANGE};
+use hyper::{Method, StatusCode};
+use url::Url;
 
 use super::failure::{Failure, PullErrorKind, Retry};
+use super::http::Response;
 use super::keyring::Login;
 use super::rejection::Rejection;
 use super::session::Session;
-use super::transport::{Transport, receive_window};
+use super::transport::Transport;
 use crate::layout::MAX_DOCUMENT;
 use crate::{Digest, Reference, oci};
 
@@ -128,7 +130,7 @@ impl<'a> Registry<'a> {
         let response = self.session.send(Method::GET, &url, &header(RANGE, &format!("bytes={from}-"))).await?;
         let response = match response.status() {
             StatusCode::PARTIAL_CONTENT if range_start(&response).is_none_or(|start| start == from) => {
-                return Ok(BlobStream { window: receive_window(&response), response, is_resumed: true });
+                return Ok(BlobStream { window: response.receive_window(), response, is_resumed: true });
             }
             // The server cannot send this range, so start over.
             StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
@@ -137,7 +139,7 @@ impl<'a> Registry<'a> {
             _ => response,
         };
         if response.status().is_success() {
-            return Ok(BlobStream { window: receive_window(&response), response, is_resumed: false });
+            return Ok(BlobStream { window: response.receive_window(), response, is_resumed: false });
         }
         let server = self.session.transport.server(response.url());
         match self.failure(response, false).await {

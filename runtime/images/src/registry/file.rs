@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use husk_util::internal::{ReceiveWindow, Uplink};
-use reqwest::header::{CONTENT_RANGE, RANGE};
-use reqwest::{Response, StatusCode};
+use hyper::header::{AUTHORIZATION, CONTENT_RANGE, HeaderMap, HeaderValue, LOCATION, RANGE};
+use hyper::{Method, StatusCode};
 use tokio::runtime::Runtime;
+use url::Url;
 
-use super::proxy::{ProxySettings, client_builder};
+use super::http::{Client, Error, MAX_REDIRECTS, Response, take_credentials};
+use super::proxy::ProxySettings;
 use super::tls::{self, Trust};
-use super::transport::{USER_AGENT, receive_window, root_cause};
+use super::transport::root_cause;
 use crate::message::one_line;
 
 /// Maximum time to wait for a connection, a response or more data.
@@ -52,15 +54,9 @@ impl HttpFile {
     fn open_through(proxy: Option<&ProxySettings>, url: &str, offset: u64, ca: Option<&str>) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let tls = tls::client_config(Trust::CaFileAndSystem, ca, None).map_err(invalid_input)?;
-        let response = runtime.block_on(async {
-            // After a redirect, `Referer` would pass the URL's query to another server.
-            let builder = client_builder(tls, proxy)?.referer(false).connect_timeout(TIMEOUT);
-            let client = builder.read_timeout(TIMEOUT).user_agent(USER_AGENT).build()?;
-            let request = client.get(url);
-            let request = if offset > 0 { request.header(RANGE, format!("bytes={offset}-")) } else { request };
-            request.send().await
-        });
-        let response = response.map_err(describe)?;
+        let client = Client::new(tls, proxy).map_err(describe)?;
+        let response = runtime.block_on(get(&client, url, offset)).map_err(describe)?;
+
         let (start, size) = match response.status() {
             StatusCode::OK => (0, response.content_length()),
             StatusCode::PARTIAL_CONTENT => content_range(&response)
@@ -72,7 +68,7 @@ impl HttpFile {
                 return Err(io::Error::new(kind, format!("the server responded with {status}")));
             }
         };
-        let mut file = Self { window: receive_window(&response), response, chunk: Bytes::new(), size, runtime };
+        let mut file = Self { window: response.receive_window(), response, chunk: Bytes::new(), size, runtime };
         io::copy(&mut file.by_ref().take(offset - start), &mut io::sink())?;
         Ok(file)
     }
@@ -86,7 +82,7 @@ impl HttpFile {
 impl Read for HttpFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.chunk.is_empty() {
-            match self.runtime.block_on(self.response.chunk()).map_err(describe)? {
+            match self.runtime.block_on(self.response.chunk(TIMEOUT)).map_err(describe)? {
                 Some(chunk) => self.chunk = chunk,
                 None => return Ok(0),
             }
@@ -96,6 +92,32 @@ impl Read for HttpFile {
         self.chunk.copy_to_slice(&mut buffer[..length]);
         Ok(length)
     }
+}
+
+/// Requests a URL from `offset` and follows redirects. Its credentials are sent until a redirect leaves its origin.
+async fn get(client: &Client, url: &str, offset: u64) -> Result<Response, Error> {
+    let mut url = Url::parse(url).map_err(Error::invalid)?;
+    let mut headers = HeaderMap::new();
+    if let Some(credentials) = take_credentials(&mut url) {
+        headers.insert(AUTHORIZATION, credentials);
+    }
+    if offset > 0 {
+        headers.insert(RANGE, HeaderValue::from_str(&format!("bytes={offset}-")).map_err(Error::invalid)?);
+    }
+
+    for _ in 0..=MAX_REDIRECTS {
+        let response = client.send(Method::GET, &url, headers.clone(), Bytes::new(), TIMEOUT).await?;
+        let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+        let location = response.headers().get(LOCATION).filter(|_| is_redirect);
+        let next = location.and_then(|location| url.join(str::from_utf8(location.as_bytes()).ok()?).ok());
+        let Some(next) = next else { return Ok(response) };
+
+        if next.origin() != url.origin() {
+            headers.remove(AUTHORIZATION);
+        }
+        url = next;
+    }
+    Err(Error::invalid("too many redirects"))
 }
 
 /// Returns the first byte and the complete length in `Content-Range: bytes FIRST-LAST/LENGTH`.
@@ -109,8 +131,7 @@ fn invalid_input(message: String) -> io::Error {
     io::Error::new(ErrorKind::InvalidInput, message)
 }
 
-pub(super) fn describe(error: reqwest::Error) -> io::Error {
-    let (is_permanent, error) = (error.is_builder() || error.is_redirect(), error.without_url());
+pub(super) fn describe(error: Error) -> io::Error {
     let cause = root_cause(&error);
     let message = one_line(&cause.downcast_ref().map_or_else(|| cause.to_string(), tls::describe));
     match cause.downcast_ref::<tokio_rustls::rustls::Error>() {
@@ -120,7 +141,7 @@ pub(super) fn describe(error: reqwest::Error) -> io::Error {
         Some(tokio_rustls::rustls::Error::InvalidMessage(_)) => {
             io::Error::other(format!("{message} (if the server does not use TLS, use an http:// URL)"))
         }
-        _ if is_permanent => invalid_input(message),
+        _ if matches!(error, Error::Invalid(_)) => invalid_input(message),
         _ => io::Error::other(message),
     }
 }

@@ -17,6 +17,8 @@ mod file;
 #[cfg(feature = "pull")]
 mod finished;
 mod helper;
+#[cfg(feature = "pull")]
+mod http;
 mod keyring;
 #[cfg(feature = "pull")]
 mod linux;

@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use husk_util::internal::Uplink;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Client, Url};
+use hyper::Method;
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use tokio::time::Instant;
+use url::Url;
 
-use super::proxy::{ProxySettings, client_builder};
+use super::http::{Client, Error, take_credentials};
+use super::proxy::ProxySettings;
 use super::tls::{self, Trust};
 
 /// Maximum time for one request.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Time for which a connection stays open. A TLS handshake costs more than most documents.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of bytes of a response that are read, so that its connection can be used again.
 const MAX_RESPONSE: usize = 64 << 10;
 
@@ -21,6 +23,7 @@ pub struct Poster {
     /// The client that uses the proxy, if there is one, and then one that does not.
     routes: Vec<Client>,
     base: Url,
+    headers: HeaderMap,
 }
 
 impl Poster {
@@ -30,32 +33,37 @@ impl Poster {
         headers: impl Iterator<Item = (&'a str, &'a str)>,
         uplink: &Uplink,
     ) -> Result<Self, String> {
-        let base = Url::parse(base).map_err(|error| format!("the URL is not valid: {error}"))?;
-        let header = |(name, value): (&str, &str)| {
+        let mut base = Url::parse(base).map_err(|error| format!("the URL is not valid: {error}"))?;
+
+        let mut map = HeaderMap::new();
+        for (name, value) in headers {
             let parsed = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
-            parsed.ok_or_else(|| format!("the header {name:?} is not valid"))
-        };
-        let headers: HeaderMap = headers.map(header).collect::<Result<_, _>>()?;
+            let (name, value) = parsed.ok_or_else(|| format!("the header {name:?} is not valid"))?;
+            map.insert(name, value);
+        }
+        if let Some(credentials) = take_credentials(&mut base) {
+            map.insert(AUTHORIZATION, credentials);
+        }
+
         let roots = uplink.read_roots().map_err(|error| format!("husk.otlp.caFile: {error}"))?;
         let tls = tls::client_config(Trust::CaFileAndSystem, roots.as_deref(), None)?;
 
-        let build = |proxy: Option<ProxySettings>| {
-            // A redirect could take the headers to another server.
-            let builder = client_builder(tls.clone(), proxy.as_ref())?.redirect(reqwest::redirect::Policy::none());
-            builder.default_headers(headers.clone()).timeout(TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT).build()
-        };
+        let build = |proxy: Option<ProxySettings>| Client::new(tls.clone(), proxy.as_ref());
         let routes = ProxySettings::from_uplink(uplink).map(Some).into_iter().chain([None]).map(build);
-        Ok(Self { routes: routes.collect::<Result<_, _>>().map_err(describe)?, base })
+        Ok(Self { routes: routes.collect::<Result<_, _>>().map_err(describe)?, base, headers: map })
     }
 
-    /// Posts to `path` below the URL, and returns the status code.
+    /// Posts to `path` below the URL, and returns the status code. A redirect is not followed, because it could take
+    /// the headers to another server.
     pub async fn post(&self, path: &str, body: &[u8]) -> Result<u16, String> {
         let mut url = self.base.clone();
         url.set_path(&format!("{}/{path}", self.base.path().trim_end_matches('/')));
 
         let mut failure = String::new();
         for client in &self.routes {
-            let mut response = match client.post(url.clone()).body(body.to_vec()).send().await {
+            let deadline = Instant::now() + TIMEOUT;
+            let body = Bytes::copy_from_slice(body);
+            let mut response = match client.send(Method::POST, &url, self.headers.clone(), body, TIMEOUT).await {
                 Ok(response) => response,
                 Err(error) => {
                     failure = describe(error);
@@ -65,7 +73,7 @@ impl Poster {
 
             let mut received = 0;
             while received < MAX_RESPONSE
-                && let Ok(Some(chunk)) = response.chunk().await
+                && let Ok(Some(chunk)) = response.chunk(deadline - Instant::now()).await
             {
                 received += chunk.len();
             }
@@ -75,6 +83,6 @@ impl Poster {
     }
 }
 
-fn describe(error: reqwest::Error) -> String {
+fn describe(error: Error) -> String {
     super::file::describe(error).to_string()
 }

@@ -2,7 +2,7 @@
 
 use husk_util::internal::Uplink;
 #[cfg(feature = "pull")]
-use reqwest::{ClientBuilder, NoProxy, Proxy};
+use hyper_util::client::proxy::matcher::Matcher;
 use serde::{Deserialize, Serialize};
 
 /// A copy of [`husk_util::internal::OwnProxy`] that can be passed to a puller.
@@ -20,19 +20,18 @@ impl ProxySettings {
     }
 }
 
-/// Starts a client that uses `proxy`, or else the proxy of the environment.
+/// Returns the rules of `proxy`, or else those of the environment.
 #[cfg(feature = "pull")]
-pub(super) fn client_builder(
-    tls: tokio_rustls::rustls::ClientConfig,
-    proxy: Option<&ProxySettings>,
-) -> reqwest::Result<ClientBuilder> {
-    let mut builder = ClientBuilder::new().tls_backend_preconfigured(tls);
-    let Some(settings) = proxy else { return Ok(builder) };
+pub(super) fn matcher(proxy: Option<&ProxySettings>) -> Result<Matcher, url::ParseError> {
+    let proxy = proxy.filter(|settings| !settings.http.is_empty() || !settings.https.is_empty());
+    let Some(settings) = proxy else { return Ok(Matcher::from_env()) };
 
-    let http = (!settings.http.is_empty()).then(|| Proxy::http(&settings.http));
-    let https = (!settings.https.is_empty()).then(|| Proxy::https(&settings.https));
-    for proxy in http.into_iter().chain(https) {
-        builder = builder.proxy(proxy?.no_proxy(NoProxy::from_string(&settings.no_proxy)));
-    }
-    Ok(builder)
+    // The matcher would silently ignore an invalid URL, or one whose password is not percent-encoded.
+    let normalize = |text: &str| match text {
+        "" => Ok(String::new()),
+        _ if text.contains("://") => url::Url::parse(text).map(String::from),
+        _ => url::Url::parse(&format!("http://{text}")).map(String::from),
+    };
+    let builder = Matcher::builder().http(normalize(&settings.http)?).https(normalize(&settings.https)?);
+    Ok(builder.no(&*settings.no_proxy).build())
 }

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use husk_util::internal::{check_size, read_limited};
-use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
-use reqwest::{Method, Response, Url};
+use hyper::Method;
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
+use url::Url;
 
 use super::access::RegistryAccess;
 use super::client::Registry;
 use super::config::Registries;
 use super::failure::{Failure, PullErrorKind, PullFailure};
+use super::http::Response;
 use super::keyring::Keyring;
 use super::packed;
 use super::pull::Pull;

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, SystemTime};
 
-use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
-use reqwest::{Response, Url};
+use hyper::header::{DATE, HeaderMap, RETRY_AFTER};
 use serde_json::Value;
+use url::Url;
 
 use super::failure::{Failure, Retry};
+use super::http::Response;
 use super::transport::Transport;
 use crate::message::one_line;
 

@@ -4,25 +4,25 @@
 //! node's clock, which may be wrong.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_auth::ChallengeParser;
 use husk_api::internal::go_json::{self, Shape};
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, WWW_AUTHENTICATE};
-use reqwest::{Method, Response, StatusCode, Url};
+use husk_util::internal::SmallMap;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, WWW_AUTHENTICATE};
+use hyper::{Method, StatusCode};
 use serde_json::Value;
+use url::Url;
 
 use super::failure::{Failure, PullErrorKind};
+use super::http::{MAX_REDIRECTS, Response, secret};
 use super::keyring::{Login, TOKEN_USER};
 use super::rejection::Rejection;
 use super::transport::Transport;
 use crate::Reference;
 
-/// Maximum number of redirects of one request.
-const MAX_REDIRECTS: usize = 10;
 /// Maximum size of a token server's response in bytes.
 const MAX_TOKEN_RESPONSE: u64 = 1 << 20;
 
@@ -34,7 +34,7 @@ pub(super) struct Session<'a> {
     /// The actions on the repository for which tokens are requested.
     pub(super) actions: &'static str,
     /// The last challenge of each origin, and the `Authorization` header that answers it.
-    authorizations: RefCell<BTreeMap<String, (Challenge, HeaderValue)>>,
+    authorizations: RefCell<SmallMap<String, (Challenge, HeaderValue)>>,
 }
 
 /// The credentials that a request may carry.
@@ -253,12 +253,6 @@ fn challenge(headers: &HeaderMap) -> Option<Challenge> {
 
 fn basic_authorization(login: &Login) -> Option<HeaderValue> {
     secret(&format!("Basic {}", STANDARD.encode(format!("{}:{}", login.username, login.password))))
-}
-
-fn secret(text: &str) -> Option<HeaderValue> {
-    let mut value = HeaderValue::from_str(text).ok()?;
-    value.set_sensitive(true);
-    Some(value)
 }
 
 /// Resolves a URL from a header, which may be relative.

@@ -5,19 +5,16 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use husk_util::internal::ReceiveWindow;
-use hyper_util::client::legacy::connect::HttpInfo;
-use reqwest::header::HeaderMap;
-use reqwest::{Client, ClientBuilder, Method, Response, Url, redirect};
+use hyper::Method;
+use hyper::header::HeaderMap;
 use tokio_rustls::rustls;
+use url::Url;
 
 use super::failure::{Failure, PullErrorKind, Retry};
-use super::proxy::client_builder;
+use super::http::{self, Client, Response};
 use super::pull::Pull;
 use super::tls::{self, Trust};
 use crate::message::one_line;
-
-pub(super) const USER_AGENT: &str = concat!("husk/", env!("CARGO_PKG_VERSION"));
 
 /// The HTTP clients of one pull.
 pub(super) struct Transport {
@@ -41,11 +38,9 @@ impl Transport {
         };
         let client = |trust, identity| {
             let tls = tls::client_config(trust, pull.ca.as_deref(), identity).map_err(failed)?;
-            client_builder(tls, pull.proxy.as_ref())
-                .map(|builder| builder.redirect(redirect::Policy::none()).user_agent(USER_AGENT))
-                .and_then(ClientBuilder::build)
+            Client::new(tls, pull.proxy.as_ref())
                 .map(|client| (client, trust))
-                .map_err(|error| failed(root_cause(&error).to_string()))
+                .map_err(|error| failed(error.to_string()))
         };
         let (scheme, registry, others) = match (pull.insecure, &pull.ca) {
             (true, _) => ("http", Trust::Any, Trust::Any),
@@ -81,16 +76,14 @@ impl Transport {
         body: &Bytes,
     ) -> Result<Response, Failure> {
         let (client, trust) = if self.is_registry(url) { &self.registry } else { &self.others };
-        let request = client.request(method, url.clone()).headers(headers);
-        let (request, timeout) =
-            if body.is_empty() { (request, self.timeout) } else { (request.body(body.clone()), self.upload_timeout) };
-        let error = match tokio::time::timeout(timeout, request.send()).await {
-            Ok(Ok(response)) => return Ok(response),
-            Ok(Err(error)) => error,
-            Err(_) => return Err(self.unreachable(url, &format!("no response within {timeout:?}"))),
+        let timeout = if body.is_empty() { self.timeout } else { self.upload_timeout };
+        let error = match client.send(method, url, headers, body.clone(), timeout).await {
+            Ok(response) => return Ok(response),
+            Err(http::Error::TimedOut) => return Err(self.unreachable(url, &format!("no response within {timeout:?}"))),
+            Err(error) => error,
         };
-        let is_connect = error.is_connect();
-        let error = error.without_url();
+
+        let is_connect = matches!(error, http::Error::Connect(_));
         let cause = root_cause(&error);
         let remedy = cause.downcast_ref::<rustls::Error>().and_then(|error| tls::remedy(error, *trust));
         let remedy = remedy.map(|remedy| format!("; {remedy}")).unwrap_or_default();
@@ -104,14 +97,15 @@ impl Transport {
 
     /// Returns the next chunk of a body, or `None` at its end. Fails if none arrives within `idle`.
     pub(super) async fn chunk(&self, response: &mut Response, idle: Duration) -> Result<Option<Bytes>, Failure> {
-        match tokio::time::timeout(idle, response.chunk()).await {
-            Ok(Ok(chunk)) => Ok(chunk),
-            Ok(Err(error)) => {
-                let detail = format!("download interrupted: {}", root_cause(&error.without_url()));
-                Err(self.unreachable(response.url(), &detail).with_retry(Retry::Cut))
+        response.chunk(idle).await.map_err(|error| match error {
+            http::Error::TimedOut => {
+                self.unreachable(response.url(), &format!("download interrupted: no data for {idle:?}"))
             }
-            Err(_) => Err(self.unreachable(response.url(), &format!("download interrupted: no data for {idle:?}"))),
-        }
+            error => {
+                let detail = format!("download interrupted: {}", root_cause(&error));
+                self.unreachable(response.url(), &detail).with_retry(Retry::Cut)
+            }
+        })
     }
 
     /// Reads a body until it ends or exceeds `limit` bytes.
@@ -129,11 +123,6 @@ impl Transport {
     pub(super) fn unreachable(&self, url: &Url, detail: &str) -> Failure {
         Failure::new(PullErrorKind::Away, format!("{} can't be reached: {detail}", self.server(url)))
     }
-}
-
-/// Returns the limiter for the connection that carries a response.
-pub(super) fn receive_window(response: &Response) -> ReceiveWindow {
-    ReceiveWindow::new(response.extensions().get::<HttpInfo>().map(|info| (info.local_addr(), info.remote_addr())))
 }
 
 /// Returns the innermost error. The outer errors add no detail.

@@ -3,6 +3,7 @@
 mod archives;
 mod auth;
 mod digests;
+mod http;
 mod layers;
 mod server;
 mod slow_links;

@@ -15,7 +15,7 @@ use crate::interop::server::{Response, Server};
 use crate::interop::support::{Image, Node};
 
 /// A certificate with its key.
-struct Identity {
+pub(super) struct Identity {
     params: CertificateParams,
     key: KeyPair,
     certificate: rcgen::Certificate,
@@ -23,7 +23,7 @@ struct Identity {
 
 impl Identity {
     /// Returns a self-signed CA certificate for the loopback address, as `openssl req -x509` makes it.
-    fn ca(name: &str) -> Self {
+    pub(super) fn ca(name: &str) -> Self {
         Self::ca_with(name, |_| {})
     }
 
@@ -44,12 +44,12 @@ impl Identity {
         Self { params, key, certificate }
     }
 
-    fn pem(&self) -> String {
+    pub(super) fn pem(&self) -> String {
         let text = base64::engine::general_purpose::STANDARD.encode(self.certificate.der());
         format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
     }
 
-    fn server_config(&self) -> Arc<ServerConfig> {
+    pub(super) fn server_config(&self) -> Arc<ServerConfig> {
         let key = PrivateKeyDer::Pkcs8(self.key.serialize_der().into());
         let builder =
             ServerConfig::builder_with_provider(ring::default_provider().into()).with_safe_default_protocol_versions();

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
+use husk_util::internal::http_client::{erase, start_http1};
 use hyper::header::PROXY_AUTHORIZATION;
 use hyper::{Request, Response, Uri};
-use hyper_util::rt::TokioIo;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use wasmtime_wasi::runtime::AbortOnDropJoinHandle;
@@ -114,10 +114,11 @@ impl Outbound {
             *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
         }
         let mut builder = hyper::client::conn::http1::Builder::new();
-        let (mut sender, connection) = builder.max_buf_size(MAX_HEAD).handshake(TokioIo::new(stream)).await?;
-        let mut connection = Some(Box::pin(connection));
+        builder.max_buf_size(MAX_HEAD);
+        let (mut sender, connection) = start_http1(builder, stream).await?;
+        let mut connection = Some(connection);
         let exchange = async {
-            let mut response = pin!(sender.send_request(request));
+            let mut response = pin!(sender.send_request(request.map(erase)));
             if let Some(running) = &mut connection {
                 tokio::select! {
                     biased;
@@ -129,7 +130,10 @@ impl Outbound {
             response.await
         };
         let response = timeout(options.first_byte_timeout.unwrap_or(READ_TIMEOUT), exchange).await;
-        let response = response.map_err(|_| Error::ConnectionReadTimeout)??;
+        let mut response = response.map_err(|_| Error::ConnectionReadTimeout)??;
+        // After a 101, this would keep the socket open beyond its reservation.
+        response.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();
+
         let driver = self.spawn(async move {
             let _reservation = reservation;
             if let Some(connection) = connection {

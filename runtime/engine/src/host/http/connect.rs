@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_util::internal::http_client::Stream;
 use husk_util::internal::{Tunnel, open_tunnel};
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use hyper::http::uri::Scheme;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -23,11 +23,6 @@ use crate::host::net::{HttpClient, Interface, LookupError, Protocol, ProxyUse, R
 
 /// Time after which the next address of a host is tried, if there is one.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A connection, with or without TLS.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Opens connections for one container.
 #[derive(Debug)]

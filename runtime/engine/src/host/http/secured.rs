@@ -4,9 +4,9 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use husk_util::internal::http_client::Stream;
 use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf};
 
-use super::connect::Stream;
 use crate::host::net::tls::Secured;
 
 impl Secured<Box<dyn Stream>> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use reqwest::Method;
+use hyper::Method;
 
 use super::{BASE, MAX_BLOB, OF, PACKED, is_worth_packing, tag_of};
 use crate::Digest;
