@@ -1,11 +1,11 @@
 //! Concurrency control for pulls: one pull per image at a time, at most the configured number in parallel, and a
 //! back-off for unreachable and rate-limited registries.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use husk_util::internal::SmallMap;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -27,22 +27,22 @@ pub(crate) struct PullLimiter {
 
 /// One lock per image name that is being pulled.
 #[derive(Debug, Default)]
-pub(crate) struct ImageLocks(Mutex<BTreeMap<String, Weak<AsyncMutex<()>>>>);
+pub(crate) struct ImageLocks(Mutex<SmallMap<String, Weak<AsyncMutex<()>>>>);
 
 /// Registries that were recently unreachable, with the time of the failure.
 #[derive(Debug, Default)]
-pub(crate) struct RegistryBackoff(Mutex<BTreeMap<String, Instant>>);
+pub(crate) struct RegistryBackoff(Mutex<SmallMap<String, Instant>>);
 
 /// A registry and the user names that a pull presents to it.
 type Account = (String, Vec<String>);
 
 /// The failures that came with `Retry-After`, each with the time until which it applies.
 #[derive(Debug, Default)]
-pub(crate) struct RateLimits(Mutex<BTreeMap<Account, (Instant, String)>>);
+pub(crate) struct RateLimits(Mutex<SmallMap<Account, (Instant, String)>>);
 
 /// The latest unusable download of each image name. It is not unpacked again while the name refers to it.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<BTreeMap<String, (Instant, Failure)>>);
+pub(crate) struct Refusals(Mutex<SmallMap<String, (Instant, Failure)>>);
 
 impl Refusals {
     pub(crate) fn record(&self, image: &Reference, failure: &Failure) {

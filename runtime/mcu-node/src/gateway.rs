@@ -19,7 +19,6 @@ mod transport;
 mod traps;
 mod upload;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -37,6 +36,7 @@ use husk_mcu_wire::bundle::DIGEST;
 use husk_mcu_wire::message::Subject;
 use husk_mcu_wire::node::{Area, Change, Order, Refusal, Request};
 use husk_node::internal::Remote;
+use husk_util::internal::SmallMap;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -108,7 +108,7 @@ struct Live {
     key: Option<SigningKey>,
     remote: Option<Remote>,
     /// The objects of the pods on the board, by their numbers.
-    pods: BTreeMap<u8, Shared>,
+    pods: SmallMap<u8, Shared>,
     usage: Option<NodeUsage>,
     previous_usage: Option<NodeUsage>,
 }

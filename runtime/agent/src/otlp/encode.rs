@@ -1,9 +1,9 @@
 //! The JSON encoding of OTLP requests. Each record becomes text at once, because a tree of all would take megabytes.
 
-use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use husk_apiserver::internal::{Exposition, Sample};
+use husk_util::internal::SmallMap;
 use serde_json::{Value, json};
 
 use super::logs::{Line, Origin};
@@ -13,9 +13,9 @@ const CUMULATIVE: u8 = 2;
 
 /// Returns an `ExportLogsServiceRequest`, with one resource per container.
 pub(super) fn logs(node: &str, lines: &[Line]) -> String {
-    let mut by_origin: BTreeMap<&Origin, Vec<String>> = BTreeMap::new();
+    let mut by_origin: SmallMap<&Origin, Vec<String>> = SmallMap::default();
     for Line { origin, line } in lines {
-        by_origin.entry(origin).or_default().push(
+        by_origin.get_or_insert_with(origin, Default::default).push(
             json!({
                 "timeUnixNano": nanoseconds(line.time),
                 "body": {"stringValue": String::from_utf8_lossy(&line.text)},
@@ -43,14 +43,14 @@ pub(super) fn logs(node: &str, lines: &[Line]) -> String {
 /// Returns an `ExportMetricsServiceRequest`. Each series keeps its Prometheus name, so a histogram arrives as its
 /// buckets, sum and count.
 pub(super) fn metrics(node: &str, exposition: &Exposition, time: SystemTime) -> String {
-    let mut by_name: BTreeMap<&str, (bool, Vec<String>)> = BTreeMap::new();
+    let mut by_name: SmallMap<&str, (bool, Vec<String>)> = SmallMap::default();
     for (family_name, family) in &exposition.0 {
         // JSON has no number for the others.
         for Sample { name, labels, value } in family.samples.iter().filter(|sample| sample.value.is_finite()) {
             let is_cumulative = family.kind == Some("counter") || (name != family_name && family.kind != Some("gauge"));
             let labels = attributes(labels.iter().map(|(label, value)| (label.as_str(), value.as_str())));
             let point = json!({"timeUnixNano": nanoseconds(time), "asDouble": value, "attributes": labels});
-            by_name.entry(name).or_insert((is_cumulative, Vec::new())).1.push(point.to_string());
+            by_name.get_or_insert_with(name, || (is_cumulative, Vec::new())).1.push(point.to_string());
         }
     }
 

@@ -1,6 +1,5 @@
 //! Follows the output of all containers, and buffers it for the next export.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use husk_apiserver::{Objects, PODS, StorageError};
 use husk_engine::Log;
 use husk_engine::internal::{RawLine, next_raw_line};
 use husk_node::container::logs::Logs;
+use husk_util::internal::SmallMap;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
@@ -107,13 +107,13 @@ impl LogBuffer {
 struct Followers<'a> {
     logs: &'a Logs,
     buffer: Arc<LogBuffer>,
-    by_pod: BTreeMap<String, BTreeMap<String, oneshot::Sender<()>>>,
+    by_pod: SmallMap<String, SmallMap<String, oneshot::Sender<()>>>,
     tasks: JoinSet<()>,
 }
 
 /// Adds the output of every container to `buffer`. Never returns.
 pub(super) async fn collect(objects: &Objects, logs: &Logs, buffer: Arc<LogBuffer>) {
-    let mut followers = Followers { logs, buffer, by_pod: BTreeMap::new(), tasks: JoinSet::new() };
+    let mut followers = Followers { logs, buffer, by_pod: SmallMap::default(), tasks: JoinSet::new() };
     loop {
         if let Err(error) = followers.watch(objects).await {
             tracing::debug!(%error, "listing the pods again");
@@ -144,7 +144,7 @@ impl Followers<'_> {
     /// Follows those containers of a pod that have a log by now.
     fn add(&mut self, pod: &Object) {
         let uid = uid_on_node(pod);
-        let known = self.by_pod.entry(uid.to_owned()).or_default();
+        let known = self.by_pod.get_or_insert_with(uid.to_owned(), Default::default);
 
         for name in pod.pod_spec().all_containers().map(|container| container.name()) {
             let Some(output) = self.logs.output(&uid.into(), name).filter(|_| !known.contains_key(name)) else {

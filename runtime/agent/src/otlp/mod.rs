@@ -7,7 +7,6 @@ mod encode;
 mod logs;
 mod queue;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -16,7 +15,7 @@ use husk_apiserver::internal::{Exposition, Sample, scrape_pods};
 use husk_apiserver::{Api, PODS};
 use husk_engine::task::spawn_blocking;
 use husk_images::internal::Poster;
-use husk_util::internal::Uplink;
+use husk_util::internal::{SmallMap, Uplink};
 use tokio::time::{Instant, sleep_until};
 
 use self::logs::LogBuffer;
@@ -43,7 +42,7 @@ struct Exporter {
     unsent: Vec<Batch>,
     poster: Option<Poster>,
     /// The last failure of each signal, until it ends. A receiver may take only one of them.
-    failures: BTreeMap<Signal, String>,
+    failures: SmallMap<Signal, String>,
 }
 
 /// Exports until the future is dropped.
@@ -61,7 +60,7 @@ pub(crate) async fn run(settings: OtlpSettings, uplink: Uplink, api: Api, node: 
         queue,
         unsent: Vec::new(),
         poster: None,
-        failures: BTreeMap::new(),
+        failures: SmallMap::default(),
     };
 
     tokio::select! {

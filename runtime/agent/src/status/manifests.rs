@@ -2,13 +2,13 @@
 //! or on the node if the file's pod is unknown. There is one event per pod and one for all unattributed files; the log
 //! has the details.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::time::Duration;
 
 use husk_api::static_pod::PodName;
 use husk_apiserver::{Involved, Objects};
 use husk_core::event::EventKind;
-use husk_util::internal::idle;
+use husk_util::internal::{SmallMap, idle};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, interval_at};
@@ -21,13 +21,13 @@ const REASON: &str = "FailedValidation";
 const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 
 /// The event message for each pod. The key `None` stands for the node.
-type Messages = BTreeMap<Option<PodName>, String>;
+type Messages = SmallMap<Option<PodName>, String>;
 
 /// Records events for manifest errors for as long as the agent runs. No event is recorded when an error is fixed.
 pub(crate) async fn report_errors(mut problems: watch::Receiver<Vec<ManifestProblem>>, objects: Objects, node: String) {
     let mut repeat = interval_at(Instant::now() + REPEAT_INTERVAL, REPEAT_INTERVAL);
     repeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut reported = Messages::new();
+    let mut reported = Messages::default();
     loop {
         tokio::select! {
             changed = idle(problems.changed()) => match changed {
@@ -35,10 +35,10 @@ pub(crate) async fn report_errors(mut problems: watch::Receiver<Vec<ManifestProb
                 // The static pod reconciler has stopped.
                 Err(_) => idle(std::future::pending()).await,
             },
-            _ = repeat.tick() => reported.clear(),
+            _ = repeat.tick() => reported = Messages::default(),
         }
         let messages_by_pod = messages_by_pod(&problems.borrow_and_update());
-        for (pod, message) in &messages_by_pod {
+        for (pod, message) in messages_by_pod.iter() {
             if reported.get(pod) != Some(message) {
                 record(&objects, &node, pod.as_ref(), message).await;
             }
@@ -49,13 +49,13 @@ pub(crate) async fn report_errors(mut problems: watch::Receiver<Vec<ManifestProb
 
 /// Returns one message per pod, with its first error and the number of further errors.
 fn messages_by_pod(problems: &[ManifestProblem]) -> Messages {
-    let mut by_pod: BTreeMap<Option<&PodName>, Vec<&ManifestProblem>> = BTreeMap::new();
+    let mut by_pod: SmallMap<Option<&PodName>, Vec<&ManifestProblem>> = SmallMap::default();
     for problem in problems {
         for pod in problem.pods.iter() {
-            by_pod.entry(Some(pod)).or_default().push(problem);
+            by_pod.get_or_insert_with(Some(pod), Default::default).push(problem);
         }
         if problem.pods.is_empty() {
-            by_pod.entry(None).or_default().push(problem);
+            by_pod.get_or_insert_with(None, Default::default).push(problem);
         }
     }
     by_pod.into_iter().map(|(pod, problems)| (pod.cloned(), message(pod, &problems))).collect()
@@ -106,6 +106,6 @@ mod tests {
         let node_message = "Errors in 10000 files of static pods, ignoring; the first: 0.yaml, document 1: is no manifest (and 9999 more)";
         let pod_message = "Error validating pod web from file, ignoring: 0.yaml, document 1: is no manifest";
         assert_eq!(messages, [(None, node_message.to_owned()), (Some(web), pod_message.to_owned())]);
-        assert_eq!(messages_by_pod(&[]), Messages::new());
+        assert_eq!(messages_by_pod(&[]), Messages::default());
     }
 }

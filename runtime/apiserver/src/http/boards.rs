@@ -1,8 +1,8 @@
 //! `/husk/boards/NAME`, below which a gateway serves the API of each of its microcontrollers.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use husk_util::internal::SmallMap;
 use hyper::Request;
 use hyper::body::Incoming;
 use serde_json::json;
@@ -15,10 +15,10 @@ const PREFIX: &str = "/husk/boards";
 
 /// The APIs by the names of their nodes.
 #[derive(Default)]
-pub(crate) struct Boards(Mutex<BTreeMap<String, Api>>);
+pub(crate) struct Boards(Mutex<SmallMap<String, Api>>);
 
 impl Boards {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Api>> {
+    fn lock(&self) -> MutexGuard<'_, SmallMap<String, Api>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

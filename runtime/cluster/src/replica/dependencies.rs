@@ -2,12 +2,13 @@
 //!
 //! A node may read such an object only by name, and only while one of its pods refers to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::internal::view;
 use husk_apiserver::BoxFuture;
+use husk_util::internal::SmallMap;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -41,16 +42,16 @@ pub(super) enum Readiness {
 /// The tasks and their progress.
 #[derive(Default)]
 pub(super) struct Dependencies {
-    tasks: BTreeMap<Reference, Task>,
+    tasks: SmallMap<Reference, Task>,
     /// The references that are ready or have failed.
-    pub(super) states: watch::Sender<BTreeMap<Reference, Readiness>>,
+    pub(super) states: watch::Sender<SmallMap<Reference, Readiness>>,
 }
 
 /// The handle through which a task reports whether its object is stored.
 #[derive(Clone)]
 pub(crate) struct Progress {
     reference: Reference,
-    states: watch::Sender<BTreeMap<Reference, Readiness>>,
+    states: watch::Sender<SmallMap<Reference, Readiness>>,
     failures: u32,
 }
 
@@ -65,8 +66,8 @@ impl Dependencies {
             false
         });
         for reference in wanted {
-            self.tasks.entry(reference).or_insert_with_key(|reference| {
-                let progress = Progress { reference: reference.clone(), states: self.states.clone(), failures: 0 };
+            self.tasks.get_or_insert_with(reference.clone(), || {
+                let progress = Progress { reference, states: self.states.clone(), failures: 0 };
                 Task::spawn("cluster-reference", context, move |context| maintain(context, progress.clone()))
             });
         }

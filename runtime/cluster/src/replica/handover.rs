@@ -12,13 +12,14 @@ pub(super) mod report;
 mod rules;
 pub(super) mod trials;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use husk_api::internal::{trial, view};
 use husk_api::replica::{HAND_OVER, HELD, is_replica};
 use husk_apiserver::PODS;
 use husk_apiserver::internal::Object;
+use husk_util::internal::SmallMap;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
@@ -47,7 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub(super) struct HandOvers {
     /// The held replicas, each with its wait if it has no successor.
-    held: BTreeMap<Name, Option<Wait>>,
+    held: SmallMap<Name, Option<Wait>>,
     pub(super) preparations: Preparations,
     /// The names whose removal from the cluster the node has seen, and not yet acted on. A pod that is merely missing
     /// from a list may have been lost in the restore of a backup.
@@ -116,7 +117,7 @@ impl PodLoop {
         if let Some(wait) = wait {
             self.hold(name, local, wait).await?;
         }
-        self.hand_overs.held.entry(name.clone()).or_default();
+        self.hand_overs.held.get_or_insert_with(name.clone(), Default::default);
         if is_same && let Some(step) = delete(remote) {
             self.perform(step, name, remote, local).await?;
         }

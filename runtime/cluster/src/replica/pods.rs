@@ -8,7 +8,7 @@ use husk_api::internal::view;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{PODS, StorageError};
 use husk_core::spec::ResourceList;
-use husk_util::internal::idle;
+use husk_util::internal::{SmallMap, idle};
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -43,7 +43,7 @@ pub(super) struct PodLoop {
     pub(super) queue: WorkQueue,
     /// The pods that wait for their references, the Services or the Node.
     pub(super) waiting: BTreeSet<Name>,
-    pub(super) pacers: BTreeMap<Name, Pacer>,
+    pub(super) pacers: SmallMap<Name, Pacer>,
     /// The uid of the pod whose deletion the node has confirmed last.
     pub(super) last_deleted: Option<String>,
     pub(super) muter: Muter,
@@ -55,7 +55,7 @@ pub(super) struct PodLoop {
     /// Whether unused namespaces have been removed. This is done once, so that short-lived pods cause no churn.
     has_pruned_namespaces: bool,
     /// The requests of the node's pods that the cluster does not know.
-    local_requests: BTreeMap<Name, ResourceList>,
+    local_requests: SmallMap<Name, ResourceList>,
 }
 
 impl PodLoop {
@@ -69,14 +69,14 @@ impl PodLoop {
             hand_overs: HandOvers::default(),
             queue: WorkQueue::default(),
             waiting: BTreeSet::new(),
-            pacers: BTreeMap::new(),
+            pacers: SmallMap::default(),
             last_deleted: None,
             muter: Muter::default(),
             dependencies: Dependencies::default(),
             has_new_references: false,
             needs_pruning: true,
             has_pruned_namespaces: false,
-            local_requests: BTreeMap::new(),
+            local_requests: SmallMap::default(),
         }
     }
 

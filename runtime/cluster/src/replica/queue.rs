@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use husk_util::internal::SmallMap;
 use tokio::time::Instant;
 
 use crate::json::Name;
@@ -18,7 +19,7 @@ const MAX_TRANSIENT_DELAY: Duration = Duration::from_secs(30);
 pub(super) struct WorkQueue {
     ready: VecDeque<Name>,
     delayed: BTreeMap<Name, Instant>,
-    backoffs: BTreeMap<Name, Backoff>,
+    backoffs: SmallMap<Name, Backoff>,
 }
 
 impl WorkQueue {
@@ -59,7 +60,7 @@ impl WorkQueue {
             self.backoffs.remove(&name);
             return;
         };
-        let backoff = self.backoffs.entry(name.clone()).or_insert_with(|| Backoff::new(FIRST_DELAY, MAX_DELAY));
+        let backoff = self.backoffs.get_or_insert_with(name.clone(), || Backoff::new(FIRST_DELAY, MAX_DELAY));
         let mut delay = backoff.delay_after(error);
         if error.is_transient() {
             delay = delay.min(crate::jitter(MAX_TRANSIENT_DELAY.max(error.retry_after().unwrap_or_default()), 0.25));

@@ -179,7 +179,7 @@ impl PodLoop {
         let request = json!({"metadata": {"uid": uid_of(remote)}, "status": patch});
 
         let now = Instant::now();
-        let pacer = self.pacers.entry(name.clone()).or_default();
+        let pacer = self.pacers.get_or_insert_with(name.clone(), Default::default);
         let transient = Transient::from_status(&desired, remote).filter(|_| self.context.config.is_metered());
         let due = transient.map(|state| pacer.deferral.due(state, now)).filter(|due| *due > now);
         match due.map_or_else(|| pacer.check(&request, now), Pace::Wait) {
@@ -198,7 +198,7 @@ impl PodLoop {
         };
         let residue = status::patch(&desired, &patched["status"]);
         let residue = residue.map(|patch| json!({"metadata": {"uid": uid_of(remote)}, "status": patch}));
-        self.pacers.entry(name.clone()).or_default().sent(&request, residue.as_ref(), Instant::now());
+        self.pacers.get_or_insert_with(name.clone(), Default::default).sent(&request, residue.as_ref(), Instant::now());
         self.observe_remote(WatchEvent::Applied(patched));
         Ok(true)
     }

@@ -2,13 +2,13 @@
 //!
 //! A gateway performs the calls of a microcontroller's guests with the same [`Dialer`].
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_util::internal::SmallMap;
 use rustix::io::Errno;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -73,14 +73,14 @@ pub struct Dialer {
     interface: Arc<Interface>,
     memory: Arc<Account>,
     threads: Handle,
-    sockets: BTreeMap<i32, (Socket, Charge)>,
+    sockets: SmallMap<i32, (Socket, Charge)>,
     last: i32,
 }
 
 impl Dialer {
     /// Creates a dialer whose handles follow `last`.
     pub(crate) fn new(interface: Arc<Interface>, memory: Arc<Account>, threads: Handle, last: u16) -> Self {
-        Self { interface, memory, threads, sockets: BTreeMap::new(), last: i32::from(last) << 8 }
+        Self { interface, memory, threads, sockets: SmallMap::default(), last: i32::from(last) << 8 }
     }
 
     /// Connects to a host, with TLS if the pod declares it. Returns the socket's handle.

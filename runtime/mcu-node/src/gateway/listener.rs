@@ -1,12 +1,12 @@
 //! Accepts the connections of boards with Ethernet, and passes each to the node whose ID it proves.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use ed25519_dalek::SigningKey;
 use husk_mcu_wire::node::channel;
-use husk_util::internal::hex;
+use husk_util::internal::{SmallMap, hex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -27,13 +27,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Listener {
     address: SocketAddr,
     key: SigningKey,
-    boards: BTreeMap<[u8; 16], mpsc::Sender<Transport>>,
+    boards: SmallMap<[u8; 16], mpsc::Sender<Transport>>,
 }
 
 impl Listener {
     /// Creates a listener with the seed of the gateway's key.
     pub fn new(address: SocketAddr, key: &[u8; 32]) -> Self {
-        Self { address, key: SigningKey::from_bytes(key), boards: BTreeMap::new() }
+        Self { address, key: SigningKey::from_bytes(key), boards: SmallMap::default() }
     }
 
     /// Admits the device with this ID.

@@ -14,7 +14,7 @@ use husk_engine::certificate_time::TIME_UNKNOWN_FILE;
 use husk_mcu_wire::Board;
 use husk_mcu_wire::message::{self, Cause, NodeEvent, Subject, Summary};
 use husk_mcu_wire::node::{Hello, Refusal, v3};
-use husk_util::internal::hex;
+use husk_util::internal::{SmallMap, hex};
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -59,15 +59,15 @@ pub(super) struct Session<'a> {
     is_announced: bool,
     next_event: u64,
     /// The revision of each record that has been published, by the uid on the board.
-    revisions: BTreeMap<String, u32>,
+    revisions: SmallMap<String, u32>,
     /// The exit codes of terminating containers, by the uid of their pod.
     pub(super) exits: BTreeMap<String, BTreeMap<u8, i32>>,
     /// The labels of the pods in places, by their serials.
     pub(super) labels: BTreeMap<u32, String>,
     /// The grace periods that the board has been given, by the uid on the board.
-    pub(super) graces: BTreeMap<String, Option<u32>>,
+    pub(super) graces: SmallMap<String, Option<u32>>,
     /// The last reported obstacle to the update of a running pod, by its label.
-    pub(super) warned: BTreeMap<String, super::document::Obstacle>,
+    pub(super) warned: SmallMap<String, super::document::Obstacle>,
 }
 
 /// Works on a board until its connection fails or it restarts, and returns that cause.

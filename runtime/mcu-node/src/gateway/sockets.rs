@@ -1,6 +1,5 @@
 //! Polls a node, and performs the network calls of its guests.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use husk_engine::internal::NetError;
 use husk_mcu_wire::node::net::{Call, Function, MAX_DATA};
 use husk_mcu_wire::node::{Refusal, Request, Response};
 use husk_node::internal::{Remote, RemoteSockets};
+use husk_util::internal::SmallMap;
 use jiff::Timestamp;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
@@ -57,7 +57,7 @@ pub(super) struct Poller<'a> {
 impl Poller<'_> {
     /// Runs until the board restarts or the line fails. All sockets are closed then.
     pub(super) async fn run(self) -> Result<Infallible> {
-        let mut instances = BTreeMap::<u32, Instance>::new();
+        let mut instances = SmallMap::<u32, Instance>::default();
         let mut calls = JoinSet::new();
         let (events, mut warnings) = mpsc::unbounded_channel();
         let mut after = 0;
@@ -74,7 +74,8 @@ impl Poller<'_> {
                 if !instances.is_empty()
                     && let Response::Instances(live) = self.line.ask(Request::Instances).await?
                 {
-                    instances.extract_if(.., |id, _| !live.contains(id)).for_each(|(_, gone)| gone.cancel());
+                    instances.iter().filter(|(id, _)| !live.contains(id)).for_each(|(_, gone)| gone.cancel());
+                    instances.retain(|id, _| live.contains(id));
                 }
             }
 
@@ -97,7 +98,9 @@ impl Poller<'_> {
                 biased;
                 Some(joined) = calls.join_next() => {
                     let Ok((call, sockets, outcome)) = joined else { continue };
-                    instances.entry(call.instance).and_modify(|instance| *instance = Instance::Idle(sockets));
+                    if let Some(instance) = instances.get_mut(&call.instance) {
+                        *instance = Instance::Idle(sockets);
+                    }
                     self.answer(call.id, outcome).await?;
                 }
                 Some(warning) = warnings.recv() => self.record(&warning).await,

@@ -1,6 +1,5 @@
 //! The node's listeners for host ports and Services (NET-02, NET-03).
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,6 +7,7 @@ use std::time::Instant;
 
 use husk_engine::internal::UdpHostPort;
 use husk_engine::net::{Dispatch, Published, Selected};
+use husk_util::internal::SmallMap;
 
 use super::node::{NodeNetwork, ServiceProblem};
 use super::pod::PodNetwork;
@@ -17,18 +17,18 @@ use super::table::{Exposure, Target};
 /// The listeners of all Services.
 pub(crate) struct Publisher {
     network: NodeNetwork,
-    listeners: BTreeMap<Exposure, Published>,
+    listeners: SmallMap<Exposure, Published>,
 }
 
 impl Publisher {
     pub(crate) fn new(network: NodeNetwork) -> Self {
-        Self { network, listeners: BTreeMap::new() }
+        Self { network, listeners: SmallMap::default() }
     }
 
     /// Opens and closes listeners to match the routing table. A Service without endpoints has none, so that the kernel
     /// refuses its clients.
     pub(crate) fn reconcile(&mut self) {
-        let wanted: BTreeMap<Exposure, (String, String, String)> = {
+        let wanted: SmallMap<Exposure, (String, String, String)> = {
             let table = self.network.table();
             let served =
                 table.service_exposures().filter(|(_, service, port)| !table.pod_endpoints(service, port).is_empty());

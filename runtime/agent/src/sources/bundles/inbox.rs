@@ -4,7 +4,6 @@
 //! once, however often the agent restarts, and never replaces a later bundle that arrived by another route. An error is
 //! reported once per version of a file.
 
-use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -15,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use husk_images::bundle::{BundleError, BundleHeader, ForNode, TakenBundle, Trust, ledger};
 use husk_images::{Digest, is_layout};
-use husk_util::internal::{idle, is_disk_fault, next_tick, run_blocking};
+use husk_util::internal::{SmallMap, idle, is_disk_fault, next_tick, run_blocking};
 use tokio::sync::Notify;
 
 use super::retry::Retry;
@@ -95,7 +94,7 @@ pub(crate) struct Inbox {
     /// Set while an entry is being written or imported.
     pub(super) is_importing: Arc<AtomicBool>,
     /// State of each entry, by path.
-    seen: BTreeMap<PathBuf, EntryState>,
+    seen: SmallMap<PathBuf, EntryState>,
     /// Key errors that have already been reported.
     reported_key_errors: Vec<String>,
 }
@@ -127,7 +126,7 @@ impl Inbox {
     pub(crate) fn new(config: BundlesConfig, data_dir: PathBuf, node: ForNode) -> Self {
         let rescan = Arc::new(Notify::new());
         let watcher = DirWatcher::new(config.folder.clone(), rescan.clone());
-        let (retry_all, seen, reported_key_errors) = (Arc::default(), BTreeMap::new(), Vec::new());
+        let (retry_all, seen, reported_key_errors) = (Arc::default(), SmallMap::default(), Vec::new());
         Self {
             config,
             data_dir,
@@ -201,7 +200,7 @@ impl Inbox {
         found.sort_by(|(a, first), (b, second)| (first.newest, a).cmp(&(second.newest, b)));
         let (mut ready, mut has_settled) = (Vec::new(), true);
         for (path, stamp) in found {
-            let seen = self.seen.entry(path.clone()).or_insert_with(|| EntryState {
+            let seen = self.seen.get_or_insert_with(path.clone(), || EntryState {
                 stamp: stamp.clone(),
                 since: now,
                 is_done: false,

@@ -1,11 +1,10 @@
 //! Prepares successors in the background, with one task per pod.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::internal::view;
-use husk_util::internal::idle;
+use husk_util::internal::{SmallMap, idle};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -38,7 +37,7 @@ struct Preparation {
 /// The preparations by the uid of their pod.
 #[derive(Default)]
 pub(in crate::replica) struct Preparations {
-    all: BTreeMap<String, Preparation>,
+    all: SmallMap<String, Preparation>,
     /// Notified when a stage changes.
     pub(in crate::replica) changes: watch::Sender<()>,
 }

@@ -21,7 +21,7 @@ use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
 use husk_engine::internal::can::DOMAIN as CAN_DOMAIN;
 use husk_engine::{Peripheral, PeripheralKind};
-use husk_util::internal::idle;
+use husk_util::internal::{SmallMap, idle};
 use k8s_openapi::api::core::v1::Container;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -58,11 +58,11 @@ pub struct Peripherals(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    all: BTreeMap<String, Peripheral>,
+    all: SmallMap<String, Peripheral>,
     /// The unavailable peripherals, each with the reason.
     unusable: watch::Sender<BTreeMap<String, String>>,
     /// Checks that have not completed.
-    checks: Mutex<BTreeMap<String, PendingCheck>>,
+    checks: Mutex<SmallMap<String, PendingCheck>>,
 }
 
 impl Default for Peripherals {
@@ -127,7 +127,7 @@ impl Peripherals {
         }
     }
 
-    fn pending_checks(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, PendingCheck>> {
+    fn pending_checks(&self) -> std::sync::MutexGuard<'_, SmallMap<String, PendingCheck>> {
         self.0.checks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
