@@ -67,7 +67,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     modules::load(modules::BOOT_ORDER);
     let (data, setup, declared) = open_card(&board, &watchdog);
 
-    spares::await_unreadable_settings();
+    spares::await_unreadable_settings(Duration::from_secs(board.data.wait_seconds), &watchdog);
     let working = board.override_by_data_partition();
     let ports = Ports::assign(&board, declared);
     watchdog.configure(&board.watchdog());

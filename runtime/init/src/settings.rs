@@ -114,7 +114,7 @@ pub(crate) struct Data {
     pub(crate) device: String,
     /// Type of the file system. Default: `ext4`.
     pub(crate) file_system: String,
-    /// Seconds to wait for the partition before continuing without it. Default: `60`.
+    /// Seconds to wait for the partition, and for unreadable settings on it, before continuing without them. Default: `60`.
     pub(crate) wait_seconds: u64,
 }
 

@@ -114,10 +114,14 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, ports: &Ports, wa
         status_file.iter_mut().for_each(|file| file.poll(change, agent.is_healthy));
         overview.iter().filter(|_| change.is_some()).for_each(thread::Thread::unpark);
 
+        // The card works again, so a further delay would gain nothing.
+        if let Some(reason) = retry::reason().filter(|_| !reboot_after.is_zero()) {
+            break (Power::Reboot, reason);
+        }
+
         // The board is unattended, so reboot it automatically. That recovers a stalled SD card and replays the file
         // system journal.
-        let of_card = data.problem().or_else(retry::reason);
-        match of_card.or((!agent.is_healthy).then_some("no healthy agent")).or(stalls.problem(Instant::now())) {
+        match data.problem().or((!agent.is_healthy).then_some("no healthy agent")).or(stalls.problem(Instant::now())) {
             Some(reason) if !reboot_after.is_zero() && last_healthy.elapsed() > reboot_after => {
                 break (Power::Reboot, reason);
             }

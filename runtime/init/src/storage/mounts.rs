@@ -143,7 +143,7 @@ pub(crate) fn replace_locked(data: Mounted, cause: &std::io::Error, remedy: &str
     }
     // Frequent reboots would only interrupt the person who unlocks the board.
     let earliest = Instant::now() + BLIND_RETRY_AFTER;
-    retry::when(Box::new(move || Instant::now() >= earliest));
+    retry::when(retry::STABLE_POLLS, Box::new(move || Instant::now() >= earliest));
     Mounted::Locked
 }
 
@@ -162,7 +162,7 @@ fn mount_partition(device: &Path, kind: &str, watchdog: &Watchdog) -> Mounted {
     if disks::attribute(device, "ro") != Some(1) {
         let earliest = Instant::now() + if probe::is_healthy(device) { BLIND_RETRY_AFTER } else { Duration::ZERO };
         let device = device.to_owned();
-        retry::when(Box::new(move || Instant::now() >= earliest && probe::is_healthy(&device)));
+        retry::when(retry::STABLE_POLLS, Box::new(move || Instant::now() >= earliest && probe::is_healthy(&device)));
     }
 
     if mount_with_overlay(device, kind, DATA_FLAGS).is_err() {

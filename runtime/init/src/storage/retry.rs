@@ -5,16 +5,16 @@ use std::thread;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// Number of consecutive polls at which the condition must hold.
-const STABLE_POLLS: u8 = 10;
+/// Number of consecutive polls after which a card counts as recovered, if the reboot discards changes in memory.
+pub(super) const STABLE_POLLS: u8 = 10;
 
 static IS_DUE: AtomicBool = AtomicBool::new(false);
 
-/// Starts a thread that requests the boot when a condition has held for some minutes.
-pub(super) fn when(condition: Box<dyn Fn() -> bool + Send>) {
+/// Starts a thread that requests the boot when a condition has held at `polls` consecutive polls.
+pub(super) fn when(polls: u8, condition: Box<dyn Fn() -> bool + Send>) {
     thread::spawn(move || {
         let mut passed = 0;
-        while passed < STABLE_POLLS {
+        while passed < polls {
             thread::sleep(POLL_INTERVAL);
             passed = if condition() { passed + 1 } else { 0 };
         }

@@ -1,15 +1,19 @@
 //! Protects the board's settings, keys and manifests against the loss of a block. The confined agent cannot write them.
 
 use std::ffi::OsStr;
-use std::fs;
 use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use husk_util::internal::{is_disk_fault, lost_found, separate_inode, spare};
 
 use crate::journal::log;
 use crate::paths::DATA;
 use crate::storage::{repair, retry};
+use crate::system::watchdog::Watchdog;
 
+/// Interval at which the boot reads unreadable settings again.
+const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// The files that are read only at boot.
 const SETTINGS: [&str; 3] = ["board.yaml", "config.yaml", "hostname"];
 /// Init's own records.
@@ -55,11 +59,25 @@ fn protect_update_state(dir: &Path) {
     lost_found::label_entries(dir);
 }
 
-/// Requests another boot for the time when a file with settings is no longer unreadable.
-pub(crate) fn await_unreadable_settings() {
+/// Waits up to `timeout` for unreadable settings. After that, requests another boot for the time when they are readable.
+pub(crate) fn await_unreadable_settings(timeout: Duration, watchdog: &Watchdog) {
     let is_unreadable = |name: &str| fs::read(Path::new(DATA).join(name)).is_err_and(|error| is_disk_fault(&error));
+    let started = Instant::now();
+
     for name in SETTINGS.into_iter().filter(|name| is_unreadable(name)) {
-        log(format_args!("{DATA}/{name}: unreadable; continuing without it until it can be read"));
-        retry::when(Box::new(move || !is_unreadable(name)));
+        log(format_args!("{DATA}/{name}: unreadable; waiting for the card"));
+        while is_unreadable(name) {
+            if started.elapsed() >= timeout {
+                log(format_args!("{DATA}/{name}: unreadable; continuing without it until it can be read"));
+                // Further polls would only read the page cache.
+                retry::when(1, Box::new(move || !is_unreadable(name)));
+                break;
+            }
+
+            watchdog.report_progress();
+            thread::sleep(READ_INTERVAL);
+            // The spare may become readable first.
+            protect();
+        }
     }
 }

@@ -7,7 +7,6 @@
 //! The bus loses frames throughout. The first stage has a link that keeps dropping and a broker with the limits of AWS
 //! IoT Core, where messages may overtake each other. The other faults follow with mosquitto, where they may not.
 
-mod nbd;
 mod schedule;
 
 use std::collections::HashSet;
@@ -27,16 +26,13 @@ use husk_test_support::world::is_ready;
 use husk_tests::card::{Access, Card, Damage, Extent, Region};
 use serde_json::Value;
 
-use self::nbd::Export;
 use self::schedule::{Step, Uplink};
+use crate::boards::nbd::Export;
 
 /// Time for which errors last after the first one. It exceeds the quick retries of the store and the bridge.
 const ERROR_TIME: Duration = Duration::from_secs(25);
 /// Maximum wait for the first error. A board need not access the failing blocks.
 const FIRST_ERROR_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum wait for the reboot of a board that has started without its settings. It is due after 15 minutes, because
-/// the site's shorter delay is one of those settings.
-const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The witness's address as the board sees it.
 const WITNESS: &str = "10.0.2.101:1883";
 const METER: &str = "modbus/gateway/meter ";
@@ -132,7 +128,7 @@ impl Soak {
 
     fn power_on(&mut self) {
         self.card.medium().power_on();
-        self.site.board.drive_options = Some(self.export.drive_options());
+        self.site.board.drive_options = Some(format!("file={}", self.export.url()));
         self.site.board.power_on().expect("the emulator starts");
     }
 
@@ -167,19 +163,6 @@ impl Soak {
 
         self.card.end_errors(access);
         println!("    {} requests failed", self.card.medium().errors() - before);
-    }
-
-    /// Waits until a board that could not read its settings, and so has no peripherals, reboots by itself.
-    fn await_settings(&self) {
-        if self.console().contains("unreadable; continuing without it") {
-            let reboots = || self.console().contains("the card may have recovered").then_some(());
-            let wait = Wait::DEFAULT.timeout(SETTINGS_TIMEOUT).interval(Duration::from_secs(1));
-            wait.try_until(reboots).expect("the board reboots once its settings are readable");
-        }
-    }
-
-    fn console(&self) -> String {
-        String::from_utf8_lossy(&fs::read(self.site.board.console()).expect("a console")).into_owned()
     }
 
     fn lose_block(&mut self, region: Region, damage: Damage) {
@@ -234,7 +217,7 @@ impl Soak {
     }
 
     fn assert_no_crash(&self) {
-        let console = self.console();
+        let console = String::from_utf8_lossy(&fs::read(self.site.board.console()).expect("a console")).into_owned();
         // With the code 75, the agent requests a restart: for a restore, or when its files are readable again.
         let has_crashed = console.lines().any(|line| line.contains("the agent exited") && !line.contains("code 75;"));
         assert!(!has_crashed && !console.contains("Kernel panic"), "{console}");
@@ -261,7 +244,6 @@ impl Soak {
                     self.unordered.extend(self.undelivered());
                 }
                 self.pass_errors(Access::Read, extent);
-                self.await_settings();
             }
             Step::WriteErrors(extent) => self.pass_errors(Access::Write, extent),
             Step::LoseBlock(region, damage) => self.lose_block(region, damage),

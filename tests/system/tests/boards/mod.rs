@@ -25,6 +25,7 @@ mod lan;
 mod microcontrollers;
 mod monitor;
 mod native;
+mod nbd;
 mod neighbours;
 mod network;
 mod outage;

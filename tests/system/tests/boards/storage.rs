@@ -6,8 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use husk_slots::layout::{DATA_START, PartitionTable};
+use husk_tests::card::{Card, Damage};
 
-use crate::boards::board::{Board, until};
+use crate::boards::board::{Board, READY, until};
+use crate::boards::nbd::Export;
 use crate::boards::workstation::{Workstation, idle_pod, stdout_of};
 
 #[test]
@@ -56,4 +58,40 @@ fn recurring_damage_causes_no_reboot_loop() {
     until("the Node's condition", || is_reported().then_some(()));
     std::thread::sleep(Duration::from_secs(REBOOT_SECONDS + 3));
     assert!(!board.console().contains("stopping pods"));
+}
+
+/// Boots a board whose `board.yaml` is unreadable until init prints `message`. Returns the number of reboots after which
+/// the file applies.
+fn reboots_after_read_errors(message: &str) -> usize {
+    const BLOCK: usize = 4096;
+    let workstation = Workstation::with(&[idle_pod("bundled")]);
+    workstation.write("data/board.yaml", "hostname: pump\nwatchdog: {timeoutSeconds: 45}");
+    let block: usize = workstation.debugfs("bmap board.yaml 0").trim().parse().expect("a block number");
+
+    let card = Card::from_image(&workstation.partition(), 0);
+    let content = card.medium().read(block * BLOCK, BLOCK).expect("a healthy card");
+    card.medium().damage(block, Damage::Unreadable);
+
+    let export = Export::start(card.clone());
+    let mut board = Board::new(workstation);
+    board.card = Some(export.url().into());
+    board.power_on();
+    board.wait_for_console(message);
+
+    card.medium().write(block * BLOCK, &content).expect("a writable card");
+    let has_name =
+        || board.try_request("GET", "/api/v1/nodes/pump", None).filter(|node| node.body.contains("nodeInfo"));
+    until("the configured host name", has_name);
+    board.wait_until_ready("bundled-pump");
+    board.console().matches("stopping pods").count()
+}
+
+#[test]
+fn boot_waits_for_unreadable_settings() {
+    assert_eq!(reboots_after_read_errors("board.yaml: unreadable; waiting"), 0);
+}
+
+#[test]
+fn late_settings_cause_one_reboot() {
+    assert_eq!(reboots_after_read_errors(READY), 1);
 }

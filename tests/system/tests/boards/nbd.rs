@@ -40,9 +40,9 @@ impl Export {
         export
     }
 
-    /// Returns the options of `-drive` for the card.
-    pub(super) fn drive_options(&self) -> String {
-        format!("file=nbd:unix:{}", self.dir.path().join("nbd").display())
+    /// Returns the card's file name for QEMU.
+    pub(super) fn url(&self) -> String {
+        format!("nbd:unix:{}", self.dir.path().join("nbd").display())
     }
 
     /// Waits until the last requests of an emulator that has exited are complete.
