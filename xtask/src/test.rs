@@ -56,7 +56,7 @@ the checkout. docs/dev/building.md describes the shards. The steps, in order:
   browser      (--all) test the status page in Chromium
   languages    (--all) lint, build and run the guests in other languages, and the templates
   compat       (--all) compile the released examples, guests and board crates
-  semver       (--all) compare the public signatures with those of releases 2 and 3
+  semver       (--all) compare the public signatures with those of release 2 and later
   sdk          (--all) package husk-guest
   macos        (--all) clippy for the workstation commands on macOS
   deny         (--all) check the licences and sources of dependencies with cargo-deny

@@ -69,3 +69,12 @@ fn every_field_of_release_3_is_known() {
     let board = Board::decode(text, "board.yaml".as_ref()).expect("valid settings");
     assert_eq!(board.hostname.as_deref(), Some("gateway-1"));
 }
+
+#[test]
+fn every_field_of_release_4_is_known() {
+    let text = include_bytes!("../../../../tests/fixtures/v4/board.yaml");
+
+    let board = Board::decode(text, "board.yaml".as_ref()).expect("valid settings");
+    assert!(!board.uses_screen());
+    assert_eq!(board.keyboard, Some(false));
+}

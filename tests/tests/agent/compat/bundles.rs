@@ -95,10 +95,19 @@ fn bundle_with_husk_fuel_runs() {
 
 #[test]
 fn bundle_of_release_3_runs_without_compilation() {
+    assert_runs_without_compilation("../v3/bundle");
+}
+
+#[test]
+fn bundle_of_release_4_runs_without_compilation() {
+    assert_runs_without_compilation("../v4/bundle");
+}
+
+fn assert_runs_without_compilation(fixture: &str) {
     let mut world = World::without_agent(&[]);
-    start(&mut world, "../v3/bundle", "exit.tar", Form::Released, "");
+    start(&mut world, fixture, "exit.tar", Form::Released, "");
 
     let pod = world.pod_until("exit-edge-7", |pod| pod["status"]["phase"] == "Failed");
     assert_eq!(pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 3);
-    assert_eq!(compiled(&world), [false; 0], "release 3 has the current engine");
+    assert_eq!(compiled(&world), [false; 0], "the release has the current engine");
 }

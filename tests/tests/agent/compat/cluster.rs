@@ -1,4 +1,4 @@
-//! A cluster's node that release 3 left in the middle of two hand-overs and of a rotation of the CA.
+//! A cluster's node that a release left in the middle of two hand-overs and of a rotation of the CA.
 
 use std::fs;
 
@@ -11,9 +11,9 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use super::NO_RECLAIM;
 
 /// Unpacks the node, with an API server that refuses connections.
-fn offline_node() -> World {
+fn offline_node(fixture: &str) -> World {
     let world = World::without_agent(&[]);
-    fixtures::unpack("../v3/cluster", &world.path(""));
+    fixtures::unpack(fixture, &world.path(""));
 
     let template = fs::read_to_string(world.path("kubeconfig")).expect("the fixture has a kubeconfig");
     let server = format!("https://{}", ports::reserve_address());
@@ -22,8 +22,17 @@ fn offline_node() -> World {
 }
 
 #[test]
-fn hand_overs_of_version_1_resume() {
-    let mut world = offline_node();
+fn hand_overs_of_release_3_resume() {
+    assert_hand_overs_resume("../v3/cluster");
+}
+
+#[test]
+fn hand_overs_of_release_4_resume() {
+    assert_hand_overs_resume("../v4/cluster");
+}
+
+fn assert_hand_overs_resume(fixture: &str) {
+    let mut world = offline_node(fixture);
     let kubeconfig = world.path("kubeconfig");
     let port = ports::reserve();
     world.configure(&format!(
@@ -40,8 +49,17 @@ fn hand_overs_of_version_1_resume() {
 }
 
 #[test]
-fn authorities_of_version_1_are_trusted() {
-    let world = offline_node();
+fn authorities_of_release_3_are_trusted() {
+    assert_authorities_are_trusted("../v3/cluster");
+}
+
+#[test]
+fn authorities_of_release_4_are_trusted() {
+    assert_authorities_are_trusted("../v4/cluster");
+}
+
+fn assert_authorities_are_trusted(fixture: &str) {
+    let world = offline_node(fixture);
     let mut config = JoinConfig::new("edge-7", &world.data);
     config.kubeconfig = Some(world.path("kubeconfig"));
 

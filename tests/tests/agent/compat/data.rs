@@ -221,7 +221,16 @@ fn encrypted_store_opens() {
 
 #[test]
 fn data_of_release_3_opens() {
-    let (mut world, objects) = open("../v3/data-killed", Boot::TenYearsLater);
+    assert_data_opens("../v3/data-killed");
+}
+
+#[test]
+fn data_of_release_4_opens() {
+    assert_data_opens("../v4/data-killed");
+}
+
+fn assert_data_opens(fixture: &str) {
+    let (mut world, objects) = open(fixture, Boot::TenYearsLater);
     world.pod_until("web", |pod| is_ready(pod) && restart_count(pod, "app") == 3);
 
     assert_pods_run(&mut world);

@@ -1,4 +1,4 @@
-//! The OTLP requests that release 3 has queued during an outage.
+//! The OTLP requests that a release has queued during an outage.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -26,9 +26,18 @@ fn receive(listener: &TcpListener) -> Option<(String, Vec<u8>)> {
 }
 
 #[test]
-fn queue_of_version_1_is_exported() {
+fn queue_of_release_3_is_exported() {
+    assert_queue_is_exported("../v3/otlp");
+}
+
+#[test]
+fn queue_of_release_4_is_exported() {
+    assert_queue_is_exported("../v4/otlp");
+}
+
+fn assert_queue_is_exported(fixture: &str) {
     let mut world = World::without_agent(&[]);
-    fixtures::unpack("../v3/otlp", &world.path(""));
+    fixtures::unpack(fixture, &world.path(""));
 
     let mut queued = Vec::new();
     for file in world.data.join("otlp").read_dir().expect("the fixture has a queue") {

@@ -1,4 +1,4 @@
-//! The compressed blobs and deltas that release 3 has pushed to a registry.
+//! The compressed blobs and deltas that a release has pushed to a registry.
 
 use std::fs;
 
@@ -11,9 +11,18 @@ use super::NO_RECLAIM;
 use crate::agent::pulls::insecure;
 
 #[test]
-fn packed_blobs_of_version_1_are_pulled() {
+fn packed_blobs_of_release_3_are_pulled() {
+    assert_blobs_are_pulled("../v3/packed");
+}
+
+#[test]
+fn packed_blobs_of_release_4_are_pulled() {
+    assert_blobs_are_pulled("../v4/packed");
+}
+
+fn assert_blobs_are_pulled(fixture: &str) {
     let Some(registry) = Registry::start() else { return };
-    fixtures::unpack("../v3/packed", registry.dir());
+    fixtures::unpack(fixture, registry.dir());
 
     // This leaves only the compressed form of the first module, and only the delta of the second.
     let fallbacks = fs::read_to_string(registry.dir().join("fallbacks.txt")).expect("the fixture has the list");
