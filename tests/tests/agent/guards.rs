@@ -59,7 +59,7 @@ fn only_the_node_marks_pods() {
 
     let template = json!({"metadata": {"annotations": annotations}, "spec": marked["spec"]});
     for object in [pod, workload("Deployment", template), workload("ReplicaSet", marked)] {
-        let output = apply(&world, &object, &[]);
+        let output = apply(&world, &object, &["--force-conflicts"]);
         assert!(output.contains("metadata.annotations[husk.dev/kept]: only the node"), "{output}");
     }
     world.event("replicaset", "FailedCreate", "set only by the node");
