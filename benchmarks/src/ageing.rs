@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use husk_test_support::small_machine::SmallMachine;
 use husk_test_support::wat::{guest, guest_with};
 use serde_json::{Value, json};
-use xtask::run::{cargo, run_quietly, target_dir};
+use xtask::run::{cargo, output, run_quietly, target_dir};
 
 use crate::network::print_header;
 use crate::running_agent::{BenchAgent, PODS};
@@ -20,7 +20,7 @@ use crate::weight::incompressible_base64;
 pub(super) const CRON_RUNS: usize = 8760;
 const WEEKS: usize = 52;
 /// The images and the code of a year's releases do not fit on a disk of this size.
-const DISK_MIB: u32 = 64;
+const DISK_MIB: u32 = 40;
 /// The default of `imageGCHighThresholdPercent`.
 const MAX_DISK_PERCENT: f64 = 85.0;
 /// The default of `husk.logs.maxSize`.
@@ -225,9 +225,8 @@ impl Node {
         let object = json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, "spec": spec});
         fs::write(&manifest, object.to_string())?;
 
-        run_quietly(
-            Command::new(&self.husk).args(["apply", "-f"]).arg(manifest).env("HUSK_SOCKET", self.agent.socket()),
-        )
+        let mut apply = Command::new(&self.husk);
+        output(apply.args(["apply", "-f"]).arg(manifest).env("HUSK_SOCKET", self.agent.socket())).map(drop)
     }
 
     fn get(&self, path: &str) -> Result<Value> {
