@@ -115,7 +115,7 @@ impl Mix {
         }
         rng.shuffle(&mut neighbours[1..]);
 
-        Self { agent: if rng.bool() { Agent::Idle } else { Agent::Fresh }, neighbours }
+        Self { agent: if seed % 2 == 1 { Agent::Idle } else { Agent::Fresh }, neighbours }
     }
 }
 

@@ -19,7 +19,7 @@ const IDLE_TICKS: u64 = 15;
 /// Number of ticks that include at least one probe of the service.
 const PROBE_TICKS: u64 = 4;
 /// Number of ticks that a neighbour gets to do its harm on a node that may have to refuse it.
-const ARRIVAL_TICKS: u64 = 10;
+const ARRIVAL_TICKS: u64 = 18;
 /// Number of ticks in which hung probes or stuck Jobs would exhaust the node.
 const PILE_UP_TICKS: u64 = 40;
 
@@ -45,7 +45,7 @@ pub trait Node {
 /// Fails if the service is disturbed, if a request gets no response, or if the node does not recover.
 pub fn run(mix: &Mix, node: &impl Node) -> Result<String> {
     let mut run = Run { node, ready_since: None };
-    let result = run.start_service().and_then(|()| run.play(mix));
+    let result = run.start_service(mix.agent).and_then(|()| run.play(mix));
 
     result.with_context(|| run.warnings().unwrap_or_default())
 }
@@ -63,9 +63,9 @@ struct Progress {
 }
 
 impl<N: Node> Run<'_, N> {
-    fn start_service(&mut self) -> Result<()> {
+    fn start_service(&mut self, agent: Agent) -> Result<()> {
         self.create(&workloads::secret())?;
-        self.create(&workloads::service())?;
+        self.create(&workloads::service(agent))?;
 
         self.until("the service is ready", || Ok(is_ready(&self.pod("service")?) && self.progress().is_ok()))?;
         self.ready_since = ready_since(&self.pod("service")?);
@@ -127,14 +127,19 @@ impl<N: Node> Run<'_, N> {
 
         self.pass(match (neighbour.kind, neighbour.limits) {
             (Kind::HungFiles | Kind::StuckCronJobs, Limits::Unset) => PILE_UP_TICKS,
-            (Kind::Leak | Kind::Replicas | Kind::Disk | Kind::Descriptors, _) => 3 * PROBE_TICKS,
+            (Kind::Leak | Kind::Replicas | Kind::Disk | Kind::Descriptors, _) => 4 * PROBE_TICKS,
             _ => PROBE_TICKS,
         })?;
 
         let before = self.progress()?.requests;
         let response = self.send("GET", &format!("{PODS}/service:8080/proxy/"), None)?;
         ensure!(response.code == 204, "the service did not answer: {}", response.body);
-        self.until("the service has grown", || Ok(self.progress()?.requests > before))
+        self.until("the service has grown", || Ok(self.progress()?.requests > before))?;
+
+        // A probe that cannot even start leaves the pod ready.
+        let failures = self.list("Event", "fieldSelector=involvedObject.name%3Dservice,reason%3DUnhealthy")?;
+        ensure!(failures.is_empty(), "a probe of the service failed: {}", failures[0]["message"]);
+        Ok(())
     }
 
     /// Returns whether a neighbour has done its harm, or has been ended for trying.

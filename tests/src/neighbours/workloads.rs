@@ -3,7 +3,7 @@
 use husk_test_support::world::shell;
 use serde_json::{Value, json};
 
-use super::{Kind, Limits, Neighbour};
+use super::{Agent, Kind, Limits, Neighbour};
 
 /// The label whose value is the kind of a neighbour's objects.
 pub(super) const LABEL: &str = "neighbour";
@@ -15,9 +15,14 @@ pub(super) const COMPLETIONS: u64 = 140;
 pub(super) const USERS: [u32; 8] = [1000, 1001, 1002, 1003, 1004, 1005, 1006, 0];
 
 /// Returns the Guaranteed pod. One failed probe makes it unready, and each probe needs new memory and descriptors.
-pub(super) fn service() -> Value {
+pub(super) fn service(agent: Agent) -> Value {
     let mut spec = with_volume(shell(include_str!("service.sh")), json!({"emptyDir": {}}));
-    let probe = format!("{} && test -s /volume/tick", allocate(3));
+    let probe = format!("{} && ls /volume", allocate(3));
+
+    // The file calls of a pod with the agent's user would keep the agent's threads from ending.
+    if agent == Agent::Idle {
+        spec["securityContext"] = json!({"runAsUser": 2000});
+    }
 
     let container = &mut spec["containers"][0];
     container["resources"] = json!({"limits": {"cpu": "500m", "memory": "16Mi", "ephemeral-storage": "1Mi"}});
@@ -44,12 +49,14 @@ impl Neighbour {
         let share = json!({"hostPath": {"path": share}});
 
         match self.kind {
-            // The small pods fill the memory that the others leave, and the last pod never stops growing.
-            Kind::Leak => [(1, 24), (2, 8), (8, 2), (1, 200)]
-                .map(|(replicas, mib)| self.deployment(mib, replicas, once(&allocate(mib))))
+            // The small pods fill the memory that the first leaves, and the last pod never stops growing.
+            Kind::Leak => [(1, 24, 0), (12, 2, 4), (1, 200, 12)]
+                .map(|(replicas, mib, delay)| {
+                    self.deployment(mib, replicas, once(&format!("sleep {delay}; {}", allocate(mib))))
+                })
                 .into(),
             // Small pods that each stay within their own share can still exceed the node's limit together.
-            Kind::Descriptors => [(1, 350), (16, 40), (1, 8000)]
+            Kind::Descriptors => [(1, 350), (24, 44), (1, 8000)]
                 .map(|(replicas, files)| self.deployment(files, replicas, once(&open_files(files))))
                 .into(),
             Kind::Logs => {
@@ -87,16 +94,18 @@ impl Neighbour {
     }
 
     fn cron_job(self, number: u32) -> Value {
-        // Large pods fill the node with fewer runs.
+        // Large pods fill the node sooner.
         let env: Vec<_> = (0..100).map(|index| json!({"name": format!("SETTING_{index}"), "value": "on"})).collect();
         let container =
             json!({"name": "app", "image": "registry.invalid/report:1", "imagePullPolicy": "Never", "env": env});
         let template = self.template(number, json!({"restartPolicy": "Never", "containers": [container]}));
 
+        // A CronJob starts at most one Job a minute, so many pods in each stand for the runs of several weeks.
+        let (policy, parallelism) = if self.limits == Limits::Set { ("Forbid", 1) } else { ("Allow", 40) };
         let spec = json!({
             "schedule": "@every 1s",
-            "concurrencyPolicy": if self.limits == Limits::Set { "Forbid" } else { "Allow" },
-            "jobTemplate": {"metadata": template["metadata"], "spec": {"template": template}},
+            "concurrencyPolicy": policy,
+            "jobTemplate": {"metadata": template["metadata"], "spec": {"parallelism": parallelism, "template": template}},
         });
         self.object("batch/v1", "CronJob", number, spec)
     }
@@ -140,9 +149,9 @@ fn open_files(count: u32) -> String {
     format!("for i in {{10..{}}}; do eval \"exec $i</etc/hosts\"; done", count + 9)
 }
 
-/// Returns a pod that first writes to its root at the same instant as the others, so that the agent needs new threads.
+/// Returns a pod that first writes to its root after a pause and together with the others, so that it needs new threads.
 fn first_write(user: u32) -> Value {
-    let mut pod = once("sleep 1; usleep $((4000000 - ${EPOCHREALTIME/./} % 4000000)); echo 1 >/tmp/state");
+    let mut pod = once("sleep 12; usleep $((4000000 - ${EPOCHREALTIME/./} % 4000000)); echo 1 >/tmp/state");
     pod["securityContext"] = json!({"runAsUser": user});
     pod
 }

@@ -87,7 +87,7 @@ fn passes(mix: &Mix) -> bool {
             Err(error) => {
                 let log = node.world.log();
                 let tail = &log[log.floor_char_boundary(log.len().saturating_sub(4000))..];
-                panic!("{mix} FAILED\n{error:?}\n\nThe end of the agent's log:\n{tail}");
+                panic!("{mix} FAILED\n{error:#}\n\nThe end of the agent's log:\n{tail}");
             }
         }
     };

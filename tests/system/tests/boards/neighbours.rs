@@ -39,7 +39,7 @@ fn service_survives_drawn_neighbours() {
 
     for mix in Mix::selected(EACH_KIND) {
         let board = boot();
-        let warnings = neighbours::run(&mix, &board).unwrap_or_else(|error| panic!("HUSK_NEIGHBOURS={mix}\n{error:?}"));
+        let warnings = neighbours::run(&mix, &board).unwrap_or_else(|error| panic!("HUSK_NEIGHBOURS={mix}\n{error:#}"));
 
         let console = board.console();
         assert!(!console.contains("Out of memory"), "HUSK_NEIGHBOURS={mix}: the kernel has killed a process");
