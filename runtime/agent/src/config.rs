@@ -414,7 +414,7 @@ impl Configuration {
         let terminated_pods = self
             .husk
             .terminated_pod_gc_threshold
-            .unwrap_or_else(|| husk_node::internal::cache_bounds().terminated_pods);
+            .unwrap_or_else(|| husk_node::internal::cache_limits().terminated_pods);
         let ids_per_pod = self.user_namespaces.ids_per_pod.unwrap_or(IDS_PER_POD);
         NodeLimits {
             crash_loop,

@@ -82,7 +82,7 @@ pub mod internal {
     pub use crate::node::bound::readmit_evicted;
     pub use crate::node::pressure::{evict, first_victim};
     pub use crate::shortage::{
-        CacheBounds, Leftovers, NODE_IS_FULL, POD_BYTES, Relief, Shared, Supply, Work, ranked_memory, relief,
+        CacheLimits, Leftovers, NODE_IS_FULL, POD_BYTES, Relief, Shared, Supply, Work, ranked_memory, relief,
         share_left,
     };
     pub use crate::trial::{Health, Starts, Trial, Verdict};

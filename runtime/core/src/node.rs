@@ -126,7 +126,14 @@ impl Node {
     /// [`Input::TryAgain`] still applies.
     #[doc(hidden)]
     pub fn postpone_retry(&mut self, pod: &PodUid, container: Option<&str>, until: Instant) {
-        self.with_pod(self.now, pod, |pod, _| pod.postpone_retry(container, until));
+        self.with_pod(self.now, pod, |pod, _| pod.retry_mut(container).into_iter().for_each(|at| *at = until.max(*at)));
+    }
+
+    /// Repeats the failed creation of a container at once.
+    #[doc(hidden)]
+    pub fn retry_now(&mut self, now: Instant, pod: &PodUid, container: &str) {
+        let now = self.update_clock(now);
+        self.with_pod(now, pod, |pod, _| pod.retry_mut(Some(container)).into_iter().for_each(|at| *at = now));
     }
 
     /// Records a warning event about a pod as a whole.

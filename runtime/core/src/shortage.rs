@@ -150,7 +150,7 @@ pub const fn share_left(held: u64, available: u64) -> u64 {
 
 /// The limits of what a node keeps besides its running pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CacheBounds {
+pub struct CacheLimits {
     /// Memory for the logs of exited containers, in bytes.
     pub exited_logs: u64,
     /// Size of the events as JSON, in bytes.
@@ -163,7 +163,7 @@ pub struct CacheBounds {
     pub waiting_pods: usize,
 }
 
-impl CacheBounds {
+impl CacheLimits {
     /// Returns the limits for a node with this much memory, in bytes.
     pub fn for_memory(bytes: u64) -> Self {
         let part = |divisor: u64| usize::try_from(bytes / divisor).unwrap_or(usize::MAX);
@@ -246,9 +246,9 @@ mod tests {
     #[test]
     fn caches_take_at_most_a_fifth_of_a_node() {
         for bytes in [32 << 20, 96 << 20, 1 << 30, 1 << 40] {
-            let bounds = CacheBounds::for_memory(bytes);
-            let pods = (bounds.terminated_pods + bounds.waiting_pods) as u64 * POD_BYTES;
-            assert!(bounds.exited_logs + bounds.events as u64 + pods <= bytes / 5, "{bounds:?}");
+            let limits = CacheLimits::for_memory(bytes);
+            let pods = (limits.terminated_pods + limits.waiting_pods) as u64 * POD_BYTES;
+            assert!(limits.exited_logs + limits.events as u64 + pods <= bytes / 5, "{limits:?}");
         }
     }
 }

@@ -13,10 +13,8 @@ use serde_json::Value;
 
 use crate::job::cron_job_name;
 
-/// Number of pods that a workload may always have waiting.
-const MIN_WAITING: usize = 8;
-/// The workload that stands for a whole namespace. No object has this name.
-const ALL: &str = "*";
+/// Number of pods that a workload may have waiting on a node that is short.
+const MAX_WAITING: usize = 8;
 
 /// The refused workloads. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -37,8 +35,7 @@ impl Backlog {
 
         let meta = view::meta(object);
         let owner = meta.owner_references().first();
-        let keys = keys(meta.namespace(), owner.kind(), owner.name());
-        keys.iter().any(|key| waiting.contains_key(key)).then(|| {
+        waiting.contains_key(&key(meta.namespace(), owner.kind(), owner.name())).then(|| {
             format!(
                 "the node is low on {} for further pods while earlier ones are pending; see their events, or delete them",
                 resource.name()
@@ -48,18 +45,19 @@ impl Backlog {
 
     /// Derives the refused workloads from the pods that are pending, and from the resource that is `short`.
     pub(crate) fn update(&self, pending: &[&ObjectMeta], max_pending: usize, short: Option<Shared>) {
-        let short = short.or((pending.len() >= max_pending).then_some(Shared::Memory));
+        let short = (pending.len() >= max_pending).then_some(Shared::Memory).or(short);
         let refused = short.map(|resource| {
             let mut waiting = HashMap::new();
             for meta in pending {
                 let owner = meta.owner_references.iter().flatten().next();
                 let (kind, name) = owner.map_or(("", ""), |owner| (&owner.kind, &owner.name));
-                for key in keys(meta.namespace.as_deref().unwrap_or_default(), kind, name) {
-                    *waiting.entry(key).or_default() += 1;
-                }
+                *waiting.entry(key(meta.namespace.as_deref().unwrap_or_default(), kind, name)).or_default() += 1;
             }
 
-            waiting.retain(|key, count| *count >= if key.ends_with(ALL) { 3 * max_pending } else { MIN_WAITING });
+            // A Job that no CronJob owns may be the one that frees the disk.
+            let is_exempt = |key: &str| key.ends_with('/') && matches!(resource, Shared::Disk | Shared::Inodes);
+            let allowed = if pending.len() < 2 * max_pending { MAX_WAITING } else { 1 };
+            waiting.retain(|key, count| *count >= allowed && !is_exempt(key));
             Refused { resource, waiting }
         });
 
@@ -67,10 +65,10 @@ impl Backlog {
     }
 }
 
-/// Returns the keys of an object's workload and of its namespace. Pods and Jobs without an owner form one workload.
-fn keys(namespace: &str, owner_kind: &str, owner: &str) -> [String; 2] {
+/// Returns the key of an object's workload. A namespace's Pods and Jobs without an owner form one workload.
+fn key(namespace: &str, owner_kind: &str, owner: &str) -> String {
     let workload = if owner_kind == "Job" { cron_job_name(owner).unwrap_or_default() } else { owner };
-    [workload, ALL].map(|workload| format!("{namespace}/{workload}"))
+    format!("{namespace}/{workload}")
 }
 
 #[cfg(test)]
@@ -106,7 +104,7 @@ mod tests {
             (20, None, [true, false, false]),
             (7, Some(Shared::Disk), [false, false, false]),
             (8, Some(Shared::Disk), [true, false, false]),
-            (60, None, [true, true, false]),
+            (60, None, [true, false, false]),
         ] {
             let backlog = with_stuck_runs(runs, short);
             assert_eq!(objects.each_ref().map(|object| backlog.refusal(object).is_some()), expected, "{runs}");

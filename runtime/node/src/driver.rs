@@ -422,7 +422,7 @@ impl Driver {
                     self.note_exit(instance, *outcome, message);
                     self.logs.ended(instance);
                     self.instances.remove(instance);
-                    self.bound_exited_logs(instance);
+                    self.limit_exited_logs(instance);
                 }
                 if let Input::TornDown { pod, .. } = &input
                     && let Some(local) = self.pods.get_mut(pod)

@@ -66,7 +66,7 @@ pub mod internal {
     pub use crate::backlog::Backlog;
     pub use crate::container::log_store::format::saved_raw_lines;
     pub use crate::container::stop_signals::PodStopSignals;
-    pub use crate::host::machine::cache_bounds;
+    pub use crate::host::machine::cache_limits;
     pub use crate::job::JOB_NAME_LABEL;
     pub use crate::kubelet::{backlog, engine, prepare, remote, start_trusting, stop_signals, verify_without};
     pub use crate::pod::annotations::annotation_errors;

@@ -136,8 +136,9 @@ fn full_memory_volume_leaves_room_for_neighbours() {
     let unlimited = json!({"name": "v", "emptyDir": {"medium": "Memory"}});
     let oversized = json!({"name": "v", "emptyDir": {"medium": "Memory", "sizeLimit": "1Gi"}});
     for (name, volume) in [("unlimited", unlimited.clone()), ("oversized", oversized)] {
-        world.create(name, &with_volume("cat /dev/zero >/v/all; echo full", volume));
-        assert!(wait_for_log(&mut world, name, "full\n").contains("No space left"));
+        world.create(name, &with_volume("dd if=/dev/zero of=/v/all bs=64k count=80; echo full", volume));
+        let log = wait_for_log(&mut world, name, "full\n");
+        assert!(log.contains("No space left"), "{log}");
     }
 
     let secret =

@@ -130,7 +130,8 @@ async fn forward_log(output: Output, instance: Instance, next: u64, lines: mpsc:
     let mut instances = output.instances.subscribe();
     let mut end = None;
     let mut next_seq = next;
-    while end.is_none_or(|end| next_seq < end) {
+    // The node may have released the remaining lines.
+    while end.is_none_or(|end| next_seq.max(output.log.dropped()) < end) {
         tokio::select! {
             biased;
             // Poll only until the end is known. Later lines belong to another instance.

@@ -11,7 +11,7 @@ use husk_images::ImageStore;
 use husk_images::bundle::{ForNode, pods_dir};
 use husk_images::internal::HostPaths;
 use husk_node::host::clock::Clock;
-use husk_node::internal::{WriteBudget, cache_bounds, start_trusting};
+use husk_node::internal::{WriteBudget, cache_limits, start_trusting};
 use husk_node::pod::directory::remove;
 use husk_node::{KubeletConfig, KubeletOptions, RestoredState, volumes};
 use husk_store::{Opened, Store};
@@ -322,7 +322,7 @@ impl State {
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
         // memory.
         let objects = Objects::new(Arc::new(storage))
-            .with("events", Arc::new(husk_apiserver::internal::evicting_memory(cache_bounds().events)))
+            .with("events", Arc::new(husk_apiserver::internal::evicting_memory(cache_limits().events)))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
         let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone(), wear));
         let references = Arc::new(StoredReferences::new(store.clone(), data_dir));

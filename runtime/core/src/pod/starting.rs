@@ -186,8 +186,9 @@ impl Pod {
         self.slots[index].hold = Some(Hold { reason, message, retry_at, then: None });
     }
 
-    pub(crate) fn postpone_retry(&mut self, container: Option<&str>, until: Instant) {
-        let retry_at = match (container, &mut self.sandbox) {
+    /// Returns the time at which the failed creation of a container or, without one, of the sandbox is repeated.
+    pub(crate) fn retry_mut(&mut self, container: Option<&str>) -> Option<&mut Instant> {
+        match (container, &mut self.sandbox) {
             (None, SandboxState::None { retry_at }) => retry_at.as_mut(),
             (None, _) => None,
             (Some(name), _) => {
@@ -195,10 +196,6 @@ impl Pod {
                 let causes = [reasons::CREATE_CONTAINER_CONFIG_ERROR, reasons::CREATE_CONTAINER_ERROR];
                 hold.filter(|hold| causes.contains(&&*hold.reason)).and_then(|hold| hold.retry_at.as_mut())
             }
-        };
-
-        if let Some(retry_at) = retry_at {
-            *retry_at = until.max(*retry_at);
         }
     }
 

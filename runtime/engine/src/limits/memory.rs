@@ -54,7 +54,7 @@ impl MemoryLimiter {
     async fn grow(&mut self, bytes: u64) -> wasmtime::Result<bool> {
         // An error kills the guest, whereas `Ok(false)` would make `memory.grow` return -1. This matches Linux, where
         // exceeding the limit causes an OOM kill rather than a failed `malloc`.
-        self.account.wait_for(bytes, Account::charge).await.map_err(wasmtime::Error::from)?;
+        self.account.wait_for(bytes, bytes, Account::charge).await.map_err(wasmtime::Error::from)?;
         self.charged_bytes += bytes;
         let delay = self.account.throttle_delay(bytes);
         if !delay.is_zero() {
@@ -83,7 +83,10 @@ impl ResourceLimiterAsync for MemoryLimiter {
         // With a small reservation, that happens about once for each multiple of the reservation.
         let may_move = reservation_here().is_some_and(|bytes| current as u64 / bytes != desired as u64 / bytes);
         if cfg!(target_pointer_width = "32") || may_move {
-            self.account.wait_for(desired as u64, Account::check_node_headroom).await.map_err(wasmtime::Error::from)?;
+            self.account
+                .wait_for(desired as u64, requested, Account::check_node_headroom)
+                .await
+                .map_err(wasmtime::Error::from)?;
         }
 
         if current == 0 && self.memories < MAX_MEMORIES {

@@ -101,7 +101,8 @@ impl Quota {
 
         // A sixteenth is kept for Secrets and tokens. A tmpfs without a size reports no blocks.
         let available = tmpfs.f_bavail.saturating_sub(tmpfs.f_blocks / 16).saturating_mul(tmpfs.f_frsize);
-        tmpfs.f_blocks == 0 || bytes <= share_left(used, available)
+        let leaves_room = self.limit() <= (tmpfs.f_blocks / 8 * 7).saturating_mul(tmpfs.f_frsize);
+        tmpfs.f_blocks == 0 || bytes <= if leaves_room { available } else { share_left(used, available) }
     }
 
     /// Returns the bytes that count for a file of the given length: whole blocks, and at least one. Holes count too.

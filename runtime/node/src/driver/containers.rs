@@ -179,12 +179,8 @@ impl Driver {
     }
 
     pub(super) fn start(&mut self, instance: InstanceRef) {
-        if let Err(resource) = self.reserve_start(&instance) {
-            let message = format!(
-                "the node is low on {}; the container starts when there is room, so run fewer pods or set their requests",
-                resource.name()
-            );
-            return self.handle_input(Input::StartFailed { instance, reason: "CreateContainerError".into(), message });
+        if !self.reserve_start(&instance) {
+            return;
         }
 
         self.catch_up_with_network_objects();

@@ -112,7 +112,7 @@ impl Driver {
 
     /// Starts a disk check, and checks the other resources.
     pub(super) fn check_pressure(&mut self) {
-        self.bound_idle_code();
+        self.limit_idle_code();
         self.check_shortages();
         if let Some(permit) = self.pressure.try_acquire_permit() {
             let (at, data_dir) = (self.now(), self.config.data_dir.clone());
@@ -156,7 +156,8 @@ impl Driver {
             // An offline node cannot pull an image again, so the settings of the collector apply until a pod is at stake.
             (Some(Relief::Release), _) if !is_urgent && at >= self.pressure.next_collection => {
                 self.pressure.next_collection = at + RECLAIM_BACKOFF;
-                self.collect_images(StaleCode::Outdated);
+                let is_full = self.shortages.disk.iter().any(|it| relief(it, leftovers, Work::Restart(0)).is_some());
+                self.collect_images(if is_full { StaleCode::Outdated } else { StaleCode::Orphaned });
             }
             (Some(Relief::End), Step::Cleaned) => self.measure_pod_disk_usage(permit),
             (Some(Relief::End), Step::PodsMeasured(_)) => {

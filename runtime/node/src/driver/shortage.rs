@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::eviction::{Observation, Signal, Verdict};
-use husk_core::internal::{CacheBounds, Leftovers, POD_BYTES, Relief, Shared, Supply, Work, relief};
+use husk_core::internal::{CacheLimits, Leftovers, POD_BYTES, Relief, Shared, Supply, Work, relief};
 use husk_core::io::InstanceRef;
 use husk_engine::internal::{Counted, had_first_slice};
 
@@ -27,7 +27,7 @@ const MAPPINGS_PER_MEMORY: u64 = 8;
 
 /// The latest measurements, and the work that they do not include yet.
 pub(super) struct Shortages {
-    bounds: CacheBounds,
+    limits: CacheLimits,
     /// The resources other than the disk.
     supplies: Vec<Supply>,
     /// The blocks and the inodes of the disk.
@@ -47,7 +47,7 @@ pub(super) struct Shortages {
 impl Shortages {
     pub(super) fn new() -> Self {
         Self {
-            bounds: machine::cache_bounds(),
+            limits: machine::cache_limits(),
             supplies: Vec::new(),
             disk: Vec::new(),
             is_machine_limiting: false,
@@ -81,22 +81,22 @@ impl Driver {
         }
     }
 
-    /// Counts the log of a container that has exited, and keeps all such logs within their bound.
-    pub(super) fn bound_exited_logs(&mut self, instance: &InstanceRef) {
+    /// Counts the log of a container that has exited, and keeps all such logs within their limit.
+    pub(super) fn limit_exited_logs(&mut self, instance: &InstanceRef) {
         let output = self.logs.output(&instance.pod, &instance.container);
         self.shortages.exited_logs += output.map_or(0, |output| output.log.memory());
 
         // Releasing half at once spares most exits a pass over all pods.
-        if self.shortages.exited_logs > self.shortages.bounds.exited_logs {
-            self.shortages.exited_logs = self.logs.release(self.shortages.bounds.exited_logs / 2);
+        if self.shortages.exited_logs > self.shortages.limits.exited_logs {
+            self.shortages.exited_logs = self.logs.release(self.shortages.limits.exited_logs / 2);
         }
     }
 
-    /// Keeps the idle programs within their bound.
-    pub(super) fn bound_idle_code(&self) {
+    /// Keeps the idle programs within their limit.
+    pub(super) fn limit_idle_code(&self) {
         // `husk run` compiles all programs before it starts a pod, and may have no cache to load them from.
         if self.checkpointer.is_some() {
-            self.engine.unload_idle_code(self.shortages.bounds.idle_programs);
+            self.engine.unload_idle_code(self.shortages.limits.idle_programs);
         }
     }
 
@@ -143,7 +143,10 @@ impl Driver {
 
         let pods = self.pods.len() as u64;
         let left = |capacity: u64, used| Observation { available: capacity.saturating_sub(used), capacity };
-        let for_pods = guests + pods * POD_BYTES + self.shortages.exited_logs;
+        // No step removes a finished or unscheduled pod, so those alone must not keep all containers from starting.
+        let admitted = self.node.used().get("pods").map_or(0, |pods| pods.value().unsigned_abs());
+        let inactive = (pods.saturating_sub(admitted) * POD_BYTES).min(allocatable.unwrap_or(0) / 4);
+        let for_pods = guests + admitted * POD_BYTES + inactive + self.shortages.exited_logs;
         let mappings = self.engine.count(Counted::Memories) * MAPPINGS_PER_MEMORY;
         let others = [
             (Shared::Allocatable, allocatable.map(|capacity| left(capacity, for_pods))),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
 use husk_core::eviction::{EvictionConfig, Observation, Observations, Signal};
-use husk_core::internal::CacheBounds;
+use husk_core::internal::CacheLimits;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
 
@@ -138,8 +138,8 @@ fn parse_meminfo(meminfo: &str) -> Option<Observation> {
 
 /// Returns the limits of the caches for this node's memory.
 #[doc(hidden)]
-pub fn cache_bounds() -> CacheBounds {
-    CacheBounds::for_memory(memory().map_or(u64::MAX, |memory| memory.capacity))
+pub fn cache_limits() -> CacheLimits {
+    CacheLimits::for_memory(memory().map_or(u64::MAX, |memory| memory.capacity))
 }
 
 /// Returns the number of memory mappings that a process may have.

@@ -16,25 +16,25 @@ const MAX_RETRIES: u32 = 2000;
 struct Demand<'a> {
     pod: &'a Account,
     node: &'a Account,
-    bytes: u64,
+    growth: u64,
     /// The part that the node does not already count as reserved.
     unreserved: u64,
 }
 
 impl<'a> Demand<'a> {
-    fn new(pod: &'a Account, node: &'a Account, bytes: u64) -> Self {
+    fn new(pod: &'a Account, node: &'a Account, bytes: u64, growth: u64) -> Self {
         let reserved = pod.state().unused_reservation();
         let unreserved = bytes.saturating_sub(reserved.hard + reserved.soft).max(1);
 
-        pod.state().awaited += bytes;
+        pod.state().awaited += growth;
         node.state().awaited += unreserved;
-        Self { pod, node, bytes, unreserved }
+        Self { pod, node, growth, unreserved }
     }
 }
 
 impl Drop for Demand<'_> {
     fn drop(&mut self) {
-        self.pod.state().awaited -= self.bytes;
+        self.pod.state().awaited -= self.growth;
         self.node.state().awaited -= self.unreserved;
     }
 }
@@ -61,10 +61,12 @@ impl Account {
         self.state().denials += 1;
     }
 
-    /// Calls `charge` for this container, and repeats it while only the node's limit rejects it.
+    /// Calls `charge` for this container, and repeats it while only the node's limit rejects it. Only `growth`
+    /// of the `bytes` stays with the pod.
     pub(crate) async fn wait_for(
         &self,
         bytes: u64,
+        growth: u64,
         charge: fn(&Self, u64) -> Result<(), OutOfMemory>,
     ) -> Result<(), OutOfMemory> {
         let Err(error) = charge(self, bytes) else { return Ok(()) };
@@ -72,13 +74,13 @@ impl Account {
         let node = pod.parent.as_deref().ok_or(error)?;
         let arbiter = node.arbiter.get().ok_or(error)?;
 
-        // No neighbour may die for a charge that an empty node would reject too.
-        if pod.usage().used.saturating_add(bytes) > error.limit {
+        // No neighbour may die for an unrequested charge that would fail without neighbours too.
+        if pod.usage().used.saturating_add(bytes) > error.limit && !pod.is_within_request(growth) {
             return Err(error);
         }
 
         let denials = pod.state().denials;
-        let _demand = Demand::new(pod, node, bytes);
+        let _demand = Demand::new(pod, node, bytes, growth);
         arbiter.notify_one();
 
         for _ in 0..MAX_RETRIES {
@@ -118,7 +120,7 @@ mod tests {
             assert!(!node.is_exhausted(), "a second pod would be ended");
         };
 
-        let (charged, ()) = tokio::join!(container.wait_for(20, Account::charge), end_neighbour);
+        let (charged, ()) = tokio::join!(container.wait_for(20, 20, Account::charge), end_neighbour);
         assert!(charged.is_ok());
         assert_eq!((node.usage().used, pod.awaited()), (20, 0));
     }
@@ -126,14 +128,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn denied_impossible_and_unanswered_growth_fails() {
         let [node, pod, container] = nearly_full();
-        assert!(container.wait_for(101, Account::charge).await.is_err());
+        assert!(container.wait_for(101, 101, Account::charge).await.is_err());
         assert_eq!(node.usage().refused, 1);
 
-        let (charged, ()) = tokio::join!(container.wait_for(20, Account::charge), async { pod.deny_awaited() });
+        let (charged, ()) = tokio::join!(container.wait_for(20, 20, Account::charge), async { pod.deny_awaited() });
         assert!(charged.is_err());
         assert_eq!(node.usage().refused, 3);
 
-        assert!(container.wait_for(20, Account::charge).await.is_err());
+        assert!(container.wait_for(20, 20, Account::charge).await.is_err());
         assert!(!node.is_exhausted());
     }
 

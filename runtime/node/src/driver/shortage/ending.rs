@@ -17,8 +17,6 @@ use crate::shares;
 
 /// Maximum wait for the resources of one victim, before the next is selected.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(3);
-/// The descriptors or mappings that a pod with a memory request counts as having requested.
-const IMPLIED_REQUEST: u64 = 128;
 
 /// The victims whose resources are not free yet.
 #[derive(Default)]
@@ -46,7 +44,11 @@ impl Driver {
         }
 
         let guests = self.guests(resource);
-        let victim = self.select_victim(supply, &guests);
+        let deficit = match verdict {
+            Some(Verdict::Short { threshold, available, .. }) => threshold.saturating_sub(*available),
+            _ => 0,
+        };
+        let victim = self.select_victim(supply, deficit, &guests);
         let Some((uid, local)) = victim.and_then(|uid| self.pods.get_key_value(uid)) else {
             if let (Shared::Memory, Some(verdict)) = (resource, verdict) {
                 self.report_verdict(now, verdict, Some(self.memory_by_pod()));
@@ -55,7 +57,9 @@ impl Driver {
         };
 
         let largest = guests.get(uid).and_then(|guests| guests.largest);
-        let waiting = local.share.as_ref().filter(|share| resource == Shared::Allocatable && share.awaited() > 0);
+        let is_waiting = |local: &LocalPod| local.share.as_ref().is_some_and(|share| share.awaited() > 0);
+        let waits_alone = self.pods.iter().all(|(other, local)| is_waiting(local) == (other == uid));
+        let waiting = local.share.as_ref().filter(|_| resource == Shared::Allocatable && waits_alone);
         match (waiting, largest) {
             // Only the instance that grows is killed, which may be a probe or the handler of one request.
             (Some(share), _) => return share.deny_awaited(),
@@ -64,6 +68,8 @@ impl Driver {
                 let killed = (instance.clone(), resource);
                 self.shortages.ending.killed.push(killed);
             }
+            // Its containers have been killed, and are about to exit.
+            (None, None) if self.evictable_volumes(uid, local, resource) == 0 => {}
             (None, _) => {
                 let uid = uid.clone();
                 let message = format!(
@@ -110,8 +116,8 @@ impl Driver {
         }
     }
 
-    /// Returns the pod to end. For a memory threshold that is only a pod which the core cannot evict.
-    fn select_victim(&self, supply: &Supply, guests: &HashMap<&PodUid, Guests<'_>>) -> Option<&PodUid> {
+    /// Returns the pod to end. For a memory threshold, missed by `deficit`, that is only a pod which the core cannot evict.
+    fn select_victim(&self, supply: &Supply, deficit: u64, guests: &HashMap<&PodUid, Guests<'_>>) -> Option<&PodUid> {
         let resource = supply.resource;
         let mut candidates = Vec::new();
         let mut total = 0;
@@ -130,7 +136,8 @@ impl Driver {
                 }
                 // A request says nothing about the tmpfs, so every pod gets the same.
                 Shared::Tmpfs => (own, supply.reserve()),
-                _ => (own, memory_request.min(IMPLIED_REQUEST)),
+                // Descriptors and mappings cannot be requested, so a memory request stands for a part of them.
+                _ => (own, if memory_request > 0 { supply.capacity / 4 } else { 0 }),
             };
             let priority = if resource == Shared::Memory && self.is_critical(uid) { i32::MAX } else { spec.priority() };
             let pod = (uid, usage.saturating_sub(request));
@@ -140,11 +147,10 @@ impl Driver {
 
         let (uid, excess) = first_victim(candidates, Pressure::Memory)?;
         let is_cause = match resource {
-            Shared::Allocatable => true,
+            // Memory that no running pod holds beyond its request is about to be freed, or is a case for the thresholds.
+            Shared::Allocatable => excess > 0,
             // The core would evict the pods that are within their requests in place of a static pod that leaks.
-            Shared::Memory => {
-                self.is_critical(uid) && (1..=excess).contains(&supply.threshold.saturating_sub(supply.available))
-            }
+            Shared::Memory => self.is_critical(uid) && excess > deficit,
             // Other programs share the tmpfs, and the API's clients take descriptors.
             _ => total >= supply.capacity / 4,
         };

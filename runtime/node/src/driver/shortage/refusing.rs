@@ -1,9 +1,11 @@
 //! Refuses the start of a container, and further pods of workloads that are stuck.
 
-use husk_core::Input;
+use std::time::Duration;
+
 use husk_core::internal::{Leftovers, POD_BYTES, Shared, Supply, Work, relief};
 use husk_core::io::InstanceRef;
 use husk_core::status::Phase;
+use husk_core::{Input, reasons};
 
 use super::{Driver, MAPPINGS_PER_MEMORY};
 use crate::host::open_files::FILES_PER_POD;
@@ -11,6 +13,8 @@ use crate::shares;
 
 /// Memory that a program allocates at its start, beyond its initial size, in bytes.
 const START_BYTES: u64 = 128 << 10;
+/// Delay between attempts while there is no room. They notice a changed spec, and keep the event from expiring.
+const RETRY_DELAY: Duration = Duration::from_secs(120);
 
 /// The resources that the start of a container takes.
 #[derive(Clone, Copy)]
@@ -59,9 +63,9 @@ impl Need {
 }
 
 impl Driver {
-    /// Sets aside the resources for the start of an instance, or returns the one that is short.
-    pub(in crate::driver) fn reserve_start(&mut self, instance: &InstanceRef) -> Result<(), Shared> {
-        let Some(need) = self.need_of(instance) else { return Ok(()) };
+    /// Sets aside the resources for the start of an instance. If one is short, fails the start and returns false.
+    pub(in crate::driver) fn reserve_start(&mut self, instance: &InstanceRef) -> bool {
+        let Some(need) = self.need_of(instance) else { return true };
         self.shortages.refused.retain(|(old, _)| old.pod != instance.pod || old.container != instance.container);
 
         // Between checks the supplies only fall, although containers may have exited.
@@ -70,12 +74,20 @@ impl Driver {
         }
         if let Some(resource) = need.lacking(&self.shortages.supplies) {
             self.shortages.refused.push((instance.clone(), need));
-            return Err(resource);
+            let message = format!(
+                "the node is low on {}; the container starts when there is room, so run fewer pods or set their requests",
+                resource.name()
+            );
+            let reason = reasons::CREATE_CONTAINER_ERROR.into();
+
+            self.handle_input(Input::StartFailed { instance: instance.clone(), reason, message });
+            self.node.postpone_retry(&instance.pod, Some(&instance.container), self.now() + RETRY_DELAY);
+            return false;
         }
 
         need.take_from(&mut self.shortages.supplies);
         self.shortages.starting.push((instance.clone(), need));
-        Ok(())
+        true
     }
 
     fn need_of(&self, instance: &InstanceRef) -> Option<Need> {
@@ -99,7 +111,8 @@ impl Driver {
 
         // A pod that has begun holds resources until its other containers have run too.
         let has_run = !local.users.is_empty() || status.container_statuses.iter().any(|it| it.last_state.is_some());
-        let work = if has_run || status.phase == Phase::Running { Work::Restart } else { Work::Start };
+        let has_precedence = has_run || status.phase == Phase::Running || exemption == Exemption::Memory;
+        let work = if has_precedence { Work::Restart } else { Work::Start };
         Some(Need { memory, work, exemption })
     }
 
@@ -115,7 +128,7 @@ impl Driver {
                 self.shortages.refused.push((instance, need));
             } else {
                 need.take_from(&mut supplies);
-                self.handle_input(Input::TryAgain { pod: instance.pod });
+                self.node.retry_now(self.now(), &instance.pod, &instance.container);
             }
         }
     }
@@ -136,7 +149,7 @@ impl Driver {
     pub(super) fn refuse_backlog(&self) {
         let mut supplies = self.shortages.supplies.iter().chain(&self.shortages.disk);
         let short = supplies.find(|supply| relief(supply, Leftovers::Released, Work::Backlog).is_some());
-        let max_waiting = self.shortages.bounds.waiting_pods;
+        let max_waiting = self.shortages.limits.waiting_pods;
 
         let mut waiting = Vec::new();
         if short.is_some() || self.pods.len() >= max_waiting {
