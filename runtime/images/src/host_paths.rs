@@ -49,7 +49,7 @@ pub enum HostPathError {
         alternative: &'static str,
     },
     /// The path is missing, or leaves its allowed directory.
-    #[error("can't open {}: {}; a symlink must be relative, and stay inside its directory of husk.allowedHostPaths", .0.display(), .1)]
+    #[error("can't open {}: {}; the path must exist, and a symlink must be relative, and stay inside its directory of husk.allowedHostPaths", .0.display(), .1)]
     Open(PathBuf, io::Error),
 }
 

@@ -84,7 +84,7 @@ impl PullLimiter {
 
 impl ImageLocks {
     /// Waits until no other task is pulling the image.
-    pub(crate) async fn acquire(&self, image: &Reference) -> OwnedMutexGuard<()> {
+    pub(crate) async fn acquire(&self, image: &(dyn std::fmt::Display + Sync)) -> OwnedMutexGuard<()> {
         let image_lock = {
             let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             locks.retain(|_, image_lock| image_lock.strong_count() > 0);

@@ -6,6 +6,7 @@ use std::path::Path;
 use husk_engine::Image;
 
 use crate::digest::Digest;
+use crate::host_paths::Beneath;
 use crate::store::ImageStore;
 
 /// The stored copy that a pod asks for.
@@ -21,13 +22,15 @@ impl ModulePin {
     /// Returns whether the workload was restarted in order to run a rebuilt file.
     ///
     /// A file that is newer than the restart, or that was applied, belongs to another revision. An undo must not run it.
-    pub(crate) fn yields_to_file(&self, path: &Path, store: &ImageStore) -> bool {
+    pub(crate) fn yields_to_file(&self, path: &Path, beneath: Option<&Beneath<'_>>, store: &ImageStore) -> bool {
         let Some(restarted_at) = self.restarted_at else { return false };
-        if changed_at(path).is_none_or(|changed_at| changed_at > restarted_at) {
+        let Ok(opened) = beneath.map(Beneath::open).transpose() else { return false };
+        let source = opened.as_ref().map_or(path, |(source, _)| source.as_path());
+        if changed_at(source).is_none_or(|changed_at| changed_at > restarted_at) {
             return false;
         }
 
-        let digest = Image::open(path).ok().and_then(|image| image.id().parse().ok());
+        let digest = Image::open(source).ok().and_then(|image| image.id().parse().ok());
         digest.is_some_and(|digest| matches!(store.has_upload(path, digest), Ok(false)))
     }
 }

@@ -237,7 +237,15 @@ impl Images {
         Box::pin(async move {
             let request = PullRequest { name: name.to_owned(), pin, base: base.to_owned(), policy };
             let (images, settings, owned_request) = (self.clone(), self.settings(), request.clone());
-            let lookup = blocking(move || images.find_local(&owned_request, &settings)).await?;
+
+            // A path may be on a volume that hangs. Its lookups then occupy one thread, however many pods are replaced.
+            let path_lock =
+                if ImageTable::is_path(name) { Some(self.0.image_locks.acquire(&name).await) } else { None };
+            let find = move || {
+                let _path_lock = path_lock;
+                images.find_local(&owned_request, &settings)
+            };
+            let lookup = blocking(find).await?;
             let reference = match lookup {
                 LocalLookup::Found(found) => return Ok(*found),
                 LocalLookup::NeedsPull(reference) => reference,

@@ -32,8 +32,9 @@ pub struct Quota {
     /// Whether the directory is on a tmpfs that other pods use too.
     shares_tmpfs: bool,
     state: Mutex<State>,
-    /// Earliest time of the next measurement for a guest. The lock serializes these measurements.
-    next_measurement: Mutex<Instant>,
+    /// The start of the last measurement for a guest, and the earliest time of the next.
+    /// The lock serializes these measurements.
+    measurements: Mutex<(Instant, Instant)>,
     /// Held shared while an entry is renamed or linked, and exclusively during a measurement, which could otherwise
     /// miss the entry.
     layout: RwLock<()>,
@@ -65,7 +66,7 @@ impl Quota {
     /// Creates the quota of a directory, which must be given by its canonical path. `measure` returns the sum of
     /// [`cost`](Self::cost) over the entries below a directory. It is first called when a guest adds data.
     pub fn new(root: PathBuf, limit: u64, measure: fn(&Path) -> io::Result<u64>) -> Self {
-        let next_measurement = Mutex::new(Instant::now());
+        let measurements = Mutex::new((Instant::now(), Instant::now()));
         Self {
             root,
             limit: limit.into(),
@@ -73,7 +74,7 @@ impl Quota {
             boundary: Boundary::Closed,
             shares_tmpfs: false,
             state: Mutex::default(),
-            next_measurement,
+            measurements,
             layout: RwLock::default(),
         }
     }
@@ -185,17 +186,21 @@ impl Quota {
             return true;
         }
 
-        let mut next_measurement = self.next_measurement.lock().unwrap_or_else(PoisonError::into_inner);
-        // Another guest may have measured in the meantime.
-        if self.try_charge(bytes) {
-            return true;
+        let arrived = Instant::now();
+        let mut measurements = self.measurements.lock().unwrap_or_else(PoisonError::into_inner);
+        let (last_measurement, next_measurement) = *measurements;
+
+        // Calls that wait together share one measurement, because each occupies a thread of its pod.
+        let fits = self.try_charge(bytes);
+        if fits || (last_measurement > arrived && self.used().is_some()) {
+            return fits;
         }
         std::thread::sleep(next_measurement.saturating_duration_since(Instant::now()));
 
         let _layout = self.layout.write().unwrap_or_else(PoisonError::into_inner);
         let started = Instant::now();
         as_agent(|| self.measure_now());
-        *next_measurement = Instant::now() + started.elapsed() * PAUSE_FACTOR;
+        *measurements = (started, Instant::now() + started.elapsed() * PAUSE_FACTOR);
         self.try_charge(bytes)
     }
 

@@ -48,7 +48,7 @@ impl Images {
         let path = request.path();
         let decision = self.decide(request);
         if let Some(pin) = pin
-            && !(decision.is_ok() && pin.yields_to_file(&path, &self.0.store))
+            && !decision.as_ref().is_ok_and(|beneath| pin.yields_to_file(&path, beneath.as_ref(), &self.0.store))
             && let Some(found) = self.find_upload(Path::new(name), pin.digest)?
         {
             return Ok(found);

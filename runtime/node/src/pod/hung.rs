@@ -17,7 +17,7 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of abandoned calls at which further pods with the same volumes wait.
 const MAX_ABANDONED_CALLS: usize = 16;
 
-pub(crate) const MESSAGE: &str = "a volume of the pod does not respond; check its disk or file server";
+pub(crate) const MESSAGE: &str = "a volume of the pod is slow or does not respond; check its disk or file server";
 
 /// The shares whose calls have outlived their pods, with the [`sources`] of those pods.
 static ABANDONED: Mutex<Vec<(String, FileThreads)>> = Mutex::new(Vec::new());
@@ -69,12 +69,13 @@ pub(crate) fn check(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> Result<(),
     Err(format!("{own}: {calls} file system calls of earlier pods have not returned; check the disk or file server"))
 }
 
-/// Returns the host paths and the claims of a pod.
+/// Returns the host paths, the claims and the image volumes of a pod.
 fn sources(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> String {
     let namespace = metadata.namespace.as_deref().unwrap_or_default();
     let sources = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten()).filter_map(|volume| {
         let claim = volume.persistent_volume_claim.as_ref().map(|claim| format!("{namespace}/{}", claim.claim_name));
-        volume.host_path.as_ref().map(|source| source.path.clone()).or(claim)
+        let image = volume.image.as_ref().and_then(|image| image.reference.clone());
+        volume.host_path.as_ref().map(|source| source.path.clone()).or(claim).or(image)
     });
     Vec::from_iter(sources).join(", ")
 }

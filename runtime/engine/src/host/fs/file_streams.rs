@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, IoSlice, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use async_trait::async_trait;
 use bytes::{Buf as _, Bytes};
@@ -39,7 +40,11 @@ impl FileStream {
         Self { file, threads, running: None, result: Ok(Bytes::new()) }
     }
 
-    fn start(&mut self, call: Call) {
+    fn start(&mut self, mut call: Call) {
+        // The first poll hands the call to a thread, so that it completes even if the guest exits without waiting.
+        if let Poll::Ready(result) = call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            call = Box::pin(std::future::ready(result));
+        }
         self.running = Some(tokio::spawn(call).into());
     }
 

@@ -102,7 +102,9 @@ impl Drop for Ending {
 /// Waits until no instance that has ended still locks a database. On Linux, a killed process likewise ends only after its
 /// last call, so its successor does not find the database busy.
 pub(super) async fn wait_for_ended_holder(database: FileId) {
-    poll_until(&|| !ending().contains(&database)).await;
+    // The last call may hang on another volume. The database is then busy.
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+    poll_until(&|| !ending().contains(&database) || std::time::Instant::now() >= deadline).await;
 }
 
 fn ending() -> MutexGuard<'static, Vec<FileId>> {
