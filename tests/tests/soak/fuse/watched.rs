@@ -12,6 +12,7 @@ use super::{
 
 const SETATTR: u32 = 4;
 const FLUSH: u32 = 25;
+const RELEASEDIR: u32 = 29;
 /// Positions in a request.
 const NODE: usize = 16;
 const THREAD: usize = 32;
@@ -34,9 +35,11 @@ impl WatchedShare {
 
         let threads = watched.threads.clone();
         spawn_server(dir, DIR_MODE, move |opcode, request| {
-            // The kernel's background requests have no thread.
+            // A thread that closes a directory does not wait for the response.
             let thread = u32::from_ne_bytes(field(request, THREAD));
-            if let Ok(name) = std::fs::read_to_string(format!("/proc/{thread}/comm")) {
+            if opcode != RELEASEDIR
+                && let Ok(name) = std::fs::read_to_string(format!("/proc/{thread}/comm"))
+            {
                 threads.lock().expect("no panic").insert(name.trim_end().to_owned());
             }
             (!is_hung.load(Ordering::Relaxed)).then(|| respond(opcode, request))
@@ -44,7 +47,7 @@ impl WatchedShare {
         watched
     }
 
-    /// Returns the names of the threads that have sent a request.
+    /// Returns the names of the threads that have waited for a response.
     pub(crate) fn threads(&self) -> Vec<String> {
         self.threads.lock().expect("no panic").iter().cloned().collect()
     }
