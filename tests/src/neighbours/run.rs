@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use husk_test_support::client::Response;
 use husk_test_support::wait::Wait;
 use husk_test_support::world::{PODS, is_ready, restarts};
@@ -47,7 +47,7 @@ pub fn run(mix: &Mix, node: &impl Node) -> Result<String> {
     let mut run = Run { node, ready_since: None };
     let result = run.start_service(mix.agent).and_then(|()| run.play(mix));
 
-    result.with_context(|| run.warnings().unwrap_or_default())
+    result.map_err(|error| anyhow!("{error:#}\n{}", run.warnings().unwrap_or_default()))
 }
 
 struct Run<'a, N> {

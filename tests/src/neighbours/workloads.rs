@@ -82,7 +82,7 @@ impl Neighbour {
         }
 
         let script = "dd if=/dev/zero of=/volume/file bs=64k count=4096 || test -s /volume/file";
-        self.deployment(0, 1, with_volume(once(script), volume))
+        self.deployment(0, 4, with_volume(once(script), volume))
     }
 
     fn job(self) -> Value {
@@ -95,9 +95,9 @@ impl Neighbour {
 
     fn cron_job(self, number: u32) -> Value {
         // Large pods fill the node sooner.
-        let env: Vec<_> = (0..100).map(|index| json!({"name": format!("SETTING_{index}"), "value": "on"})).collect();
+        let args = vec!["x"; 2000];
         let container =
-            json!({"name": "app", "image": "registry.invalid/report:1", "imagePullPolicy": "Never", "env": env});
+            json!({"name": "app", "image": "registry.invalid/report:1", "imagePullPolicy": "Never", "args": args});
         let template = self.template(number, json!({"restartPolicy": "Never", "containers": [container]}));
 
         // A CronJob starts at most one Job a minute, so many pods in each stand for the runs of several weeks.

@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::soak::fuse::{self, Share};
 use crate::soak::site::FUSE;
 
-const DISK_MIB: u32 = 128;
+const DISK_MIB: u32 = 48;
 /// Number of mixes that run at once. They mostly wait.
 const JOBS: usize = 3;
 

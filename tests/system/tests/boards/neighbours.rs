@@ -56,7 +56,6 @@ fn boot() -> Board {
     // Opening a FIFO without a writer blocks in the kernel, like opening a file on a stalled drive.
     std::fs::create_dir_all(workstation.path(SHARE)).expect("a directory");
     stdout_of(Command::new("mkfifo").arg(workstation.path(SHARE).join("file")));
-    workstation.partition_with_size("128M");
 
     let mut board = Board::new(workstation);
     board.command = &BOARD_SPEC.run_only_command;
