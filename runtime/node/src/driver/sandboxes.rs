@@ -25,6 +25,10 @@ use crate::write_budget::{DIRECTORY_BYTES, WriteSource};
 impl Driver {
     pub(super) fn set_up(&mut self, pod: PodUid, attempt: u32) {
         self.detach(&pod);
+        if !self.reserve_sandbox(&pod, attempt) {
+            return;
+        }
+
         let Some(local) = self.pods.get_mut(&pod) else { return };
         let mut history = std::mem::take(&mut local.volume_history);
         let failed = local.sandbox.take();

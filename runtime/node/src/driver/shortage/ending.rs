@@ -191,7 +191,7 @@ impl Driver {
         resource == Shared::Memory || (resource == Shared::Allocatable && self.shortages.is_machine_limiting)
     }
 
-    fn is_critical(&self, uid: &PodUid) -> bool {
+    pub(super) fn is_critical(&self, uid: &PodUid) -> bool {
         self.node.spec(uid).zip(self.node.meta(uid)).is_some_and(|(spec, meta)| spec.is_critical(meta))
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use husk_core::internal::{Leftovers, POD_BYTES, Shared, Supply, Work, relief};
-use husk_core::io::InstanceRef;
+use husk_core::io::{InstanceRef, PodUid};
 use husk_core::status::Phase;
 use husk_core::{Input, reasons};
 
@@ -13,6 +13,8 @@ use crate::shares;
 
 /// Memory that a program allocates at its start, beyond its initial size, in bytes.
 const START_BYTES: u64 = 128 << 10;
+/// Descriptors that a pod needs before its first container starts.
+const FILES_PER_SANDBOX: u64 = 4;
 /// Delay between attempts while there is no room. They notice a changed spec, and keep the event from expiring.
 const RETRY_DELAY: Duration = Duration::from_secs(120);
 
@@ -90,6 +92,28 @@ impl Driver {
         true
     }
 
+    /// Sets aside the descriptors for a sandbox and for the lookup of its images. If they are short, fails the setup and
+    /// returns false.
+    pub(in crate::driver) fn reserve_sandbox(&mut self, pod: &PodUid, attempt: u32) -> bool {
+        let is_critical = self.is_critical(pod);
+        let has_request = self.node.spec(pod).is_some_and(|spec| shares::memory_request(spec) > 0);
+        let supply = self.shortages.supplies.iter_mut().find(|supply| supply.resource == Shared::Descriptors);
+        let Some(supply) = supply.filter(|_| !is_critical) else { return true };
+
+        // Pods that only wait must leave room for the containers of the others.
+        let work = if has_request { Work::Restart(2 * FILES_PER_POD) } else { Work::Start(supply.reserve()) };
+        if relief(supply, Leftovers::Released, work).is_none() {
+            supply.available = supply.available.saturating_sub(FILES_PER_SANDBOX);
+            return true;
+        }
+
+        let message = "the node is low on file descriptors; run fewer pods, or raise the agent's limit".into();
+        let reason = "FailedCreatePodSandBox".into();
+        self.handle_input(Input::SandboxFailed { pod: pod.clone(), attempt, reason, message });
+        self.schedule_retry(pod, None);
+        false
+    }
+
     fn need_of(&self, instance: &InstanceRef) -> Option<Need> {
         let local = self.pods.get(&instance.pod)?;
         let spec = self.node.spec(&instance.pod)?;
@@ -136,11 +160,9 @@ impl Driver {
     /// Counts a new pod at once, because a controller can create hundreds between two checks.
     pub(in crate::driver) fn count_new_pod(&mut self) {
         for supply in &mut self.shortages.supplies {
-            supply.available = supply.available.saturating_sub(match supply.resource {
-                Shared::Memory | Shared::Allocatable => POD_BYTES,
-                Shared::Descriptors => 1,
-                Shared::Disk | Shared::Inodes | Shared::Tmpfs | Shared::Mappings => 0,
-            });
+            if matches!(supply.resource, Shared::Memory | Shared::Allocatable) {
+                supply.available = supply.available.saturating_sub(POD_BYTES);
+            }
         }
         self.refuse_backlog();
     }
