@@ -7,7 +7,6 @@ use super::*;
 const SHORT: Duration = Duration::from_millis(20);
 
 #[tokio::test]
-#[expect(clippy::await_holding_lock, reason = "the lock stands in for a hung volume")]
 async fn abandoned_calls_fill_only_their_own_share() {
     static VOLUME: RwLock<()> = RwLock::new(());
     let hung = VOLUME.write();
