@@ -83,7 +83,7 @@ fn reboots_after_read_errors(message: &str) -> usize {
         || board.try_request("GET", "/api/v1/nodes/pump", None).filter(|node| node.body.contains("nodeInfo"));
     until("the configured host name", has_name);
     board.wait_until_ready("bundled-pump");
-    board.console().matches("stopping pods").count()
+    board.console().matches("stopping pods and shutting down").count()
 }
 
 #[test]
