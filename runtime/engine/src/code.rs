@@ -2,6 +2,7 @@
 //! features, the rewrites and the compiler itself.
 
 pub(crate) mod cache;
+pub(crate) mod child;
 pub(crate) mod compiler;
 #[cfg(feature = "cross")]
 pub(crate) mod cross;

@@ -17,6 +17,9 @@ pub use husk_compiler::working_dir::keep_release_1_conventions;
 pub use self::node::*;
 #[cfg(target_os = "linux")]
 pub use self::shortage::{Counted, LoadedCode, StaleCode};
+pub use crate::code::child::Child;
+#[cfg(target_os = "linux")]
+pub use crate::code::child::start_launcher;
 pub use crate::code::compiler::{can_compile, installed_compiler};
 #[cfg(feature = "cross")]
 pub use crate::code::cross::CrossCompiler;

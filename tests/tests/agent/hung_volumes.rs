@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use husk_prerequisites::{MOUNTS, built};
-use husk_test_support::world::{World, is_ready, shell};
+use husk_test_support::world::{World, is_ready, shell, sleeper};
 use serde_json::{Value, json};
 
 use crate::soak::disk::output_of;
@@ -101,6 +101,11 @@ fn hung_volume_stops_only_its_pods() {
     // This pod has the same template for its root.
     let neighbour = with_volume(&world.path("healthy"), "echo 1 >a && echo 1 >/tmp/a");
     run_to_success(&mut world, "neighbour", neighbour);
+
+    // The compiler's process must not inherit the open file.
+    fs::write(world.path("new.wat"), sleeper("new")).expect("written");
+    world.create("compiled", &json!({"containers": [{"name": "app", "image": world.path("new.wat")}]}));
+    world.wait_until_running("compiled");
     world.event("late", "FailedMount", "does not respond");
 
     let names = ["probed", "restarted", "late"];

@@ -91,6 +91,8 @@ impl Daemon {
         options: DaemonOptions,
         supervisor: Supervisor,
     ) -> Result<Self, DaemonError> {
+        husk_engine::internal::start_launcher();
+
         let mut network = options.network;
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, ProtectedFiles::new(&config), on_change).await?;

@@ -17,6 +17,7 @@ use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
+use crate::code::child::Child;
 use crate::code::image::{ImageError, ModuleFile};
 
 /// Configuration for compiling modules in child processes.
@@ -84,17 +85,10 @@ impl Compiler {
         let compiler_error = |error: io::Error| ImageError::compiler(module, &error);
         let code = output_file().map_err(compiler_error)?;
         let job = self.job(*config);
-        let mut process = Command::new(&self.program)
-            .args(&self.arguments)
-            .arg(job.to_arg())
-            .env_clear()
-            .current_dir("/")
-            .stdin(Stdio::piped())
-            .stdout(code.try_clone().map_err(compiler_error)?)
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(|error| compiler_error(self.start_error(error)))?;
+        let mut command = std::process::Command::new(&self.program);
+        command.args(&self.arguments).arg(job.to_arg()).env_clear().current_dir("/");
+        let mut process =
+            Child::spawn(command, Some(&code)).map_err(|error| compiler_error(self.start_error(error)))?;
         let (stdin, stderr) = (process.stdin.take(), process.stderr.take());
         let write_module = async move {
             // Ignore write errors: a worker that exits early reports the cause itself.

@@ -7,15 +7,15 @@
 use std::ffi::OsString;
 use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
-use std::process::{ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use husk_engine::Image;
+use husk_engine::internal::Child;
 use rustix::process::{Resource, Rlimit};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::Command;
 use tokio::time::error::Elapsed;
 
 use super::failure::{Failure, PullErrorKind, PullFailure};
@@ -151,17 +151,10 @@ impl Puller {
             )
         };
         let text = serde_json::to_vec(request).map_err(|error| spawn_error(error.into()))?;
-        let mut process = Command::new(&self.program)
-            .args(&self.arguments)
-            .env_clear()
-            .envs(VARIABLES.iter().filter_map(|name| Some((name, env::var_os(name)?))))
-            .current_dir("/")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(spawn_error)?;
+        let mut command = Command::new(&self.program);
+        command.args(&self.arguments).env_clear().current_dir("/");
+        command.envs(VARIABLES.iter().filter_map(|name| Some((name, env::var_os(name)?))));
+        let mut process = Child::spawn(command, None).map_err(spawn_error)?;
         let (stdin, stdout, stderr) = (process.stdin.take(), process.stdout.take(), process.stderr.take());
         let write_request = async move {
             // Ignore write errors: a child that exits before reading everything reports the reason itself.
