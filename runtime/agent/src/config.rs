@@ -324,7 +324,8 @@ pub struct HuskSettings {
     /// Whether only images from bundles signed by a trusted key are imported and run. They are pulled only from
     /// `husk.registries`. Cannot be combined with `husk.imageSources`. Default: `false`.
     pub require_signed_bundles: Option<bool>,
-    /// Directories to which `hostPath` and `local` volumes are limited. `[/]` lifts the limit. Default: `/data/volumes`
+    /// Directories to which `hostPath` and `local` volumes and [image paths](../guide/security.md#confinement) are
+    /// limited. `[/]` lifts the limit. Default: `/data/volumes`
     /// on a card from `husk card build`, and no limit elsewhere.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allowed_host_paths: Option<Vec<PathBuf>>,
