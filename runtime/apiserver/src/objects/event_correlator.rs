@@ -17,8 +17,8 @@ const AGGREGATION_INTERVAL: Duration = Duration::from_mins(10);
 const BURST: u32 = 25;
 /// Interval after which an object may emit one more event.
 const REFILL: Duration = Duration::from_mins(5);
-/// Capacity of each LRU cache: one for objects and one for groups of similar events.
-const CACHE_CAPACITY: usize = 4096;
+/// Capacity of each LRU cache: one for objects and one for groups of similar events. It fills 4,096 buckets.
+const CACHE_CAPACITY: usize = 3584;
 
 /// The correlator's decision for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,11 +101,11 @@ impl<T: Default> LruCache<T> {
     /// Returns the time of the previous access (`now` for a new key) and the entry.
     fn touch(&mut self, now: Instant, key: u64) -> (Instant, &mut T) {
         if self.0.len() >= CACHE_CAPACITY && !self.0.contains_key(&key) {
-            // Finding the oldest visits every entry, so several are evicted at once.
-            let mut ages: Vec<_> = self.0.iter().map(|(key, (last_used, _))| (*last_used, *key)).collect();
-            for (_, key) in ages.select_nth_unstable(CACHE_CAPACITY / 16).0 {
-                self.0.remove(key);
-            }
+            // Finding the oldest visits every entry, so several are evicted at once. Removing them one by one would leave
+            // tombstones, for which the table eventually doubles.
+            let mut entries: Vec<_> = self.0.drain().collect();
+            entries.select_nth_unstable_by_key(CACHE_CAPACITY / 16, |(_, (last_used, _))| *last_used);
+            self.0.extend(entries.drain(CACHE_CAPACITY / 16..));
         }
         let (last_used, known) = self.0.entry(key).or_insert_with(|| (now, T::default()));
         (std::mem::replace(last_used, now), known)
@@ -163,5 +163,6 @@ mod tests {
             assert_eq!(correlate(&mut correlator, now, &n.to_string(), "Pulled", "x"), Verdict::Own);
         }
         assert_eq!((correlator.similar.0.len(), correlator.full_at.0.len()), (CACHE_CAPACITY, CACHE_CAPACITY));
+        assert!(correlator.similar.0.capacity() < 2 * CACHE_CAPACITY, "the table has grown");
     }
 }
