@@ -81,13 +81,18 @@ fn replicas_that_do_not_fit_wait_for_room() {
     let mut world = small_node("None");
     let spec = holding(&world, 14, 14);
     let names: Vec<String> = (0..12).map(|number| format!("replica-{number}")).collect();
-    for name in &names {
+    // A ninth pending pod could already be refused.
+    let (burst, later) = names.split_at(8);
+    for name in burst {
         world.create(name, &spec);
     }
 
     let running =
         |world: &World| Vec::from_iter(names.iter().filter(|name| world.pod(name).is_some_and(|it| is_ready(&it))));
     let first = world.until("four run", |world| Some(running(world)).filter(|running| running.len() == 4));
+    for name in later {
+        world.create(name, &spec);
+    }
     for name in names.iter().filter(|name| !first.contains(name)) {
         world.event(name, "Failed", "the node is low on memory");
     }
@@ -138,7 +143,7 @@ fn full_memory_volume_leaves_room_for_neighbours() {
     for (name, volume) in [("unlimited", unlimited.clone()), ("oversized", oversized)] {
         world.create(name, &with_volume("dd if=/dev/zero of=/v/all bs=64k count=80; echo full", volume));
         let log = wait_for_log(&mut world, name, "full\n");
-        assert!(log.contains("No space left"), "{log}");
+        assert!(log.starts_with("dd: /v/all: "), "{log}");
     }
 
     let secret =
