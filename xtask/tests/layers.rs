@@ -11,7 +11,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 /// The modules of `husk-engine`, from top to bottom.
 const ENGINE: &str = "compat internal preflight engine instance host code limits error spec";
 /// The parts of the engine's `host`, from top to bottom. Only `linker` can name the whole state in `guest`.
-const HOST: &str = "linker guest wasi fs sockets http dialer mailbox lifecycle clocks config_store logging preview1 random peripherals \
+const HOST: &str = "linker guest wasi clocks preview1 fs sockets http dialer mailbox lifecycle config_store logging random peripherals \
                     buffers net stdio p3 signal wall_clock abi";
 /// The modules of `husk-init`, from top to bottom.
 const INIT: &str = "internal supervise console provision update network storage time system settings journal paths";
