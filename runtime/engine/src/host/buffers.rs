@@ -70,7 +70,7 @@ pub(crate) struct EntryKinds {
 
 /// Memory charges for the host buffers of one instance.
 pub(crate) struct Buffers {
-    account: Arc<Account>,
+    pub(crate) account: Arc<Account>,
     /// Size of a socket's kernel buffer in each direction, in bytes.
     socket: u64,
     kinds: EntryKinds,

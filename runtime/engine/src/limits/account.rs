@@ -247,6 +247,11 @@ impl Account {
         self.state().is_within_request(more)
     }
 
+    /// Returns whether the pod of this container has a memory request.
+    pub(crate) fn pod_has_request(&self) -> bool {
+        self.parent.as_ref().is_some_and(|pod| pod.state().request > 0)
+    }
+
     pub(crate) fn count(&self, counted: Counted) -> u64 {
         self.counts[counted as usize].load(Ordering::Relaxed)
     }

@@ -5,10 +5,13 @@
 //! their size, so they are counted periodically before host calls. The more quota is left, the less often they are
 //! counted.
 
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use husk_core::internal::share_left;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 use wasmtime::component::{ResourceTable, ResourceTableError};
 
 use super::account::{Account, Counted};
@@ -51,6 +54,37 @@ impl HandlePool {
 
     fn release(&self, handles: usize) {
         self.available.fetch_add(handles, Ordering::Relaxed);
+    }
+}
+
+/// The part of the agent's last descriptors that an instance must leave to others when it opens a file.
+///
+/// The guaranteed handles of many instances can exceed the agent's limit, and do so faster than the kubelet measures.
+#[derive(Clone, Copy)]
+pub(crate) struct Margin {
+    divisor: Option<u64>,
+}
+
+impl Margin {
+    pub(crate) fn new(table: &mut ResourceTable, container: &Account) -> Self {
+        let holds_many = table.iter_mut().nth(GUARANTEED / 2).is_some();
+        let divisor = match (holds_many, container.pod_has_request()) {
+            (true, false) => Some(16),
+            // With so few left, the kubelet ends the largest holder.
+            (true, true) | (false, false) => Some(40),
+            (false, true) => None,
+        };
+        Self { divisor }
+    }
+
+    /// Fails if only the margin is free. This must precede the call, which may truncate a file.
+    pub(crate) fn check(self) -> Result<(), Errno> {
+        let Some(divisor) = self.divisor else { return Ok(()) };
+        let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::Nofile).current else { return Ok(()) };
+
+        // Linux assigns the lowest free number.
+        let next = rustix::fs::open(c"/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.as_raw_fd();
+        if u64::from(next.cast_unsigned()) < limit - limit / divisor { Ok(()) } else { Err(Errno::MFILE) }
     }
 }
 

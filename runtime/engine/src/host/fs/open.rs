@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use wasmtime_wasi::filesystem::{Descriptor, Dir, File};
 use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorFlags, ErrorCode, OpenFlags};
-use wasmtime_wasi::{FsPerms, OpenMode};
+use wasmtime_wasi::{FsPerms, OpenMode, WasiView};
 
 use super::WithGuest;
 use super::closing::OpenFile;
@@ -16,6 +16,7 @@ use super::intent::{At, Intent, Layer, New, Place, Target};
 use super::namespace::Leaf;
 use super::operations::{blocking, charge_entry, resolve};
 use super::route::Route;
+use crate::limits::handles::Margin;
 
 /// The guest's flags, in the terms of the namespace, of wasmtime-wasi and of the kernel.
 #[derive(Clone, Copy)]
@@ -131,7 +132,9 @@ async fn open_with(
     mode: OpenMode,
 ) -> FsResult<Descriptor> {
     let last = guest.with(|guest| OpenFile::new(guest.threads(), guest.tasks.clone()));
+    let margin = guest.with(|guest| Margin::new(WasiView::ctx(guest.wasi).table, &guest.buffers.account));
     let open = move || {
+        margin.check()?;
         let file = open()?;
         if FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) == FileType::Directory {
             return Ok((Descriptor::Dir(Dir::new(file, perms, mode, false)), None));
