@@ -71,12 +71,19 @@ fn wait_for_successes(world: &mut World, name: &str, count: u64) {
 #[test]
 fn waiting_pods_write_nothing() {
     let mut world = World::new(&[]);
+
+    // A missing key fails in the same place as a missing object, but is retried within seconds.
+    let empty = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "empty"}});
+    world.send("POST", "/api/v1/namespaces/default/configmaps", &empty).ok();
+    let variable = json!({"name": "A", "valueFrom": {"configMapKeyRef": {"name": "empty", "key": "gone"}}});
+    let files = json!({"name": "empty", "items": [{"key": "gone", "path": "a"}]});
+
     let earlier = [json!({"name": "a", "emptyDir": {}}), json!({"name": "b", "downwardAPI": {}})];
     let cases = [
-        ("env", json!({"envFrom": [{"secretRef": {"name": "gone"}}]}), None),
+        ("env", json!({"env": [variable]}), None),
         ("image", json!({"image": "gone:1", "imagePullPolicy": "Never"}), None),
         ("create", json!({"workingDir": "/b/gone", "volumeMounts": [{"name": "b", "mountPath": "/b"}]}), None),
-        ("config", json!({}), Some(json!({"name": "c", "configMap": {"name": "gone"}}))),
+        ("config", json!({}), Some(json!({"name": "c", "configMap": files}))),
         ("host", json!({}), Some(json!({"name": "c", "hostPath": {"path": world.path("gone"), "type": "Directory"}}))),
     ];
     for (name, fields, volume) in &cases {
