@@ -351,14 +351,8 @@ fn choice<T: Copy>(text: &str, choices: [(&str, T); 2]) -> Result<T, String> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
-
-    /// Parses these variables, together with the required ones.
-    pub(crate) fn settings(variables: &[(&str, &str)]) -> Result<Settings, SettingError> {
-        let all = [variables, &[("MQTT_URL", "broker"), ("MQTT_CLIENT_ID", "site")]].concat();
-        Settings::parse(&|name| all.iter().find(|(known, _)| *known == name).map(|(_, value)| value.to_string()))
-    }
+mod tests {
+    use crate::simulation::rig::settings;
 
     #[test]
     fn values_from_files_are_trimmed() {

@@ -121,7 +121,7 @@ fn name(text: &str) -> Option<TopicName> {
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::tests::settings;
+    use crate::simulation::rig::settings;
 
     #[test]
     fn rules_take_precedence_over_the_prefix() {

@@ -1,5 +1,7 @@
 //! Code shared by the example guests.
 
+#[doc(hidden)]
+pub mod alarm;
 pub mod duration;
 pub mod http;
 pub mod net;

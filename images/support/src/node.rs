@@ -43,4 +43,16 @@ pub fn warn(message: &str) {
     }
     #[cfg(not(target_env = "p2"))]
     husk_guest::warn!("{message}");
+    #[cfg(not(target_family = "wasm"))]
+    WARNINGS.with_borrow_mut(|warnings| warnings.push(message.into()));
+}
+
+#[cfg(not(target_family = "wasm"))]
+thread_local!(static WARNINGS: std::cell::RefCell<Vec<String>> = Default::default());
+
+/// Removes and returns the messages that this thread has passed to [`warn`], for native tests.
+#[cfg(not(target_family = "wasm"))]
+#[doc(hidden)]
+pub fn take_warnings() -> Vec<String> {
+    WARNINGS.take()
 }

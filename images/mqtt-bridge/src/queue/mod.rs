@@ -15,7 +15,7 @@ mod format;
 mod lookahead;
 mod quarantine;
 mod recovery;
-#[cfg(test)]
+#[cfg(any(test, feature = "simulation"))]
 pub(crate) mod simulated;
 mod snapshot;
 mod space;

@@ -42,6 +42,7 @@ impl SimulatedDisk {
         self.0.borrow_mut()
     }
 
+    #[cfg(test)]
     pub(super) fn snapshot(&self) -> Self {
         Self(Rc::new((*self.0).clone()))
     }

@@ -7,6 +7,9 @@ use mqttbytes::v4::Publish;
 /// Maximum number of messages in flight.
 const WINDOW: usize = 64;
 
+/// Number of messages in flight from which they may use only half of the capacity. The rest is for new messages.
+const MIN_WINDOW: usize = 4;
+
 /// Bytes that a message needs in addition to its topic and payload.
 const OVERHEAD: usize = 96;
 
@@ -64,6 +67,8 @@ impl Buffer {
     }
 
     /// Inserts a message. While the capacity is exceeded, drops the oldest unsent message, and urgent ones last.
+    ///
+    /// A message from an earlier connection stays, because it may have arrived and then must not count as dropped.
     fn insert(&mut self, index: usize, message: Publish) {
         if size(&message) > self.capacity {
             self.dropped += 1;
@@ -73,8 +78,10 @@ impl Buffer {
         self.bytes += size(&message);
         self.messages.insert(index, message);
         while self.bytes > self.capacity
-            && self.remove(self.urgent_end.max(self.in_flight)).or_else(|| self.remove(self.in_flight)).is_some()
+            && let Some(oldest) =
+                (self.urgent_end..self.len()).chain(0..self.urgent_end).find(|&at| self.messages[at].pkid == 0)
         {
+            self.remove(oldest);
             self.dropped += 1;
         }
     }
@@ -90,6 +97,11 @@ impl Buffer {
     /// Returns the next message to send, unless the window is full.
     pub(super) fn next_unsent(&mut self) -> Option<&Publish> {
         if self.in_flight == WINDOW.min(self.len()) {
+            return None;
+        }
+
+        let bytes: usize = self.messages.range(..=self.in_flight).map(size).sum();
+        if self.in_flight >= MIN_WINDOW && bytes > self.capacity / 2 {
             return None;
         }
 

@@ -9,6 +9,7 @@ mod tests;
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
+use guest_support::alarm::Alarm;
 use husk_guest::{info, warn};
 use mqttbytes::QoS;
 use mqttbytes::v4::{self, ConnectReturnCode, Packet, Publish, SubscribeReasonCode};
@@ -114,6 +115,8 @@ pub struct Client {
     backoff: Duration,
     /// The error that was logged last, which is not logged again.
     logged: Option<Error>,
+    outage: Alarm,
+    loss: Alarm,
 }
 
 impl Client {
@@ -135,6 +138,8 @@ impl Client {
             retry_at: Duration::ZERO,
             backoff: MIN_BACKOFF,
             logged: None,
+            outage: Alarm::default(),
+            loss: Alarm::default(),
         }
     }
 
@@ -204,6 +209,27 @@ impl Client {
             wakeup.within(due.saturating_sub(now));
         }
         messages
+    }
+
+    /// Raises events of the pod for a lasting outage and for dropped messages. Call it every few seconds, and with
+    /// `Duration::MAX` before an exit. It makes the guest import `wasi:logging`.
+    #[doc(hidden)]
+    pub fn report(&mut self, now: Duration) {
+        let error = self.logged.as_ref().filter(|_| now < Duration::MAX);
+        let cause = error.unwrap_or(&Error::Timeout);
+        self.outage.failure(
+            now,
+            error.is_some(),
+            format_args!("broker: {cause}; messages wait in memory; check MQTT_URL"),
+        );
+
+        let dropped = self.buffer.dropped;
+        let remedy = "restore the broker or raise BUFFER_BYTES";
+        self.loss.loss(
+            now,
+            dropped,
+            format_args!("messages dropped from the full buffer since the start: {dropped}; {remedy}"),
+        );
     }
 
     /// Ends the back-off, for a last attempt to deliver the buffer.

@@ -71,6 +71,32 @@ fn long_outage_keeps_the_newest_messages() {
 }
 
 #[test]
+fn outage_and_loss_raise_events() {
+    let mut broker = Broker::new();
+    broker.wire.borrow_mut().is_cut = true;
+    for second in 0..60 {
+        broker.client.publish("t", "a");
+        broker.exchange(second, &[]);
+        broker.client.report(Duration::from_secs(second));
+    }
+    broker.client.report(Duration::MAX);
+
+    let [first, outage, last] = guest_support::node::take_warnings().try_into().unwrap();
+    assert!(first.contains(": 1;") && outage.starts_with("broker: cut") && last.contains(": 57;"));
+}
+
+#[test]
+fn message_that_may_have_arrived_is_not_dropped() {
+    let mut broker = Broker::new();
+    broker.client.publish("t", "a");
+    broker.exchange(1, &[]);
+    broker.exchange(1, &[0, 0]);
+
+    ["b", "c", "d"].iter().for_each(|payload| broker.client.publish("t", payload));
+    assert_eq!(payloads(broker.accept(2)), ["a", "c", "d"]);
+}
+
+#[test]
 fn silent_broker_is_detected_and_resubscribed() {
     let mut broker = Broker::new();
     broker.client.filter = Some("t".to_owned());
