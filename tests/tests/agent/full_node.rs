@@ -157,6 +157,62 @@ fn full_memory_volume_leaves_room_for_neighbours() {
 }
 
 #[test]
+fn full_tmpfs_evicts_its_largest_user() {
+    let Some(mut world) = World::isolated(SMALL_TMPFS) else { return };
+    world.start();
+    world.seed_code_cache();
+
+    for (name, blocks) in [("small", 1), ("large", 32)] {
+        let mut spec = shell(&format!("dd if=/dev/zero of=/v/all bs=64k count={blocks}; echo held; sleep 100000"));
+        spec["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+        spec["volumes"] = json!([{"name": "v", "emptyDir": {"medium": "Memory"}}]);
+        world.create(name, &spec);
+        wait_for_log(&mut world, name, "held\n");
+    }
+
+    // Volumes alone cannot take the last blocks.
+    fs::write(format!("/proc/{}/root/run/other", world.pid()), vec![0; 4 << 20]).expect_err("the tmpfs is full");
+    let pod = world.pod_until("large", |pod| pod["status"]["reason"] == "Evicted");
+    assert!(pod["status"]["message"].to_string().contains("low on resource: tmpfs"), "{pod}");
+    assert_undisturbed(&mut world, "small");
+}
+
+#[test]
+fn sockets_leave_the_last_descriptors_to_neighbours() {
+    let mut world = World::without_agent(&[]);
+    world.wrapper = &["prlimit", "--nofile=512"];
+    world.start();
+    world.seed_code_cache();
+
+    // The pods begin together, and each stays within its guaranteed handles.
+    let gate = world.path("gate");
+    fs::create_dir(&gate).expect("created");
+    let gated = |file: &str, script: &str| {
+        let mut spec = shell(&format!("until test -e /v/{file}; do sleep 0.5; done; {script}; sleep 100000"));
+        spec["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+        spec["volumes"] = json!([{"name": "v", "hostPath": {"path": gate}}]);
+        spec
+    };
+    let mut service = gated("write", "echo state >/tmp/file; cat /tmp/file");
+    service["containers"][0]["resources"] = json!({"requests": {"memory": "8Mi"}});
+    world.create("service", &service);
+    world.wait_until_running("service");
+
+    let names = Vec::from_iter((0..20).map(|number| format!("flood-{number}")));
+    for name in &names {
+        world.create(name, &gated("listen", "for port in {2001..2024}; do nc -l -p $port & done; sleep 2; echo held"));
+        world.wait_until_running(name);
+    }
+    fs::write(gate.join("listen"), "").expect("written");
+    let logs = String::from_iter(names.iter().map(|name| wait_for_log(&mut world, name, "held\n")));
+    assert!(logs.contains("nc: "), "no socket was refused: {logs}");
+
+    fs::write(gate.join("write"), "").expect("written");
+    wait_for_log(&mut world, "service", "state\n");
+    names.iter().for_each(|name| assert_undisturbed(&mut world, name));
+}
+
+#[test]
 fn full_disk_loses_only_the_code_of_removed_modules() {
     let Some((mut world, _disk)) = crate::agent::full_disk::on_small_disk() else { return };
     let old = holding(&world, 1, 1);

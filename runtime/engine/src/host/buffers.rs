@@ -15,7 +15,7 @@ use crate::host::abi::{NOT_PERMITTED, STREAM_BUFFER, WasiState};
 use crate::host::net::BACKLOG;
 use crate::host::stdio::{Sink, Stdio};
 use crate::limits::account::{Account, Charge, OutOfMemory};
-use crate::limits::handles::Lease;
+use crate::limits::handles::{Lease, Margin};
 
 /// Buffer space that is free of charge, like the stack. It covers the standard streams, a file, a listener and a
 /// probe's connection.
@@ -30,6 +30,7 @@ const HANDLE_HEADROOM: usize = 32;
 /// Causes, with their remedies, for which an incoming connection is rejected.
 pub(crate) const OUT_OF_MEMORY: &str = "the container's connections have reached its memory limit; raise the limit";
 pub(crate) const OUT_OF_HANDLES: &str = "the container has too many open; raise husk.guestOpenFiles";
+pub(crate) const OUT_OF_DESCRIPTORS: &str = "the node is low on file descriptors; raise the agent's limit";
 
 /// Overrides wasmtime-wasi's `write`, whose file streams accept and buffer writes of any size.
 pub(crate) fn add_to_components<G: WasiState>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
@@ -116,6 +117,8 @@ impl Buffers {
         if connections > 1 && !lease.reserve(entries.max(connections * HANDLES_PER_CONNECTION) + HANDLE_HEADROOM) {
             return Err(OUT_OF_HANDLES);
         }
+        Margin::for_connection(connections).check().map_err(|_| OUT_OF_DESCRIPTORS)?;
+
         let fits = self.handles.set(bytes).is_ok() && (bytes == 0 || self.account.has_room(RESPONSE_HEADROOM));
         if fits { Ok(()) } else { Err(OUT_OF_MEMORY) }
     }

@@ -23,7 +23,7 @@ use wasmtime_wasi::sockets::WasiSocketsCtxView;
 use self::network::ErrorCode;
 use crate::host::buffers::{Buffers, SocketUse};
 use crate::host::net::{Interface, Options};
-use crate::limits::handles::Lease;
+use crate::limits::handles::{Lease, Margin};
 
 /// The TTL that is reported for a socket on which the guest has set none. It is Linux's default.
 const DEFAULT_HOP_LIMIT: u8 = 64;
@@ -81,9 +81,14 @@ impl Sockets<'_> {
         Ok(self.inner.table.get_mut(&cast(handle))?)
     }
 
-    /// Returns the options of a new socket, or an error if the container may not open sockets.
-    fn new_options(&self) -> SocketResult<Options> {
-        if self.interface.is_enabled { Ok(self.interface.options()) } else { Err(ErrorCode::AccessDenied.into()) }
+    /// Returns the options of a new socket, or an error if the container may not open one.
+    fn new_options(&mut self) -> SocketResult<Options> {
+        if !self.interface.is_enabled {
+            return Err(ErrorCode::AccessDenied.into());
+        }
+
+        Margin::new(self.inner.table, &self.buffers.account).check().map_err(|_| ErrorCode::NewSocketLimit)?;
+        Ok(self.interface.options())
     }
 
     /// Returns the kernel buffer size for a guest's request, which WASI permits clamping. The result is doubled, as in

@@ -32,7 +32,7 @@ use crate::host::stdio::Sink as _;
 use crate::instance::context::{ExecContext, ServerParts};
 use crate::instance::outcome::Ended;
 use crate::limits::account::Charge;
-use crate::limits::handles::Lease;
+use crate::limits::handles::{Lease, Margin};
 
 /// Maximum time that a connection may be idle, or may take to send a request's headers.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -133,6 +133,8 @@ fn admit(context: &ExecContext, handles: &mut Lease, connections: usize) -> Resu
     if !handles.resize(connections) {
         return Err(crate::host::buffers::OUT_OF_HANDLES);
     }
+    Margin::for_connection(connections).check().map_err(|_| crate::host::buffers::OUT_OF_DESCRIPTORS)?;
+
     let bytes = 2 * context.interface.socket_buffer + CONNECTION_BUFFER;
     let mut charge = Charge::new(context.memory.clone());
     let is_within_share = bytes.saturating_mul(connections as u64) <= context.memory.effective_limit() / 3;

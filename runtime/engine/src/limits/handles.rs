@@ -25,6 +25,8 @@ const MAX_SURPLUS: usize = 16;
 /// Assumed number of handles that one host call adds. A call that adds more, such as a poll on many pollables, is
 /// counted late.
 const PER_CALL: usize = 8;
+/// Number of connections that a server accepts even if the agent is short of descriptors.
+const FEW_CONNECTIONS: usize = 4;
 
 /// The node-wide pool of handles beyond those guaranteed to each instance.
 #[derive(Debug)]
@@ -57,7 +59,7 @@ impl HandlePool {
     }
 }
 
-/// The part of the agent's last descriptors that an instance must leave to others when it opens a file.
+/// The part of the agent's last descriptors that an instance must leave to others when it opens a file or a socket.
 ///
 /// The guaranteed handles of many instances can exceed the agent's limit, and do so faster than the kubelet measures.
 #[derive(Clone, Copy)]
@@ -75,6 +77,11 @@ impl Margin {
             (false, true) => None,
         };
         Self { divisor }
+    }
+
+    /// Returns the margin for an incoming connection. Clients must not cause a shortage for which their server is ended.
+    pub(crate) fn for_connection(connections: usize) -> Self {
+        Self { divisor: (connections > FEW_CONNECTIONS).then_some(16) }
     }
 
     /// Fails if only the margin is free. This must precede the call, which may truncate a file.
