@@ -49,9 +49,7 @@ impl Backlog {
         let refused = short.map(|resource| {
             let mut waiting = HashMap::new();
             for meta in pending {
-                let owner = meta.owner_references.iter().flatten().next();
-                let (kind, name) = owner.map_or(("", ""), |owner| (&owner.kind, &owner.name));
-                *waiting.entry(key(meta.namespace.as_deref().unwrap_or_default(), kind, name)).or_default() += 1;
+                *waiting.entry(workload_of(meta)).or_default() += 1;
             }
 
             // A Job that no CronJob owns may be the one that frees the disk.
@@ -63,6 +61,13 @@ impl Backlog {
 
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = refused;
     }
+}
+
+/// Returns the [`key`] of a pod's workload.
+pub(crate) fn workload_of(meta: &ObjectMeta) -> String {
+    let owner = meta.owner_references.iter().flatten().next();
+    let (kind, name) = owner.map_or(("", ""), |owner| (&owner.kind, &owner.name));
+    key(meta.namespace.as_deref().unwrap_or_default(), kind, name)
 }
 
 /// Returns the key of an object's workload. A namespace's Pods and Jobs without an owner form one workload.

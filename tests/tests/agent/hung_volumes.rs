@@ -134,3 +134,22 @@ fn successive_pods_leave_a_limited_number_of_calls() {
     drop(watched);
     world.wait_until_running("next");
 }
+
+#[test]
+fn other_paths_of_a_hung_mount_count_towards_the_workload() {
+    let Some((mut world, watched)) = world_with_share() else { return };
+    let share = world.path("share");
+    watched.share.hang();
+
+    let names = Vec::from_iter((0..32).map(|run| format!("run-{run}")));
+    for name in &names {
+        world.create(name, &with_volume(&share.join(name), "sleep 1000"));
+        world.pod_until(name, |pod| pod["status"]["startTime"].is_string());
+        world.delete(name);
+    }
+    names.iter().for_each(|name| world.wait_until_gone(name));
+
+    world.create("next", &with_volume(&share.join("next"), "sleep 1000"));
+    world.event("next", "FailedMount", "32 file system calls of earlier pods have not returned");
+    run_to_success(&mut world, "without-volumes", shell("echo state >/tmp/file"));
+}

@@ -10,17 +10,27 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::backlog::workload_of;
+
 /// Time after which a wait for a pod's volumes is reported.
 pub(crate) const WARNING_DELAY: Duration = Duration::from_secs(30);
 /// Time for which cancelled work can still complete.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of abandoned calls at which further pods with the same volumes wait.
 const MAX_ABANDONED_CALLS: usize = 16;
+/// The same for the pods of one workload, which may each name another path of a hung mount.
+const MAX_CALLS_PER_WORKLOAD: usize = 32;
 
 pub(crate) const MESSAGE: &str = "a volume of the pod is slow or does not respond; check its disk or file server";
 
-/// The shares whose calls have outlived their pods, with the [`sources`] of those pods.
-static ABANDONED: Mutex<Vec<(String, FileThreads)>> = Mutex::new(Vec::new());
+static ABANDONED: Mutex<Vec<Abandoned>> = Mutex::new(Vec::new());
+
+/// A share whose calls have outlived its pod.
+struct Abandoned {
+    sources: String,
+    workload: String,
+    threads: FileThreads,
+}
 
 /// Waits for work that uses a pod's volumes. Returns `None` if it is cancelled while a call does not return.
 pub(crate) async fn wait_for<T>(
@@ -55,17 +65,25 @@ async fn wait_until_abandoned(threads: &FileThreads, cancelled: &Notify, warn: &
 /// Records the calls that a pod still has in progress, and for which nothing waits any longer.
 pub(crate) fn abandon(metadata: &ObjectMeta, spec: Option<&PodSpec>, threads: FileThreads) {
     if threads.calls() > 0 {
-        abandoned().push((sources(metadata, spec), threads));
+        abandoned().push(Abandoned { sources: sources(metadata, spec), workload: workload_of(metadata), threads });
     }
 }
 
-/// Fails if earlier pods with the same volumes, such as the runs of a CronJob, have left too many calls behind.
+/// Fails if earlier pods with the same volumes or of the same workload have left too many calls behind.
 pub(crate) fn check(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> Result<(), String> {
     let own = sources(metadata, spec);
-    let calls: usize = abandoned().iter().filter(|(sources, _)| *sources == own).map(|(_, it)| it.calls()).sum();
-    if own.is_empty() || calls < MAX_ABANDONED_CALLS {
+    if own.is_empty() {
         return Ok(());
     }
+
+    let workload = workload_of(metadata);
+    let count = |is_related: &dyn Fn(&Abandoned) -> bool| -> usize {
+        abandoned().iter().filter(|it| is_related(it)).map(|it| it.threads.calls()).sum()
+    };
+    let calls = match (count(&|it| it.sources == own), count(&|it| it.workload == workload)) {
+        (calls @ MAX_ABANDONED_CALLS.., _) | (_, calls @ MAX_CALLS_PER_WORKLOAD..) => calls,
+        _ => return Ok(()),
+    };
     Err(format!("{own}: {calls} file system calls of earlier pods have not returned; check the disk or file server"))
 }
 
@@ -80,8 +98,8 @@ fn sources(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> String {
     Vec::from_iter(sources).join(", ")
 }
 
-fn abandoned() -> MutexGuard<'static, Vec<(String, FileThreads)>> {
+fn abandoned() -> MutexGuard<'static, Vec<Abandoned>> {
     let mut all = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);
-    all.retain(|(_, threads)| threads.calls() > 0);
+    all.retain(|it| it.threads.calls() > 0);
     all
 }
