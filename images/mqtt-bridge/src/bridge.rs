@@ -4,13 +4,13 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use husk_guest::warn;
 use mqtt_proto::TopicFilter;
 
+use crate::alarms::Alarms;
 use crate::backlog::{Backlog, Parked};
 use crate::budget::Budget;
 use crate::local::Server;
-use crate::queue::{Disk, Options, Queue, Snapshot, Subject, WhenFull};
+use crate::queue::{Counters, Disk, Options, Queue, Snapshot, Subject, WhenFull};
 use crate::settings::Settings;
 use crate::upstream::{Failure, Upstream};
 
@@ -20,7 +20,8 @@ const PARK_INTERVAL: Duration = Duration::from_secs(5);
 const COMMIT_BURST: Duration = Duration::from_secs(1000);
 /// Interval between polls while work is unfinished, such as a connection attempt or a read that has failed.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(600);
+/// Time for which a stalled publisher waits for a connected broker, whose acknowledgement saves a commit.
+const BROKER_GRACE: Duration = Duration::from_secs(1);
 
 /// The state that outlives the container.
 pub(crate) struct Storage {
@@ -38,7 +39,7 @@ pub(crate) struct Bridge {
     pub(crate) upstream: Upstream,
     pub(crate) queue: Queue,
     commits: Budget,
-    next_full_warning: Duration,
+    alarms: Alarms,
 }
 
 impl Bridge {
@@ -55,19 +56,40 @@ impl Bridge {
             parked.import(Queue::open(disk, options)?, Duration::ZERO);
         }
 
-        let backlog = Backlog::new(settings.clone(), parked, seed);
+        let backlog = Backlog::new(settings.clone(), parked);
         Ok(Self {
             local: Server::new(settings.clone(), Snapshot::new(storage.snapshots, Subject::Sessions)),
             upstream: Upstream::new(settings.clone(), backlog, storage.obsolete_filters, seed),
             queue,
             commits: Budget::new(COMMIT_BURST),
-            next_full_warning: Duration::ZERO,
+            alarms: Alarms::default(),
             settings,
         })
     }
 
     pub(crate) fn parked(&self) -> &Parked {
         &self.upstream.backlog.parked
+    }
+
+    pub(crate) fn file_counters(&self) -> [&Counters; 4] {
+        let parked = self.parked();
+        [&self.queue.counters, &parked.queue.counters, &parked.snapshot.counters, &self.local.store.snapshot.counters]
+    }
+
+    /// Returns each reason for dropping messages, with their number and the remedy.
+    pub(crate) fn drops(&self) -> [(&'static str, u64, &'static str); 9] {
+        let local = &self.local.counters;
+        [
+            ("queue_full", local.queue_full, "publish at QoS 1, or increase QUEUE_SIZE"),
+            ("evicted", self.queue.counters.evicted, "increase QUEUE_SIZE"),
+            ("damaged", self.file_counters().iter().map(|file| file.damaged).sum(), "check the disk"),
+            ("refused", self.parked().evicted, "check the broker's limits and access rules"),
+            ("not_forwarded", local.not_forwarded, "add the topic to MQTT_FORWARD"),
+            ("too_large", self.upstream.counters.too_large, "increase MAX_PACKET_SIZE"),
+            ("no_subscriber", local.no_subscriber, "start a subscriber, or narrow MQTT_SUBSCRIBE"),
+            ("slow_subscriber", local.slow_subscriber, "check the local subscribers"),
+            ("retained_full", local.retained_full, "retain fewer messages"),
+        ]
     }
 
     /// Does the work that is due. The driver calls this after it has passed on the input of all sockets.
@@ -84,10 +106,9 @@ impl Bridge {
             self.upstream_failed(&failure, now);
         }
 
-        if !self.queue.has_room() && now >= self.next_full_warning {
-            warn!("the queue is full: QoS 0 messages are dropped and others wait; restore the uplink or add space");
-            self.next_full_warning = now + FULL_WARNING_INTERVAL;
-        }
+        let mut alarms = std::mem::take(&mut self.alarms);
+        alarms.poll(self, now);
+        self.alarms = alarms;
     }
 
     /// Returns the time after which [`Self::poll`] must be called even without input.
@@ -98,8 +119,12 @@ impl Bridge {
         }
 
         let is_busy = self.queue.has_unreadable() || backlog.parked.queue.has_unreadable();
-        let timers =
-            [self.local.next_timer(now), self.upstream.next_timer(&self.queue, &self.local), backlog.next_timer()];
+        let timers = [
+            self.local.next_timer(now),
+            self.upstream.next_timer(&self.queue, &self.local),
+            backlog.next_timer(),
+            self.alarms.next_timer(),
+        ];
         let timer = if is_busy { now } else { timers.into_iter().fold(Duration::MAX, Duration::min) };
 
         let exact = self.queue.commit_due().into_iter().chain(self.upstream.next_send());
@@ -115,6 +140,7 @@ impl Bridge {
         // The link may not last until the next retry.
         if !was_connected && self.upstream.is_connected() {
             self.queue.expedite_retries();
+            self.local.clients.values_mut().for_each(|client| client.stall.reset());
         }
     }
 
@@ -128,6 +154,7 @@ impl Bridge {
         self.upstream.backlog.flush(&mut self.queue, now);
         self.local.flush(now);
         self.upstream.disconnect();
+        std::mem::take(&mut self.alarms).report_losses(self, Duration::MAX);
     }
 
     /// Returns whether a message that would not be parked waits for room in the queue.
@@ -137,14 +164,22 @@ impl Bridge {
         held.any(|message| self.settings.topics.is_forwarded(&message.topic) && !breakers.covers(message))
     }
 
+    fn has_waiting_publisher(&mut self, now: Duration) -> bool {
+        let grace = if self.upstream.is_connected() { BROKER_GRACE } else { BUSY_INTERVAL };
+        self.local.clients.values_mut().any(|client| match self.settings.queue.commit_delay {
+            Some(_) => client.is_stalled(self.queue.durable_end(), grace, now),
+            None => client.is_in_lockstep(),
+        })
+    }
+
     fn commit_if_due(&mut self, now: Duration) {
         let Some(due) = self.queue.commit_due() else { return };
-        let has_budget = self.commits.available_at() <= now;
-        let is_early = self.settings.commits_early
-            && has_budget
-            && self.queue.has_room()
+        let earliest =
+            if self.settings.commits_early { self.commits.available_at() } else { self.queue.interval_end() };
+        let is_early = earliest <= now
+            && !self.queue.is_failing()
             && self.queue.durable_end() < self.queue.end()
-            && self.local.clients.values().any(|client| client.is_in_lockstep());
+            && self.has_waiting_publisher(now);
 
         if due <= now || is_early {
             self.queue.commit(now);

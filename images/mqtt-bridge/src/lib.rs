@@ -2,6 +2,7 @@
 //!
 //! `bridge` and the modules that it uses make all decisions. `driver` supplies them with sockets and the time.
 
+mod alarms;
 mod backlog;
 mod bridge;
 mod budget;
@@ -28,8 +29,9 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::{env, fmt, fs, io};
 
+use guest_support::node;
 use guest_support::server::Server as HttpServer;
-use husk_guest::{error, info};
+use husk_guest::info;
 
 use crate::bridge::{Bridge, Storage};
 use crate::driver::Driver;
@@ -70,7 +72,7 @@ pub fn run() {
     match start() {
         Ok(driver) => driver.run(),
         Err(error) => {
-            error!("{error}");
+            node::warn(&error.to_string());
             husk_guest::exit(1);
         }
     }
@@ -80,7 +82,13 @@ fn start() -> Result<Driver, StartError> {
     if env::args_os().len() > 1 {
         return Err(StartError::Arguments);
     }
-    let settings = Rc::new(Settings::parse(&|name| env::var(name).ok()).map_err(StartError::Setting)?);
+
+    let lookup = |name: &str| env::var(name).ok();
+    let advice = settings::misnamed(&lookup);
+    if !advice.is_empty() {
+        node::warn(&advice.join(". "));
+    }
+    let settings = Rc::new(Settings::parse(&lookup).map_err(StartError::Setting)?);
 
     // The ports come first: they keep a second instance in the container, such as an exec probe, away from the queue.
     let mqtt = listen(settings.listen_port)?;

@@ -16,10 +16,9 @@ pub(crate) fn respond(request: &Request, bridge: &Bridge) -> Response {
 fn render(bridge: &Bridge) -> String {
     let local = &bridge.local.counters;
     let upstream = &bridge.upstream.counters;
-    let queue = &bridge.queue.counters;
     let backlog = &bridge.upstream.backlog;
     let parked = bridge.parked();
-    let files = [queue, &parked.queue.counters, &parked.snapshot.counters, &bridge.local.store.snapshot.counters];
+    let files = bridge.file_counters();
     let rate_limit = bridge.upstream.rate_limit().map_or(0, |rate| rate.ceil() as u64);
 
     let unreadable_pages = bridge.queue.unreadable_pages() + parked.queue.unreadable_pages();
@@ -38,22 +37,11 @@ fn render(bridge: &Bridge) -> String {
         ("queue_capacity_bytes", "Size at which the queue is full.", bridge.settings.queue.capacity),
         ("queue_blocked", "Whether the queue accepts no messages.", (!bridge.queue.has_room()).into()),
         ("refused_messages", "Parked messages, which are retried.", parked.len()),
-        ("parked_topics", "Topics with failing messages.", backlog.breakers.topic_count() as u64),
+        ("parked_topics", "Topics with failing messages.", backlog.breakers.topics().count() as u64),
         ("unreadable_pages", "Pages whose messages follow when they can be read.", unreadable_pages),
-        ("commits_total", "Commits of the queue.", queue.commits),
+        ("commits_total", "Commits of the queue.", bridge.queue.counters.commits),
         ("written_bytes_total", "Bytes written to files.", files.iter().map(|file| file.written_bytes).sum()),
         ("disk_errors_total", "Failed file operations.", files.iter().map(|file| file.disk_errors).sum()),
-    ];
-    let drops = [
-        ("queue_full", local.queue_full),
-        ("evicted", queue.evicted),
-        ("damaged", files.iter().map(|file| file.damaged).sum()),
-        ("refused", parked.evicted),
-        ("not_forwarded", local.not_forwarded),
-        ("too_large", upstream.too_large),
-        ("no_subscriber", local.no_subscriber),
-        ("slow_subscriber", local.slow_subscriber),
-        ("retained_full", local.retained_full),
     ];
 
     let mut text = String::new();
@@ -62,7 +50,8 @@ fn render(bridge: &Bridge) -> String {
     }
 
     text += &header("dropped_total", "Dropped messages.");
-    for (reason, value) in drops {
+    for (reason, count, _) in bridge.drops() {
+        let value = if reason == "queue_full" { count + local.abandoned } else { count };
         text += &format!("mqtt_bridge_dropped_total{{reason=\"{reason}\"}} {value}\n");
     }
     text

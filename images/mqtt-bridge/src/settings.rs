@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use guest_support::{duration, net};
+use guest_support::{duration, net, size};
 use mqtt_proto::{TopicFilter, TopicName};
 
 use crate::credentials::{self, Credential};
@@ -15,7 +15,7 @@ use crate::topics::{Mapping, Topics};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
-const BOOLEANS: [(&str, bool); 2] = [("true", true), ("false", false)];
+const BOOLEANS: [(&str, bool); 2] = [("true yes on 1", true), ("false no off 0", false)];
 /// The results of `modbus`, with a prefix of up to three levels.
 const DEFAULT_PRIORITY: &str = "+/+/result, +/+/+/result, +/+/+/+/result";
 
@@ -89,7 +89,7 @@ impl Settings {
             return Err(SettingError { variable: "MQTT_PASSWORD", problem });
         }
 
-        let policies = [("block", WhenFull::Block), ("drop-oldest", WhenFull::DropOldest)];
+        let policies = [("block", WhenFull::Block), ("drop-oldest drop_oldest dropoldest", WhenFull::DropOldest)];
         let commit_interval = env.optional("COMMIT_INTERVAL", |text| period(text, Duration::ZERO..=60 * SECOND))?;
         let commit_delay = env.optional("COMMIT_DELAY", |text| period(text, Duration::ZERO..=50 * SECOND))?;
         let queue = Options {
@@ -140,7 +140,7 @@ impl Settings {
             max_in_flight: env.get("MQTT_MAX_IN_FLIGHT", "20", |text| quantity(text, 1..=1024))? as usize,
             data_dir: env.get("DATA_DIR", "/data", |text| Ok(text.into()))?,
             queue,
-            commits_early: commit_interval.is_none() && queue.commit_delay.is_none(),
+            commits_early: commit_interval.is_none(),
             refused_full,
             users_dir,
             allow_anonymous,
@@ -224,7 +224,7 @@ fn url(text: &str, tls: &str) -> Result<(String, u16), String> {
 
     match (scheme.to_ascii_lowercase().as_str(), net::split_authority(authority.trim_end_matches('/'))) {
         ("mqtt" | "tcp", Some((host, port))) if port != Some(0) => Ok((host.into(), port.unwrap_or(1883))),
-        ("mqtts" | "ssl" | "tls", Some((host, port))) => {
+        ("mqtts" | "ssl" | "tls" | "mqtt+ssl", Some((host, port))) => {
             let port = port.unwrap_or(8883);
             let name = host.trim_end_matches('.').to_ascii_lowercase();
             match tls.split(',').any(|each| net::split_authority(each) == Some((&name, Some(port)))) {
@@ -304,29 +304,19 @@ fn restriction(item: &str) -> Result<Restriction, String> {
 /// Parses an amount per unit of time, and returns that per second.
 fn rate(text: &str) -> Result<f64, String> {
     let (amount, unit) = text.split_once('/').unwrap_or((text, "s"));
-    let seconds = match unit.trim() {
-        "s" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
+    let seconds = match unit.trim().to_ascii_lowercase().as_str() {
+        "s" | "sec" | "second" => 1.0,
+        "m" | "min" | "minute" => 60.0,
+        "h" | "hr" | "hour" => 3600.0,
         _ => return Err(format!("{text:?} has an unknown unit; use /s, /min or /h")),
     };
-    Ok(quantity(amount.trim(), 1..=1 << 40)? as f64 / seconds)
+
+    let rate = size::parse(amount).map(|amount| amount / seconds).filter(|rate| (1.0 / 3600.0..2e12).contains(rate));
+    rate.ok_or_else(|| format!("{text:?} is invalid; use a rate from 1/h, such as 95, 100/min or 5Mi/h"))
 }
 
 fn quantity(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
-    const UNITS: [(&str, u64); 7] = [
-        ("", 1),
-        ("k", 1000),
-        ("M", 1_000_000),
-        ("G", 1_000_000_000),
-        ("Ki", 1 << 10),
-        ("Mi", 1 << 20),
-        ("Gi", 1 << 30),
-    ];
-
-    let value =
-        UNITS.iter().find_map(|(unit, factor)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*factor));
-    value.filter(|value| range.contains(value)).ok_or_else(|| {
+    size::parse_whole(text).filter(|value| range.contains(value)).ok_or_else(|| {
         format!(
             "{text:?} is invalid; use an integer from {} to {} (sizes can end in Ki, Mi or Gi)",
             range.start(),
@@ -343,11 +333,34 @@ fn period(text: &str, range: RangeInclusive<Duration>) -> Result<Duration, Strin
     Ok(value)
 }
 
+/// Parses one of two choices. Each lists its spellings, starting with the documented one.
 fn choice<T: Copy>(text: &str, choices: [(&str, T); 2]) -> Result<T, String> {
-    let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
-    found
-        .map(|(_, value)| *value)
-        .ok_or_else(|| format!("{text:?} is invalid; use {} or {}", choices[0].0, choices[1].0))
+    let found = choices.iter().find(|(names, _)| names.split(' ').any(|name| name.eq_ignore_ascii_case(text)));
+    let [first, second] = choices.map(|(names, _)| names.split(' ').next().unwrap_or_default());
+    found.map(|(_, value)| *value).ok_or_else(|| format!("{text:?} is invalid; use {first} or {second}"))
+}
+
+/// Returns advice for each variable that has another program's name for a setting that is unset.
+///
+/// It is not an error, because the variable may be meant for another container that shares a ConfigMap.
+pub(crate) fn misnamed(lookup: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
+    const HABITS: [(&str, &str); 9] = [
+        ("MQTT_URL", "MQTT_HOST MQTT_BROKER MQTT_SERVER MQTT_URI MQTT_BROKER_URL"),
+        ("MQTT_CLIENT_ID", "MQTT_CLIENTID CLIENT_ID"),
+        ("MQTT_USERNAME", "MQTT_USER"),
+        ("MQTT_PASSWORD", "MQTT_PASS MQTT_PASSWD"),
+        ("MQTT_KEEP_ALIVE", "MQTT_KEEPALIVE KEEP_ALIVE"),
+        ("MQTT_MAX_IN_FLIGHT", "MQTT_MAX_INFLIGHT"),
+        ("MQTT_FORWARD", "MQTT_TOPICS"),
+        ("QUEUE_SIZE", "MQTT_QUEUE_SIZE MAX_QUEUE_SIZE"),
+        ("COMMIT_DELAY", "MQTT_COMMIT_DELAY"),
+    ];
+
+    let advise = |(name, habits): &(&str, &str)| {
+        let habit = habits.split(' ').find(|habit| lookup(habit).is_some() && lookup(name).is_none())?;
+        Some(format!("{habit} is not a setting of mqtt-bridge and is ignored; use {name}"))
+    };
+    HABITS.iter().filter_map(advise).collect()
 }
 
 #[cfg(test)]
@@ -366,6 +379,23 @@ mod tests {
         assert_eq!((settings.host.as_str(), settings.port), ("::1", 8883));
         assert_eq!(settings.username.value.unwrap(), " a ");
         assert_eq!(Vec::from_iter(settings.topics.forward.iter().map(|filter| &**filter)), ["a/#", "b c", "d"]);
+    }
+
+    #[test]
+    fn habitual_spellings_are_accepted_or_named() {
+        let parsed = settings(&[
+            ("QUEUE_SIZE", "1,5 GiB"),
+            ("QUEUE_FULL", "DROP_OLDEST"),
+            ("MQTT_RETAIN", "Off"),
+            ("MQTT_MAX_RATE", "0.5/sec"),
+            ("MQTT_KEEP_ALIVE", "2 min"),
+        ])
+        .unwrap();
+        assert_eq!((parsed.queue.capacity, parsed.max_rate, parsed.keep_alive.as_secs()), (3 << 29, Some(0.5), 120));
+        assert!(!parsed.retain && parsed.queue.when_full == super::WhenFull::DropOldest);
+
+        let [advice] = super::misnamed(&|name| (name == "MQTT_USER").then(String::new)).try_into().unwrap();
+        assert!(advice.ends_with("use MQTT_USERNAME"));
     }
 
     #[test]

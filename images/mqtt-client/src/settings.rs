@@ -1,5 +1,7 @@
 //! The client's settings in environment variables. An empty variable counts as unset.
 
+use guest_support::size;
+
 use crate::Options;
 use crate::client::trim;
 use crate::link::Address;
@@ -41,12 +43,14 @@ pub fn connection(variables: Variables<'_>, program: &str) -> Result<(Address, O
 
     let broker = broker(&get("MQTT_URL", "mqtt://mqtt-bridge"), &get("HUSK_TLS", ""))?;
 
-    let buffer_bytes = get("BUFFER_BYTES", "1048576").parse().ok().filter(|bytes| (1024..=1 << 30).contains(bytes));
+    let buffer_bytes = size::parse_whole(&get("BUFFER_BYTES", "1Mi")).filter(|bytes| (1024..=1 << 30).contains(bytes));
     let options = Options {
         client_id: get("MQTT_CLIENT_ID", &get("HOSTNAME", program)),
         username: get("MQTT_USERNAME", ""),
         password: get("MQTT_PASSWORD", ""),
-        buffer_bytes: buffer_bytes.ok_or(invalid("BUFFER_BYTES", "a number from 1024 to 1073741824"))?,
+        buffer_bytes: buffer_bytes
+            .ok_or(invalid("BUFFER_BYTES", "a number from 1024 to 1073741824, which can end in Ki or Mi"))?
+            as usize,
     };
     if options.username.is_empty() && !options.password.is_empty() {
         return Err(invalid("MQTT_USERNAME", "the user that MQTT_PASSWORD belongs to"));
@@ -66,9 +70,11 @@ pub fn topic_prefix(variables: Variables<'_>, name: &'static str, default: &str)
 /// Parses the broker's URL. An `mqtts` URL must be among `tls`, the destinations to which the node speaks TLS.
 fn broker(url: &str, tls: &str) -> Result<Address, Error> {
     let invalid = |expected| Error { name: "MQTT_URL", expected };
-    let url = url.trim_end_matches('/');
+    let url = url.trim().to_ascii_lowercase();
+    let (scheme, authority) = url.split_once("://").unwrap_or(("mqtt", &url));
+    let authority = authority.trim_end_matches('/');
 
-    if let Some(authority) = url.strip_prefix("mqtts://") {
+    if matches!(scheme, "mqtts" | "ssl" | "tls" | "mqtt+ssl") {
         // The node lists names without a final dot.
         let is_declared = |wanted: &Address| {
             let mut declared = tls.split(',').filter_map(|each| Address::parse(each, 8883));
@@ -80,7 +86,7 @@ fn broker(url: &str, tls: &str) -> Result<Address, Error> {
         return found.ok_or(invalid("a host and port that the pod's annotation husk.dev/tls declares"));
     }
 
-    let address = url.strip_prefix("mqtt://").and_then(|authority| Address::parse(authority, 1883));
+    let address = Address::parse(authority, 1883).filter(|_| matches!(scheme, "mqtt" | "tcp"));
     address.ok_or(invalid("mqtt://HOST[:PORT] or mqtts://HOST[:PORT]"))
 }
 
@@ -91,6 +97,14 @@ mod tests {
     #[test]
     fn values_from_files_are_trimmed() {
         assert_eq!(get(&|_| Some("\u{feff}pass word \r\n".into()), "MQTT_PASSWORD", ""), "pass word ");
+    }
+
+    #[test]
+    fn habitual_urls_are_accepted() {
+        for url in ["TCP://broker:1883/", "broker:1883", "broker"] {
+            assert_eq!(broker(url, "").ok(), Address::parse("broker", 1883), "{url}");
+        }
+        assert!(["ssl://broker", "ws://broker", "mqtt://"].iter().all(|url| broker(url, "").is_err()));
     }
 
     #[test]

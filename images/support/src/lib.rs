@@ -7,3 +7,5 @@ pub mod http;
 pub mod net;
 pub mod node;
 pub mod server;
+#[doc(hidden)]
+pub mod size;

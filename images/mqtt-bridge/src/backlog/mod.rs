@@ -7,8 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use guest_support::node;
-
 use self::breakers::Breakers;
 pub(crate) use self::parked::Parked;
 use crate::message::{Message, fingerprint, matches_any};
@@ -71,9 +69,9 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    pub(crate) fn new(settings: Rc<Settings>, parked: Parked, seed: u64) -> Self {
+    pub(crate) fn new(settings: Rc<Settings>, parked: Parked) -> Self {
         Self {
-            breakers: Breakers::new(settings.max_backoff, seed),
+            breakers: Breakers::new(settings.max_backoff),
             settings,
             parked,
             progress: BTreeMap::new(),
@@ -113,7 +111,7 @@ impl Backlog {
         } else if self.is_probing {
             Duration::MAX
         } else {
-            self.breakers.next_timer()
+            self.breakers.next_probe().map_or(Duration::MAX, |(due, ..)| due)
         }
     }
 
@@ -135,8 +133,8 @@ impl Backlog {
         Some(item)
     }
 
-    pub(crate) fn delivered(&mut self, Item { record, source }: Item, queue: &mut Queue) {
-        if self.breakers.accept(&record.message) {
+    pub(crate) fn delivered(&mut self, Item { record, source }: Item, queue: &mut Queue, now: Duration) {
+        if self.breakers.accept(&record.message, now) {
             self.next_parked = 0;
         }
 
@@ -156,7 +154,7 @@ impl Backlog {
             self.next_parked = 0;
             self.breakers.probe_succeeded(sample, &record);
             if sample != record.sequence {
-                // A control is sent again in its turn, so that the newest message of a topic arrives last.
+                // This probe is sent again in its turn, so that the newest message of a topic arrives last.
                 return;
             }
         }
@@ -231,7 +229,7 @@ impl Backlog {
 
     fn take_probe(&mut self, now: Duration) -> Option<Item> {
         while !self.is_probing {
-            let (sample, sequence) = self.breakers.due_probe(now)?;
+            let (_, sample, sequence) = self.breakers.next_probe().filter(|(due, ..)| *due <= now)?;
             if sequence >= self.parked.queue.durable_end() {
                 return None;
             }
@@ -243,8 +241,10 @@ impl Backlog {
                     return Some(Item { record, source: Source::Probe(sample) });
                 }
                 None if self.parked.queue.is_read_failing() => return None,
-                _ if self.breakers.forget(sequence) => self.next_parked = 0,
-                _ => {}
+                _ => {
+                    self.breakers.forget(sequence);
+                    self.next_parked = 0;
+                }
             }
         }
         None
@@ -335,19 +335,15 @@ impl Backlog {
         let is_in_the_way = match options.when_full {
             _ if is_disk_full => is_needed && parked > queue.bytes(),
             WhenFull::Block | WhenFull::Grow => {
-                is_needed && parked > options.capacity && self.breakers.topic_count() > 0
+                is_needed && parked > options.capacity && self.breakers.topics().next().is_some()
             }
             WhenFull::DropOldest => is_full,
         };
-        if is_in_the_way && self.settings.refused_full == WhenFull::DropOldest && self.parked.evict(now) {
-            node::warn(
-                "parked messages fill the queue, so the oldest are dropped; check the broker's limits and access rules",
-            );
-            if is_disk_full {
-                // Otherwise the next poll would still find the disk full.
-                self.parked.queue.commit(now);
-                queue.commit(now);
-            }
+        let may_evict = is_in_the_way && self.settings.refused_full == WhenFull::DropOldest;
+        if may_evict && self.parked.evict(now) && is_disk_full {
+            // Otherwise the next poll would still find the disk full.
+            self.parked.queue.commit(now);
+            queue.commit(now);
         }
     }
 

@@ -8,6 +8,7 @@ use mqtt_proto::QosPid;
 use mqtt_proto::v3::Packet;
 
 use super::session::{Delivery, Session};
+use super::stall::Stall;
 use crate::message::Message;
 use crate::wire::{DecodeError, Wire};
 
@@ -86,6 +87,7 @@ pub(crate) struct Client {
     /// Time at which the driver wrote the last acknowledgement, or `None` until then.
     acknowledged_at: Option<Duration>,
     lockstep_rounds: u32,
+    pub(crate) stall: Stall,
 }
 
 impl Client {
@@ -119,6 +121,17 @@ impl Client {
         self.lockstep_rounds >= LOCKSTEP_ROUNDS && !self.pending_acks.is_empty()
     }
 
+    /// Returns whether the client has a full window of messages that are not durable, and waits for a delayed commit.
+    pub(crate) fn is_stalled(&mut self, durable_end: u64, grace: Duration, now: Duration) -> bool {
+        let durable = self.pending_acks.iter().take_while(|(needed, _)| *needed <= durable_end).count();
+        self.stall.is_stalled(self.pending_acks.len() - durable, grace, now)
+    }
+
+    /// Returns whether the client waits for the acknowledgement of a single message.
+    pub(super) fn awaits_one_ack(&self) -> bool {
+        self.pending_acks.len() == 1
+    }
+
     /// Returns the messages that wait for room in the queue.
     pub(crate) fn held(&self) -> impl Iterator<Item = &Message> {
         self.held.iter().map(|(message, _)| message)
@@ -145,6 +158,7 @@ impl Client {
 
         while let Some((_, qos_pid)) = self.pending_acks.pop_front_if(|(needed, _)| *needed <= durable_end) {
             self.acknowledged_at = None;
+            self.stall.acknowledged(now);
             match qos_pid {
                 QosPid::Level0 => {}
                 QosPid::Level1(pid) => self.wire.send(Packet::Puback(pid)),

@@ -5,6 +5,7 @@ mod client;
 mod inbound;
 mod retained;
 mod session;
+mod stall;
 mod store;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +13,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use guest_support::node;
+use guest_support::alarm::Alarm;
 use husk_guest::warn;
 use mqtt_proto::v3::{Connack, Connect, ConnectReturnCode, Packet, Publish, Suback, Subscribe, SubscribeReturnCode};
 use mqtt_proto::{Error, QoS, QosPid};
@@ -31,7 +32,6 @@ use crate::wire::DecodeError;
 /// Time after the start during which messages from the broker wait for a subscriber, whose pod may start later.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
 const MAX_CLIENT_ID: usize = 256;
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) type ConnectionId = u64;
 
@@ -40,6 +40,8 @@ pub(crate) struct Counters {
     pub(crate) received: u64,
     pub(crate) client_errors: u64,
     pub(crate) queue_full: u64,
+    /// Messages that waited for room when their client disconnected. It can send them again, so they are not a loss.
+    pub(crate) abandoned: u64,
     pub(crate) slow_subscriber: u64,
     pub(crate) no_subscriber: u64,
     pub(crate) retained_full: u64,
@@ -61,7 +63,10 @@ pub(crate) struct Server {
     mirror: Mirror,
     last_tick: Tick,
     pub(crate) store: Store,
-    next_unrouted_warning: Duration,
+    /// IDs of the latest clients that have disconnected instead of waiting for a commit.
+    impatient: VecDeque<String>,
+    unrouted: Alarm,
+    rejection: Alarm,
     pub(crate) counters: Counters,
 }
 
@@ -79,7 +84,9 @@ impl Server {
             mirror: Mirror::default(),
             last_tick: 0,
             store: Store::new(snapshot),
-            next_unrouted_warning: Duration::ZERO,
+            impatient: VecDeque::new(),
+            unrouted: Alarm::default(),
+            rejection: Alarm::default(),
             counters: Counters::default(),
         };
 
@@ -267,7 +274,9 @@ impl Server {
             self.store.changed(Urgency::Prompt);
         }
 
+        let impatient = self.impatient.iter().position(|known| known == name).and_then(|at| self.impatient.remove(at));
         let client = self.client(id);
+        client.stall.is_impatient = impatient.is_some();
         client.is_connected = true;
         client.keep_alive = Duration::from_secs(connect.keep_alive.into());
         client.will = connect.last_will.map(|will| {
@@ -366,6 +375,7 @@ impl Server {
             return false;
         };
 
+        client.stall.published(qos_pid.pid(), self.settings.queue.commit_delay.unwrap_or_default(), now);
         let needs_commit = is_forwarded(&message);
         let is_duplicate = matches!(qos_pid, QosPid::Level2(pid) if !client.session.unreleased.insert(pid));
         if !is_duplicate {
@@ -405,13 +415,8 @@ impl Server {
         }
 
         self.counters.not_forwarded += 1;
-        if now >= self.next_unrouted_warning {
-            node::warn(&format!(
-                "a message on {:.200} is not forwarded: # does not match a leading $; add it to MQTT_FORWARD",
-                &*message.topic
-            ));
-            self.next_unrouted_warning = now + WARNING_INTERVAL;
-        }
+        let advice = "# does not match a leading $; add it to MQTT_FORWARD";
+        self.unrouted.raise(now, format_args!("a message on {:.200} is not forwarded: {advice}", &*message.topic));
     }
 
     fn route(&mut self, mut delivery: Delivery, audience: &Audience) {
@@ -437,14 +442,21 @@ impl Server {
     fn close(&mut self, id: ConnectionId, reason: Close, queue: &mut Queue, now: Duration) {
         let Some(mut client) = self.clients.remove(&id) else { return };
         if !matches!(reason, Close::Disconnected | Close::Lost) {
-            let text = format!("disconnected the client {:?}: {reason}", client.session.client_id);
-            match reason {
-                Close::LoginRejected | Close::Restricted(_) => node::warn(&text),
-                _ => warn!("{text}"),
+            let text = format_args!("disconnected the client {:?}: {reason}", client.session.client_id);
+            let is_rejected = matches!(
+                reason,
+                Close::LoginRejected | Close::Restricted(_) | Close::Undecodable(DecodeError::TooLarge(_))
+            );
+            if !(is_rejected && self.rejection.raise(now, text)) {
+                warn!("{text}");
             }
             self.counters.client_errors += 1;
         }
-        self.counters.queue_full += client.held_count();
+        if client.awaits_one_ack() {
+            self.impatient.push_front(client.session.client_id.clone());
+            self.impatient.truncate(self.settings.max_clients);
+        }
+        self.counters.abandoned += client.held_count();
         self.closed.push((id, client.wire.output));
 
         if client.session.is_persistent {

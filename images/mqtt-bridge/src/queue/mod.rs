@@ -272,6 +272,11 @@ impl Queue {
         Some(self.committed_at + if is_cursor_behind { delay.min(CURSOR_INTERVAL) } else { delay })
     }
 
+    /// Returns the earliest time at which the commit interval allows another commit.
+    pub(crate) fn interval_end(&self) -> Duration {
+        self.committed_at + self.options.commit_interval
+    }
+
     /// Makes as many records durable as the disk allows, and saves the cursor.
     pub(crate) fn commit(&mut self, now: Duration) {
         self.committed_at = now;

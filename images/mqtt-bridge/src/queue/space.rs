@@ -1,7 +1,5 @@
 //! The capacity of a queue.
 
-use husk_guest::warn;
-
 use super::{Queue, WhenFull};
 
 impl Queue {
@@ -18,6 +16,11 @@ impl Queue {
     pub(crate) fn has_room(&self) -> bool {
         let is_below_capacity = self.bytes() + self.lent < self.options.capacity;
         !self.is_failing && (is_below_capacity || self.options.when_full != WhenFull::Block)
+    }
+
+    /// Returns whether the last commit failed.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.is_failing
     }
 
     /// Returns whether the last commit failed for lack of space.
@@ -44,9 +47,6 @@ impl Queue {
                 return;
             }
 
-            if self.counters.evicted == 0 {
-                warn!("a queue is full and drops its oldest messages; increase QUEUE_SIZE to keep more");
-            }
             self.counters.evicted += end - self.cursor;
             self.advance(end);
         }

@@ -86,8 +86,7 @@ impl Simulation {
 
     /// Returns the number of messages that the bridge has counted as lost, in all its runs.
     pub fn dropped(&self) -> u64 {
-        let bridge = &self.rig.borrow().bridge;
-        self.dropped_earlier + bridge.queue.counters.evicted + bridge.queue.counters.damaged + bridge.parked().evicted
+        self.dropped_earlier + self.rig.borrow().bridge.drops().iter().map(|(_, count, _)| count).sum::<u64>()
     }
 
     /// Returns the number of messages that wait in the bridge.

@@ -81,14 +81,28 @@ fn byte_rate_is_limited() {
 
 #[test]
 fn slow_acknowledgements_are_not_losses() {
-    for seconds in [2, 20] {
+    for seconds in [2, 6, 20, 60] {
         let mut rig = Rig::new(&[]);
         rig.ack_delay = Duration::from_secs(seconds);
         rig.enqueue(&[50; 400]);
         rig.run(25 * seconds + 40);
 
         assert_eq!((rig.undelivered(), rig.connects.len(), rig.bridge.upstream.rate_limit()), (0, 1, None));
-        assert!(rig.delivered.len() < 470);
+        assert_eq!(rig.delivered, Vec::from_iter(0..400));
+    }
+}
+
+#[test]
+fn broker_that_turns_slow_gets_no_copies() {
+    for (seconds, max_copies) in [(6, 0), (20, 0), (80, 0), (150, 3)] {
+        let mut rig = Rig::new(&[("MQTT_MAX_RATE", "2")]);
+        rig.enqueue(&[50; 60]);
+        rig.run(5);
+        rig.ack_delay = Duration::from_secs(seconds);
+        rig.run(3 * seconds + 30);
+
+        assert_eq!((rig.first_arrivals(), rig.undelivered(), rig.connects.len()), (Vec::from_iter(0..60), 0, 1));
+        assert!(rig.delivered.len() <= 60 + max_copies, "{seconds} s: {}", rig.delivered.len());
     }
 }
 
@@ -145,6 +159,9 @@ fn denied_state_does_not_stop_readings() {
 
     rig.run(3600);
     assert!(rig.connects.len() < 15);
+    assert!(
+        guest_support::node::take_warnings().iter().filter(|event| event.contains("MQTT_STATUS_TOPIC")).count() > 9
+    );
 }
 
 #[test]

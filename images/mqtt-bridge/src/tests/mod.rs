@@ -1,5 +1,6 @@
 //! Tests of the whole bridge in virtual time, with a simulated disk, link and broker.
 
+mod alarms;
 mod clouds;
 mod commands;
 mod commits;

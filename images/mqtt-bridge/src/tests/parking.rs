@@ -160,3 +160,22 @@ fn dead_letters_from_a_rollback_are_forwarded() {
     rig.run(5);
     assert_eq!(rig.delivered, [0, 1, 2]);
 }
+
+#[test]
+fn readings_resume_soon_after_a_quota() {
+    for (meters, refusal) in [1, 8].into_iter().flat_map(|meters| REFUSALS.map(|refusal| (meters, refusal))) {
+        let mut rig = Rig::new(&[]);
+        rig.push(on("modbus/0/result", 9999, 20));
+        for n in 0..800 {
+            if n == 20 {
+                deny(&mut rig, "", refusal);
+            }
+            rig.push(on(&format!("modbus/{}", n % meters), n, 100));
+            rig.run(10);
+        }
+
+        deny(&mut rig, "nothing", refusal);
+        rig.run(240);
+        assert_eq!((rig.first_arrivals().len(), rig.undelivered()), (801, 0), "{meters} meters");
+    }
+}

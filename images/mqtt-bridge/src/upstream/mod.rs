@@ -11,7 +11,7 @@ mod subscriptions;
 use std::rc::Rc;
 use std::time::Duration;
 
-use guest_support::node;
+use guest_support::alarm::Alarm;
 use husk_guest::{info, warn};
 use mqtt_proto::v3::{Connect, ConnectReturnCode, LastWill, Packet, Publish};
 use mqtt_proto::{QoS, QosPid, TopicFilter};
@@ -34,8 +34,8 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// Speed of the slowest link for which the keep-alive is extended, in bytes per second.
 const MIN_LINK_SPEED: u64 = 20;
-/// Interval between the events for a rejected login.
-const EVENT_INTERVAL: Duration = Duration::from_secs(600);
+/// Time without a response from which the broker counts as failing.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(40);
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -53,12 +53,12 @@ pub(crate) struct Upstream {
     outbox: Outbox,
     subscriptions: Subscriptions,
     presence: Presence,
-    next_event: Duration,
+    rejection: Alarm,
     /// The keep-alive for the next connection. It grows while a message takes longer than that to transmit.
     keep_alive: Duration,
     backoff: Duration,
     retry_at: Duration,
-    /// The last logged failure, which is not logged again during the same outage.
+    /// The latest failure of the current outage, which is not logged again.
     last_failure: String,
     rng: fastrand::Rng,
     pub(crate) counters: Counters,
@@ -76,7 +76,7 @@ impl Upstream {
             subscriptions: Subscriptions::new(settings.topics.remote_filters(), obsolete_filters),
             presence: Presence::new(settings.status.as_ref().map(|status| status.online.clone())),
             settings,
-            next_event: Duration::ZERO,
+            rejection: Alarm::default(),
             backoff: Duration::ZERO,
             retry_at: Duration::ZERO,
             last_failure: String::new(),
@@ -125,6 +125,23 @@ impl Upstream {
 
     pub(crate) fn is_connected(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| connection.phase == Phase::Established)
+    }
+
+    /// Returns the current failure of the broker, with its remedy.
+    pub(crate) fn problem(&self, now: Duration) -> Option<&str> {
+        if !self.last_failure.is_empty() {
+            Some(&self.last_failure)
+        } else if !self.is_connected() {
+            Some("no response; check MQTT_URL and the link")
+        } else if self.outbox.waiting_since().is_some_and(|since| now - since >= UNRESPONSIVE_AFTER) {
+            Some("messages are not acknowledged; check the link, and the broker's log and limits")
+        } else if self.subscriptions.is_denied {
+            Some("a subscription is denied; allow it there, or remove it from MQTT_SUBSCRIBE")
+        } else if self.presence.is_failing() {
+            Some("the state is not acknowledged; allow MQTT_STATUS_TOPIC there, or set MQTT_STATUS_RETAIN=false")
+        } else {
+            None
+        }
     }
 
     /// Returns the buffers of the connection. If there are none, the driver has to close its socket.
@@ -196,18 +213,17 @@ impl Upstream {
     /// Ends the connection or the attempt, and schedules the next one.
     pub(crate) fn fail(&mut self, failure: &Failure, now: Duration) {
         self.counters.failures += 1;
-        let text = format!("broker {}:{}: {failure}", self.settings.host, self.settings.port);
-        if matches!(failure, Failure::Rejected(_)) && now >= self.next_event {
-            node::warn(&text);
-            self.next_event = now + EVENT_INTERVAL;
-        } else if text != self.last_failure {
-            warn!("{text}");
+        let text = failure.to_string();
+        let message = format_args!("broker {}:{}: {text}", self.settings.host, self.settings.port);
+        let is_raised = matches!(failure, Failure::Rejected(_)) && self.rejection.raise(now, message);
+        if !is_raised && text != self.last_failure {
+            warn!("{message}");
         }
         self.last_failure = text;
 
         match self.connection.take() {
             Some(connection) => self.diagnose(&connection, failure, now),
-            None => self.backlog.breakers.link_failed(),
+            None => self.backlog.breakers.reset_delays(),
         }
         self.outbox.interrupt();
 
@@ -230,23 +246,17 @@ impl Upstream {
             return;
         }
 
-        let Some(suspect) = self.outbox.suspect(&self.backlog, now) else { return self.backlog.breakers.link_failed() };
-        if suspect.is_proven {
-            self.backlog.breakers.link_failed();
-        }
-        if suspect.is_proven && self.outbox.is_saturated() {
-            self.outbox.pacer.connection_cut(now - connection.opened_at, connection.delivered, now);
-        }
-
         // The broker's timer started at the previous packet, up to one keep-alive before the message.
-        if matches!(failure, Failure::Silent) || suspect.transit >= connection.keep_alive / 2 {
-            let longest_transfer = Duration::from_secs(suspect.size as u64 / MIN_LINK_SPEED);
+        if let Some((size, transit)) = self.outbox.in_transit(now)
+            && (matches!(failure, Failure::Silent) || transit >= connection.keep_alive / 2)
+        {
+            let longest_transfer = Duration::from_secs(size as u64 / MIN_LINK_SPEED);
             self.keep_alive = (connection.keep_alive * 2).min(self.settings.keep_alive + longest_transfer);
             if self.keep_alive > connection.keep_alive {
                 return;
             }
         }
-        if self.outbox.blame(&suspect, &mut self.backlog, now) {
+        if self.outbox.blame(connection, &mut self.backlog, now) {
             self.backoff = Duration::ZERO;
         }
     }

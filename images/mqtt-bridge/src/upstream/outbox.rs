@@ -1,4 +1,7 @@
-//! The messages in flight, which outlive a connection: their retransmission, and the blame for a failure.
+//! The messages in flight, which outlive a connection.
+//!
+//! A broker acknowledges in order, however late. A message has therefore failed only if a later one overtakes it, or if
+//! it is the oldest when the connection ends or has been silent for [`MAX_SILENCE`].
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -20,20 +23,25 @@ const MAX_IN_FLIGHT_BYTES: usize = 256 << 10;
 /// Number of failures at which a message is parked, and the same if the broker has accepted similar ones.
 const MAX_FAILURES: u32 = 3;
 const MAX_PROVEN_FAILURES: u32 = 6;
-/// Minimum wait for an acknowledgement, both before a ping and after its response.
-const MIN_ACK_TIMEOUT: Duration = Duration::from_millis(500);
-const MAX_RETIRED: usize = 64;
+/// Minimum time in which a broker may still react to a message that it has received.
+const MIN_GRACE: Duration = Duration::from_millis(500);
+/// Pause after which the last place of the window is used, for a message that can overtake the others.
+const LAST_PLACE_DELAY: Duration = Duration::from_secs(1);
+/// Time without any acknowledgement after which the oldest message is repeated. Delays and losses are remembered as long.
+const MAX_SILENCE: Duration = Duration::from_secs(90);
 
 /// A transmission on the current connection.
 #[derive(Clone, Copy)]
 struct Transmission {
     at: Duration,
+    number: u64,
     /// Number of earlier pings.
     pings: u64,
-    /// Time at which the response to a later ping proved that the broker has received the message.
+    /// Time at which the response to a later packet proved that the broker has received the message.
     received_at: Option<Duration>,
     /// Whether no other message can be the cause if the connection fails.
     is_isolated: bool,
+    is_overtaken: bool,
 }
 
 struct Entry {
@@ -46,8 +54,9 @@ struct Entry {
     failures: u32,
     /// Whether a connection has failed while the message was in flight.
     was_interrupted: bool,
-    /// The throughput at the time when the acknowledgement first went missing.
-    lost_at_throughput: Option<usize>,
+    was_lost: bool,
+    /// The throughput before the first transmission.
+    throughput: usize,
 }
 
 impl Entry {
@@ -56,28 +65,19 @@ impl Entry {
     }
 }
 
-/// The message that a failed connection was transmitting.
-pub(super) struct Suspect {
-    index: usize,
-    pub(super) size: usize,
-    pub(super) is_proven: bool,
-    /// The time for which it may have been in transit.
-    pub(super) transit: Duration,
-}
-
 pub(super) struct Outbox {
     settings: Rc<Settings>,
     window: VecDeque<Entry>,
     last_pid: u16,
-    /// A decaying maximum of the time until an acknowledgement.
-    latency: Duration,
+    transmissions: u64,
+    sent_at: Duration,
+    /// The longest recent time until an acknowledgement, and the time at which it expires.
+    latency: (Duration, Duration),
     acknowledged_at: Duration,
-    /// Messages that have left the window after a timeout, with the time of their first transmission.
-    retired: VecDeque<(Pid, Duration)>,
+    /// Time until which the broker is known to lose messages, so that they need not be overtaken.
+    lossy_until: Duration,
     /// Whether a message waits for the pacer.
     is_paced: bool,
-    /// Whether the last attempt to add a message found the window full.
-    was_full: bool,
     pub(super) pacer: Pacer,
     pub(super) echoes: Echoes,
     pub(super) resent: u64,
@@ -90,11 +90,12 @@ impl Outbox {
             settings,
             window: VecDeque::new(),
             last_pid: 0,
-            latency: Duration::ZERO,
+            transmissions: 0,
+            sent_at: Duration::ZERO,
+            latency: Default::default(),
             acknowledged_at: Duration::ZERO,
-            retired: VecDeque::new(),
+            lossy_until: Duration::ZERO,
             is_paced: false,
-            was_full: false,
             echoes: Echoes::default(),
             resent: 0,
         }
@@ -104,9 +105,9 @@ impl Outbox {
         self.window.is_empty()
     }
 
-    /// Returns whether the window or the pacer has limited the latest transmissions.
-    pub(super) fn is_saturated(&self) -> bool {
-        self.is_paced || self.was_full
+    /// Returns the time since which messages have been in flight without any acknowledgement.
+    pub(super) fn waiting_since(&self) -> Option<Duration> {
+        Some(self.window.front()?.first_sent_at?.max(self.acknowledged_at))
     }
 
     /// Returns the time at which the pacer releases a waiting message.
@@ -138,35 +139,36 @@ impl Outbox {
                 return;
             }
 
-            self.window[index].sent =
-                Some(Transmission { at: now, pings: connection.pings, received_at: None, is_isolated });
-            self.transmit(index, connection, now);
+            self.transmit(index, is_isolated, connection, now);
         }
     }
 
     /// Handles a PUBACK, and returns whether it belongs to a message in flight.
     pub(super) fn acknowledge(&mut self, pid: Pid, backlog: &mut Backlog, queue: &mut Queue, now: Duration) -> bool {
         let Some(index) = self.window.iter().position(|entry| entry.pid == pid && entry.first_sent_at.is_some()) else {
-            if let Some((_, sent_at)) = self.retired.iter().find(|(retired, _)| *retired == pid) {
-                // The broker is slow, and has lost nothing.
-                self.latency = self.latency.max(now - *sent_at).min(self.settings.keep_alive);
-                self.pacer.undo();
-            }
             return false;
         };
 
         self.supersede_older(index);
         let entry = self.remove(index, now);
-        match (entry.lost_at_throughput.zip(entry.first_sent_at), entry.sent) {
-            // Only the success of a repetition shows that the cause was the rate, and not the message.
-            (Some((throughput, sent_at)), Some(_)) => self.pacer.slow_down(sent_at, throughput, now),
-            (None, Some(sent)) => self.latency = (self.latency * 7 / 8).max(now - sent.at),
-            (_, None) => {}
+        if let Some(sent) = entry.sent {
+            let others = self.window.iter_mut().filter_map(|entry| entry.sent.as_mut());
+            for earlier in others.filter(|other| other.number < sent.number && !other.is_overtaken) {
+                earlier.is_overtaken = true;
+                earlier.received_at = Some(now);
+            }
+            if now - sent.at >= self.latency.0 || now >= self.latency.1 {
+                self.latency = (now - sent.at, now + MAX_SILENCE);
+            }
         }
 
+        // Only the success of a repetition shows that the cause was the rate, and not the message.
+        if let Some(sent_at) = entry.first_sent_at.filter(|_| entry.was_lost) {
+            self.pacer.slow_down(sent_at, entry.throughput, now);
+        }
         self.acknowledged_at = now;
         self.pacer.acknowledged(now);
-        backlog.delivered(entry.item, queue);
+        backlog.delivered(entry.item, queue, now);
         true
     }
 
@@ -178,63 +180,70 @@ impl Outbox {
         now: Duration,
     ) -> Result<(), Failure> {
         // On a slow link, time alone proves nothing.
-        let timeout = self.ack_timeout();
+        let grace = (2 * self.latency.0).clamp(MIN_GRACE, MAX_SILENCE);
         for sent in self.window.iter_mut().filter_map(|entry| entry.sent.as_mut()) {
             if connection.ping_responses > sent.pings {
                 sent.received_at.get_or_insert(now);
-            } else if connection.pings == connection.ping_responses && now - sent.at >= timeout {
+            } else if connection.pings == connection.ping_responses && now - sent.at >= grace {
                 connection.ping(now);
             }
         }
 
-        while let Some(index) = self.window.iter().position(|entry| self.is_overdue(entry, now)) {
+        let is_lossy = now < self.lossy_until;
+        let is_lost = |entry: &Entry| {
+            let received_at = entry.sent.filter(|sent| sent.is_overtaken || is_lossy).and_then(|sent| sent.received_at);
+            received_at.is_some_and(|time| now - time >= grace * (1 << entry.failures.min(MAX_PROVEN_FAILURES)))
+        };
+        while let Some(index) = self.window.iter().position(is_lost) {
             let entry = &mut self.window[index];
-            entry.sent = None;
+            if entry.sent.take().is_some_and(|sent| sent.is_overtaken) {
+                self.lossy_until = now + MAX_SILENCE;
+            }
             entry.failures += 1;
-            entry.lost_at_throughput.get_or_insert(self.pacer.throughput());
-
-            // A connection on which nothing is acknowledged may itself be the cause.
-            let is_stuck = match entry.is_probe() {
-                true => !backlog.breakers.accepts_any(),
-                false => {
-                    entry.failures == MAX_PROVEN_FAILURES - 1
-                        && !entry.was_interrupted
-                        && entry.first_sent_at.is_some_and(|sent_at| self.acknowledged_at <= sent_at + timeout)
-                }
-            };
+            entry.was_lost = true;
             self.park_if_exhausted(index, backlog, now);
-            if is_stuck {
+        }
+
+        if let Some(oldest) = self.window.front_mut()
+            && let Some(received_at) = oldest.sent.and_then(|sent| sent.received_at)
+            && now - received_at.max(self.acknowledged_at) >= MAX_SILENCE
+        {
+            oldest.sent = None;
+            oldest.failures += 2;
+            if oldest.failures >= MAX_FAILURES && self.park_if_exhausted(0, backlog, now) {
+                // The connection itself may be the cause.
                 return Err(Failure::Unacknowledged);
             }
         }
         Ok(())
     }
 
-    /// Returns the message that may have ended a connection.
-    pub(super) fn suspect(&self, backlog: &Backlog, now: Duration) -> Option<Suspect> {
-        let any_sent = || self.window.iter().enumerate().find_map(|(index, entry)| Some((index, entry.sent?)));
-        let (index, sent) = self.oldest_pending(now).or_else(any_sent)?;
-
-        let entry = &self.window[index];
-        Some(Suspect {
-            index,
-            size: entry.remote.size(),
-            is_proven: !entry.is_probe() && backlog.breakers.is_proven(&entry.item.record.message),
-            transit: if sent.received_at.is_some() { Duration::ZERO } else { now - sent.at.max(self.acknowledged_at) },
-        })
+    /// Returns the size of the oldest message that may not have reached the broker, and its time in transit.
+    pub(super) fn in_transit(&self, now: Duration) -> Option<(usize, Duration)> {
+        let (index, sent) = self.oldest_pending(now)?;
+        Some((self.window[index].remote.size(), now - sent.at.max(self.acknowledged_at)))
     }
 
-    /// Counts a failed connection against a message, and returns whether that is parked as a result.
-    pub(super) fn blame(&mut self, suspect: &Suspect, backlog: &mut Backlog, now: Duration) -> bool {
-        let entry = &mut self.window[suspect.index];
-        entry.failures += 1;
-        entry.sent.is_some_and(|sent| sent.is_isolated) && self.park_if_exhausted(suspect.index, backlog, now)
+    /// Counts a failed connection against its oldest message, and returns whether that is parked as a result.
+    pub(super) fn blame(&mut self, connection: &Connection, backlog: &mut Backlog, now: Duration) -> bool {
+        if let Some((index, sent)) = self.oldest_pending(now).or_else(|| Some((0, self.window.front()?.sent?))) {
+            let entry = &mut self.window[index];
+            entry.failures += 1;
+            if sent.is_isolated || !backlog.breakers.is_proven(&entry.item.record.message) {
+                return sent.is_isolated && self.park_if_exhausted(index, backlog, now);
+            }
+            if connection.delivered > 0 && (self.is_paced || self.window.len() > 1) {
+                self.pacer.connection_cut(connection.delivered, now);
+            }
+        }
+
+        backlog.breakers.reset_delays();
+        false
     }
 
     /// Schedules the messages in flight for the next connection.
     pub(super) fn interrupt(&mut self) {
         self.is_paced = false;
-        self.retired.clear();
         for entry in &mut self.window {
             entry.was_interrupted = entry.first_sent_at.is_some();
             entry.sent = None;
@@ -243,11 +252,12 @@ impl Outbox {
 
     /// Adds the next message to the window if there is room, and returns its index.
     fn admit(&mut self, backlog: &mut Backlog, queue: &mut Queue, now: Duration) -> Option<usize> {
-        // An ignored probe stays for a long time.
+        // An ignored probe stays for a long time. The last place is also reserved beyond the limit in bytes.
         let sizes = self.window.iter().filter(|entry| !entry.is_probe()).map(|entry| entry.remote.size());
-        self.was_full =
-            sizes.clone().count() >= self.settings.max_in_flight || sizes.sum::<usize>() >= MAX_IN_FLIGHT_BYTES;
-        if self.was_full {
+        let is_last_place_free = self.settings.max_in_flight == 1 || now >= self.sent_at + LAST_PLACE_DELAY;
+        let others = sizes.clone().rev().skip(is_last_place_free.into());
+        let count = sizes.count() + usize::from(!is_last_place_free);
+        if count >= self.settings.max_in_flight || others.sum::<usize>() >= MAX_IN_FLIGHT_BYTES {
             return None;
         }
 
@@ -266,14 +276,21 @@ impl Outbox {
             first_sent_at: None,
             failures: 0,
             was_interrupted: false,
-            lost_at_throughput: None,
+            was_lost: false,
+            throughput: self.pacer.throughput(),
         };
         self.window.push_back(entry);
         Some(self.window.len() - 1)
     }
 
-    fn transmit(&mut self, index: usize, connection: &mut Connection, now: Duration) {
+    fn transmit(&mut self, index: usize, is_isolated: bool, connection: &mut Connection, now: Duration) {
         let entry = &mut self.window[index];
+        let number = self.transmissions;
+        let pings = connection.pings;
+        entry.sent = Some(Transmission { at: now, number, pings, received_at: None, is_isolated, is_overtaken: false });
+        self.transmissions += 1;
+        self.sent_at = now;
+
         let dup = entry.first_sent_at.is_some();
         entry.first_sent_at.get_or_insert(now);
         self.resent += u64::from(dup);
@@ -322,31 +339,13 @@ impl Outbox {
     fn remove(&mut self, index: usize, now: Duration) -> Entry {
         let entry = self.window.remove(index).expect("the index is in the window");
         self.echoes.settle(entry.pid, now);
-
-        if let Some(sent_at) = entry.first_sent_at.filter(|_| entry.lost_at_throughput.is_some()) {
-            self.retired.truncate(MAX_RETIRED - 1);
-            self.retired.push_front((entry.pid, sent_at));
-        }
         entry
     }
 
     /// Returns the oldest transmission to which the broker may still react.
     fn oldest_pending(&self, now: Duration) -> Option<(usize, Transmission)> {
         let mut sent = self.window.iter().enumerate().filter_map(|(index, entry)| Some((index, entry.sent?)));
-        sent.find(|(_, sent)| sent.received_at.is_none_or(|time| now - time < self.ack_timeout()))
-    }
-
-    fn is_overdue(&self, entry: &Entry, now: Duration) -> bool {
-        let Some(received_at) = entry.sent.and_then(|sent| sent.received_at) else { return false };
-        let timeout = match entry.is_probe() {
-            true => 2 * self.settings.keep_alive,
-            false => self.ack_timeout() * (1 << entry.failures.min(MAX_PROVEN_FAILURES)),
-        };
-        now - received_at >= timeout
-    }
-
-    fn ack_timeout(&self) -> Duration {
-        (2 * self.latency).clamp(MIN_ACK_TIMEOUT, self.settings.keep_alive)
+        sent.find(|(_, sent)| sent.received_at.is_none_or(|time| now - time < MIN_GRACE))
     }
 
     fn unused_pid(&mut self) -> Pid {

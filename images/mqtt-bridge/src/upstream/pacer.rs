@@ -19,11 +19,6 @@ const MIN_RATE: f64 = 0.5;
 const MAX_RATE: usize = 8192;
 /// Time after a loss during which the rate grows by 1 % per second of sending. Later, it grows by 10 %.
 const CAUTION: Duration = Duration::from_secs(30);
-/// Number of short connections in a row after which a lower rate is tried, and the age up to which one is short.
-const MAX_CUTS: usize = 3;
-const SHORT_LIFETIME: Duration = Duration::from_secs(20);
-/// Minimum number of messages on such a connection.
-const MIN_BURST: usize = 5;
 /// Pause after a lower rate has not helped.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -31,8 +26,8 @@ pub(super) struct Pacer {
     configured: Option<f64>,
     byte_rate: Option<f64>,
     learned: Option<f64>,
-    /// The numbers of messages that the last short connections delivered, before the rate was lowered.
-    cuts: Vec<usize>,
+    /// Number of messages that the last connection without a learned rate has delivered.
+    baseline: usize,
     next_trial: Duration,
     slowed_at: Duration,
     budget: Budget,
@@ -49,7 +44,7 @@ impl Pacer {
             configured: settings.max_rate,
             byte_rate: settings.max_byte_rate,
             learned: None,
-            cuts: Vec::new(),
+            baseline: 0,
             next_trial: Duration::ZERO,
             slowed_at: Duration::ZERO,
             budget: Budget::new(BURST),
@@ -122,29 +117,16 @@ impl Pacer {
     /// Reacts to a connection that has ended during a backlog. Some brokers enforce their limit in that way.
     ///
     /// A bad link has the same symptom. But there, a lower rate gets fewer messages through each connection, not more.
-    pub(super) fn connection_cut(&mut self, lifetime: Duration, delivered: usize, now: Duration) {
-        if self.cuts.len() < MAX_CUTS {
-            if delivered >= MIN_BURST && lifetime < SHORT_LIFETIME && now >= self.next_trial {
-                self.cuts.push(delivered);
-            } else {
-                self.cuts.clear();
-            }
-        } else if self.learned.is_none() {
-            self.cuts.clear();
-        } else if self.cuts.iter().all(|before| delivered < before * 3 / 4) {
-            self.cuts.clear();
+    pub(super) fn connection_cut(&mut self, delivered: usize, now: Duration) {
+        if self.learned.is_none() {
+            self.baseline = delivered;
+        }
+
+        if delivered < self.baseline * 2 / 3 {
+            self.learned = None;
             self.next_trial = now + TRIAL_INTERVAL;
-            self.undo();
+        } else if now >= self.next_trial {
+            self.slow_down(now, self.throughput(), now);
         }
-
-        if self.cuts.len() == MAX_CUTS {
-            let average = delivered as f64 / lifetime.max(SECOND).as_secs_f64();
-            self.slow_down(now, average as usize, now);
-        }
-    }
-
-    /// Discards the learned rate, because the rate was not the cause.
-    pub(super) fn undo(&mut self) {
-        self.learned = None;
     }
 }

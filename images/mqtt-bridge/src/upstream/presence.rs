@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use guest_support::node;
 use mqtt_proto::v3::Publish;
 use mqtt_proto::{Pid, QosPid};
 
@@ -39,16 +38,13 @@ impl Presence {
 
     pub(super) fn poll(&mut self, connection: &mut Connection, now: Duration) {
         let Some(online) = self.online.as_ref().filter(|_| now >= self.due) else { return };
-        if self.attempts >= MAX_EAGER_ATTEMPTS {
-            node::warn(&format!(
-                "the state on {} is not acknowledged; allow that topic at the broker, or set MQTT_STATUS_RETAIN=false",
-                online.topic
-            ));
-        }
-
         connection.wire.send(Publish { dup: self.attempts > 0, ..online.to_publish(QosPid::Level1(status_pid())) });
         self.due = now + (INITIAL_DELAY * (1 << self.attempts.min(10))).min(MAX_DELAY);
         self.attempts += 1;
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.attempts > MAX_EAGER_ATTEMPTS
     }
 
     pub(super) fn acknowledge(&mut self) {

@@ -33,7 +33,7 @@ pub(super) struct Subscriptions {
     /// Filters of earlier configurations, which the broker's session may still have.
     obsolete: Vec<TopicFilter>,
     refresh: Refresh,
-    is_denied: bool,
+    pub(super) is_denied: bool,
 }
 
 impl Subscriptions {

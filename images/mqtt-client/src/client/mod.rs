@@ -195,6 +195,10 @@ impl Client {
             if self.logged.as_ref() != Some(&error) {
                 warn!("broker: {error}; buffering messages until it is available");
             }
+            // A bridge with a full queue accepts connections, and readiness depends on having one.
+            if error == Error::Timeout && self.is_connected() {
+                self.backoff = self.timing.min_backoff;
+            }
             self.logged = Some(error);
 
             self.link.close();
