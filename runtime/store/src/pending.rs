@@ -81,7 +81,7 @@ pub(crate) struct Pending {
     /// The objects that have changed in memory only, and the deadline of their write.
     objects: Option<(BTreeSet<ObjectKey>, Instant)>,
     pruned_at: Instant,
-    budget: Budget,
+    pub(crate) budget: Budget,
     failures: u32,
     retry_at: Option<Instant>,
 }
@@ -190,12 +190,11 @@ impl Pending {
         self.due.get(uid).is_some_and(|due| due.urgency == Urgency::Soon)
     }
 
-    /// Records that a transaction with these records succeeded and wrote `bytes` of flash.
-    pub(crate) fn succeeded(&mut self, now: Instant, uids: impl Iterator<Item = (Arc<str>, bool)>, bytes: u64) {
+    /// Records that a transaction with these records succeeded.
+    pub(crate) fn succeeded(&mut self, now: Instant, uids: impl Iterator<Item = (Arc<str>, bool)>) {
         self.failures = 0;
         self.retry_at = None;
         self.objects = None;
-        self.budget.spend(now, bytes);
         if now >= self.pruned_at + PRUNE_INTERVAL {
             self.pruned_at = now;
             self.written.retain(|_, written| *written + self.limits.calm > now);
@@ -259,7 +258,7 @@ impl Pending {
 
 /// A token bucket that limits the bytes written per hour.
 #[derive(Debug)]
-struct Budget {
+pub(crate) struct Budget {
     /// Bytes that remained at time `at`. Negative if the budget is overdrawn.
     left: i64,
     per_hour: u64,
@@ -267,7 +266,7 @@ struct Budget {
 }
 
 impl Budget {
-    fn spend(&mut self, now: Instant, bytes: u64) {
+    pub(crate) fn spend(&mut self, now: Instant, bytes: u64) {
         let left = self.left_at(now).saturating_sub(i64::try_from(bytes).unwrap_or(i64::MAX));
         // Limit the debt, so that one idle hour always clears it.
         self.left = left.max(-i64::try_from(self.per_hour).unwrap_or(i64::MAX));

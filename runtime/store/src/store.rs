@@ -6,6 +6,7 @@ pub(crate) mod opening;
 pub(crate) mod salvage;
 pub(crate) mod upkeep;
 
+use std::cell::Cell;
 use std::fmt;
 use std::ops::Bound;
 use std::path::Path;
@@ -383,50 +384,66 @@ impl Store {
     }
 
     /// Writes a transaction and applies its plan. `state.committing` must be set.
-    fn run(&self, disk: &mut Disk, now: Instant, plan: Plan, transaction: Transaction) -> Result<Committed, DiskError> {
+    ///
+    /// The plan takes effect as soon as no power cut can undo it, so that the work that follows from it overlaps the
+    /// write of the second copy. The caller waits for both copies.
+    fn run(
+        &self,
+        disk: &mut Disk,
+        now: Instant,
+        mut plan: Plan,
+        transaction: Transaction,
+    ) -> Result<Committed, DiskError> {
+        let objects = std::mem::take(&mut plan.objects);
+        let unapplied = Cell::new(Some(plan));
+        let succeed = || {
+            let Some(plan) = unapplied.take() else { return };
+            let uids = transaction.rows.iter().filter_map(|row| match row {
+                Row::Record(uid, record) => Some((uid.clone(), record.is_some())),
+                Row::Object(..) | Row::Fact(..) => None,
+            });
+
+            let mut state = self.write();
+            state.pending.succeeded(now, uids);
+            state.reserved = transaction.reserved;
+            state.has_unwritten_batch = false;
+            self.end_transaction(state, plan);
+        };
+
         let before = self.meter.read().flash_bytes;
-        let written = disk.commit(&transaction.rows, || self.read().all_rows());
-        let bytes = self.meter.read().flash_bytes - before;
+        let mut result = disk.commit(&transaction.rows, || self.read().all_rows(), &succeed);
+        if let Err(error) = &result {
+            let mut state = self.write();
+            let kept = unapplied.take().filter(|plan| plan.is_essential && error.is_full());
+            if kept.is_some() {
+                state.pending.reset_backoff();
+                state.has_unwritten_batch = true;
+                disk.invalidate_journal();
+                result = Ok(());
+            }
+            state.pending.failed(now, transaction.taken);
+            self.end_transaction(state, kept.unwrap_or_default());
+        } else {
+            self.write().pending.budget.spend(now, self.meter.read().flash_bytes - before);
+            succeed();
+        }
+
         let mut state = self.write();
+        state.evict(&mut disk.evictable);
+        result.map(|()| Committed { version: state.version, objects })
+    }
+
+    /// Applies a plan, and then the batches that were posted during its transaction.
+    fn end_transaction(&self, mut state: RwLockWriteGuard<'_, State>, plan: Plan) {
         state.committing = false;
         state.writing = Default::default();
         state.ended_transactions += 1;
-        let result = match written {
-            Ok(()) => {
-                let uids = transaction.rows.iter().filter_map(|row| match row {
-                    Row::Record(uid, record) => Some((uid.clone(), record.is_some())),
-                    Row::Object(..) | Row::Fact(..) => None,
-                });
-                state.pending.succeeded(now, uids, bytes);
-                state.reserved = transaction.reserved;
-                state.has_unwritten_batch = false;
-                Ok(state.apply(plan))
-            }
-            Err(error) if plan.is_essential && error.is_full() => {
-                state.pending.reset_backoff();
-                state.pending.failed(now, transaction.taken);
-                state.has_unwritten_batch = true;
-                disk.invalidate_journal();
-                Ok(state.apply(plan))
-            }
-            Err(error) => {
-                state.pending.failed(now, transaction.taken);
-                Err(error)
-            }
-        };
-        state.evict(&mut disk.evictable);
+
+        state.apply(plan);
         for batch in std::mem::take(&mut state.deferred) {
             post_now(&mut state, batch);
         }
-        match result {
-            Ok(objects) => Ok(self.committed(state, objects)),
-            Err(error) => {
-                let version = state.version;
-                drop(state);
-                (self.on_change)(version);
-                Err(error)
-            }
-        }
+        self.committed(state, Vec::new());
     }
 
     fn committed(&self, state: RwLockWriteGuard<'_, State>, objects: Vec<Arc<Object>>) -> Committed {

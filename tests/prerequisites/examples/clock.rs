@@ -1,16 +1,21 @@
-//! An `LD_PRELOAD` library with which a test can change the clocks and the boot ID of one process, without privileges
-//! and without affecting other processes.
+//! An `LD_PRELOAD` library with which a test can change the clocks, the boot ID and the flushes of one process, without
+//! privileges and without affecting other processes.
 //!
 //! * `HUSK_TEST_WALL` names a file that contains the wall clock offset in seconds.
 //! * `HUSK_TEST_BOOT` names a file that is opened instead of the kernel's boot ID.
 //! * `HUSK_TEST_SPEED` is a factor by which the clocks have run faster since boot. The timeouts of Tokio and of the
 //!   standard library shrink to match. CPU clocks and the kernel's own timers keep their speed.
+//! * `HUSK_TEST_FLUSH_MS` is the minimum duration of `fsync` and `fdatasync`. As on one disk, they take turns.
+//! * `HUSK_TEST_FLUSH_GATE` names a Unix socket. If that exists, each flush connects and waits until the peer closes.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_long, c_void};
+use std::io::Read as _;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::net::UnixStream;
 use std::ptr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use libc::{clockid_t, timespec};
 
@@ -122,6 +127,39 @@ pub unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: libc::m
     // SAFETY: the arguments are forwarded unchanged, or with a replacement path that outlives the call.
     let result = unsafe { libc::syscall(libc::SYS_openat, libc::AT_FDCWD, path, flags, mode) };
     c_int::try_from(result).unwrap_or(-1)
+}
+
+/// Overrides the C library's `fsync`.
+#[unsafe(no_mangle)]
+pub extern "C" fn fsync(file: c_int) -> c_int {
+    flush(libc::SYS_fsync, file)
+}
+
+/// Overrides the C library's `fdatasync`.
+#[unsafe(no_mangle)]
+pub extern "C" fn fdatasync(file: c_int) -> c_int {
+    flush(libc::SYS_fdatasync, file)
+}
+
+fn flush(call: c_long, file: c_int) -> c_int {
+    static DISK: Mutex<()> = Mutex::new(());
+
+    if let Some(Ok(mut gate)) = std::env::var_os("HUSK_TEST_FLUSH_GATE").map(UnixStream::connect) {
+        let _ = gate.read_to_end(&mut Vec::new());
+    }
+
+    let millis = std::env::var("HUSK_TEST_FLUSH_MS").ok().and_then(|text| text.parse().ok());
+    let _turn = millis.map(|_| DISK.lock());
+    let end = millis.map(|millis| Instant::now() + Duration::from_millis(millis));
+    // SAFETY: the call takes no pointers.
+    if unsafe { libc::syscall(call, file) } < 0 {
+        return -1;
+    }
+
+    if let Some(end) = end {
+        std::thread::sleep(end.saturating_duration_since(Instant::now()));
+    }
+    0
 }
 
 fn wall_offset() -> libc::time_t {

@@ -30,6 +30,7 @@ mod ext4;
 mod finished_pods;
 mod first_slice;
 mod flags;
+mod flushes;
 mod full_disk;
 mod full_node;
 mod guards;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use husk_core::Instant;
 use husk_core::io::{PodUid, Urgency};
 use husk_core::record::PodRecord;
+use husk_core::status::Phase;
 use husk_node::Checkpointer;
 use husk_node::host::clock::Clock;
 use husk_node::internal::{WriteBudget, WriteClass, WriteSource};
@@ -19,6 +20,9 @@ use super::milestones::{Importance, Milestones};
 use super::wear::Wear;
 use crate::health::Health;
 
+/// Time by which the writes of a pending pod are postponed, so that all steps of a quick start share one.
+const START_WINDOW: Duration = Duration::from_millis(50);
+
 /// Persists the node's pod records.
 pub(crate) struct RecordWriter {
     store: Arc<Store>,
@@ -26,7 +30,7 @@ pub(crate) struct RecordWriter {
     health: Arc<Health>,
     pub(crate) wear: Wear,
     milestones: std::sync::Mutex<Milestones>,
-    /// Wakes the write loop when a record has changed or a write has finished.
+    /// Wakes the write loop when a record or the store has changed.
     wake: Notify,
     /// Held during a write, so that many waiting containers share a transaction and do not each block a thread.
     writing: Mutex<()>,
@@ -40,7 +44,8 @@ impl Checkpointer for RecordWriter {
         let importance = self.milestones().update(record);
         match (importance, self.wear.blocked_until(WriteClass::Records)) {
             (Importance::Milestone, _) | (Importance::Ordinary, None) => {
-                self.store.persist(now, uid, record.to_bytes(), urgency)
+                let is_starting = record.status().phase == Phase::Pending && !record.is_deleting();
+                self.store.persist(if is_starting { now + START_WINDOW } else { now }, uid, record.to_bytes(), urgency)
             }
             (_, not_before) => self.store.defer_record(now, uid, Some(record.to_bytes()), not_before),
         }
@@ -109,8 +114,21 @@ impl RecordWriter {
         self.written.subscribe()
     }
 
-    /// Writes records as they become due, for the lifetime of the agent. `version` signals writes by the API server.
+    /// Writes records as they become due, for the lifetime of the agent. `version` signals all changes of the store.
     pub(crate) async fn run(self: Arc<Self>, mut version: watch::Receiver<u64>) {
+        // A transaction ends before its writer returns, so the write loop would report it too late.
+        let report = async {
+            // The sender is owned by the store, which `self` keeps alive.
+            while version.changed().await.is_ok() {
+                let ended = self.store.ended_transactions();
+                self.written.send_if_modified(|known| std::mem::replace(known, ended) != ended);
+                self.wake.notify_one();
+            }
+        };
+        tokio::join!(report, self.write_when_due());
+    }
+
+    async fn write_when_due(&self) {
         loop {
             let wait = self.store.next_wake().map(|at| self.clock.until(at));
             let due = async {
@@ -123,12 +141,8 @@ impl RecordWriter {
             };
             tokio::select! {
                 () = idle(self.wake.notified()) => {}
-                // The sender is owned by the store, which `self` keeps alive, so this cannot fail.
-                _ = version.changed() => {}
                 () = due => log_failure(self.run_blocking(Store::advance).await),
             }
-            let ended = self.store.ended_transactions();
-            self.written.send_if_modified(|known| std::mem::replace(known, ended) != ended);
         }
     }
 
@@ -149,8 +163,6 @@ impl RecordWriter {
         let (store, now) = (self.store.clone(), self.clock.now());
         let written = husk_engine::task::spawn_blocking(move || work(&store, now)).await.map_err(io::Error::other)?;
         self.wear.charge(&self.store, WriteSource::Store);
-        // Wakes the write loop, which reports the write to the pods' statuses and schedules a retry.
-        self.wake.notify_one();
         written.inspect_err(|error| self.health.store.record_failure(error)).map_err(io::Error::other)
     }
 }

@@ -6,7 +6,7 @@ use super::stamp::{self, Stamp};
 use super::{Disk, Follow, tables};
 use crate::contents::Row;
 use crate::error::{DiskError, is_fault, lacks_body};
-use crate::journal::Journal;
+use crate::journal::{Journal, OnDurable};
 use crate::key::ObjectKey;
 use crate::report::Finding;
 use crate::rows::{self, Detail, Edit, RESERVED_FACT, RowKey, Rows};
@@ -60,7 +60,12 @@ impl Disk {
     }
 
     /// Durably writes a transaction. `all` returns the rows before it, in case that everything has to be written.
-    pub(crate) fn commit(&mut self, rows: &[Row], all: impl FnOnce() -> Vec<Row>) -> Result<(), DiskError> {
+    pub(crate) fn commit(
+        &mut self,
+        rows: &[Row],
+        all: impl FnOnce() -> Vec<Row>,
+        on_durable: OnDurable<'_>,
+    ) -> Result<(), DiskError> {
         self.move_unread().map_err(|error| self.error(error.into()))?;
 
         // If two rows have the same key, the later one wins. A replaced body is not read, so its deletion cannot fail.
@@ -73,7 +78,7 @@ impl Disk {
             all
         };
         match (self.has_journal(), self.is_open()) {
-            (true, _) => self.with_journal(|disk, journaled| disk.append(journaled, rows, all)),
+            (true, _) => self.with_journal(|disk, journaled| disk.append(journaled, rows, all, on_durable)),
             (false, true) => self.write(rows),
             (false, false) => self.rebuild(&all()),
         }
@@ -135,7 +140,7 @@ impl Disk {
             disk.write_database(journaled, None, None)?;
 
             journaled.facts.remove(&erasing);
-            journaled.journal.append(&[(erasing, None)])?;
+            journaled.journal.append(&[(erasing, None)], &|| ())?;
             disk.update_database(journaled, None)
         })
     }
@@ -152,12 +157,20 @@ impl Disk {
         result.map_err(|error| self.error(error.into()))
     }
 
-    fn append(&mut self, journaled: &mut Journaled, rows: &[Row], all: impl FnOnce() -> Vec<Row>) -> io::Result<()> {
+    fn append(
+        &mut self,
+        journaled: &mut Journaled,
+        rows: &[Row],
+        all: impl FnOnce() -> Vec<Row>,
+        on_durable: OnDurable<'_>,
+    ) -> io::Result<()> {
         self.secrets.prepare(&*self.medium, rows)?;
         let edits: Vec<Edit> = self.secrets.encode_rows(rows).collect::<Result<_, _>>()?;
 
         let is_followed = journaled.followed == Some(journaled.journal.head);
-        let mut appended = journaled.journal.append(&edits)?;
+        // After a power cut during a trial, an earlier agent may read only the database.
+        let on_durable: OnDurable<'_> = if journaled.follow == Follow::Periodically { on_durable } else { &|| () };
+        let mut appended = journaled.journal.append(&edits, on_durable)?;
         if appended.is_none() {
             let all = all();
             let mut result = self.snapshot(journaled, &all);
@@ -167,7 +180,9 @@ impl Disk {
                 result = self.snapshot(journaled, &all);
             }
             match result {
-                Err(error) if lacks_body(&error) => appended = Some(journaled.journal.append(&edits)?.ok_or(error)?),
+                Err(error) if lacks_body(&error) => {
+                    appended = Some(journaled.journal.append(&edits, on_durable)?.ok_or(error)?)
+                }
                 result => result?,
             }
         }

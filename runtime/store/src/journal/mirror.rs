@@ -141,16 +141,19 @@ impl Mirror {
         newer(&self.read_both(position).intact).copied()
     }
 
-    /// Durably writes pages to both files, and returns the result for each. The second write starts when the first is
-    /// durable, so a power cut tears a page in at most one file.
-    pub(super) fn write(&self, positions: &[usize], page: &dyn Fn(usize) -> io::Result<Page>) -> [io::Result<()>; 2] {
-        [0, 1].map(|copy| {
-            let file = self.file(copy)?;
-            for (index, position) in positions.iter().enumerate() {
-                file.write(offset(*position), &page(index)?)?;
-            }
-            file.sync_data()
-        })
+    /// Durably writes pages to one file. The files are written in turn: a power cut that tore a page in both would be
+    /// indistinguishable from the loss of an acknowledged frame.
+    pub(super) fn write(
+        &self,
+        copy: usize,
+        positions: &[usize],
+        page: &dyn Fn(usize) -> io::Result<Page>,
+    ) -> io::Result<()> {
+        let file = self.file(copy)?;
+        for (index, position) in positions.iter().enumerate() {
+            file.write(offset(*position), &page(index)?)?;
+        }
+        file.sync_data()
     }
 
     /// Appends blank pages to the open files, or to none of them. Merely allocating them would make the file system

@@ -40,6 +40,10 @@ const SMALL_SNAPSHOT: usize = 256;
 /// The values of a frame's large rows, at the indexes of their edits. It may be empty if there are none.
 pub(crate) type Placed = Vec<Option<Value>>;
 
+/// May be called before a write returns, once the first file has all of it. From then on, the write survives a power
+/// cut and cannot fail.
+pub(crate) type OnDurable<'a> = &'a dyn Fn();
+
 #[derive(Debug)]
 pub(crate) struct Journal {
     mirror: Mirror,
@@ -203,7 +207,7 @@ impl Journal {
     }
 
     /// Durably appends a transaction. Returns `None`, having written nothing, if a snapshot is due instead.
-    pub(crate) fn append(&mut self, edits: &[Edit]) -> io::Result<Option<Placed>> {
+    pub(crate) fn append(&mut self, edits: &[Edit], on_durable: OnDurable<'_>) -> io::Result<Option<Placed>> {
         // An unreadable body must not stop other writes. The periodic verification repeats the snapshot.
         let is_forced = self.is_blocked && self.is_current;
         if std::mem::replace(&mut self.needs_snapshot, true) && !is_forced {
@@ -223,7 +227,7 @@ impl Journal {
             return Ok(None);
         }
 
-        let placed = self.write(Kind::Changes, measured, &mut edits.iter().cloned().map(Ok))?;
+        let placed = self.write(Kind::Changes, measured, &mut edits.iter().cloned().map(Ok), on_durable)?;
         edits.iter().for_each(|(key, value)| self.sizes.set(key, value.as_ref().map(Vec::len)));
         Ok(Some(placed))
     }
@@ -255,7 +259,7 @@ impl Journal {
             self.grow_to(self.capacity + pages)?;
         }
 
-        let placed = self.write(Kind::Snapshot, measured, &mut edits)?;
+        let placed = self.write(Kind::Snapshot, measured, &mut edits, &|| ())?;
         self.sizes = sizes;
         Ok(placed)
     }
@@ -304,12 +308,13 @@ impl Journal {
         let blank = self.blank()?;
         let free = self.first_free(usize::MAX);
         let (usable, avoided) = free.split_at(self.usable());
+        let erase = |positions: &[usize]| [0, 1].map(|copy| self.mirror.write(copy, positions, &|_| Ok(blank)));
 
         // Nothing can erase a sector that refuses writes.
         for position in avoided {
-            let _ = self.mirror.write(&[*position], &|_| Ok(blank));
+            let _ = erase(&[*position]);
         }
-        self.mirror.write(usable, &|_| Ok(blank)).into_iter().collect()
+        erase(usable).into_iter().collect()
     }
 
     /// Returns whether the files are much larger than the rows need.
@@ -324,7 +329,7 @@ impl Journal {
             self.capacity = capacity;
             self.free.retain(|position| *position < capacity);
             // The empty frame records the capacity, so that the missing pages do not count as damage.
-            if self.append(&[])?.is_some() {
+            if self.append(&[], &|| ())?.is_some() {
                 self.mirror.truncate(capacity);
             }
         }
@@ -332,7 +337,13 @@ impl Journal {
     }
 
     /// Writes a frame, for which there must be enough free pages. One working file is sufficient.
-    fn write(&mut self, kind: Kind, measured: Measured, edits: Edits<'_>) -> io::Result<Placed> {
+    fn write(
+        &mut self,
+        kind: Kind,
+        measured: Measured,
+        edits: Edits<'_>,
+        on_durable: OnDurable<'_>,
+    ) -> io::Result<Placed> {
         self.sequence += 1;
         let header = Header {
             kind,
@@ -344,7 +355,7 @@ impl Journal {
         };
 
         let mut slots = Vec::new();
-        let written = self.write_pages(header, measured, edits, &mut slots);
+        let written = self.write_pages(header, measured, edits, &mut slots, on_durable);
         let spans = written.inspect_err(|_| self.free.extend(slots.iter().map(|slot| slot.position)))?;
 
         if kind == Kind::Snapshot {
@@ -367,6 +378,7 @@ impl Journal {
         measured: Measured,
         edits: Edits<'_>,
         slots: &mut Vec<Slot>,
+        on_durable: OnDurable<'_>,
     ) -> io::Result<Vec<Option<Span>>> {
         let Measured { pages, mut chunks, mut spans } = measured;
         if chunks.is_empty() {
@@ -374,7 +386,7 @@ impl Journal {
                 chunks.push(chunk);
                 // The last page waits for the check below.
                 if chunks.len() == MAX_CHUNKS && slots.len() + MAX_CHUNKS < pages {
-                    self.write_chunks(header, &std::mem::take(&mut chunks), slots)?;
+                    self.write_chunks(header, &std::mem::take(&mut chunks), slots, &|| ())?;
                 }
                 Ok(())
             })?;
@@ -383,23 +395,29 @@ impl Journal {
         if slots.len() + chunks.len() != pages {
             return Err(io::Error::other("the length of a frame has changed while it was written"));
         }
-        self.write_chunks(header, &chunks, slots)?;
+        self.write_chunks(header, &chunks, slots, on_durable)?;
         Ok(spans)
     }
 
     /// Durably writes the next pages of a frame, and moves their positions from the free ones to `slots`.
-    fn write_chunks(&mut self, header: Header, chunks: &[Chunk], slots: &mut Vec<Slot>) -> io::Result<()> {
+    fn write_chunks(
+        &mut self,
+        header: Header,
+        chunks: &[Chunk],
+        slots: &mut Vec<Slot>,
+        on_durable: OnDurable<'_>,
+    ) -> io::Result<()> {
         // One page shows whether the disk works again, so that a retry does not write a whole snapshot in vain.
         if self.is_failing && chunks.len() > 1 {
-            self.write_chunks(header, &chunks[..1], slots)?;
-            return self.write_chunks(header, &chunks[1..], slots);
+            self.write_chunks(header, &chunks[..1], slots, &|| ())?;
+            return self.write_chunks(header, &chunks[1..], slots, on_durable);
         }
 
         let first = slots.len();
         let page = |n: usize| {
             page::encode(Header { index: first + n, restart: chunks[n].restart, ..header }, &chunks[n].payload)
         };
-        let positions = self.place(chunks.len(), &page);
+        let positions = self.place(chunks.len(), &page, on_durable);
         self.is_failing = positions.is_err();
         self.is_current &= positions.is_ok();
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{Journal, MARGIN, capacity_for};
+use super::{Journal, MARGIN, OnDurable, capacity_for};
 use crate::error::{is_full, lacks_body};
 use crate::page::Page;
 
@@ -12,10 +12,17 @@ const ALTERNATIVES: usize = 4;
 
 impl Journal {
     /// Durably writes the pages of a frame to free positions, and returns those. One working file is sufficient.
-    pub(super) fn place(&mut self, count: usize, page: &dyn Fn(usize) -> io::Result<Page>) -> io::Result<Vec<usize>> {
+    pub(super) fn place(
+        &mut self,
+        count: usize,
+        page: &dyn Fn(usize) -> io::Result<Page>,
+        on_durable: OnDurable<'_>,
+    ) -> io::Result<Vec<usize>> {
         let mut positions = self.first_free(count);
-        let results = self.mirror.write(&positions, page);
-        let mut is_complete = [results[0].is_ok(), results[1].is_ok()];
+        let first = self.mirror.write(0, &positions, page).inspect(|()| on_durable());
+        let results = [first, self.mirror.write(1, &positions, page)];
+        let has_pages = [results[0].is_ok(), results[1].is_ok()];
+        let mut is_complete = has_pages;
 
         // A file that keeps failing does not slow down every commit while the other one works.
         let is_retried = [0, 1].map(|copy| {
@@ -27,7 +34,7 @@ impl Journal {
             // A failed sync does not identify the page, so each gets its own.
             for (index, position) in positions.iter_mut().enumerate() {
                 if is_complete.contains(&true) {
-                    is_complete = self.place_page(&page(index)?, position, &mut spare, is_complete);
+                    is_complete = self.place_page(&page(index)?, position, &mut spare, is_complete, has_pages);
                 }
             }
         }
@@ -79,20 +86,22 @@ impl Journal {
     }
 
     /// Writes a page to `position`, or moves it to a spare one at which more of the `wanted` files accept it. Returns
-    /// which of those files have the page.
+    /// which of those files have the page. A file that has it at `position` is not put at risk by another write there.
     fn place_page(
         &mut self,
         page: &Page,
         position: &mut usize,
         spare: &mut Vec<usize>,
         wanted: [bool; 2],
+        has_page: [bool; 2],
     ) -> [bool; 2] {
-        let write = |position| {
-            let results = self.mirror.write(&[position], &|_| Ok(*page));
-            [0, 1].map(|copy| wanted[copy] && results[copy].is_ok())
+        let first = *position;
+        let write = |at| {
+            let accepts =
+                |copy: usize| (at == first && has_page[copy]) || self.mirror.write(copy, &[at], &|_| Ok(*page)).is_ok();
+            [0, 1].map(|copy| accepts(copy) && wanted[copy])
         };
 
-        let first = *position;
         let mut best = write(first);
         for attempt in 0..ALTERNATIVES {
             if best == wanted || spare.is_empty() {

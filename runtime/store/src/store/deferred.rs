@@ -29,11 +29,12 @@ impl Store {
     /// Fails if the disk write fails. The record stays pending.
     #[doc(hidden)]
     pub fn flush_record(&self, now: Instant, uid: &str) -> Result<(), DiskError> {
-        let state = self.read();
-        if !state.pending.is_marked(uid) && !state.writing.contains(uid) {
+        // A running transaction may have written the record to only one copy so far.
+        let disk = self.disk();
+        if !self.read().pending.is_marked(uid) {
             return Ok(());
         }
-        drop(state);
+        drop(disk);
 
         self.write_records(now, |pending| pending.unmark(uid).into_iter().chain(pending.take(now)).collect())
     }

@@ -223,7 +223,7 @@ pub(crate) fn open_with(
     }
     let written = match (disk.is_open(), rewrite) {
         _ if disk.has_journal() || disk.kept.is_some() => {
-            disk.commit(&startup.rows(state.reserved), || state.all_rows())
+            disk.commit(&startup.rows(state.reserved), || state.all_rows(), &|| ())
         }
         (true, false) => disk.write(&startup.rows(state.reserved)),
         (true, true) => disk.compact(&state.all_rows(), &startup.rows(state.reserved)),

@@ -264,7 +264,7 @@ impl Store {
 
     /// Writes the batches that are in memory only, and returns whether they are durable.
     fn write_all(&self, disk: &mut Disk) -> bool {
-        let is_written = disk.commit(&[], || self.read().all_rows()).is_ok();
+        let is_written = disk.commit(&[], || self.read().all_rows(), &|| ()).is_ok();
         let mut state = self.write();
         state.has_unwritten_batch &= !is_written;
         state.evict(&mut disk.evictable);

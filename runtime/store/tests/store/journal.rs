@@ -1,6 +1,7 @@
 //! Tests for a store with a journal: damage, power cuts, full disks and rollbacks.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, mpsc};
 
 use husk_core::Instant;
 use husk_store::internal::{self, Bounds, Finding, Follow, LOSS_FACT};
@@ -265,6 +266,25 @@ fn commit_costs_one_page_in_each_copy() {
         store.commit(Instant::ZERO, put(&format!("job-{}", n % 5), &body, Expect::Any)).expect("written");
     }
     assert_eq!((store.written().flash_bytes - before) / 1000 / 1024, 8);
+}
+
+#[test]
+fn change_is_visible_after_one_flush_and_acknowledged_after_two() {
+    for follow in [Follow::Periodically, Follow::EveryCommit] {
+        let machine = Machine::default();
+        let store = Arc::new(support::open_as_agent(&machine, options(), follow).expect("it opens").store);
+        let observed = store.clone();
+        let (sender, seen) = mpsc::channel();
+        machine.on_sync(move || sender.send(observed.object(&pod("web")).is_some()).expect("received"));
+
+        create(&store, "web");
+        machine.on_sync(|| {});
+        let seen: Vec<bool> = seen.try_iter().collect();
+        match follow {
+            Follow::Periodically => assert_eq!(seen, [false, true]),
+            Follow::EveryCommit => assert!(seen.len() > 2 && !seen.contains(&true), "{seen:?}"),
+        }
+    }
 }
 
 #[test]

@@ -8,7 +8,8 @@ pub(crate) mod sim;
 
 use std::time::Duration;
 
-use husk_store::{Batch, Boot, Expect, Limits, ObjectKey, Opened, Options, Scope, Store};
+use husk_store::internal::{self, Bounds, Follow, LOSS_FACT};
+use husk_store::{Batch, Boot, Expect, Limits, ObjectKey, OpenError, Opened, Options, Scope, Store};
 
 pub(crate) use sim::{Fault, Machine};
 
@@ -32,6 +33,17 @@ pub(crate) fn with_limits(limits: Limits) -> Options {
 
 pub(crate) fn open(machine: &Machine) -> Opened {
     Store::open_on(machine.medium(), options()).expect("the store opens")
+}
+
+/// Opens a store with its journal, as the agent does, and asserts that it reports no loss.
+pub(crate) fn open_as_agent(machine: &Machine, options: Options, follow: Follow) -> Result<Opened, OpenError> {
+    let opened = internal::open_on(machine.medium(), options, follow, Bounds::default())?;
+    if follow == Follow::Periodically {
+        assert!(opened.store.encrypt().is_ok() || machine.is_off());
+    }
+
+    assert_eq!(opened.store.fact(LOSS_FACT).as_deref().map(String::from_utf8_lossy), None);
+    Ok(opened)
 }
 
 pub(crate) fn pod(name: &str) -> ObjectKey {
