@@ -1,15 +1,16 @@
 //! Injects 1,000 power cuts at arbitrary points, on a disk that loses, tears and reorders unsynced writes.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use husk_core::Instant;
+use husk_store::internal::{Follow, maintain};
 use husk_store::{Batch, Boot, Expect, Limits, ObjectKey, Opened, Options, Scope, Store, Urgency};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
-use crate::support::{Fault, Machine, secs};
+use crate::support::{Fault, Machine, open_as_agent, secs};
 
 /// An operation on the store or a fault.
 #[derive(Clone, Debug)]
@@ -23,6 +24,7 @@ enum Op {
     /// Commits the batch that the preceding operations have built.
     Commit,
     Flush,
+    Maintain,
     Status(u8),
     /// One kind of disk operation fails from here on.
     Fail(Fault),
@@ -46,10 +48,11 @@ fn act() -> impl Strategy<Value = Op> {
         1 => (name.clone(), any::<Option<u8>>()).prop_map(|(name, value)| Op::Fact(name, value)),
         6 => Just(Op::Commit),
         2 => Just(Op::Flush),
+        1 => Just(Op::Maintain),
         1 => name.prop_map(Op::Status),
         1 => prop_oneof![Just(Fault::Full), Just(Fault::Sync), Just(Fault::ReadOnly)].prop_map(Op::Fail),
         2 => Just(Op::Mend),
-        4 => (prop_oneof![0..20_u64, 0..120_u64], any::<u64>()).prop_map(|(after, seed)| Op::Cut(after, seed)),
+        4 => (prop_oneof![3 => 0..10_u64, 1 => 0..60_u64], any::<u64>()).prop_map(|(after, seed)| Op::Cut(after, seed)),
         1 => Just(Op::Close),
     ]
 }
@@ -75,6 +78,9 @@ impl std::fmt::Debug for Bytes {
 /// A store together with its model.
 struct Harness {
     machine: Machine,
+    /// The mode of the journal, if the store has one.
+    follow: Option<Follow>,
+    cuts: u32,
     opened: Option<Opened>,
     /// Expected in-memory contents, which are also on disk after the next write.
     memory: Model,
@@ -96,8 +102,6 @@ enum Edit {
     Record(String, Option<Vec<u8>>),
     Fact(String, Option<Vec<u8>>),
 }
-
-static CUTS: AtomicU32 = AtomicU32::new(0);
 
 fn key(name: u8) -> ObjectKey {
     ObjectKey::new(
@@ -139,9 +143,11 @@ impl Model {
 }
 
 impl Harness {
-    fn new() -> Self {
+    fn new(follow: Option<Follow>) -> Self {
         let mut harness = Self {
             machine: Machine::default(),
+            follow,
+            cuts: 0,
             opened: None,
             memory: Model::default(),
             disk: vec![Model::default()],
@@ -165,7 +171,11 @@ impl Harness {
         // With a zero window, all persisted records join the next transaction.
         let limits = Limits { window: secs(0), slow_window: secs(0), ..Limits::default() };
         let boot = Boot { id: format!("boot-{}", self.boots), uptime: secs(1) };
-        Store::open_on(self.machine.medium(), Options { limits, ..Options::new(boot) })
+        let options = Options { limits, ..Options::new(boot) };
+        match self.follow {
+            Some(follow) => open_as_agent(&self.machine, options, follow),
+            None => Store::open_on(self.machine.medium(), options),
+        }
     }
 
     fn open(&mut self) {
@@ -193,7 +203,7 @@ impl Harness {
         // Record format version 0 never existed, so the store returns the record as unreadable, with its bytes.
         let mut bytes = vec![0];
         bytes.extend(self.serial.to_le_bytes());
-        bytes.resize(5 + usize::from(size), self.serial as u8);
+        bytes.append(&mut vec![self.serial as u8; size.into()]);
         bytes
     }
 
@@ -259,6 +269,11 @@ impl Harness {
                 let result = self.store().flush(self.now);
                 self.record_attempt(Vec::new(), result.is_ok());
             }
+            Op::Maintain => {
+                maintain(self.store());
+                // A repair may write the pending records.
+                self.record_attempt(Vec::new(), false);
+            }
             Op::Status(name) => {
                 let _ = self.store().post(Batch::new().status(key(name), vec![name], Expect::Any));
             }
@@ -293,7 +308,7 @@ impl Harness {
     fn reboot(&mut self, mut seed: u64) {
         self.opened = None;
         loop {
-            CUTS.fetch_add(1, Ordering::Relaxed);
+            self.cuts += 1;
             self.boots += 1;
             self.machine.boot(seed);
             // Sometimes cut the power again during recovery.
@@ -314,17 +329,35 @@ impl Harness {
 // spec: NODE-04
 #[test]
 fn power_cuts_lose_no_acknowledged_write() {
+    assert_survives(Some(Follow::Periodically), 1000);
+}
+
+#[test]
+fn power_cuts_during_a_trial_lose_nothing() {
+    assert_survives(Some(Follow::EveryCommit), 150);
+}
+
+#[test]
+fn power_cuts_without_a_journal_lose_nothing() {
+    assert_survives(None, 1000);
+}
+
+/// Runs random operations until the power has been cut `count` times.
+fn assert_survives(follow: Option<Follow>, count: u32) {
     // The cuts are deterministic; set `HUSK_CUTS=SEED` for others. A failure is shrunk to a few operations.
     let seed = std::env::var("HUSK_CUTS").ok().and_then(|seed| seed.parse::<u8>().ok()).unwrap_or(1);
-    let config = Config { cases: 500, max_shrink_iters: 2000, failure_persistence: None, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]));
-    let result = runner.run(&vec(act(), 1..80), |acts| {
-        let mut harness = Harness::new();
-        acts.into_iter().for_each(|act| harness.act(act));
-        harness.reboot(7);
-        Ok(())
-    });
-    result.unwrap_or_else(|error| panic!("{error}"));
-    let cuts = CUTS.load(Ordering::Relaxed);
-    assert!(cuts >= 1000, "{cuts} cuts");
+    let config = Config { cases: 1, max_shrink_iters: 500, failure_persistence: None, ..Config::default() };
+    let mut seeds = TestRunner::new_with_rng(config.clone(), TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]));
+
+    let cuts = Cell::new(0);
+    while cuts.get() < count {
+        let result = TestRunner::new_with_rng(config.clone(), seeds.new_rng()).run(&vec(act(), 1..160), |acts| {
+            let mut harness = Harness::new(follow);
+            acts.into_iter().for_each(|act| harness.act(act));
+            harness.reboot(7);
+            cuts.set(cuts.get() + harness.cuts);
+            Ok(())
+        });
+        result.unwrap_or_else(|error| panic!("{error}"));
+    }
 }

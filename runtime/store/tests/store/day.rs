@@ -1,11 +1,12 @@
 //! Runs the core and the store together for a day of crashing pods, with a power cut or an agent restart every hour.
 
 use husk_core::record::Interruption;
-use husk_store::{Options, Store};
+use husk_store::Options;
+use husk_store::internal::Follow;
 
 use crate::support::pods::Pods;
 use crate::support::sim::Random;
-use crate::support::{Machine, boot, options, secs};
+use crate::support::{Machine, boot, open_as_agent, options, secs};
 
 const PODS: usize = 10;
 
@@ -16,7 +17,7 @@ fn hourly_interruptions_lose_no_pods_or_restarts() {
     let machine = Machine::default();
     let mut random = Random(11);
     let (mut boots, mut uptime) = (1, secs(100));
-    let mut opened = Store::open_on(machine.medium(), options()).expect("open");
+    let mut opened = open_as_agent(&machine, options(), Follow::Periodically).expect("open");
     let mut pods = Pods::new(opened.now, Some(secs(20)));
     (0..PODS).for_each(|i| pods.apply(&i.to_string()));
     let mut bytes = 0;
@@ -27,7 +28,7 @@ fn hourly_interruptions_lose_no_pods_or_restarts() {
         let power_cut = hour % 3 != 0;
         if power_cut {
             // Cut the power during one of the next transactions. The pods run until then.
-            machine.cut_after(random.below(60) as u64);
+            machine.cut_after(random.below(16) as u64);
             assert!(!pods.run_until(end + secs(3600), &opened.store), "the power was cut");
         }
         let before = pods.durable_restarts;
@@ -39,7 +40,7 @@ fn hourly_interruptions_lose_no_pods_or_restarts() {
             false => (boots, uptime + pods.now.saturating_since(began)),
         };
         let boot = boot(&format!("boot-{boots}"), uptime.as_secs());
-        opened = Store::open_on(machine.medium(), Options { boot, ..options() }).expect("it always opens");
+        opened = open_as_agent(&machine, Options { boot, ..options() }, Follow::Periodically).expect("it always opens");
         let after = if power_cut { Interruption::Reboot } else { Interruption::AgentRestart };
         assert_eq!((opened.interruption, opened.records.len(), &opened.set_aside), (Some(after), PODS, &None));
         let records = std::mem::take(&mut opened.records);
@@ -54,5 +55,5 @@ fn hourly_interruptions_lose_no_pods_or_restarts() {
     let restarts: u32 = pods.restarts().values().sum();
     assert!(restarts > 24 * 10 * PODS as u32, "{restarts} restarts");
     let per_pod_hour = bytes / 24 / PODS as u64;
-    assert!(per_pod_hour < 1 << 20, "{per_pod_hour} bytes for a pod and hour");
+    assert!(per_pod_hour < 1 << 19, "{per_pod_hour} bytes for a pod and hour");
 }

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use husk_store::{Options, Store};
+use husk_store::Options;
+use husk_store::internal::Follow;
 
 use crate::support::node::{Clients, PowerCut, SimulatedNode};
 use crate::support::sim::Random;
-use crate::support::{Machine, boot, options, secs};
+use crate::support::{Machine, boot, open_as_agent, options, secs};
 
 /// A series of boots, each from the state that the last power cut left.
 struct Simulation {
@@ -49,7 +50,7 @@ impl Simulation {
 
     fn run(&mut self, min_run_time: Duration, elapsed: &mut Duration) -> Result<(), PowerCut> {
         let boot = boot(&format!("boot-{}", self.boots), self.uptime.as_secs());
-        let opened = match Store::open_on(self.machine.medium(), Options { boot, ..options() }) {
+        let opened = match open_as_agent(&self.machine, Options { boot, ..options() }, Follow::Periodically) {
             Ok(opened) => opened,
             Err(_) if self.machine.is_off() => return Err(PowerCut),
             Err(error) => panic!("the store always opens: {error}"),
@@ -63,7 +64,7 @@ impl Simulation {
             result?;
             if *elapsed >= min_run_time && !is_cut {
                 is_cut = true;
-                self.machine.cut_after(self.random.below(60) as u64);
+                self.machine.cut_after(self.random.below(16) as u64);
             }
         }
     }
@@ -71,7 +72,8 @@ impl Simulation {
     /// Runs without further power cuts, and asserts that all deleted pods terminate.
     fn finish(mut self) {
         let boot = boot("the last boot", 3);
-        let opened = Store::open_on(self.machine.medium(), Options { boot, ..options() }).expect("it opens");
+        let opened =
+            open_as_agent(&self.machine, Options { boot, ..options() }, Follow::Periodically).expect("it opens");
         let mut node = SimulatedNode::begin(opened, self.random.next(), &mut self.clients).expect("there is power");
         node.run_for(secs(600)).expect("there is power");
         let stuck: Vec<_> = self.clients.objects.values().filter(|object| object.leaving.is_some()).collect();

@@ -15,9 +15,10 @@ use husk_sim::counts::Counts;
 use husk_sim::play::{End, Records, play_with};
 use husk_sim::random::case;
 use husk_sim::scenario::What;
+use husk_store::internal::Follow;
 use husk_store::{Boot, Opened, Options, Store};
 
-use crate::support::{Machine, options, secs};
+use crate::support::{Machine, open_as_agent, options, secs};
 
 /// A `Store` on a simulated disk that holds the simulator's pod records, together with the records that it should
 /// contain.
@@ -49,7 +50,8 @@ impl StoreBackedRecords {
 
     fn open(&mut self, now: Instant) -> Restored {
         let boot = Boot { id: format!("boot-{}", self.boots), uptime: now.saturating_since(self.booted) };
-        let opened = Store::open_on(self.machine.medium(), Options { boot, ..options() }).expect("it opens");
+        let opened =
+            open_as_agent(&self.machine, Options { boot, ..options() }, Follow::Periodically).expect("it opens");
         let Opened { store, now, interruption, records, unreadable, set_aside, .. } = opened;
         assert_eq!((set_aside, unreadable.as_slice()), (None, &[][..]));
         self.store = Some(store);

@@ -185,6 +185,7 @@ impl<'c> SimulatedNode<'c> {
 
     fn apply_pod(&mut self, name: &str, object: &Object) {
         let (meta, spec) = shapes::pod(name, &object.uid, object.shape);
+        self.store.expedite(self.now, &object.uid);
         self.node.handle(self.now, Input::Applied { meta, spec: Box::new(spec) });
     }
 

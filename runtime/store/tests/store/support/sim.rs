@@ -214,7 +214,7 @@ impl SimFile {
                 continue;
             }
             match op {
-                Unsynced::Len(len) => self.durable.resize(len, 0),
+                Unsynced::Len(len) => resize(&mut self.durable, len),
                 Unsynced::Write(offset, data) => {
                     // A torn write keeps an arbitrary part of its data.
                     let (from, to) = match random.below(3) {
@@ -226,8 +226,14 @@ impl SimFile {
                 }
             }
         }
-        self.cached = self.durable.clone();
+        self.cached.clone_from(&self.durable);
     }
+}
+
+/// Without optimisation, `Vec::resize` writes one byte at a time.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.append(&mut vec![0; len - bytes.len()]);
 }
 
 fn write_at(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
@@ -235,7 +241,7 @@ fn write_at(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
         return;
     }
     if bytes.len() < offset + data.len() {
-        bytes.resize(offset + data.len(), 0);
+        resize(bytes, offset + data.len());
     }
     bytes[offset..offset + data.len()].copy_from_slice(data);
 }
@@ -431,7 +437,7 @@ impl RawFile for Handle {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let file = &mut inner.files[self.index()];
-        file.cached.resize(len, 0);
+        resize(&mut file.cached, len);
         file.unsynced.push(Unsynced::Len(len));
         inner.survived()
     }
@@ -460,7 +466,7 @@ impl RawFile for Handle {
                     result = Err(io::Error::from_raw_os_error(5));
                 }
                 Unsynced::Write(offset, data) => write_at(&mut file.durable, offset, &data),
-                Unsynced::Len(len) => file.durable.resize(len, 0),
+                Unsynced::Len(len) => resize(&mut file.durable, len),
             }
         }
         if result.is_err() {
