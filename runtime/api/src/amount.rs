@@ -29,13 +29,6 @@ pub(crate) fn from_view<'a>(written: Map<'a, Json<'a>>) -> ResourceList {
     list
 }
 
-/// Rewrites the quantity in upstream's canonical form. An invalid quantity is left unchanged.
-pub(crate) fn canonical(written: &mut Written) {
-    if let Some(amount) = parse(&written.0) {
-        written.0 = amount.to_string();
-    }
-}
-
 /// Rounds the quantity up to milli-units and rewrites it in canonical form. An invalid quantity is left unchanged.
 pub(crate) fn round_to_milli(written: &mut Written) {
     if let Some(amount) = parse(&written.0) {

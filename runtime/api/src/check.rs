@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::hash::{Hash as _, Hasher as _};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
 
-use crate::decode::{self, Decoded, Document, Reader};
+use crate::decode::{self, Decoded, Document, NetworkDocument, Reader};
+use crate::defaults::{default_endpoint_slice, default_endpoints, default_network_policy};
 use crate::gates::Gates;
-use crate::network::NetworkObjects;
-use crate::network::document::NetworkDocument;
+use crate::network::{NetworkObjects, prepare_service};
 use crate::object::{Object, pod_of};
 use crate::problem::Problem;
 use crate::schema::{Kind, Runner};
 use crate::tree::Node;
-use crate::validate::{ErrorKind, FieldError, ObjectRules as _, validate_pod_with};
+use crate::typed::typed;
+use crate::validate::{ErrorKind, FieldError, ObjectRules, validate_pod_with};
 use crate::{DEFAULT_NAMESPACE, Written, default_pod};
 
 /// Decodes a manifest like [`decode`](crate::decode()) and validates its objects against the rules of Kubernetes.
@@ -77,18 +80,47 @@ fn validate(
         decoded.errors.extend(source.duplicate_name(object.metadata(), &mut names));
     }
     let mut network = NetworkObjects::default();
-    for NetworkDocument { index, prefix, node, kind, mut object } in network_documents {
+    for NetworkDocument { index, prefix, node, kind, json } in network_documents {
         let source = Source { file, index, prefix: &prefix, node: &node, kind };
-        let metadata = object.metadata_mut();
-        source.complete_identity(metadata);
-        let duplicate = source.duplicate_name(metadata, &mut names);
-        decoded
-            .errors
-            .extend(object.add_to(&mut network).iter().filter(is_reported).map(|error| source.problem(error)));
+        let mut duplicate = None;
+        let identify = &mut |metadata: &mut ObjectMeta| {
+            source.complete_identity(metadata);
+            duplicate = source.duplicate_name(metadata, &mut names);
+        };
+
+        let errors = match kind {
+            "Service" => add_valid(&mut network.services, &json, identify, |service| {
+                service.status = None;
+                prepare_service(service, None);
+            }),
+            "Endpoints" => add_valid(&mut network.endpoints, &json, identify, default_endpoints),
+            "EndpointSlice" => add_valid(&mut network.endpoint_slices, &json, identify, default_endpoint_slice),
+            _ => add_valid(&mut network.policies, &json, identify, default_network_policy),
+        };
+        decoded.errors.extend(errors.iter().filter(is_reported).map(|error| source.problem(error)));
         decoded.errors.extend(duplicate);
     }
     decoded.errors.sort_by_key(|problem| (problem.document, problem.line));
     (decoded, network)
+}
+
+/// Completes a network object. Adds it to `objects` if it is valid, and otherwise returns its errors.
+fn add_valid<T: DeserializeOwned + ObjectRules + k8s_openapi::Metadata<Ty = ObjectMeta>>(
+    objects: &mut Vec<T>,
+    json: &Json,
+    identify: &mut dyn FnMut(&mut ObjectMeta),
+    default: fn(&mut T),
+) -> Vec<FieldError> {
+    let mut object: T = match typed(json) {
+        Ok(object) => object,
+        Err((path, message)) => return vec![error(&path, ErrorKind::Invalid, &message)],
+    };
+    identify(object.metadata_mut());
+    default(&mut object);
+
+    let errors = object.validate();
+    objects.extend(errors.is_empty().then_some(object));
+    errors
 }
 
 /// Returns the validation errors of one object. Field paths are relative to that object.

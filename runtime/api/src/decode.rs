@@ -4,13 +4,12 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value as Json;
 
-use crate::network::document::{NetworkDocument, NetworkObject};
 use crate::problem::Problem;
 use crate::schema::{KINDS, Kind, NETWORK_KINDS, Runner, all_kinds};
 use crate::strict::{self, Finding, Findings};
 use crate::suggest;
 use crate::tree::{Node, Value};
-use crate::typed::typed;
+use crate::typed::{normalize, typed};
 use crate::{Object, Written, yaml};
 
 /// The error message for a file without any document.
@@ -47,6 +46,15 @@ impl Document {
     pub fn line_of(&self, path: &str) -> usize {
         self.node.line_of(path)
     }
+}
+
+/// Like [`Document`], for one of the [`NETWORK_KINDS`], for which the released [`Object`] has no variants.
+pub(crate) struct NetworkDocument {
+    pub(crate) index: usize,
+    pub(crate) prefix: String,
+    pub(crate) node: Node,
+    pub(crate) kind: &'static str,
+    pub(crate) json: Json,
 }
 
 /// Decodes all objects of a manifest: YAML documents, JSON, or a `List` of objects.
@@ -181,11 +189,11 @@ impl Decoder<'_> {
             return;
         }
         if is_network_kind(kind) {
-            return match NetworkObject::from_json(kind.kind, &json) {
-                Ok(object) => {
-                    self.network.push(NetworkDocument { index, prefix: prefix.into(), node, kind: kind.kind, object });
+            return match normalize(kind.object, &json) {
+                Ok((json, _)) => {
+                    self.network.push(NetworkDocument { index, prefix: prefix.into(), node, kind: kind.kind, json })
                 }
-                Err((path, message)) => self.error(index, Some(node.line_of(&path)), &path, message),
+                Err(error) => self.error(index, Some(node.line_of(&error.path)), &error.path, error.message),
             };
         }
         match typed_object(kind.kind, &json) {

@@ -1,6 +1,8 @@
 //! Decoding of request bodies for the API server: one object at a time, without line numbers, and tolerating unknown
 //! fields.
 
+use std::borrow::Cow;
+
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value as Json;
 
@@ -120,6 +122,12 @@ pub struct PodReading {
 /// # Errors
 /// Returns the path of a value that has the wrong type.
 pub fn read_pod(json: &Json) -> Result<PodReading, Problem> {
+    let (known, reading) = review_pod(json)?;
+    Ok(PodReading { pod: typed_leniently(&known)?, ..reading })
+}
+
+/// Like [`read_pod`], but returns the known fields as JSON, and leaves [`PodReading::pod`] empty.
+pub fn review_pod(json: &Json) -> Result<(Cow<'_, Json>, PodReading), Problem> {
     let (known, findings) = strict::read_json(json, Struct::POD, Runner::Agent);
     let mut reading = PodReading::default();
     for Finding { path, kind: what, message, .. } in findings.errors {
@@ -133,8 +141,7 @@ pub fn read_pod(json: &Json) -> Result<PodReading, Problem> {
     }
     reading.without_effect =
         findings.warnings.into_iter().map(|Finding { path, message, .. }| (path, message)).collect();
-    reading.pod = typed_leniently(&known)?;
-    Ok(reading)
+    Ok((known, reading))
 }
 
 #[cfg(test)]

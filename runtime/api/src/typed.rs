@@ -79,6 +79,19 @@ pub(crate) fn typed<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, (St
     }
 }
 
+/// Changes a Kubernetes object through its JSON form, which `edit` must leave well-formed.
+pub(crate) fn edit_as_json<T: serde::Serialize + de::DeserializeOwned, R>(
+    object: &mut T,
+    edit: impl FnOnce(&mut Value) -> R,
+) -> R {
+    let mut json = serde_json::to_value(&*object).unwrap_or_default();
+    let result = edit(&mut json);
+    if let Ok(edited) = from_json(&json) {
+        *object = edited;
+    }
+    result
+}
+
 /// Like [`from_json`], but accepts a number for a string, as in `cpu: 1`, a word such as `yes` for a boolean, and null
 /// for an empty list or map. In [`Dialect::Untyped`], it also accepts a string for a number.
 pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(

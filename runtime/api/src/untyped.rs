@@ -17,6 +17,11 @@ pub fn items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
+/// Like [`items`], for changing a field that may be missing.
+pub(crate) fn items_mut(value: Option<&mut Value>) -> &mut [Value] {
+    value.and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
+}
+
 /// Returns the strings of a JSON array.
 pub fn texts(value: &Value) -> Vec<&str> {
     items(value).iter().map(text).collect()

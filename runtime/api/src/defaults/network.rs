@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 
-use super::container::default_string;
+use super::default_string;
 
 /// Unsets a field that has the zero value of its type.
 fn omit_empty<T: Default + PartialEq>(field: &mut Option<T>) {

@@ -12,10 +12,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use super::container::default_string;
-use super::pod::{fill_pod, fill_template};
-use super::{default_pod, default_template, volumes};
+use super::pod::fill_pod_spec;
+use super::{default_pod, default_string, default_template, spec};
 use crate::Object;
+use crate::schema::Struct;
+use crate::typed::edit_as_json;
 
 const ROLLING_UPDATE: &str = "RollingUpdate";
 /// Default `revisionHistoryLimit` of a workload.
@@ -41,10 +42,11 @@ pub fn default_object(object: &mut Object) {
 /// Supports more kinds than `default_object` and does not set deprecated field aliases. An object of a kind without
 /// defaults is returned unchanged. Returns `None` if a value has the wrong type.
 pub fn default_json(json: &Json) -> Option<Json> {
-    match json["kind"].as_str().unwrap_or_default() {
+    let kind = json["kind"].as_str().unwrap_or_default();
+    let mut object = match kind {
         "Pod" => {
             let mut pod = crate::pod_from_json(json).ok()?;
-            fill_pod(&mut pod);
+            edit_as_json(pod.spec.get_or_insert_default(), fill_pod_spec);
             serde_json::to_value(pod).ok()
         }
         "Job" => apply_typed(json, job),
@@ -56,8 +58,14 @@ pub fn default_json(json: &Json) -> Option<Json> {
         "Service" => default_service_json(json),
         "PersistentVolumeClaim" => default_claim_json(json),
         "Secret" => apply_typed(json, secret),
-        _ => Some(json.clone()),
+        _ => return Some(json.clone()),
+    }?;
+
+    let path = if kind == "CronJob" { "/spec/jobTemplate/spec/template" } else { "/spec/template" };
+    if let Some(Json::Object(template)) = object.pointer_mut(path) {
+        spec::apply(Struct::POD_SPEC, template.entry("spec").or_insert(serde_json::json!({"containers": []})));
     }
+    Some(object)
 }
 
 /// Like [`default_json`] for a Service, without linking the code for other kinds.
@@ -112,7 +120,6 @@ pub(super) fn job(job: &mut Job) {
     if job.metadata.labels.as_ref().is_none_or(|labels| labels.is_empty()) {
         job.metadata.labels = labels.or(job.metadata.labels.take());
     }
-    fill_template(&mut spec.template);
 }
 
 fn failure_policy(spec: &mut JobSpec) {
@@ -131,7 +138,6 @@ pub(super) fn cron_job(cron_job: &mut CronJob) {
     // Job-level defaults are applied when each Job is created. Only nested objects are defaulted here.
     if let Some(spec) = &mut spec.job_template.spec {
         failure_policy(spec);
-        fill_template(&mut spec.template);
     }
 }
 
@@ -148,13 +154,12 @@ pub(super) fn deployment(deployment: &mut Deployment) {
         rolling.max_surge.get_or_insert_with(quarter);
         rolling.max_unavailable.get_or_insert_with(quarter);
     }
-    fill_template(&mut spec.template);
 }
 
 pub(super) fn replica_set(replica_set: &mut ReplicaSet) {
     let spec = &mut replica_set.spec;
     spec.replicas.get_or_insert(1);
-    fill_template(spec.template.get_or_insert_default());
+    spec.template.get_or_insert_default();
 }
 
 pub(super) fn daemon_set(daemon_set: &mut DaemonSet) {
@@ -167,7 +172,6 @@ pub(super) fn daemon_set(daemon_set: &mut DaemonSet) {
         rolling.max_unavailable.get_or_insert(IntOrString::Int(1));
         rolling.max_surge.get_or_insert(IntOrString::Int(0));
     }
-    fill_template(&mut spec.template);
 }
 
 pub(super) fn stateful_set(stateful_set: &mut StatefulSet) {
@@ -189,12 +193,11 @@ pub(super) fn stateful_set(stateful_set: &mut StatefulSet) {
     default_string(&mut retention.when_deleted, "Retain");
     default_string(&mut retention.when_scaled, "Retain");
     spec.volume_claim_templates.iter_mut().flatten().for_each(claim);
-    fill_template(&mut spec.template);
 }
 
 fn claim(claim: &mut k8s::PersistentVolumeClaim) {
     default_string(&mut claim.status.get_or_insert_default().phase, "Pending");
-    volumes::claim_spec(claim.spec.get_or_insert_default());
+    edit_as_json(claim.spec.get_or_insert_default(), |spec| spec::apply(Struct::PERSISTENT_VOLUME_CLAIM_SPEC, spec));
 }
 
 pub(super) fn service(service: &mut k8s::Service) {

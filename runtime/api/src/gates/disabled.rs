@@ -3,32 +3,98 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1 as k8s;
+use serde_json::Value;
 
 use super::{Gate, Gates};
+use crate::typed::{ValuePath, edit_as_json};
+use crate::untyped::{items, items_mut, text};
+
+const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+
+/// The gated fields of a pod's spec. A path through a list covers all of its items.
+const SPEC_FIELDS: [(Gate, &str); 7] = [
+    (Gate::GenericWorkload, "schedulingGroup"),
+    (Gate::HostnameOverride, "hostnameOverride"),
+    (Gate::PodLevelResources, "resources"),
+    (Gate::UserNamespacesSupport, "hostUsers"),
+    (Gate::ImageVolume, "volumes.image"),
+    (Gate::ClusterTrustBundleProjection, "volumes.projected.sources.clusterTrustBundle"),
+    (Gate::PodCertificateRequest, "volumes.projected.sources.podCertificate"),
+];
+
+/// The gated fields of a container.
+const CONTAINER_FIELDS: [(Gate, &str); 7] = [
+    (Gate::ContainerRestartRules, "restartPolicyRules"),
+    (Gate::ContainerRestartRules, "restartPolicy"),
+    (Gate::EnvFiles, "env.valueFrom.fileKeyRef"),
+    (Gate::ContainerStopSignals, "lifecycle.stopSignal"),
+    (Gate::H2CContainerProbe, "livenessProbe.httpGet.protocol"),
+    (Gate::H2CContainerProbe, "readinessProbe.httpGet.protocol"),
+    (Gate::H2CContainerProbe, "startupProbe.httpGet.protocol"),
+];
 
 /// Removes the fields of disabled features. Returns the path and gate of each removed field.
 pub fn drop_disabled_fields(pod: &mut k8s::Pod, gates: &Gates) -> Vec<(String, Gate)> {
-    let Some(spec) = &mut pod.spec else { return Vec::new() };
-    let mut dropper = FieldDropper { gates: *gates, dropped: Vec::new() };
-    dropper.field(Gate::GenericWorkload, "spec.schedulingGroup", &mut spec.scheduling_group);
-    dropper.field(Gate::HostnameOverride, "spec.hostnameOverride", &mut spec.hostname_override);
-    dropper.field(Gate::PodLevelResources, "spec.resources", &mut spec.resources);
-    dropper.field(Gate::UserNamespacesSupport, "spec.hostUsers", &mut spec.host_users);
-    dropper.image_volumes(spec);
-    dropper.projected(spec);
-    dropper.containers("spec.initContainers", spec.init_containers.as_deref_mut().unwrap_or_default(), true);
-    dropper.containers("spec.containers", &mut spec.containers, false);
-    for (index, container) in spec.ephemeral_containers.iter_mut().flatten().enumerate() {
-        let path = format!("spec.ephemeralContainers[{index}]");
-        dropper.environment(&path, container.env.as_deref_mut().unwrap_or_default());
-        dropper.stop_signal(&path, container.lifecycle.as_mut());
+    pod.spec.as_mut().map(|spec| edit_as_json(spec, |spec| drop_disabled_in_spec(spec, gates))).unwrap_or_default()
+}
+
+/// Like [`drop_disabled_fields`], for the spec as JSON.
+pub fn drop_disabled_in_spec(spec: &mut Value, gates: &Gates) -> Vec<(String, Gate)> {
+    let is_dropped_image = |volume: &&Value| !gates.has(Gate::ImageVolume) && !volume["image"].is_null();
+    let images = items(&spec["volumes"]).iter().filter(is_dropped_image);
+    let images: BTreeSet<String> = images.map(|volume| text(&volume["name"]).into()).collect();
+    let remove_images = |list: Option<&mut Value>| {
+        if let Some(Value::Array(list)) = list {
+            list.retain(|item| !images.contains(text(&item["name"])));
+        }
+    };
+
+    let root = ValuePath::Field(&ValuePath::Object, "spec");
+    let mut dropped = Vec::new();
+    for (gate, field) in SPEC_FIELDS.into_iter().filter(|(gate, _)| !gates.has(*gate)) {
+        remove(spec, &root, field, &mut |path| dropped.push((path, gate)));
     }
-    dropper.dropped
+    remove_images(spec.get_mut("volumes"));
+
+    for list in CONTAINER_LISTS {
+        for (index, container) in items_mut(spec.get_mut(list)).iter_mut().enumerate() {
+            remove_images(container.get_mut("volumeMounts"));
+            for (gate, field) in CONTAINER_FIELDS {
+                let is_exempt = match list {
+                    "initContainers" => field == "restartPolicy" && container[field] == "Always",
+                    // Validation rejects the other fields.
+                    "ephemeralContainers" => !matches!(gate, Gate::EnvFiles | Gate::ContainerStopSignals),
+                    _ => false,
+                };
+                if !is_exempt && !gates.has(gate) {
+                    let list = ValuePath::Field(&root, list);
+                    remove(container, &ValuePath::Item(&list, index), field, &mut |path| dropped.push((path, gate)));
+                }
+            }
+        }
+    }
+    dropped
+}
+
+/// Removes a nested field from the value at `path`, and reports the path of each occurrence.
+fn remove(value: &mut Value, path: &ValuePath<'_>, field: &str, report: &mut dyn FnMut(String)) {
+    for (index, item) in items_mut(Some(&mut *value)).iter_mut().enumerate() {
+        remove(item, &ValuePath::Item(path, index), field, report);
+    }
+
+    if let Some((name, rest)) = field.split_once('.') {
+        if let Some(child) = value.get_mut(name) {
+            remove(child, &ValuePath::Field(path, name), rest, report);
+        }
+    } else if value.as_object_mut().and_then(|fields| fields.remove(field)).is_some_and(|old| !old.is_null()) {
+        report(format!("{path}.{field}"));
+    }
 }
 
 /// Returns `gates` plus the gates that `old` already uses, so that an update does not drop accepted fields.
 pub fn gates_with_used(old: &k8s::Pod, gates: &Gates) -> Gates {
-    let dropped = drop_disabled_fields(&mut old.clone(), gates).into_iter().map(|(_, gate)| gate);
+    let mut spec = serde_json::to_value(&old.spec).unwrap_or_default();
+    let dropped = drop_disabled_in_spec(&mut spec, gates).into_iter().map(|(_, gate)| gate);
     dropped.chain(values_in_use(old)).fold(*gates, |gates, gate| gates.with(gate, true))
 }
 
@@ -48,97 +114,4 @@ fn values_in_use(pod: &k8s::Pod) -> impl Iterator<Item = Gate> {
         (Gate::UserNamespacesHostNetworkSupport, spec.host_users == Some(false) && spec.host_network == Some(true)),
     ];
     used.into_iter().filter_map(|(gate, is_used)| is_used.then_some(gate))
-}
-
-struct FieldDropper {
-    gates: Gates,
-    dropped: Vec<(String, Gate)>,
-}
-
-impl FieldDropper {
-    fn field<T>(&mut self, gate: Gate, path: &str, field: &mut Option<T>) {
-        if !self.gates.has(gate) && field.take().is_some() {
-            self.dropped.push((path.to_owned(), gate));
-        }
-    }
-
-    /// Drops image volumes and their mounts.
-    fn image_volumes(&mut self, spec: &mut k8s::PodSpec) {
-        if self.gates.has(Gate::ImageVolume) {
-            return;
-        }
-        let volumes = spec.volumes.iter().flatten().enumerate().filter(|(_, volume)| volume.image.is_some());
-        let (paths, names): (Vec<_>, BTreeSet<_>) =
-            volumes.map(|(index, volume)| (format!("spec.volumes[{index}].image"), volume.name.clone())).unzip();
-        if names.is_empty() {
-            return;
-        }
-        self.dropped.extend(paths.into_iter().map(|path| (path, Gate::ImageVolume)));
-        if let Some(volumes) = &mut spec.volumes {
-            volumes.retain(|volume| volume.image.is_none());
-        }
-        let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
-        let ephemeral = spec.ephemeral_containers.iter_mut().flatten().map(|container| &mut container.volume_mounts);
-        for mounts in containers.map(|container| &mut container.volume_mounts).chain(ephemeral).flatten() {
-            mounts.retain(|mount| !names.contains(&mount.name));
-        }
-    }
-
-    fn projected(&mut self, spec: &mut k8s::PodSpec) {
-        for (volume, about) in spec.volumes.iter_mut().flatten().enumerate() {
-            let sources = about.projected.as_mut().and_then(|projected| projected.sources.as_mut());
-            for (source, about) in sources.into_iter().flatten().enumerate() {
-                let path = format!("spec.volumes[{volume}].projected.sources[{source}]");
-                let bundle = &mut about.cluster_trust_bundle;
-                self.field(Gate::ClusterTrustBundleProjection, &format!("{path}.clusterTrustBundle"), bundle);
-                let certificate = &mut about.pod_certificate;
-                self.field(Gate::PodCertificateRequest, &format!("{path}.podCertificate"), certificate);
-            }
-        }
-    }
-
-    fn containers(&mut self, list: &str, containers: &mut [k8s::Container], are_init: bool) {
-        for (index, container) in containers.iter_mut().enumerate() {
-            let path = format!("{list}[{index}]");
-            self.field(
-                Gate::ContainerRestartRules,
-                &format!("{path}.restartPolicyRules"),
-                &mut container.restart_policy_rules,
-            );
-            let is_sidecar = are_init && container.restart_policy.as_deref() == Some("Always");
-            if !is_sidecar {
-                let policy = &mut container.restart_policy;
-                self.field(Gate::ContainerRestartRules, &format!("{path}.restartPolicy"), policy);
-            }
-            self.environment(&path, container.env.as_deref_mut().unwrap_or_default());
-            self.stop_signal(&path, container.lifecycle.as_mut());
-            let probes = [
-                ("livenessProbe", &mut container.liveness_probe),
-                ("readinessProbe", &mut container.readiness_probe),
-                ("startupProbe", &mut container.startup_probe),
-            ];
-            for (name, probe) in probes {
-                if let Some(action) = probe.as_mut().and_then(|probe| probe.http_get.as_mut()) {
-                    let path = format!("{path}.{name}.httpGet.protocol");
-                    self.field(Gate::H2CContainerProbe, &path, &mut action.protocol);
-                }
-            }
-        }
-    }
-
-    fn environment(&mut self, path: &str, environment: &mut [k8s::EnvVar]) {
-        for (index, variable) in environment.iter_mut().enumerate() {
-            if let Some(source) = &mut variable.value_from {
-                let path = format!("{path}.env[{index}].valueFrom.fileKeyRef");
-                self.field(Gate::EnvFiles, &path, &mut source.file_key_ref);
-            }
-        }
-    }
-
-    fn stop_signal(&mut self, path: &str, lifecycle: Option<&mut k8s::Lifecycle>) {
-        if let Some(lifecycle) = lifecycle {
-            let path = format!("{path}.lifecycle.stopSignal");
-            self.field(Gate::ContainerStopSignals, &path, &mut lifecycle.stop_signal);
-        }
-    }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::version::KUBERNETES_MINOR;
 
-pub use disabled::{drop_disabled_fields, gates_with_used};
+pub use disabled::{drop_disabled_fields, drop_disabled_in_spec, gates_with_used};
 
 /// A configurable feature gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,8 +9,10 @@ pub mod placeholder;
 pub mod trial;
 
 pub use self::board::parse_board_settings;
-pub use crate::defaults::{default_claim_json, default_service_json};
+pub use crate::defaults::{default_claim_json, default_pod_spec, default_service_json};
+pub use crate::gates::drop_disabled_in_spec;
 pub use crate::placement::selector;
+pub use crate::raw::review_pod;
 pub use crate::typed::normalize;
 
 /// Parsing of JSON that may be nested more deeply than `serde_json` accepts.

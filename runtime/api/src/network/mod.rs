@@ -2,11 +2,9 @@
 //! cluster IPs and node ports.
 
 mod allocator;
-pub(crate) mod document;
 mod objects;
 mod service;
 
 pub use allocator::{AllocationError, DEFAULT_SERVICE_RANGE, NODE_PORT_RANGE, ServiceAllocator};
-pub use document::network_warnings;
-pub use objects::NetworkObjects;
+pub use objects::{NetworkObjects, network_warnings};
 pub use service::{KUBERNETES_SERVICE, kubernetes_service, prepare_service};

@@ -6,9 +6,12 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
+use serde_json::Value as Json;
 
 use super::allocator::{AllocationError, Failure, ServiceAllocator};
 use super::service::{is_kubernetes_service, kubernetes_service};
+use crate::schema::{NETWORK_KINDS, Runner};
+use crate::strict;
 
 /// The Services, Endpoints, EndpointSlices and NetworkPolicies of manifests. Each is defaulted and has a namespace.
 #[derive(Clone, Debug, Default)]
@@ -70,4 +73,14 @@ impl NetworkObjects {
         }
         Ok(())
     }
+}
+
+/// Returns a warning for each field of a Service, Endpoints, EndpointSlice or NetworkPolicy that has no effect.
+///
+/// `metadata` and `status` cause no warnings, because an API server maintains them.
+pub fn network_warnings(json: &Json) -> Vec<String> {
+    let Some(kind) = NETWORK_KINDS.iter().find(|known| json["kind"] == known.kind) else { return Vec::new() };
+    let (_, mut findings) = strict::read_json(json, kind.object, Runner::Agent);
+    findings.warnings.retain(|warning| !warning.path.starts_with("metadata.") && warning.path != "status");
+    findings.warnings.iter().map(|warning| format!("{}: {}", warning.path, warning.message)).collect()
 }

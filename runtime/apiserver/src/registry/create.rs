@@ -1,7 +1,5 @@
 //! Creating objects.
 
-use std::cell::Cell;
-
 use husk_api::internal::view;
 use husk_api::{FieldError, RawObject};
 use serde_json::Value;
@@ -12,7 +10,7 @@ use crate::registry::incoming::{self, FieldValidation, Origin, apply_path_identi
 use crate::registry::managed::{FieldManager, Owners};
 use crate::registry::{ObjectRef, Registry, Stored, WriteOptions, replicas, services};
 use crate::resource::{NodeInfo, Resource};
-use crate::resources::{NAMESPACES, PODS, as_decoded, pods};
+use crate::resources::{NAMESPACES, as_decoded};
 use crate::status::{ApiError, Cause, api_error};
 use crate::storage::{Expected, Object, StorageError};
 use crate::types::{Stage, Type, canonicalize};
@@ -73,47 +71,24 @@ impl Draft {
         let resource = target.resource;
         let strategy = &resource.strategy;
 
-        // Each step of the pods' strategy converts the pod to its type and back. Most pods need that only once.
-        let is_defaulted = Cell::new(false);
-        let decode = |json: &Value| -> Result<_, String> {
-            if std::ptr::eq(resource, &PODS)
-                && let Some(pod) = pods::read_with_defaults(json, &node.gates)?
-            {
-                is_defaulted.set(true);
-                return Ok(pod);
-            }
-            (strategy.read)(json)
-        };
-        let (reading, mut warnings) =
-            incoming::read_with(resource, request, Origin::Body, options.field_validation, &decode)?;
-        let is_defaulted = is_defaulted.get();
-
+        let (reading, mut warnings) = incoming::read(resource, request, Origin::Body, options.field_validation)?;
         let mut object = reading.object;
         reset_metadata(target, &mut object)?;
 
-        let manager = FieldManager::new(target, options);
         let owners = match applied {
             Some(owners) => owners,
             // The objects of controllers have no owners, which saves flash.
             None if options.field_manager.is_none() => Owners::default(),
-            None if is_defaulted => {
-                canonicalize(Type::from_resource(resource), &mut object, Stage::Decoded);
-                manager.create(&object)
-            }
-            None => manager.create(&as_decoded(resource, &object)),
+            None => FieldManager::new(target, options).create(&as_decoded(resource, &object)),
         };
 
         let has_generated_name = assign_name(&mut object);
-        if is_defaulted {
-            pods::prepare_defaulted(&mut object);
-        } else {
-            let disabled = (strategy.drop_disabled)(None, &mut object, node);
-            if options.field_validation != FieldValidation::Ignore {
-                warnings.extend(disabled);
-            }
-            (strategy.prepare_create)(&mut object);
-            (strategy.default)(&mut object);
+        let disabled = (strategy.drop_disabled)(None, &mut object, node);
+        if options.field_validation != FieldValidation::Ignore {
+            warnings.extend(disabled);
         }
+        (strategy.prepare_create)(&mut object);
+        (strategy.default)(&mut object);
 
         canonicalize_if_tracked(resource, &mut object, options);
         Ok(Self { object, owners, warnings, refused: reading.refused, has_generated_name })

@@ -39,17 +39,6 @@ pub(super) fn read(
     origin: Origin,
     validation: FieldValidation,
 ) -> Result<(DecodedObject, Vec<String>), ApiError> {
-    read_with(resource, decoded, origin, validation, &resource.strategy.read)
-}
-
-/// Like [`read`], with another decoder than that of the resource's strategy.
-pub(super) fn read_with(
-    resource: &Resource,
-    decoded: &RawObject,
-    origin: Origin,
-    validation: FieldValidation,
-    decode: &dyn Fn(&Value) -> Result<DecodedObject, String>,
-) -> Result<(DecodedObject, Vec<String>), ApiError> {
     let object = &*with_default_kind(resource, &decoded.value);
     check_kind(resource, object)?;
 
@@ -61,7 +50,7 @@ pub(super) fn read_with(
             ApiError::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
         }
     };
-    let mut reading = decode(object).map_err(|why| decode_error(&why))?;
+    let mut reading = (resource.strategy.read)(object).map_err(|why| decode_error(&why))?;
     if origin == Origin::Body {
         remove_duplicate_owners(&mut reading.object);
     }

@@ -5,10 +5,10 @@ pub(super) mod binding;
 pub(crate) mod mirrors;
 mod strategy;
 
-use husk_api::internal::view;
+use husk_api::internal::{default_pod_spec, drop_disabled_in_spec, review_pod, view};
 use husk_api::{
-    FieldError, Gates, PodReading, PodRow, default_pod, drop_disabled_fields, from_json, gates_with_used, read_pod,
-    validate_pod_update, validate_pod_with,
+    FieldError, Gates, PodRow, from_json, from_json_and_unknown, gates_with_used, validate_pod_update,
+    validate_pod_with,
 };
 use husk_core::qos::{self, QosClass};
 use husk_core::reasons::{POD_SCHEDULED, SCHEDULING_GATED, SCHEDULING_GATED_MESSAGE, UNSCHEDULABLE};
@@ -17,7 +17,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::network::modify;
 use super::quantities::resource_list;
 use super::typed::{self, malformed};
 use crate::resource::{Column, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
@@ -44,7 +43,7 @@ pub static PODS: Resource = Resource {
     ],
     strategy: Strategy {
         read,
-        default: |json| modify(json, default_pod),
+        default,
         prepare_create,
         prepare_update: strategy::prepare_update,
         drop_disabled,
@@ -82,52 +81,25 @@ const fn endpoint(name: &'static str, endpoint: Endpoint, verbs: &'static [&'sta
 }
 
 fn read(json: &Value) -> Result<DecodedObject, String> {
-    encode(decode(json)?)
-}
-
-/// Decodes a new pod and applies its defaults. Returns `None` if the pod uses a disabled feature: its writer owns the
-/// dropped fields too, so it needs the separate steps of the strategy.
-pub(crate) fn read_with_defaults(json: &Value, gates: &Gates) -> Result<Option<DecodedObject>, String> {
-    let mut reading = decode(json)?;
-    if !drop_disabled_fields(&mut reading.pod, gates).is_empty() {
-        return Ok(None);
-    }
-
-    default_pod(&mut reading.pod);
-    encode(reading).map(Some)
-}
-
-fn decode(json: &Value) -> Result<PodReading, String> {
-    read_pod(json).map_err(|problem| {
+    let (known, reading) = review_pod(json).map_err(|problem| {
         if problem.path.is_empty() { problem.message } else { format!("{}: {}", problem.path, problem.message) }
-    })
-}
+    })?;
 
-fn encode(reading: PodReading) -> Result<DecodedObject, String> {
     // Do not warn about server-managed fields, which are present in every object that a client sends back.
     let concerns_client = |path: &str| !path.starts_with("metadata.") && path != "status";
     let remarks = reading.without_effect.into_iter().filter(|(path, _)| concerns_client(path));
     Ok(DecodedObject {
-        object: serde_json::to_value(&reading.pod).map_err(|error| error.to_string())?,
+        object: typed::read::<Pod>(&known)?.object,
         unknown: reading.unknown,
         remarks: remarks.map(|(path, message)| format!("{path}: {message}")).collect(),
         refused: reading.unsupported,
     })
 }
 
-fn prepare_create(pod: &mut Value) {
-    let class = from_json::<Pod>(pod).map(|mut pod| {
-        // Requests default to limits, which can make a pod Guaranteed.
-        default_pod(&mut pod);
-        qos::qos_class(&husk_api::core_spec(&pod))
-    });
-    initialize(pod, class.ok());
-}
-
-/// The `prepare_create` step for a pod that has its defaults.
-pub(crate) fn prepare_defaulted(pod: &mut Value) {
-    let class = qos_class(view::Pod::new(pod).spec());
-    initialize(pod, Some(class));
+fn default(pod: &mut Value) {
+    if pod.is_object() {
+        default_pod_spec(&mut pod["spec"]);
+    }
 }
 
 /// Returns the QoS class of a spec that has its defaults.
@@ -145,12 +117,18 @@ pub(crate) fn qos_class(spec: view::PodSpec<'_>) -> QosClass {
 }
 
 /// Sets the first generation and the first status.
-fn initialize(pod: &mut Value, class: Option<QosClass>) {
-    pod["metadata"]["generation"] = 1.into();
-    pod["status"] = json!({"phase": "Pending"});
-    if let Some(class) = class {
-        pod["status"]["qosClass"] = class.as_str().into();
+fn prepare_create(pod: &mut Value) {
+    let spec = view::Pod::new(pod).spec();
+    let mut class = qos_class(spec);
+    if class != QosClass::BestEffort || spec.resources().is_set() {
+        // Requests default to limits, which can make a pod Guaranteed.
+        let mut spec = pod["spec"].clone();
+        default_pod_spec(&mut spec);
+        class = qos_class(view::PodSpec::new(&spec));
     }
+
+    pod["metadata"]["generation"] = 1.into();
+    pod["status"] = json!({"phase": "Pending", "qosClass": class.as_str()});
     if !view::Pod::new(pod).spec().scheduling_gates().is_empty() {
         pod["status"]["conditions"] = json!([{
             "type": POD_SCHEDULED, "status": "False", "reason": SCHEDULING_GATED, "message": SCHEDULING_GATED_MESSAGE,
@@ -175,15 +153,8 @@ fn drop_disabled(old: Option<&Value>, new: &mut Value, node: &NodeInfo) -> Vec<S
         return Vec::new();
     }
 
-    let Ok(mut pod) = from_json::<Pod>(new) else { return Vec::new() };
-    let dropped = drop_disabled_fields(&mut pod, &gates_for(old, node));
-    if !dropped.is_empty()
-        && let Ok(pod) = serde_json::to_value(&pod)
-    {
-        *new = pod;
-    }
-
-    dropped
+    let Some(spec) = new.get_mut("spec") else { return Vec::new() };
+    drop_disabled_in_spec(spec, &gates_for(old, node))
         .into_iter()
         .map(|(field, gate)| format!("{field}: ignored: the feature gate {} is off", gate.name()))
         .collect()
@@ -199,8 +170,9 @@ fn gates_for(old: Option<&Value>, node: &NodeInfo) -> Gates {
 
 fn validate(new: &Value, node: &NodeInfo) -> Vec<FieldError> {
     let mut errors = mirrors::validate_create(new);
-    match from_json::<Pod>(new) {
-        Ok(pod) => errors.extend(validate_pod_with(&pod, &node.gates)),
+    // Unlike `from_json`, this limits the memory of the result.
+    match from_json_and_unknown::<Pod>(new) {
+        Ok((pod, _)) => errors.extend(validate_pod_with(&pod, &node.gates)),
         Err(error) => errors.push(malformed(&error)),
     }
     errors
@@ -214,8 +186,8 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo
         Endpoint::Status => return strategy::validate_status(new),
         _ => husk_api::Subresource::None,
     };
-    match (from_json::<Pod>(old), from_json::<Pod>(new)) {
-        (Ok(mut before), Ok(after)) => {
+    match (from_json::<Pod>(old), from_json_and_unknown::<Pod>(new)) {
+        (Ok(mut before), Ok((after, _))) => {
             // Only a binding may set the node.
             if let (Endpoint::Eviction, Some(before), Some(after)) = (endpoint, &mut before.spec, &after.spec) {
                 before.node_name.clone_from(&after.node_name);
