@@ -3,6 +3,8 @@
 use std::path::Path;
 
 use crate::settings::Board;
+pub use crate::storage::descriptors::e2fsck_options;
+pub use crate::storage::repair::{MAX_REPAIRS, Repair, RepairHost};
 use crate::system::modules;
 
 /// Checks the content of a `board.yaml`. The error names the field and the remedy.

@@ -2,7 +2,7 @@
 
 mod boot_disk;
 pub(crate) mod card;
-mod descriptors;
+pub(crate) mod descriptors;
 pub(crate) mod disks;
 mod grow;
 pub(crate) mod install;
@@ -11,7 +11,7 @@ pub(crate) mod loop_device;
 pub(crate) mod mounts;
 mod orphans;
 mod probe;
-mod repair;
+pub(crate) mod repair;
 pub(crate) mod reset;
 pub(crate) mod retry;
 pub mod slots;

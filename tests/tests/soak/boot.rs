@@ -1,28 +1,16 @@
-//! Checks and mounts a disk by the rules of a board, which are in `runtime/init/src/storage`.
+//! Repairs and mounts a disk with the code of a board's init.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 
+use husk_init::internal::{Repair, RepairHost, e2fsck_options};
 use husk_tests::card::{BLOCK_SIZE, tool};
 
 use crate::soak::clock::Clock;
-use crate::soak::descriptors::e2fsck_options;
 use crate::soak::disk::{Disk, output_of};
-
-/// Seconds between the checks that rewrite nothing unreadable, while the card returns errors.
-const RETRY_DELAYS: [u64; 4] = [10, 20, 40, 80];
-/// Number of blocks that are sampled before a forced repair, and the maximum number of them that may be unreadable.
-const SAMPLES: usize = 64;
-const MAX_BAD_SAMPLES: usize = 2;
-/// Maximum number of consecutive boots after which a repaired file system is written to again.
-pub(crate) const MAX_REPAIRS: u8 = 3;
-/// The position of the superblock's magic number, which its state follows.
-const MAGIC: usize = 1024 + 0x38;
-/// States without errors. A file system that has lost its journal is dirty until it is unmounted.
-const DIRTY: u8 = 0;
-const CLEAN: u8 = 1;
 
 /// The file system under the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,44 +26,29 @@ pub(crate) enum Mounted {
 /// The progress of a boot. It never sleeps, because faults begin and end in the meantime.
 #[derive(Default)]
 pub(crate) struct Boot {
-    /// Number of checks that have failed in this boot.
-    failed_checks: usize,
+    repair: Repair,
     next_check: u64,
-    /// Number of consecutive boots that needed a repair.
-    repairs: u8,
     /// The output of `e2fsck` that has not been logged yet.
     pub(crate) output: String,
 }
 
 impl Boot {
-    /// Abandons the current boot.
-    pub(crate) fn reset(&mut self) {
-        *self = Self { repairs: self.repairs, ..Self::default() };
-    }
-
     /// Continues the boot. Returns `None` while it waits for the errors of the card to pass.
     pub(crate) fn advance(&mut self, disk: &mut Disk, clock: Clock) -> Option<Mounted> {
         if clock.now() < self.next_check {
             return None;
         }
 
+        disk.forget_blocks();
+        let device = PathBuf::from(&disk.device);
         let errors = disk.card.medium().errors();
-        let state = read_state(disk);
-        if self.failed_checks == 0 && state == Some(CLEAN) && self.mount_and_verify(disk, 0) {
-            return Some(Mounted::Partition);
-        }
-
-        let is_repaired = self.check(disk, "-p");
-        let has_new_errors = disk.card.medium().errors() > errors;
-        if let Some(delay) = RETRY_DELAYS.get(self.failed_checks).filter(|_| !is_repaired && has_new_errors) {
-            self.failed_checks += 1;
-            self.next_check = clock.now() + delay;
-            return None;
-        }
-
-        let repairs = if state == Some(DIRTY) { 0 } else { self.repairs + 1 };
-        if (is_repaired || self.force(disk)) && self.mount_and_verify(disk, repairs) {
-            return Some(Mounted::Partition);
+        match self.repair.advance(&device, &mut Host { disk, errors, output: &mut self.output }) {
+            Ok(None) => return Some(Mounted::Partition),
+            Ok(Some(delay)) => {
+                self.next_check = clock.now() + delay.as_secs();
+                return None;
+            }
+            Err(cause) => self.output += &cause,
         }
 
         disk.forget_blocks();
@@ -86,54 +59,40 @@ impl Boot {
         disk.mount_memory();
         Some(Mounted::Damaged)
     }
+}
 
-    fn mount_and_verify(&mut self, disk: &mut Disk, repairs: u8) -> bool {
-        disk.forget_blocks();
-        // Replaying the journal may reveal an error that had not reached the superblock.
-        let is_recorded =
-            disk.mount().is_ok() && matches!(read_state(disk), Some(CLEAN | DIRTY)) && can_log(disk, "boot\n");
-        if is_recorded {
-            self.repairs = repairs;
-        }
+struct Host<'a> {
+    disk: &'a mut Disk,
+    /// The card's number of errors before this step of the boot.
+    errors: u64,
+    output: &'a mut String,
+}
 
-        let is_usable = is_recorded && repairs <= MAX_REPAIRS;
-        if !is_usable {
-            disk.unmount();
-        }
-        is_usable
+impl RepairHost for Host<'_> {
+    fn mount(&mut self) -> io::Result<&Path> {
+        self.disk.forget_blocks();
+        self.disk.mount().inspect_err(|_| self.disk.forget_blocks())?;
+        Ok(&self.disk.mount_point)
     }
 
-    /// Repairs the file system at the cost of its damaged and unreadable metadata, unless the whole card is failing.
-    fn force(&mut self, disk: &Disk) -> bool {
-        let mut medium = disk.card.medium();
-        let samples = (0..medium.size()).step_by(medium.size() / SAMPLES);
-        if samples.filter(|offset| medium.read(*offset, BLOCK_SIZE).is_err()).count() > MAX_BAD_SAMPLES {
-            return false;
-        }
-
-        // `e2fsck` restores the superblock and the group descriptors if they are invalid, but not if they are unreadable.
-        for offset in [0, BLOCK_SIZE] {
-            if medium.read(offset, BLOCK_SIZE).is_err() {
-                let _ = medium.write(offset, &[0; BLOCK_SIZE]).and_then(|()| medium.flush());
-            }
-        }
-
-        drop(medium);
-        self.check(disk, "-y")
+    fn unmount(&mut self) {
+        self.disk.unmount();
+        self.disk.forget_blocks();
     }
 
-    fn check(&mut self, disk: &Disk, repairs: &str) -> bool {
-        disk.forget_blocks();
-        let Ok(options) = e2fsck_options(Path::new(&disk.device)) else {
-            self.output += "the superblock or the group descriptors are unreadable\n";
-            return false;
-        };
-        let output = tool("e2fsck").args(options).args(["-f", repairs, &disk.device]).output().expect("e2fsck starts");
+    fn e2fsck(&mut self, options: &[&str]) -> Result<ExitStatus, String> {
+        self.disk.forget_blocks();
+        let output = tool("e2fsck").args(options).arg(&self.disk.device).output().expect("e2fsck starts");
+        self.disk.forget_blocks();
 
         let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-        self.output += &format!("e2fsck -f {repairs} {options:?}: {}\n", output.status);
+        *self.output += &format!("e2fsck {}: {}\n", options.join(" "), output.status);
         self.output.extend(text.lines().filter(|line| !line.is_empty()).take(100).map(|line| format!("  {line}\n")));
-        matches!(output.status.code(), Some(0..4))
+        Ok(output.status)
+    }
+
+    fn has_new_errors(&mut self) -> bool {
+        self.disk.card.medium().errors() > self.errors
     }
 }
 
@@ -152,11 +111,6 @@ pub(crate) fn can_log(disk: &Disk, text: &str) -> bool {
         }
         Ok(()) => true,
     }
-}
-
-fn read_state(disk: &Disk) -> Option<u8> {
-    let [0x53, 0xef, state] = disk.card.medium().read(MAGIC, 3).ok()?[..] else { return None };
-    Some(state)
 }
 
 #[test]

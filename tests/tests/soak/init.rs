@@ -3,7 +3,9 @@
 use std::mem;
 use std::sync::{Arc, Mutex};
 
-use crate::soak::boot::{Boot, MAX_REPAIRS, Mounted, can_log};
+use husk_init::internal::MAX_REPAIRS;
+
+use crate::soak::boot::{Boot, Mounted, can_log};
 use crate::soak::filler;
 use crate::soak::node::Node;
 
@@ -116,7 +118,7 @@ impl Node<'_> {
         self.change_boot_id();
 
         self.init.mounted = None;
-        self.init.boot.reset();
+        self.init.boot = Boot::default();
     }
 
     fn supervise_agent(&mut self) {

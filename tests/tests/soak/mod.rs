@@ -10,8 +10,6 @@ mod boot;
 mod bridge;
 mod checks;
 mod clock;
-#[path = "../../../runtime/init/src/storage/descriptors.rs"]
-mod descriptors;
 pub(crate) mod disk;
 mod faults;
 mod filler;

@@ -2,8 +2,6 @@
 //!
 //! `e2fsck` trusts a wrong location: with `-p` always, and with `-y` if it is plausible. It then finds no inodes, and
 //! overwrites the intact copies of the descriptors, which loses every file.
-//!
-//! The soak test includes this file, so it uses only the standard library.
 
 use std::fs::File;
 use std::io;
@@ -35,7 +33,7 @@ const INODE_TABLE_LO: usize = 0x08;
 const CHECKSUM: usize = 0x1e;
 
 /// Returns the options that make `e2fsck` use intact descriptors. After an error, it is not safe to run.
-pub(super) fn e2fsck_options(device: &Path) -> io::Result<&'static [&'static str]> {
+pub fn e2fsck_options(device: &Path) -> io::Result<&'static [&'static str]> {
     let file = File::open(device)?;
     let mut superblock = [0; 1024];
     file.read_exact_at(&mut superblock, 1024)?;

@@ -176,34 +176,12 @@ fn mount_partition(device: &Path, kind: &str, watchdog: &Watchdog) -> Mounted {
 fn mount_ext4(device: &Path, watchdog: &Watchdog) -> Result<(), String> {
     // This comes first, because the file system of a migrated card may be larger than its new partition entry.
     grow::partition(device);
-    let state = Superblock::read(device).map(|superblock| (superblock.has_errors(), superblock.is_dirty()));
-    if state != Some((false, false)) || mount_and_verify(device, false).is_err() {
-        repair::run(device, watchdog)?;
-        // A dirty file system has only lost its power, which is no sign of a failing card.
-        mount_and_verify(device, state != Some((false, true)))?;
-    }
+    repair::mount(device, DATA_FLAGS, watchdog)?;
     if Superblock::read(device).is_some_and(|superblock| !superblock.has_journal()) {
         log(format_args!("{}: has no journal, so a power cut may lose data; replace the card", device.display()));
     }
     grow::file_system(device, watchdog);
     Ok(())
-}
-
-/// Mounts an ext4 partition read-write, and unmounts it again if it is not fit for writing.
-fn mount_and_verify(device: &Path, was_damaged: bool) -> Result<(), String> {
-    // By default the kernel would continue to write to a damaged file system.
-    mount(device, DATA, "ext4", DATA_FLAGS, c"errors=remount-ro")
-        .map_err(|error| format!("cannot mount as ext4 ({error})"))?;
-    // Replaying the journal may reveal an error that had not reached the superblock.
-    let verified = if Superblock::read(device).is_none_or(|superblock| superblock.has_errors()) {
-        Err("the file system has errors that e2fsck did not repair; replace the card".to_owned())
-    } else {
-        repair::record_boot(was_damaged)
-    };
-    if verified.is_err() {
-        let _ = rustix::mount::unmount(DATA, UnmountFlags::empty());
-    }
-    verified
 }
 
 /// Logs why changes are not saved, and publishes it.

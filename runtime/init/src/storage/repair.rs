@@ -7,18 +7,20 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use husk_util::internal::is_disk_fault;
 use rustix::fs::{Advice, fadvise};
+use rustix::mount::{MountFlags, UnmountFlags};
 
 use crate::journal::{self, log};
 use crate::paths::{self, DATA};
 use crate::storage::descriptors;
 use crate::storage::probe::{self, BLOCK, KernelLog};
+use crate::storage::superblock::Superblock;
 use crate::system::modules;
 use crate::system::watchdog::Watchdog;
 
@@ -28,7 +30,7 @@ const MAX_LINES: usize = 20;
 /// File on the data partition that holds the [`History`].
 const HISTORY: &str = "repairs";
 /// Maximum number of consecutive boots after which a repaired partition is written to again.
-const MAX_REPAIRS: u8 = 3;
+pub const MAX_REPAIRS: u8 = 3;
 /// Time without an error after which earlier repairs no longer count.
 const RESET_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Delays in seconds for which the errors of a card may pass, before its unreadable metadata is given up.
@@ -45,68 +47,167 @@ pub(super) fn has_checked() -> bool {
     HAS_CHECKED.load(Ordering::Relaxed)
 }
 
-/// Checks an unmounted partition and repairs everything that can be repaired.
-pub(crate) fn run(device: &Path, watchdog: &Watchdog) -> Result<(), String> {
-    log(format_args!("{}: checking and repairing the file system", device.display()));
-    HAS_CHECKED.store(true, Ordering::Relaxed);
+/// The machine on which a [`Repair`] runs: a board, or a node of the soak test.
+pub trait RepairHost {
+    /// Mounts the partition read-write, and returns its mount point.
+    fn mount(&mut self) -> io::Result<&Path>;
 
-    let mut kernel = KernelLog::open();
-    let mut delays = RETRY_DELAYS.into_iter();
-    while check(device, SAFE_REPAIRS, watchdog).is_err() {
-        let Some(seconds) = delays.next().filter(|_| kernel.has_new_errors()) else { return force(device, watchdog) };
+    /// Unmounts the partition.
+    fn unmount(&mut self);
 
-        log(format_args!("{}: the card may be failing; checking again in {seconds} s", device.display()));
-        let started = Instant::now();
-        watchdog.wait_for_long_step(|| started.elapsed().as_secs() >= seconds);
+    /// Runs `e2fsck` on the partition.
+    fn e2fsck(&mut self, options: &[&str]) -> Result<ExitStatus, String>;
+
+    /// Returns whether the card may have failed a request since the last call, or else since the boot.
+    fn has_new_errors(&mut self) -> bool;
+}
+
+/// One boot's attempt to mount an ext4 partition read-write.
+#[derive(Debug, Default)]
+pub struct Repair {
+    failed_checks: usize,
+    was_damaged: bool,
+}
+
+impl Repair {
+    /// Mounts the partition, after a repair if it needs one. While the errors of the card may still pass, returns the
+    /// delay before the next call instead.
+    pub fn advance(&mut self, device: &Path, host: &mut dyn RepairHost) -> Result<Option<Duration>, String> {
+        if self.failed_checks == 0 {
+            let state = Superblock::read(device).map(|superblock| (superblock.has_errors(), superblock.is_dirty()));
+            if state == Some((false, false)) && self.mount_and_verify(device, host).is_ok() {
+                return Ok(None);
+            }
+            // A dirty file system has only lost its power, which is no sign of a failing card.
+            self.was_damaged = state != Some((false, true));
+        }
+
+        if check(device, SAFE_REPAIRS, host).is_err() {
+            if let Some(seconds) = RETRY_DELAYS.get(self.failed_checks).filter(|_| host.has_new_errors()) {
+                self.failed_checks += 1;
+                return Ok(Some(Duration::from_secs(*seconds)));
+            }
+            force(device, host)?;
+        }
+        self.mount_and_verify(device, host).map(|()| None)
     }
-    Ok(())
+
+    /// Mounts the partition, and unmounts it again if it is not fit for writing.
+    fn mount_and_verify(&self, device: &Path, host: &mut dyn RepairHost) -> Result<(), String> {
+        let root = host.mount().map_err(|error| format!("cannot mount as ext4 ({error})"))?;
+
+        // Replaying the journal may reveal an error that had not reached the superblock.
+        let verified = if Superblock::read(device).is_none_or(|superblock| superblock.has_errors()) {
+            Err("the file system has errors that e2fsck did not repair; replace the card".to_owned())
+        } else {
+            record_boot(root, self.was_damaged)
+        };
+        verified.inspect_err(|_| host.unmount())
+    }
 }
 
 /// Repairs a partition at the cost of its damaged and unreadable metadata.
-fn force(device: &Path, watchdog: &Watchdog) -> Result<(), String> {
+fn force(device: &Path, host: &mut dyn RepairHost) -> Result<(), String> {
     if probe::is_failing(device) {
         return Err("reads fail all over the card, so a repair would erase intact data; replace the card".into());
     }
 
     // If this fails, `e2fsck` reports the blocks.
     let _ = probe::clear_unreadable_start(device);
-    check(device, ALL_REPAIRS, watchdog)
+    check(device, ALL_REPAIRS, host)
 }
 
-fn check(device: &Path, repairs: &str, watchdog: &Watchdog) -> Result<(), String> {
+fn check(device: &Path, repairs: &str, host: &mut dyn RepairHost) -> Result<(), String> {
     let options = descriptors::e2fsck_options(device)
         .map_err(|error| format!("cannot read the file system's layout ({error}); replace the card"))?;
 
-    let mut command = Command::new(E2FSCK);
-    command.args(options);
-    command.args(["-f", repairs]).arg(device).env("EXT2FS_NO_MTAB_OK", "1").stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| format!("cannot start {E2FSCK}: {error}"))?;
-    if let Some(output) = child.stdout.take() {
-        thread::spawn(move || {
-            let lines = BufReader::new(output).split(b'\n').map_while(Result::ok).filter(|line| !line.is_empty());
-            // The remaining lines are still read, or e2fsck would fail to write them.
-            for (_, line) in lines.enumerate().filter(|(index, _)| *index < MAX_LINES) {
-                log(format_args!("e2fsck: {}", String::from_utf8_lossy(&line)));
+    match host.e2fsck(&[options, &["-f", repairs]].concat())? {
+        status if is_repaired(status) => Ok(()),
+        status => Err(format!("e2fsck could not repair the file system ({status}); replace the card")),
+    }
+}
+
+/// Exit codes of `e2fsck` from 4 up mean that errors remain or that the check failed.
+fn is_repaired(status: ExitStatus) -> bool {
+    matches!(status.code(), Some(0..4))
+}
+
+/// Mounts the board's ext4 partition read-write, and repairs it if necessary.
+pub(super) fn mount(device: &Path, flags: MountFlags, watchdog: &Watchdog) -> Result<(), String> {
+    let mut board = Board { device, flags, watchdog, kernel: KernelLog::open() };
+    let mut repair = Repair::default();
+    while let Some(delay) = repair.advance(device, &mut board)? {
+        log(format_args!("{}: the card may be failing; checking again in {} s", device.display(), delay.as_secs()));
+        let started = Instant::now();
+        watchdog.wait_for_long_step(|| started.elapsed() >= delay);
+    }
+
+    if repair.was_damaged {
+        thread::spawn(|| {
+            thread::sleep(RESET_AFTER);
+            if !journal::is_unwritable() {
+                let _ = record_boot(paths::partition_root(), false);
             }
         });
     }
-    let mut status = None;
-    let has_exited = watchdog.wait_for_long_step(|| {
-        status = child.try_wait().ok().flatten();
-        status.is_some()
-    });
-    if !has_exited {
-        let _ = child.kill();
-        watchdog.wait_for_long_step(|| !matches!(child.try_wait(), Ok(None)));
+    Ok(())
+}
+
+struct Board<'a> {
+    device: &'a Path,
+    flags: MountFlags,
+    watchdog: &'a Watchdog,
+    kernel: KernelLog,
+}
+
+impl RepairHost for Board<'_> {
+    fn mount(&mut self) -> io::Result<&Path> {
+        // By default the kernel would continue to write to a damaged file system.
+        rustix::mount::mount(self.device, DATA, "ext4", self.flags, c"errors=remount-ro")?;
+        Ok(Path::new(DATA))
     }
-    match status {
-        // Codes from 4 up mean that errors remain or that the check failed.
-        Some(status) if matches!(status.code(), Some(0..4)) => {
-            log(format_args!("{}: repaired; any files that lost their names are in lost+found", device.display()));
-            Ok(())
+
+    fn unmount(&mut self) {
+        let _ = rustix::mount::unmount(DATA, UnmountFlags::empty());
+    }
+
+    fn has_new_errors(&mut self) -> bool {
+        self.kernel.has_new_errors()
+    }
+
+    fn e2fsck(&mut self, options: &[&str]) -> Result<ExitStatus, String> {
+        let Self { device, watchdog, .. } = *self;
+        if !HAS_CHECKED.swap(true, Ordering::Relaxed) {
+            log(format_args!("{}: checking and repairing the file system", device.display()));
         }
-        Some(status) => Err(format!("e2fsck could not repair the file system ({status}); replace the card")),
-        None => Err("e2fsck did not finish in time; replace the card".into()),
+
+        let mut command = Command::new(E2FSCK);
+        command.args(options).arg(device).env("EXT2FS_NO_MTAB_OK", "1").stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut child = command.spawn().map_err(|error| format!("cannot start {E2FSCK}: {error}"))?;
+        if let Some(output) = child.stdout.take() {
+            thread::spawn(move || {
+                let lines = BufReader::new(output).split(b'\n').map_while(Result::ok).filter(|line| !line.is_empty());
+                // The remaining lines are still read, or e2fsck would fail to write them.
+                for (_, line) in lines.enumerate().filter(|(index, _)| *index < MAX_LINES) {
+                    log(format_args!("e2fsck: {}", String::from_utf8_lossy(&line)));
+                }
+            });
+        }
+
+        let mut status = None;
+        let has_exited = watchdog.wait_for_long_step(|| {
+            status = child.try_wait().ok().flatten();
+            status.is_some()
+        });
+        if !has_exited {
+            let _ = child.kill();
+            watchdog.wait_for_long_step(|| !matches!(child.try_wait(), Ok(None)));
+        }
+
+        if status.is_some_and(is_repaired) {
+            log(format_args!("{}: repaired; any files that lost their names are in lost+found", device.display()));
+        }
+        status.ok_or_else(|| "e2fsck did not finish in time; replace the card".into())
     }
 }
 
@@ -118,8 +219,8 @@ pub(crate) fn remove_program() {
 }
 
 /// Records this boot on the mounted partition. Fails if the partition should not be written to any more.
-pub(crate) fn record_boot(was_damaged: bool) -> Result<(), String> {
-    let path = Path::new(DATA).join(HISTORY);
+fn record_boot(root: &Path, was_damaged: bool) -> Result<(), String> {
+    let path = root.join(HISTORY);
     let history = History::read(&path).after_boot(was_damaged);
     history.store(&path).or_else(|_| {
         // The cause may be one bad block. The old file keeps it, so that the new one gets another.
@@ -129,14 +230,6 @@ pub(crate) fn record_boot(was_damaged: bool) -> Result<(), String> {
 
     if history.repairs > MAX_REPAIRS {
         return Err(format!("the file system was damaged again after {MAX_REPAIRS} repairs; replace the card"));
-    }
-    if history.repairs > 0 {
-        thread::spawn(move || {
-            thread::sleep(RESET_AFTER);
-            if !journal::is_unwritable() {
-                let _ = history.after_boot(false).write(&paths::partition_root().join(HISTORY));
-            }
-        });
     }
     Ok(())
 }
