@@ -53,7 +53,7 @@ pub(super) fn measure(husk: &Path, cron_runs: usize) -> Result<()> {
 }
 
 /// Returns the library that changes the agent's clocks. A debug build has it beside the binary.
-fn clock_library(husk: &Path) -> Result<PathBuf> {
+pub(super) fn clock_library(husk: &Path) -> Result<PathBuf> {
     const FILE: &str = "examples/libclock.so";
     if husk.with_file_name(FILE).exists() {
         return Ok(husk.with_file_name(FILE));

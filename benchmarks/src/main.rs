@@ -97,6 +97,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     let husk_override: Option<PathBuf> = arguments.opt_value_from_str("--husk")?;
     let baseline: Option<PathBuf> = arguments.opt_value_from_str("--baseline")?;
     let pod_counts: Vec<usize> = arguments.values_from_str("--pods")?;
+    let flush_ms: Option<u32> = arguments.opt_value_from_str("--flush-ms")?;
     let cron_runs = arguments.opt_value_from_str("--cron-runs")?.unwrap_or(ageing::CRON_RUNS);
     let fleet = fleet::Settings::parse(&mut arguments)?;
     let mut selected = Vec::new();
@@ -108,6 +109,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     xtask::reject_extra_args(arguments)?;
     ensure!(baseline.is_none() || selected.contains(&Section::Weight), "--baseline applies only to the section weight");
+    ensure!(flush_ms.is_none() || selected == [Section::Peers], "--flush-ms applies only to the section peers");
     let is_selected = |section| selected.is_empty() || selected.contains(&section);
     if is_selected(Section::Core) {
         run(cargo().args(["bench", "--quiet", "--package", "husk-core", "--bench", "scale"]))?;
@@ -118,6 +120,8 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     setup::targets(&[WASIP2, WASIP1])?;
     if selected == [Section::Bridge] {
         guests::build_named(&["mqtt-bridge", "pause"])?;
+    } else if flush_ms.is_some() {
+        guests::build_named(&["crasher", "pause"])?;
     } else if selected == [Section::Weight] {
         guests::build_named(&["hello-http"])?;
     } else if selected == [Section::Link] || selected == [Section::Jitter] {
@@ -140,7 +144,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         compute::measure(&husk, runs)?;
     }
     if is_selected(Section::Peers) {
-        peers::measure(&husk)?;
+        peers::measure(&husk, flush_ms)?;
     }
     if is_selected(Section::Start) {
         end_to_end::measure(&husk, runs)?;

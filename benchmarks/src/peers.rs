@@ -12,10 +12,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use xtask::run::{line, output, target_dir, which};
 
-use super::pod_watch::Seen;
-use super::running_agent::{PODS, pod};
+use super::ageing::clock_library;
+use super::pod_watch::{PodWatch, Seen};
+use super::running_agent::{BenchAgent, PODS, pod};
 use super::sample::Sample;
-use super::scale::{in_parallel, names, timed, warm_agent};
+use super::scale::{create_config_map, in_parallel, names, timed, warm_agent};
 use super::tools::{oci_bundle, wasmtime};
 
 /// Number of instances that are started one at a time.
@@ -30,10 +31,18 @@ const SETTLE_TIME: Duration = Duration::from_secs(20);
 const GUEST: [&str; 2] = ["crasher", "idle"];
 
 /// Runs the benchmarks and prints the results.
-pub(super) fn measure(husk: &Path) -> Result<()> {
+pub(super) fn measure(husk: &Path, flush_ms: Option<u32>) -> Result<()> {
     println!("\npeers: median of {SINGLE_STARTS} single starts, then {INSTANCES} starts by concurrent clients");
+    let (mut agent, _) = warm_agent(husk, SINGLE_STARTS + INSTANCES)?;
+    if let Some(millis) = flush_ms {
+        let preload = format!("LD_PRELOAD={}", clock_library(husk)?.display());
+        agent.kill()?;
+        agent.start_with_wrapper(&["env", &preload, &format!("HUSK_TEST_FLUSH_MS={millis}")])?;
+    }
+    print_flush_time(&agent, flush_ms.unwrap_or(0))?;
+
     println!("| Runtime | Start, ms | Starts per second | PSS per instance, KiB |\n|---|---|---|---|");
-    let (agent, watch) = warm_agent(husk, SINGLE_STARTS + INSTANCES)?;
+    let watch = PodWatch::start(&agent)?;
     let start_pods = |names: &[String]| {
         in_parallel(names, |name| agent.request("POST", PODS, Some(&pod(name, &GUEST))).map(drop))?;
         watch.wait_for(&agent, names, Seen::Running)
@@ -53,7 +62,17 @@ pub(super) fn measure(husk: &Path) -> Result<()> {
         Some(Err(error)) => println!("| runc does not work here: {error:#} | | | |"),
         None => println!("| runc is not on the PATH: most distributions package it | | | |"),
     }
-    super::network::http::measure(husk)
+    if flush_ms.is_some() { Ok(()) } else { super::network::http::measure(husk) }
+}
+
+/// Prints the time of a flush, as half that of the API's cheapest write, which flushes both files of the journal.
+fn print_flush_time(agent: &BenchAgent, min_millis: u32) -> Result<()> {
+    let writes = names("map", SINGLE_STARTS).into_iter().map(|name| timed(|| create_config_map(agent, &name)));
+    let millis = Sample::from(writes.collect::<Result<Vec<_>>>()?).median().as_secs_f64() * 1e3 / 2.0;
+    ensure!(millis >= f64::from(min_millis), "the flushes were not delayed; use a dynamically linked binary");
+
+    println!("a flush takes at most {millis:.1} ms");
+    Ok(())
 }
 
 /// Measures a runtime. `start` returns when the named instances run, and `memory` returns the total PSS in KiB.

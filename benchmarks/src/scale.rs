@@ -141,7 +141,7 @@ fn config_maps(husk: &Path) -> Result<()> {
     Ok(())
 }
 
-fn create_config_map(agent: &BenchAgent, name: &str) -> Result<()> {
+pub(super) fn create_config_map(agent: &BenchAgent, name: &str) -> Result<()> {
     let map =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"a": "b".repeat(1000)}});
     agent.request("POST", CONFIG_MAPS_PATH, Some(&map)).map(drop)
