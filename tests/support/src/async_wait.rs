@@ -2,18 +2,22 @@
 
 use std::time::Duration;
 
+use crate::wait::back_off;
+
 /// Timeout for every wait. It is far longer than any step takes on the slowest machine.
 pub const TIMEOUT: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Polls until the closure returns a value.
 pub async fn until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    // In virtual time, a longer pause would delay the test, so only real time counts.
+    let started = std::time::Instant::now();
     let answered = async {
         loop {
             if let Some(answer) = poll().await {
                 return answer;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(back_off(POLL_INTERVAL, started.elapsed())).await;
         }
     };
     within(what, answered).await

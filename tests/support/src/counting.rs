@@ -3,25 +3,42 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
+#[derive(Clone, Copy)]
+struct Counts {
+    allocations: u64,
+    total_bytes: i64,
+    live_bytes: i64,
+    peak_bytes: i64,
+}
+
 thread_local! {
-    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
-    static TOTAL_BYTES: Cell<i64> = const { Cell::new(0) };
-    static LIVE_BYTES: Cell<i64> = const { Cell::new(0) };
-    static PEAK_BYTES: Cell<i64> = const { Cell::new(0) };
+    // Without optimisation, each access to a thread-local costs more than an allocation, so there is only one.
+    static COUNTS: Cell<Counts> =
+        const { Cell::new(Counts { allocations: 0, total_bytes: 0, live_bytes: 0, peak_bytes: 0 }) };
 }
 
 /// The system allocator with counters. A binary must declare it as its `#[global_allocator]`.
 pub struct Counting;
 
 fn count(allocations: u64, bytes: i64) {
-    ALLOCATIONS.set(ALLOCATIONS.get() + allocations);
-    TOTAL_BYTES.set(TOTAL_BYTES.get() + bytes.max(0));
-    LIVE_BYTES.set(LIVE_BYTES.get() + bytes);
-    PEAK_BYTES.set(PEAK_BYTES.get().max(LIVE_BYTES.get()));
+    COUNTS.with(|cell| {
+        let mut counts = cell.get();
+        counts.allocations += allocations;
+        counts.live_bytes += bytes;
+
+        if bytes > 0 {
+            counts.total_bytes += bytes;
+        }
+        if counts.live_bytes > counts.peak_bytes {
+            counts.peak_bytes = counts.live_bytes;
+        }
+        cell.set(counts);
+    });
 }
 
+/// Converts the size of an allocation, which never exceeds `isize::MAX`.
 fn size(bytes: usize) -> i64 {
-    i64::try_from(bytes).unwrap_or(i64::MAX)
+    bytes as i64
 }
 
 // SAFETY: every call is forwarded to the system allocator; the counters neither allocate nor have destructors.
@@ -49,36 +66,36 @@ unsafe impl GlobalAlloc for Counting {
 pub fn allocations<T>(run: impl FnOnce() -> T) -> (u64, T) {
     assert_installed();
 
-    let before = ALLOCATIONS.get();
+    let before = COUNTS.get().allocations;
     let result = run();
-    (ALLOCATIONS.get() - before, result)
+    (COUNTS.get().allocations - before, result)
 }
 
 /// Runs a closure and returns the most bytes that it had allocated at one time, and its result.
 pub fn peak_bytes<T>(run: impl FnOnce() -> T) -> (i64, T) {
     let before = live_bytes();
-    PEAK_BYTES.set(before);
+    COUNTS.set(Counts { peak_bytes: before, ..COUNTS.get() });
 
     let result = run();
-    (PEAK_BYTES.get() - before, result)
+    (COUNTS.get().peak_bytes - before, result)
 }
 
 /// Returns the number of bytes currently allocated.
 pub fn live_bytes() -> i64 {
     assert_installed();
-    LIVE_BYTES.get()
+    COUNTS.get().live_bytes
 }
 
 /// Returns the number of bytes allocated so far, including those that have been freed.
 pub fn total_bytes() -> i64 {
     assert_installed();
-    TOTAL_BYTES.get()
+    COUNTS.get().total_bytes
 }
 
 /// Panics under another allocator, where every count would be zero and within every limit.
 fn assert_installed() {
-    if ALLOCATIONS.get() == 0 {
+    if COUNTS.get().allocations == 0 {
         drop(std::hint::black_box(Box::new(0)));
     }
-    assert_ne!(ALLOCATIONS.get(), 0, "allocations are not counted; declare `Counting` as the `#[global_allocator]`");
+    assert_ne!(COUNTS.get().allocations, 0, "allocations are not counted; declare `Counting` as the `#[global_allocator]`");
 }

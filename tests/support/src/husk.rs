@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::code_cache;
 use crate::wait::TIMEOUT;
 
 /// Exit code of `husk` on success.
@@ -57,6 +58,7 @@ pub fn command() -> Command {
     husk_prerequisites::built::guests();
     let husk = husk_prerequisites::built::binary("husk");
     let cache = husk.with_file_name("e2e-cache");
+    code_cache::seed(&cache);
 
     let mut command = Command::new(husk);
     // All tests share one cache, so that each guest is compiled only once.
@@ -267,8 +269,7 @@ pub fn share_code_cache(data_dir: &std::path::Path) {
     use std::os::unix::fs::{DirBuilderExt as _, symlink};
 
     let shared = target_tmp().join("agent-modules");
-    for dir in [&*shared, data_dir] {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).expect("a directory");
-    }
+    code_cache::seed(&shared);
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(data_dir).expect("a directory");
     symlink(shared, data_dir.join("modules")).expect("a symlink");
 }

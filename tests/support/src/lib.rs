@@ -19,6 +19,8 @@ pub mod chromium;
 #[cfg(feature = "e2e")]
 pub mod client;
 #[cfg(feature = "e2e")]
+pub mod code_cache;
+#[cfg(feature = "e2e")]
 pub mod fixtures;
 #[cfg(feature = "e2e")]
 pub mod hosts;

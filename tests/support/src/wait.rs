@@ -7,38 +7,44 @@ use std::time::{Duration, Instant};
 
 /// Default time after which a test is considered stuck.
 pub const TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(30);
 
 /// The timeout and the polling interval of a wait.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     timeout: Duration,
-    interval: Duration,
+    interval: Option<Duration>,
+}
+
+/// Returns the pause before the next poll. It grows with the wait, because each poll costs CPU time.
+pub(crate) fn back_off(shortest: Duration, waited: Duration) -> Duration {
+    (waited / 8).clamp(shortest, shortest * 8)
 }
 
 impl Wait {
-    /// Polls every 30 ms for up to [`TIMEOUT`].
-    pub const DEFAULT: Self = Self { timeout: TIMEOUT, interval: Duration::from_millis(30) };
+    /// Polls every 30 to 240 ms for up to [`TIMEOUT`].
+    pub const DEFAULT: Self = Self { timeout: TIMEOUT, interval: None };
 
     /// Sets the time after which the wait fails.
     pub const fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// Sets the pause between two polls.
+    /// Sets a fixed pause between two polls.
     pub const fn interval(self, interval: Duration) -> Self {
-        Self { interval, ..self }
+        Self { interval: Some(interval), ..self }
     }
 
     /// Polls until the closure returns a value. Returns `None` on timeout, so that the caller can report its logs.
     #[must_use]
     pub fn try_until<T>(self, mut poll: impl FnMut() -> Option<T>) -> Option<T> {
-        let deadline = Instant::now() + self.timeout;
+        let started = Instant::now();
 
-        while Instant::now() < deadline {
+        while started.elapsed() < self.timeout {
             if let Some(value) = poll() {
                 return Some(value);
             }
-            thread::sleep(self.interval);
+            thread::sleep(self.interval.unwrap_or_else(|| back_off(POLL_INTERVAL, started.elapsed())));
         }
 
         // The condition may have been met while this thread was not scheduled.

@@ -6,15 +6,16 @@
 //! and copies this "compiled shell" into each agent's cache.
 
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
 
 use crate::client::{Response, send_request};
-use crate::husk::{command, target_tmp};
-use crate::wait;
+pub use crate::code_cache::compiled_shell;
+use crate::husk::command;
+use crate::{code_cache, wait};
 
 /// API path of the pods in the `default` namespace.
 pub const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -86,17 +87,9 @@ impl World {
         world
     }
 
-    /// Copies the compiled shell into the agent's cache. Compiling it takes seconds, longer than most tests need
-    /// otherwise.
+    /// Copies the compiled shell into the agent's cache.
     pub fn seed_code_cache(&self) {
-        let shared = compiled_shell();
-        // A shared cache may be on another file system.
-        let modules = self.data.join("modules");
-        let target = modules.read_link().unwrap_or_else(|_| modules.clone());
-
-        let file = NamedTempFile::new_in(target.parent().expect("a parent")).expect("a file");
-        std::fs::copy(&shared, file.path()).expect("copied");
-        file.persist(modules.join(shared.file_name().expect("a name"))).expect("moved");
+        code_cache::seed(&self.data.join("modules"));
     }
 
     /// Writes the configuration file. The agent applies it at its next start or reload.
@@ -314,33 +307,6 @@ impl Drop for World {
             let _ = agent.wait();
         }
     }
-}
-
-/// Returns a file with the native code of the built-in Wasm shell. It is shared between processes, because nextest runs
-/// each test in its own.
-pub fn compiled_shell() -> PathBuf {
-    let shared = target_tmp().join("compiled-shell");
-    std::fs::create_dir_all(&shared).expect("a directory");
-    let lock = std::fs::File::create(shared.join("lock")).expect("a file");
-    lock.lock().expect("locked");
-
-    // The code is compiled again whenever husk or the shell has been rebuilt.
-    let inputs = [PathBuf::from(command().get_program()), shared.join("../../guests/toolbox.wasm")];
-    let version = format!("{:?}", inputs.map(|file| file.metadata().and_then(|metadata| metadata.modified()).ok()));
-    let (code, version_file) = (shared.join("code"), shared.join("version"));
-    let only_file = |dir: &Path| dir.read_dir().expect("a directory").flatten().next().expect("code").path();
-    if !std::fs::read_to_string(&version_file).is_ok_and(|stored| stored == version) {
-        let mut first = World::with_empty_cache(&[]);
-        let container = json!({"name": "app", "image": "busybox", "command": ["sleep", "100000"]});
-        first.create("shell", &json!({"containers": [container]}));
-        first.wait_until_running("shell");
-        let compiled = only_file(&first.data.join("modules"));
-        let _ = std::fs::remove_dir_all(&code);
-        std::fs::create_dir(&code).expect("a directory");
-        std::fs::copy(&compiled, code.join(compiled.file_name().expect("a name"))).expect("copied");
-        std::fs::write(version_file, version).expect("written");
-    }
-    only_file(&code)
 }
 
 /// Returns a command that runs the program of `command`, with its environment, through a wrapper such as `unshare`. An

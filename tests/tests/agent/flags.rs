@@ -53,10 +53,8 @@ fn flags_override_environment_which_overrides_file() {
         let names = nodes["items"].as_array().expect("nodes").iter().map(|node| node["metadata"]["name"].to_string());
         names.collect()
     };
-    let shell = husk_test_support::world::compiled_shell();
-    for cache in [data_from_file.join("modules"), data_from_env.join("modules")] {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&cache).expect("a directory");
-        std::fs::copy(&shell, cache.join(shell.file_name().expect("a name"))).expect("copied");
+    for data in [&data_from_file, &data_from_env] {
+        husk_test_support::code_cache::seed(&data.join("modules"));
     }
 
     // All settings come from the file, which `HUSK_CONFIG` names.

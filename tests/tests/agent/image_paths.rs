@@ -23,6 +23,7 @@ fn limited() -> World {
 
     world.configure(&json!({"husk": {"allowedHostPaths": [world.path("allowed")]}}).to_string());
     world.start();
+    world.seed_code_cache();
     world
 }
 

@@ -39,6 +39,7 @@ fn open(fixture: &str, boot: Boot) -> (World, Vec<Value>) {
         ("HUSK_TEST_BOOT", world.path("boot")),
         ("HUSK_TEST_WALL", world.path("wall")),
     ];
+    world.seed_code_cache();
     world.start();
     let objects = fs::read(world.path("objects.json")).expect("the fixture has objects.json");
     (world, serde_json::from_slice(&objects).expect("objects.json is a list"))

@@ -17,6 +17,7 @@ fn saved_logs_and_timelines_open() {
         fixtures::unpack(name, &world.path(""));
     }
     world.configure(NO_RECLAIM);
+    world.seed_code_cache();
     world.start();
     world.until("the pod is ready", |world| Some(world.get(IMPORTED)?.ok()).filter(is_ready));
     let get = |path: &str| world.get(path).expect("a response");
