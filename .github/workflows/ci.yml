@@ -4,6 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -22,6 +23,7 @@ jobs:
       options: --privileged --init --volume /dev:/dev
     env:
       HUSK_CI_CACHE: "off"
+      HUSK_NEW_SEED: ${{ github.event_name == 'schedule' }}
     steps:
     - uses: actions/checkout@v4
       with:

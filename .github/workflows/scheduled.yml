@@ -9,6 +9,9 @@ permissions:
   contents: read
 
 jobs:
+  default-tier:
+    uses: ./.github/workflows/ci.yml
+
   shards:
     uses: ./.github/workflows/shards.yml
 

@@ -21,7 +21,7 @@ jobs:
     - id: list
       shell: bash
       run: |
-        shards="$(cargo xtask test --list-shards | sed 's/.*/"&"/' | paste -sd,)"
+        shards="$(cargo xtask test --list-shards --by-board | sed 's/.*/"&"/' | paste -sd,)"
         echo "shards=[$shards]" >>"$GITHUB_OUTPUT"
 
   shard:
@@ -32,13 +32,14 @@ jobs:
       matrix:
         shard: ${{ fromJSON(needs.list.outputs.shards) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 360
     container:
       image: rust:1.95-bookworm
       # Tests mount file systems, create namespaces and use loop devices.
       options: --privileged --init --volume /dev:/dev
     env:
       HUSK_CI_CACHE: "off"
+      HUSK_NEW_SEED: ${{ github.event_name == 'schedule' }}
       SHARD: ${{ matrix.shard }}
     steps:
     - uses: actions/checkout@v4
