@@ -27,6 +27,7 @@ mod peers;
 mod programs;
 mod released;
 mod roots;
+pub(crate) mod size;
 mod strip;
 mod support;
 pub(crate) mod tier;

@@ -91,10 +91,23 @@ pub(crate) fn build_available() -> Result<()> {
     }
 
     // Tests compare this time with that of the sources, so an edit during the build causes another one.
-    let stamp = dir().join(GUESTS_STAMP);
-    let written = fs::File::create(&stamp).and_then(|file| file.set_modified(started));
-    written.with_context(|| format!("could not write {}", stamp.display()))?;
+    write_stamp(started)?;
     clang.map(drop).context("the guests with C code")
+}
+
+/// Compiles the guests that need no C compiler.
+pub(crate) fn build_without_c() -> Result<()> {
+    build_all_rust()?;
+    build_rust_without_wasi()?;
+
+    // With this time, a plain `cargo test` still builds the other guests.
+    write_stamp(SystemTime::UNIX_EPOCH)
+}
+
+fn write_stamp(time: SystemTime) -> Result<()> {
+    let stamp = dir().join(GUESTS_STAMP);
+    let written = fs::File::create(&stamp).and_then(|file| file.set_modified(time));
+    written.with_context(|| format!("could not write {}", stamp.display()))
 }
 
 /// Compiles the Rust guests for WASI that need no C compiler, and returns the names of their modules.

@@ -91,8 +91,8 @@ const ABOUT: &str = "\
 Tasks of the Husk repository.
 
 To get started, `cargo xtask demo` installs missing tools, builds everything and runs a
-pod (init container, sidecar, app) through its whole lifecycle. `cargo xtask test` runs
-the CI checks.
+pod (init container, sidecar, app) through its whole lifecycle. `cargo xtask test --quick`
+runs the checks that need no root.
 
 Usage: cargo xtask COMMAND [OPTIONS]
 ";

@@ -8,17 +8,20 @@ use std::process::Command;
 
 use anyhow::{Context, Result, anyhow};
 use husk_prerequisites::built::FROZEN_VARIABLE;
-use husk_prerequisites::skip_reasons;
+use husk_prerequisites::{DEFERRED, QUICK_VARIABLE, skip_reasons};
 use roxmltree::{Document, Node};
 use serde_json::{Value, json};
 
-use crate::run::{cargo, line, output, root, target_dir, tool};
+use crate::run::{cargo, output, root, target_dir, tool};
 use crate::setup;
 
 /// The test target with the tests that xtask must prepare. Each of its top-level modules is a suite.
 pub(crate) const SYSTEM_TARGET: &str = "system";
 /// The directory with the modules of [`SYSTEM_TARGET`], relative to the repository.
 pub(crate) const SYSTEM_SOURCES: &str = "tests/system/tests";
+
+/// End of the name of a suite that leaves tests to a [second one](Suite::rest).
+pub(crate) const QUICK_SUFFIX: &str = "-first";
 
 /// A selection of tests from one Cargo workspace.
 pub(crate) struct Suite {
@@ -34,6 +37,8 @@ pub(crate) struct Suite {
     board: Option<PathBuf>,
     /// The value of `PATH` for the tests, if it differs from that of this process.
     path: Option<OsString>,
+    /// The names of the only tests that the suite contains, if an earlier suite has run the others.
+    only: Option<Vec<String>>,
 }
 
 /// The result of one test.
@@ -52,7 +57,7 @@ pub(crate) enum Outcome {
     Failed,
     /// The test returned without a failure, but reported that it could not check everything, for this reason.
     Skipped(String),
-    /// The suite's filter leaves the test to another tier or shard.
+    /// The test is left to another suite.
     Deselected,
 }
 
@@ -67,7 +72,7 @@ impl Suite {
     /// Selects the ordinary tests of the workspace with this manifest.
     pub(crate) fn new(name: &str, manifest: PathBuf, target_dir: PathBuf) -> Self {
         let filter = "all()".to_owned();
-        Self { name: name.to_owned(), manifest, target_dir, prefix: None, filter, board: None, path: None }
+        Self { name: name.to_owned(), manifest, target_dir, prefix: None, filter, board: None, path: None, only: None }
     }
 
     /// Selects the ordinary tests of the main workspace.
@@ -99,6 +104,17 @@ impl Suite {
         Self { filter: format!("{} & ({expression})", self.filter), ..self }
     }
 
+    /// Leaves out the tests that need more than Rust and kubectl.
+    pub(crate) fn quick(self) -> Self {
+        Self { name: self.name + QUICK_SUFFIX, ..self }
+    }
+
+    /// Selects the tests that were left out of these results of the [quick](Self::quick) suite, or all if there are none.
+    pub(crate) fn rest(self, quick: &[Case]) -> Self {
+        let left = quick.iter().filter(|case| case.outcome == Outcome::Deselected).map(|case| case.name.clone());
+        Self { only: Some(Vec::from_iter(left)).filter(|names| !names.is_empty()), ..self }
+    }
+
     /// Sets the `PATH` of the tests.
     pub(crate) fn with_path(self, path: Option<OsString>) -> Self {
         Self { path, ..self }
@@ -121,13 +137,15 @@ impl Suite {
         nextest.args(["nextest", "run", "--workspace", "--profile", "default", "--no-fail-fast", "--retries", "0"]);
         nextest.arg("--manifest-path").arg(&self.manifest).arg("--target-dir").arg(&self.target_dir);
         nextest.arg("--tool-config-file").arg(format!("xtask:{}", config.display()));
-        nextest.args(self.prefix.iter().flat_map(|_| ["--test", SYSTEM_TARGET])).args(["--filterset", &self.filter]);
+        nextest.args(self.prefix.iter().flat_map(|_| ["--test", SYSTEM_TARGET]));
+        nextest.args(self.filtersets().iter().flat_map(|filter| ["--filterset", filter]));
         crate::run::use_clippy(&mut nextest);
-        nextest.env(FROZEN_VARIABLE, "1");
+        nextest.env(FROZEN_VARIABLE, "1").env_remove(QUICK_VARIABLE);
+        nextest.envs(self.name.ends_with(QUICK_SUFFIX).then_some((QUICK_VARIABLE, "1")));
         nextest.envs(self.board.iter().map(|description| ("HUSK_BOARD", description)));
         nextest.envs(self.path.iter().map(|path| ("PATH", path)));
         let exit = nextest.status().context("could not start cargo-nextest")?;
-        let status = if exit.success() { Ok(()) } else { Err(anyhow!("`{}` failed ({exit})", line(&nextest))) };
+        let status = if exit.success() { Ok(()) } else { Err(anyhow!("the suite {} failed ({exit})", self.name)) };
         // There is no report if the build failed.
         if status.is_err() && !junit.exists() {
             return Ok(Report { cases: Vec::new(), status });
@@ -138,7 +156,17 @@ impl Suite {
 
         // As deselected cases, the other modules' tests would be excused when they fail in their own suites.
         cases.retain(|case| self.prefix.as_ref().is_none_or(|prefix| case.name.starts_with(prefix)));
+        cases.retain(|case| self.only.as_ref().is_none_or(|names| names.contains(&case.name)));
         Ok(Report { cases, status })
+    }
+
+    /// Returns filter expressions whose union is the selection. A single one could exceed the size limit of an argument.
+    fn filtersets(&self) -> Vec<String> {
+        const NAMES_PER_ARGUMENT: usize = 300;
+
+        let Some(names) = &self.only else { return vec![self.filter.clone()] };
+        let filterset = |names: &[String]| format!("{} & test(/^({})$/)", self.filter, names.join("|"));
+        names.chunks(NAMES_PER_ARGUMENT).map(filterset).collect()
     }
 
     /// Maps nextest's ID of each test binary to its root source file.
@@ -198,6 +226,7 @@ fn outcome(case: Node<'_, '_>) -> Outcome {
     }
     match skip_reasons(child("system-err").and_then(|stderr| stderr.text()).unwrap_or_default()).as_slice() {
         [] => Outcome::Passed,
+        reasons if reasons.contains(&DEFERRED) => Outcome::Deselected,
         reasons => Outcome::Skipped(reasons.join("; ")),
     }
 }
@@ -223,7 +252,7 @@ mod tests {
             "[workspace]\n[package]\nname = 'sample'\nedition = '2024'\n\
              [dependencies]\nhusk-prerequisites.path = {library}\n"
         );
-        fs::create_dir(dir.join("tests")).expect("created");
+        fs::create_dir_all(dir.join("tests")).expect("created");
         fs::write(dir.join("Cargo.toml"), manifest).expect("written");
         fs::write(dir.join("tests/it.rs"), TESTS).expect("written");
         Suite::new("sample", dir.join("Cargo.toml"), dir.join("target"))
@@ -254,6 +283,36 @@ mod tests {
         // The report of the previous run must not stand in for a build that fails.
         fs::write(dir.path().join("tests/it.rs"), "not Rust").expect("written");
         assert_eq!(outcomes(""), []);
+    }
+
+    #[test]
+    fn two_parts_run_each_test_once() {
+        let Some(nextest) = NEXTEST.check_some(setup::find_nextest()) else { return };
+        let dir = tempfile::tempdir().expect("a directory");
+        let suite = || {
+            let suite = sample(dir.path()).filtered("not test(slow)");
+            let tests = r#"
+                fn once(name: &str) { std::fs::create_dir(name).unwrap(); }
+                #[test] fn basic() { if husk_prerequisites::KUBECTL.check(true) { once("basic") } }
+                #[test] fn long() { once("long") }
+                #[test] fn root() { if husk_prerequisites::ROOT.check(true) { once("root") } }
+                #[test] fn slow() { panic!() }
+            "#;
+            fs::write(dir.path().join("tests/it.rs"), tests).expect("written");
+            suite
+        };
+        let run = |suite: Suite, expected: &str| {
+            let report = suite.run_with(tool(&nextest)).expect("a report");
+            let outcomes: BTreeMap<_, _> = report.cases.iter().map(|case| (&case.name, &case.outcome)).collect();
+            assert_eq!(format!("{outcomes:?}").replace('"', ""), expected);
+            report.status.expect("no test fails");
+            report.cases
+        };
+
+        let quick = suite().filtered("not test(long)").quick();
+        let cases = run(quick, "{basic: Passed, long: Deselected, root: Deselected, slow: Deselected}");
+        run(suite().rest(&cases), "{long: Passed, root: Passed, slow: Deselected}");
+        assert!(["basic", "long", "root"].iter().all(|name| dir.path().join(name).is_dir()));
     }
 
     #[test]

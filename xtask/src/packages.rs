@@ -5,6 +5,7 @@
 mod names;
 
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -16,6 +17,13 @@ use crate::run::{line, output, run};
 
 /// Option that waits for another apt process instead of failing immediately.
 const WAIT_FOR_LOCK: &str = "DPkg::Lock::Timeout=300";
+
+static MAY_INSTALL: AtomicBool = AtomicBool::new(true);
+
+/// Makes [`install`] only report missing packages from now on, even to root.
+pub(crate) fn forbid_installation() {
+    MAY_INSTALL.store(false, Ordering::Relaxed);
+}
 
 /// The package manager of a distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +102,7 @@ pub(crate) fn install(packages: &[&str]) -> Result<()> {
     let mut missing: Vec<&str> = packages.iter().copied().filter(|package| !is_present(manager, package)).collect();
 
     let names = manager.names(&missing);
-    if !names.is_empty() && output(Command::new("id").arg("-u"))? == "0" {
+    if !names.is_empty() && MAY_INSTALL.load(Ordering::Relaxed) && output(Command::new("id").arg("-u"))? == "0" {
         manager.install(&names).map_err(|error| {
             let names = names.join(" ");
             Missing::error(format!("could not install {names}; check the network and the package sources: {error:#}"))

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-pub(crate) use self::crates::{Features, Program};
+pub(crate) use self::crates::{Features, Program, linked_crates};
 use self::licenses::Text;
 use self::notices::Notices;
 use crate::source_date;

@@ -60,6 +60,13 @@ const C_PACKAGES: &[&str] = &["clang", "lld", "wasi-libc", "libclang-rt-dev-wasm
 /// Lowest minor version of Rust 1.x that the workspace builds with.
 const MINOR_VERSION: u32 = 95;
 
+/// Installs the prerequisites of `cargo xtask test --quick`.
+pub(crate) fn install_basic() -> Result<()> {
+    targets(&[WASIP2, WASIP1, BARE_WASM])?;
+    nextest()?;
+    kubectl().map_err(|cause| Missing::tool("kubectl", &cause))
+}
+
 /// Installs the prerequisites of the tests, and `more_packages`. Tries all of them, and returns one [`Missing`] for
 /// those that only some tests need.
 pub(crate) fn install(more_packages: &[String]) -> Result<()> {

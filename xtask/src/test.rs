@@ -17,25 +17,29 @@ pub(crate) use self::progress::Progress;
 use self::report::Summary;
 use self::runner::Verdict;
 use crate::tier::Tier;
-use crate::{Task, reject_extra_args};
+use crate::{Task, packages, reject_extra_args};
 
 pub(crate) const TASK: Task = Task {
     name: "test",
-    summary: "Run the default tier of checks; --all adds the shards with the slow ones",
+    summary: "Run the default tier of checks; --quick needs no root, --all adds the slow shards",
     help: "\
-Usage: cargo xtask test                     the default tier
-       cargo xtask test --shard NAME        one shard
-       cargo xtask test --all [--resume]    the default tier and every shard
+Usage: cargo xtask test --quick             the linters, and the tests that need only Rust and kubectl
+       cargo xtask test --rest              the remainder of the default tier, after --quick
+       cargo xtask test                     the default tier: both of these
+       cargo xtask test --shard NAME,...    these shards
+       cargo xtask test --all               the default tier and every shard
        cargo xtask test [--all] STEP...     only these steps
-       cargo xtask test --list-shards       the names of the shards, one per line
+       cargo xtask test --list-shards       the names of the shards, one per line; with --by-board,
+                                            those that share a board's build are on one line
 
---resume leaves out the default tier and the shards if they have passed with the same content of
-the checkout. docs/dev/building.md describes the shards. The steps, in order:
+--resume leaves out the parts and the shards that have passed with the same content of the
+checkout. docs/dev/building.md describes them. The steps:
 
   setup        install the toolchains and the programs that tests need
   format       rustfmt
   python       ruff and mypy
   javascript   oxlint and TypeScript, for the status page
+  size         estimate the size of husk on virt-aarch64 from its sources
   no-std       clippy for the firmware of one microcontroller (--all: each emulated one)
   guests       compile the example guests to WebAssembly
   images       start building the images for `boards` in the background
@@ -82,35 +86,37 @@ enum Passed {
 
 fn test(mut arguments: Arguments) -> Result<()> {
     if arguments.contains("--list-shards") {
-        reject_extra_args(arguments)?;
-        for shard in Plan::shards()? {
-            println!("{}", shard.name);
-        }
-        return Ok(());
+        return list_shards(arguments);
     }
 
-    let shard: Option<String> = arguments.opt_value_from_str("--shard")?;
+    let shards: Option<String> = arguments.opt_value_from_str("--shard")?;
+    let is_quick = arguments.contains("--quick");
+    let is_rest = arguments.contains("--rest");
     let tier = if arguments.contains("--all") { Tier::All } else { Tier::Default };
     let passed = if arguments.contains("--resume") { Passed::Omit } else { Passed::Repeat };
     let names: Vec<String> = arguments.finish().iter().map(|name| name.to_string_lossy().into_owned()).collect();
+
+    let selections = [is_quick, is_rest, shards.is_some(), tier == Tier::All || !names.is_empty()];
     ensure!(
-        shard.is_none() || (tier == Tier::Default && names.is_empty()),
-        "--shard cannot be used with --all or with steps; remove one of them"
+        selections.into_iter().filter(|is_given| *is_given).count() <= 1,
+        "--quick, --rest and --shard cannot be used with each other, with --all or with steps; keep one of them"
     );
-    ensure!(
-        passed == Passed::Repeat || (tier == Tier::All && names.is_empty()),
-        "--resume continues a whole run; use it as `cargo xtask test --all --resume`"
-    );
+    ensure!(passed == Passed::Repeat || names.is_empty(), "--resume cannot be used with steps; remove one of them");
 
     let mut summary = Summary::default();
     if !names.is_empty() {
         let plan = Plan::named_steps(tier, &names)?;
         Progress::discard_if_outdated()?;
         runner::execute(&plan, &mut summary);
-    } else if let Some(shard) = shard {
-        run_plans(&[Plan::shard(&shard)?], passed, &mut summary)?;
+    } else if let Some(shards) = shards {
+        run_plans(&shards.split(',').map(Plan::shard).collect::<Result<Vec<_>>>()?, passed, &mut summary)?;
+    } else if is_quick {
+        packages::forbid_installation();
+        run_plans(&[Plan::quick()?], passed, &mut summary)?;
+    } else if is_rest {
+        run_plans(&[Plan::rest()?], passed, &mut summary)?;
     } else if tier == Tier::Default {
-        run_plans(&[Plan::default_tier()], passed, &mut summary)?;
+        run_plans(&Plan::default_tier()?, passed, &mut summary)?;
     } else if run_plans(&Plan::all()?, passed, &mut summary)? != Verdict::Aborted {
         // This time, the check sees the results of the shards.
         runner::execute(&Plan::named_steps(tier, &["conformance".into()])?, &mut summary);
@@ -121,6 +127,18 @@ fn test(mut arguments: Arguments) -> Result<()> {
     if !summary.is_ok() {
         std::process::exit(1);
     }
+    Ok(())
+}
+
+fn list_shards(mut arguments: Arguments) -> Result<()> {
+    let lines: Vec<String> = if arguments.contains("--by-board") {
+        Plan::shards_by_board()?.iter().map(|group| group.join(",")).collect()
+    } else {
+        Plan::shards()?.into_iter().map(|shard| shard.name).collect()
+    };
+    reject_extra_args(arguments)?;
+
+    println!("{}", lines.join("\n"));
     Ok(())
 }
 

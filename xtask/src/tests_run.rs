@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 
-use crate::nextest::{Case, Outcome, Report, Suite};
+use crate::nextest::{Case, Outcome, QUICK_SUFFIX, Report, Suite};
 use crate::run::target_dir;
 
 /// Value of the source field in the line that holds a suite's start time.
@@ -90,9 +90,17 @@ impl TestsRun {
         self.suites.contains_key(name)
     }
 
-    /// Returns every result with the start time of its suite.
+    /// Returns the results of the [quick](Suite::quick) part of a suite.
+    pub(crate) fn quick_cases(&self, suite: &str) -> &[Case] {
+        self.suites.get(&format!("{suite}{QUICK_SUFFIX}")).map_or(&[], |run| &run.cases)
+    }
+
+    /// Returns every result with the start time of its suite. A test that a quick suite left out has no result yet.
     pub(crate) fn cases(&self) -> impl Iterator<Item = (u64, &Case)> {
-        self.suites.values().flat_map(|suite| suite.cases.iter().map(|case| (suite.started, case)))
+        self.suites.iter().flat_map(|(name, suite)| {
+            let is_result = |case: &&Case| case.outcome != Outcome::Deselected || !name.ends_with(QUICK_SUFFIX);
+            suite.cases.iter().filter(is_result).map(|case| (suite.started, case))
+        })
     }
 
     fn parse(text: &str) -> Self {

@@ -22,9 +22,7 @@ impl Proxy {
 
     /// Starts a proxy on a local address. Returns `None` if the program is not installed.
     pub fn start(ip: &str) -> Option<Self> {
-        let program = find_program("tinyproxy");
-        TINYPROXY.check(program.is_some());
-        let mut command = Command::new(program?);
+        let mut command = Command::new(TINYPROXY.check_some(find_program("tinyproxy"))?);
 
         let dir = tempfile::tempdir().expect("a directory");
         let port = ports::reserve();

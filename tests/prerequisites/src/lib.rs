@@ -3,6 +3,8 @@
 //! Rust's test harness cannot skip a test at run time: a test that returns early passes. A test that needs a program or
 //! a privilege therefore calls [`Prerequisite::check`] first, and returns if that is false. The call writes a line to
 //! standard error, from which `cargo xtask test` counts the test as skipped. Under `CI=true` the call panics instead.
+//!
+//! Under `cargo xtask test --quick`, most checks are false on every machine, and leave the test to `--rest`.
 
 #![forbid(unsafe_code)]
 
@@ -20,6 +22,13 @@ pub use programs::{cache_dir, find_program, registry};
 
 /// Start of the line that reports a skip: `SKIPPED <test>: <reason>`.
 const MARKER: &str = "SKIPPED ";
+
+/// Environment variable that `cargo xtask test --quick` sets.
+pub const QUICK_VARIABLE: &str = "HUSK_QUICK_TESTS";
+/// The reason with which a test reports that it is left to `cargo xtask test --rest`.
+pub const DEFERRED: &str = "needs more than Rust and kubectl";
+/// Names of the prerequisites that come with Linux, Rust or the checkout, or that `--quick` fetches.
+const BASIC: [&str; 6] = [KUBECTL.name, NEXTEST.name, CLIPPY.name, GIT.name, SHARED_MEMORY.name, "Landlock"];
 
 /// A program or a privilege that some tests need.
 #[derive(Clone, Copy, Debug)]
@@ -120,20 +129,24 @@ pub const TEMP_DIR_ON_DISK: Prerequisite =
     Prerequisite { name: "a temporary directory on a disk", remedy: "set TMPDIR to one" };
 
 impl Prerequisite {
-    /// Returns `is_available`, after reporting the prerequisite as [missing](Self::missing) if that is false.
+    /// Returns whether the test may use the prerequisite, and otherwise reports it as [missing](Self::missing).
     #[track_caller]
     pub fn check(self, is_available: bool) -> bool {
-        if !is_available {
+        let is_usable = is_available && !self.is_deferred();
+        if !is_usable {
             self.missing();
         }
-        is_available
+        is_usable
     }
 
-    /// Returns `found`, after reporting the prerequisite as [missing](Self::missing) if that is `None`.
+    /// Returns `found` if the test may use the prerequisite, and otherwise reports it as [missing](Self::missing).
     #[track_caller]
     pub fn check_some<T>(self, found: Option<T>) -> Option<T> {
-        self.check(found.is_some());
-        found
+        if self.check(found.is_some()) { found } else { None }
+    }
+
+    fn is_deferred(self) -> bool {
+        env::var_os(QUICK_VARIABLE).is_some() && !BASIC.contains(&self.name)
     }
 
     /// Reports the current test as skipped. The test may go on to check the part that does not need the prerequisite.
@@ -143,6 +156,10 @@ impl Prerequisite {
     /// Panics under `CI=true`.
     #[track_caller]
     pub fn missing(self) {
+        if self.is_deferred() {
+            return report(DEFERRED);
+        }
+
         let reason = format!("needs {}; {}", self.name, self.remedy);
         assert!(!is_ci(), "a missing prerequisite is a failure under CI=true: this test {reason}");
         report(&reason);

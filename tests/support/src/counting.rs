@@ -97,5 +97,9 @@ fn assert_installed() {
     if COUNTS.get().allocations == 0 {
         drop(std::hint::black_box(Box::new(0)));
     }
-    assert_ne!(COUNTS.get().allocations, 0, "allocations are not counted; declare `Counting` as the `#[global_allocator]`");
+    assert_ne!(
+        COUNTS.get().allocations,
+        0,
+        "allocations are not counted; declare `Counting` as the `#[global_allocator]`"
+    );
 }

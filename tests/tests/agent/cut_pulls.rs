@@ -159,7 +159,7 @@ impl Disk {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=5m,mode=0700", "husk-test"]).arg(mount_point);
         let is_mounted = mount.output().is_ok_and(|output| output.status.success());
-        husk_prerequisites::MOUNTS.check(is_mounted).then(|| Self(mount_point.to_owned()))
+        husk_prerequisites::MOUNTS.check_some(is_mounted.then(|| Self(mount_point.to_owned())))
     }
 }
 

@@ -151,7 +151,7 @@ impl Disk {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=256m,nr_inodes=20k,mode=0700", "husk-test"]).arg(mount_point);
         let is_mounted = mount.output().is_ok_and(|output| output.status.success());
-        husk_prerequisites::MOUNTS.check(is_mounted).then(|| Self(mount_point.to_owned()))
+        husk_prerequisites::MOUNTS.check_some(is_mounted.then(|| Self(mount_point.to_owned())))
     }
 
     /// Returns the free bytes and free inodes.

@@ -23,7 +23,10 @@ fn own_ids() -> (u32, u32) {
 
 /// Without root, a test checks only how an unprivileged agent behaves, and is reported as skipped.
 fn is_root() -> bool {
-    husk_prerequisites::ROOT.check(own_ids().0 == 0)
+    // The expected results depend on the actual user, even if the test is reported as skipped.
+    let is_root = own_ids().0 == 0;
+    husk_prerequisites::ROOT.check(is_root);
+    is_root
 }
 
 fn volume(world: &World, pod: &Value, name: &str) -> PathBuf {

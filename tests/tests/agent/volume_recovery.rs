@@ -20,7 +20,7 @@ impl Drive {
     fn mount(dir: &Path) -> Option<Self> {
         fs::create_dir_all(dir).expect("a directory");
         let is_mounted = succeeds(Command::new("mount").args(["-t", "tmpfs", "-o", "mode=0700", "husk-test"]).arg(dir));
-        husk_prerequisites::MOUNTS.check(is_mounted).then(|| Self(dir.to_owned()))
+        husk_prerequisites::MOUNTS.check_some(is_mounted.then(|| Self(dir.to_owned())))
     }
 
     fn remount(&self, access: &str) {

@@ -1,5 +1,6 @@
 //! The guests of microcontrollers run unchanged under `husk run`.
 
+use husk_prerequisites::built::has_c_guests;
 use husk_test_support::husk::{FAILED, SUCCEEDED, run_text, start};
 
 fn pod(spec: &str) -> String {
@@ -8,6 +9,10 @@ fn pod(spec: &str) -> String {
 
 #[test]
 fn mailbox_keeps_the_message_of_an_init_container() {
+    if !has_c_guests() {
+        return;
+    }
+
     let init = "{name: init, image: mcu-actor, args: [send=app, send=nobody, long=app]}";
     let app = "{name: app, image: mcu-actor, args: [receive, receive=0, flood=app]}";
     let ended = run_text(&pod(&format!("initContainers: [{init}], containers: [{app}]")), &[]);
@@ -20,6 +25,10 @@ fn mailbox_keeps_the_message_of_an_init_container() {
 
 #[test]
 fn command_names_an_exported_function_whose_result_is_the_exit_code() {
+    if !has_c_guests() {
+        return;
+    }
+
     let containers = ["well", "ill"].map(|name| format!("{{name: {name}, image: mcu-actor, command: [{name}]}}"));
     let unknown = "{name: start, image: mcu-actor, args: [unknown]}";
     let ended = run_text(&pod(&format!("containers: [{}, {unknown}]", containers.join(", "))), &[]);
@@ -30,6 +39,10 @@ fn command_names_an_exported_function_whose_result_is_the_exit_code() {
 
 #[test]
 fn memory_limit_of_a_board_suffices() {
+    if !has_c_guests() {
+        return;
+    }
+
     let container = |name: &str, bytes: u32| {
         format!(
             "{{name: {name}, image: mcu-actor, args: [grow={bytes}, lines=1], resources: {{limits: {{memory: 4Ki}}}}}}"
@@ -44,6 +57,10 @@ fn memory_limit_of_a_board_suffices() {
 
 #[test]
 fn husk_ready_follows_the_guest_and_a_signal_ends_its_wait() {
+    if !has_c_guests() {
+        return;
+    }
+
     let probe =
         "readinessProbe: {exec: {command: [husk, ready]}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}";
     let alive = "livenessProbe: {exec: {command: [well]}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}";

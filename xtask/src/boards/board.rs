@@ -127,7 +127,7 @@ pub(super) struct Running {
     /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     memory: String,
     /// Maximum size of `husk` plus the anonymous memory of all processes of an idle board, in bytes.
-    footprint: Option<u64>,
+    pub(super) footprint: Option<u64>,
     /// Maximum proportional set size of an idle agent, in bytes. It omits the unmapped pages of the executable.
     idle: Option<u64>,
     /// Maximum time from the start of PID 1 to the first pod, in seconds.

@@ -102,6 +102,16 @@ impl Inventory {
     }
 }
 
+/// Returns the crates of a program of the main workspace by package URL, with the directory of each of Husk's own.
+pub(crate) fn linked_crates(target: &str, program: &Program) -> Result<BTreeMap<String, Option<PathBuf>>> {
+    let entry = |line: &str| {
+        let (_, id) = parse_line(line).with_context(|| format!("cargo tree printed the unknown line `{line}`"))?;
+        let source = line.split_once(" (").and_then(|(_, rest)| rest.rsplit_once(")|"));
+        Ok((id, source.map(|(dir, _)| PathBuf::from(dir)).filter(|dir| dir.is_absolute())))
+    };
+    tree(&root().join("Cargo.toml"), target, program)?.lines().map(entry).collect()
+}
+
 impl Crate {
     fn into_component(self, depth: usize, sha256: Option<String>) -> Result<Component> {
         let license = self.license.as_deref().map(licenses::normalize);

@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::Tier;
+use super::plan::{Part, Plan};
 use crate::clippy::deny_warnings;
 use crate::nextest::SYSTEM_TARGET;
 use crate::run::{cargo, root, run, workspace};
@@ -32,13 +33,15 @@ pub(super) fn format() -> Result<()> {
         .try_for_each(|manifest| run(cargo().args(["fmt", "--check"]).current_dir(manifest.with_file_name(""))))
 }
 
-pub(super) fn clippy(tier: Tier) -> Result<()> {
+pub(super) fn clippy(plan: &Plan) -> Result<()> {
     deny_warnings(workspace("build").arg("--all-targets"))?;
-    // `--all-targets` omits a target with `test = false`.
-    deny_warnings(workspace("build").args(["--test", SYSTEM_TARGET]))?;
+    if plan.part != Part::Quick {
+        // `--all-targets` omits a target with `test = false`.
+        deny_warnings(workspace("build").args(["--test", SYSTEM_TARGET]))?;
+    }
     // Every target is built as a test, because the `main` of a microcontroller's guest does not link for this machine.
     deny_warnings(native_guests("build").args(["--tests", "--benches", "--examples"]))?;
-    if tier == Tier::All { compute::programs::lint() } else { Ok(()) }
+    if plan.tier == Tier::All { compute::programs::lint() } else { Ok(()) }
 }
 
 pub(super) fn docs() -> Result<()> {

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 
 use super::commands::{guests_manifest, guests_target_dir, native_guests};
-use super::plan::Plan;
+use super::plan::{Part, Plan};
 use super::report::{Status, StepResult, Summary, Times};
 use super::slow;
 use super::steps::{BOARDS, IMAGES};
@@ -14,7 +14,7 @@ use crate::missing::Policy;
 use crate::nextest::Suite;
 use crate::run::{line, workspace};
 use crate::tests_run::TestsRun;
-use crate::{languages, setup};
+use crate::{guests, languages, setup};
 
 /// The state that the steps of a plan share.
 pub(super) struct Run<'a> {
@@ -86,7 +86,15 @@ impl Run<'_> {
     }
 
     pub(super) fn setup(&mut self) -> Result<()> {
-        setup::install(&self.plan.boards.packages()?)
+        if self.plan.part == Part::Quick {
+            setup::install_basic()
+        } else {
+            setup::install(&self.plan.boards.packages()?)
+        }
+    }
+
+    pub(super) fn guests(&mut self) -> Result<()> {
+        if self.plan.part == Part::Quick { guests::build_without_c() } else { guests::build_available() }
     }
 
     pub(super) fn start_images(&mut self) -> Result<()> {
@@ -112,13 +120,28 @@ impl Run<'_> {
     }
 
     pub(super) fn workspace_tests(&mut self) -> Result<()> {
-        let tests = self.suite(&Suite::workspace().filtered(&format!("not ({})", slow::filter())));
-        tests.and(self.doc_tests(workspace("test")))
+        let mut suite = Suite::workspace().filtered(&format!("not ({})", slow::filter()));
+        if self.plan.part == Part::Quick {
+            suite = suite.filtered(&format!("not ({})", slow::long_filter()));
+        }
+        self.part_of_tests(suite, workspace("test"))
     }
 
     pub(super) fn guest_tests(&mut self) -> Result<()> {
-        let tests = self.suite(&Suite::new("guests", guests_manifest(), guests_target_dir()));
-        tests.and(self.doc_tests(native_guests("test")))
+        self.part_of_tests(Suite::new("guests", guests_manifest(), guests_target_dir()), native_guests("test"))
+    }
+
+    /// Runs the plan's part of a workspace's tests and doc tests.
+    fn part_of_tests(&mut self, suite: Suite, cargo_test: Command) -> Result<()> {
+        match self.plan.part {
+            Part::Whole => self.suite(&suite).and(self.doc_tests(cargo_test)),
+            Part::Quick => self.suite(&suite.quick()).and(self.doc_tests(cargo_test)),
+            Part::Rest => {
+                let record = TestsRun::load();
+                let quick = record.quick_cases(&suite.name);
+                self.suite(&suite.rest(quick))
+            }
+        }
     }
 
     pub(super) fn language_tests(&mut self) -> Result<()> {

@@ -1,10 +1,27 @@
-//! The tests of the workspace that the default tier leaves to the shard `slow`.
-//!
-//! They wait for long timers, start a control plane, run thousands of pods or cases, or compile the toolbox for themselves.
-//! Every other test is in the default tier.
+//! The tests of the workspace that their cost keeps out of the default tier, or out of its quick part.
 
-/// A package, a top-level module of its integration tests, and the prefixes of the slow tests in that module.
-const SLOW: &[(&str, &str, &[&str])] = &[
+/// A package, a top-level module of its integration tests, and the prefixes of some tests in that module.
+type Tests = (&'static str, &'static str, &'static [&'static str]);
+
+/// The tests of the default tier that `--quick` leaves to `--rest`: random and exhaustive searches, attacks and load.
+const LONG: &[Tests] = &[
+    ("husk-cluster", "outages", &["node_converges_after_random_"]),
+    ("husk-controllers", "controllers_sim", &["random::", ".*_at_every_write", ".*_(is|are)_limited"]),
+    ("husk-core", "capacity", &["property::"]),
+    ("husk-meter", "differential", &["dense_", "smith_"]),
+    ("husk-sim", "simulator", &["random_"]),
+    ("husk-store", "cuts", &[""]),
+    ("husk-store", "damage", &["random_"]),
+    ("husk-store", "large", &[""]),
+    ("husk-store", "power_loss", &[""]),
+    ("husk-store", "unreadable", &["power_cut_"]),
+    ("husk-tests", "agent", &["compat::flags::", "usage::top_"]),
+    ("husk-tests", "hostile", &[""]),
+];
+
+/// The tests of the shard `slow`. They wait for long timers, start a control plane, run thousands of pods or cases, or
+/// compile the toolbox for themselves.
+const SLOW: &[Tests] = &[
     ("husk-agent", "cluster", &["evictions::", "node::", "offline::", "pods::"]),
     ("husk-agent", "containers", &["exec::exec_streams_fifty_megabytes"]),
     (
@@ -81,7 +98,16 @@ pub(super) const CLUSTER_TESTS: &str = "kind(test) & ((package(husk-agent) & tes
 
 /// Returns the nextest filter expression that selects the slow tests.
 pub(super) fn filter() -> String {
-    let modules = SLOW.iter().map(|(package, module, prefixes)| {
+    expression(SLOW)
+}
+
+/// Returns the nextest filter expression that selects the [`LONG`] tests.
+pub(super) fn long_filter() -> String {
+    expression(LONG)
+}
+
+fn expression(tests: &[Tests]) -> String {
+    let modules = tests.iter().map(|(package, module, prefixes)| {
         format!("(package({package}) & kind(test) & test(/^{module}::({})/))", prefixes.join("|"))
     });
     modules.collect::<Vec<_>>().join(" | ")

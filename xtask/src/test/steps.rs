@@ -5,27 +5,25 @@ use anyhow::{Context, Result};
 use super::commands::{clippy, docs, format, simulate};
 use super::conformance::conformance;
 use super::runner::Run;
-use super::{INSTALL, Tier, slow};
+use super::{INSTALL, slow};
 use crate::nextest::Suite;
 use crate::run::build_tested_binaries;
 use crate::vectors::vectors;
-use crate::{boards, browser, compat, fuzz, guests, python, setup};
+use crate::{boards, browser, compat, fuzz, python, setup};
 
 pub(super) const IMAGES: &str = "images";
 pub(super) const BOARDS: &str = "boards";
 
 pub(super) struct Step {
     pub(super) name: &'static str,
-    /// Lowest tier that includes the step.
-    pub(super) tier: Tier,
     /// Whether the run ends if the step fails.
     pub(super) is_required: bool,
     pub(super) run: fn(&mut Run<'_>) -> Result<()>,
 }
 
 impl Step {
-    const fn new(name: &'static str, tier: Tier, run: fn(&mut Run<'_>) -> Result<()>) -> Self {
-        Self { name, tier, is_required: false, run }
+    const fn new(name: &'static str, run: fn(&mut Run<'_>) -> Result<()>) -> Self {
+        Self { name, is_required: false, run }
     }
 
     const fn required(self) -> Self {
@@ -39,44 +37,43 @@ impl Step {
     }
 }
 
-/// `images` follows the last required step, so that a run which ends early leaves no build behind. It starts as early
-/// as that allows, because each image ends in minutes of single-threaded linking, which later steps overlap.
 pub(super) const STEPS: &[Step] = &[
-    Step::new("setup", Tier::Default, |run| run.setup()).required(),
-    Step::new("format", Tier::Default, |_| format()),
-    Step::new("python", Tier::Default, |_| python::check()),
-    Step::new("javascript", Tier::Default, |_| browser::lint()),
-    Step::new("no-std", Tier::Default, |run| boards::mcu::clippy(run.plan.tier)),
-    Step::new("guests", Tier::Default, |_| guests::build_available()).required(),
-    Step::new(IMAGES, Tier::Default, |run| run.start_images()),
-    Step::new("clippy", Tier::Default, |run| clippy(run.plan.tier)),
-    Step::new("docs", Tier::All, |_| docs()),
-    Step::new("husk", Tier::Default, |_| build_tested_binaries()),
-    Step::new("tests", Tier::Default, |run| run.workspace_tests()),
-    Step::new("slow-tests", Tier::All, |run| {
+    Step::new("setup", |run| run.setup()).required(),
+    Step::new("format", |_| format()),
+    Step::new("python", |_| python::check()),
+    Step::new("javascript", |_| browser::lint()),
+    Step::new("size", |_| boards::size::check()),
+    Step::new("no-std", |run| boards::mcu::clippy(run.plan.tier)),
+    Step::new("guests", |run| run.guests()).required(),
+    Step::new(IMAGES, |run| run.start_images()),
+    Step::new("clippy", |run| clippy(run.plan)),
+    Step::new("docs", |_| docs()),
+    Step::new("husk", |_| build_tested_binaries()),
+    Step::new("tests", |run| run.workspace_tests()),
+    Step::new("slow-tests", |run| {
         setup::monitors().and_then(|()| run.suite(&Suite::workspace().named("slow").filtered(&slow::filter())))
     }),
-    Step::new("old-cluster", Tier::All, |run| {
+    Step::new("old-cluster", |run| {
         setup::monitors()?;
         let suite = Suite::workspace().named("old-cluster").filtered(slow::CLUSTER_TESTS);
         run.suite(&suite.with_path(Some(setup::old_control_plane()?)))
     }),
-    Step::new("vectors", Tier::Default, |_| vectors(&[])),
-    Step::new("fuzz", Tier::All, |_| fuzz::short()),
-    Step::new("sim", Tier::Default, |run| simulate(run.plan.tier)),
-    Step::new("guest-tests", Tier::Default, |run| run.guest_tests()),
-    Step::new(INSTALL, Tier::All, |run| run.suite(&Suite::target(INSTALL))),
-    Step::new("clients", Tier::All, |run| setup::clients().and_then(|()| run.suite(&Suite::target("clients")))),
-    Step::new("browser", Tier::All, |run| run.suite(&Suite::target("browser").with_path(browser::install()?))),
-    Step::new("languages", Tier::All, |run| run.language_tests()),
-    Step::new("compat", Tier::All, |_| compat::check()),
-    Step::new("semver", Tier::All, |_| crate::semver::check()),
-    Step::new("sdk", Tier::All, |_| crate::sdk::check()),
-    Step::new("macos", Tier::All, |_| crate::macos::check()),
-    Step::new("deny", Tier::All, |_| crate::deny::check()),
-    Step::new("workflows", Tier::All, |_| crate::workflows::check()),
-    Step::new(BOARDS, Tier::Default, |run| run.board_tests()),
-    Step::new("conformance", Tier::Default, |_| conformance(true)),
+    Step::new("vectors", |_| vectors(&[])),
+    Step::new("fuzz", |_| fuzz::short()),
+    Step::new("sim", |run| simulate(run.plan.tier)),
+    Step::new("guest-tests", |run| run.guest_tests()),
+    Step::new(INSTALL, |run| run.suite(&Suite::target(INSTALL))),
+    Step::new("clients", |run| setup::clients().and_then(|()| run.suite(&Suite::target("clients")))),
+    Step::new("browser", |run| run.suite(&Suite::target("browser").with_path(browser::install()?))),
+    Step::new("languages", |run| run.language_tests()),
+    Step::new("compat", |_| compat::check()),
+    Step::new("semver", |_| crate::semver::check()),
+    Step::new("sdk", |_| crate::sdk::check()),
+    Step::new("macos", |_| crate::macos::check()),
+    Step::new("deny", |_| crate::deny::check()),
+    Step::new("workflows", |_| crate::workflows::check()),
+    Step::new(BOARDS, |run| run.board_tests()),
+    Step::new("conformance", |_| conformance(true)),
 ];
 
 #[cfg(test)]

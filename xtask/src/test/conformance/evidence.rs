@@ -108,7 +108,7 @@ fn changed_since(file: &Path, started: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nextest::Case;
+    use crate::nextest::{Case, QUICK_SUFFIX};
     use crate::run::root;
 
     const ROW: &str = "POD-01";
@@ -185,6 +185,15 @@ mod tests {
         let pass = Case { source: "xtask/src/main.rs".into(), name: "a".into(), outcome: Outcome::Passed };
         let evidence = check(&root(), &claims(&["a"]), &default_tier.with("slow", u64::MAX, vec![pass]), true);
         assert!(evidence.unearned.is_empty() && evidence.errors.is_empty(), "{evidence:?}");
+    }
+
+    #[test]
+    fn test_that_the_quick_part_leaves_out_must_pass_later() {
+        let left = Case { source: "xtask/src/main.rs".into(), name: "a".into(), outcome: Outcome::Deselected };
+        for (outcome, errors) in [(Outcome::Passed, 0), (Outcome::Failed, 1)] {
+            let run = run(u64::MAX, &[("a", outcome)]).with(QUICK_SUFFIX, u64::MAX, vec![left.clone()]);
+            assert_eq!(check(&root(), &claims(&["a"]), &run, true).errors.len(), errors);
+        }
     }
 
     #[test]
