@@ -161,6 +161,16 @@ async function countsWorkloadsWithoutPods(page) {
   await until("no workload is listed", async () => (await listed.count()) === 0);
 }
 
+async function showsAnOfflineGateway(page) {
+  const variables = { MQTT_URL: "127.0.0.1:1", MQTT_CLIENT_ID: "edge", DATA_DIR: "/tmp" };
+  await createPod("bridge", "", { image: "mqtt-bridge", command: [], env: Object.entries(variables).map(([name, value]) => ({ name, value })) });
+  await expectText(page, "#pods a", "bridge", "1/1 ready");
+  await expectText(page, "#summary li", "default/bridge", "check MQTT_URL");
+
+  await api("DELETE", "/api/v1/namespaces/default/pods/bridge");
+  await until("the problem is gone", async () => (await page.locator("#summary li", { hasText: "default/bridge" }).count()) === 0);
+}
+
 async function boundsAFloodingLog(page) {
   await createPod("flood", "seq 20000; sleep 100000");
   await page.click("#pods a:has-text('flood')");
@@ -209,7 +219,8 @@ await withBrowser(async (browser) => {
   await desktop.close();
 
   const steps = [
-    followsALog, keepsMarkupAsText, showsTheStateOfABoard, countsWorkloadsWithoutPods, boundsAFloodingLog, recoversFromAnOutage, signsOut,
+    followsALog, keepsMarkupAsText, showsTheStateOfABoard, countsWorkloadsWithoutPods, showsAnOfflineGateway, boundsAFloodingLog,
+    recoversFromAnOutage, signsOut,
   ];
   for (const step of steps) await step(phone);
 });

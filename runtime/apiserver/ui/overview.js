@@ -11,6 +11,8 @@ import { loadWorkloads, workloadProblems } from "./workloads.js";
 const MAX_WARNINGS = 8;
 /** Maximum number of pods that the summary names. */
 const MAX_NAMED_PODS = 3;
+/** Age in milliseconds up to which a guest's warning is a problem. A lasting one is repeated within that time. */
+const GUEST_WARNING_AGE = 6 * 60_000;
 
 /** @type {(parts: Problem[], pods: Pod[]) => Child} */
 function summary(parts, pods) {
@@ -34,6 +36,20 @@ function summary(parts, pods) {
 /** @type {(event: ApiEvent) => string} */
 const lastSeen = (event) => event.lastTimestamp ?? event.metadata.creationTimestamp;
 
+/**
+ * Returns the current warnings of the guests. Their pods may be ready, like a gateway without its broker.
+ * @type {(events: ApiEvent[], pods: Pod[], now: string) => Problem[]}
+ */
+function guestProblems(events, pods, now) {
+  return events.flatMap((event) => {
+    const isCurrent = event.reason === "ContainerWarning" && Date.parse(now) - Date.parse(lastSeen(event)) < GUEST_WARNING_AGE;
+    // The events of a static pod have the UID from an annotation of its mirror pod.
+    const uid = event.involvedObject.uid ?? "";
+    const pod = isCurrent && pods.find(({ metadata }) => [metadata.uid, ...Object.values(metadata.annotations ?? {})].includes(uid));
+    return pod ? [{ tone: "warn", problem: `Pod ${podKey(pod)}, ${ago(lastSeen(event), now)}: ${event.message}` }] : [];
+  });
+}
+
 /** @type {(events: ApiEvent[], now: string) => Child} */
 function warningList(events, now) {
   const recent = events.toSorted((one, other) => lastSeen(other).localeCompare(lastSeen(one))).slice(0, MAX_WARNINGS);
@@ -56,11 +72,12 @@ export async function loadOverview(status) {
     tryJson("api/v1/events?fieldSelector=type%3DWarning"),
     loadWorkloads(),
   ]);
-  const lackingPods = workloadProblems(workloads, events instanceof ApiError ? [] : events.items);
+  const warnings = events instanceof ApiError ? [] : events.items;
+  const problems = [...workloadProblems(workloads, warnings), ...guestProblems(warnings, pods, status.now)];
   return () => {
     const sections = nodeSections(status, pods);
     const cpu = status.node.capacity?.cpu ?? "1";
-    show("summary", summary([...sections, ...lackingPods], pods));
+    show("summary", summary([...sections, ...problems], pods));
     show("pods", podList(pods, status, control("filter").value));
     show("usage", ...usageCharts(status.usage, parseFloat(cpu) / (cpu.endsWith("m") ? 1000 : 1), status.memory?.capacity));
     show("warnings", events instanceof ApiError ? h("p.muted", events.message) : warningList(events.items, status.now));

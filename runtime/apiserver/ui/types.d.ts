@@ -74,7 +74,10 @@ interface ContainerStatus {
   name: string; ready: boolean; restartCount: number; state?: ContainerState; lastState?: ContainerState;
 }
 interface Pod {
-  metadata: { name: string; namespace: string; uid: string; creationTimestamp?: string; deletionTimestamp?: string };
+  metadata: {
+    name: string; namespace: string; uid: string; creationTimestamp?: string; deletionTimestamp?: string;
+    annotations?: Record<string, string>;
+  };
   spec: { containers: Container[]; initContainers?: Container[]; ephemeralContainers?: Container[] };
   status?: {
     phase?: string; reason?: string; message?: string; podIP?: string; conditions?: Condition[];

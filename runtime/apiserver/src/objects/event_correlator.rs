@@ -20,6 +20,9 @@ const REFILL: Duration = Duration::from_mins(5);
 /// Capacity of each LRU cache: one for objects and one for groups of similar events. It fills 4,096 buckets.
 const CACHE_CAPACITY: usize = 3584;
 
+/// The reason of the events that guests raise. The node has limited them already, in a way that keeps lasting ones.
+pub(crate) const GUEST_REASON: &str = "ContainerWarning";
+
 /// The correlator's decision for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -54,6 +57,10 @@ pub(crate) struct Correlator {
 impl Correlator {
     /// Registers an event and returns how to record it.
     pub(crate) fn correlate(&mut self, now: Instant, event: EventFields<'_>) -> Verdict {
+        if event.type_and_reason[1] == GUEST_REASON {
+            return Verdict::Own;
+        }
+
         let group = hash(event.object.iter().chain(&event.type_and_reason).copied());
         let verdict = self.aggregate(now, group, hash([event.message]));
         if self.try_acquire(now, hash(event.object.iter().copied())) { verdict } else { Verdict::Dropped }
@@ -150,6 +157,7 @@ mod tests {
             (0..times).filter(|_| correlate(correlator, now, pod, "Pulled", "x") != Verdict::Dropped).count()
         };
         assert_eq!(count_accepted(&mut correlator, now, "noisy", 1000), 25);
+        assert_eq!(correlate(&mut correlator, now, "noisy", GUEST_REASON, "x"), Verdict::Own);
         assert_eq!(count_accepted(&mut correlator, now, "quiet", 1), 1);
         assert_eq!(count_accepted(&mut correlator, now + REFILL * 3, "noisy", 1000), 3);
         assert_eq!(count_accepted(&mut correlator, now + REFILL * 1000, "noisy", 1000), 25);

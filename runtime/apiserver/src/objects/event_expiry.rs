@@ -6,11 +6,14 @@ use futures_util::FutureExt as _;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::objects::Objects;
+use crate::objects::event_correlator::GUEST_REASON;
 use crate::resources::EVENTS;
 use crate::storage::{Key, Object, Snapshot, Storage, StorageError};
 
 /// Time to live of an event, as upstream.
 const EVENT_TTL: SignedDuration = SignedDuration::from_hours(1);
+/// Time for which a guest's warning counts as still occurring, because a lasting one is repeated within it.
+const GUEST_WARNING_TIME: SignedDuration = SignedDuration::from_mins(6);
 /// Maximum number of stored events. The oldest are deleted first.
 const MAX_EVENTS: usize = 1000;
 /// Number of new events between two garbage collections.
@@ -38,7 +41,7 @@ impl OldEvents {
         Some(earliest)
     }
 
-    /// Makes all events candidates.
+    /// Makes the events candidates, except for a limited number that still occur.
     fn read_all(&mut self, events: Snapshot) -> Result<(), StorageError> {
         let revision = events.revision;
         let mut candidates: Vec<Candidate> = Vec::with_capacity(events.len());
@@ -50,6 +53,10 @@ impl OldEvents {
 
         candidates.sort_unstable_by_key(|candidate| std::cmp::Reverse((candidate.last_seen, candidate.revision)));
         let earliest = candidates.last().map_or(Timestamp::MAX, |oldest| oldest.last_seen);
+
+        let now = Timestamp::now();
+        let current = candidates.partition_point(|candidate| candidate.last_seen > now);
+        candidates.drain(..current.min(MAX_EVENTS / 4));
         *self = Self { candidates, checked: Some((revision, earliest)) };
         Ok(())
     }
@@ -106,7 +113,11 @@ impl Objects {
 
 fn last_seen(event: &Object) -> Timestamp {
     let time = event.field("lastTimestamp").as_str().or_else(|| event.meta().creation_timestamp());
-    time.and_then(|time| time.parse().ok()).unwrap_or(Timestamp::MIN)
+    let time = time.and_then(|time| time.parse().ok()).unwrap_or(Timestamp::MIN);
+    match event.field("reason").as_str() {
+        Some(GUEST_REASON) => time.checked_add(GUEST_WARNING_TIME).unwrap_or(time),
+        _ => time,
+    }
 }
 
 #[cfg(test)]
@@ -114,6 +125,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test]
+    async fn guest_warning_outlasts_routine_events() {
+        for max_bytes in [50_000, usize::MAX] {
+            let objects = Objects::new(std::sync::Arc::new(crate::internal::evicting_memory(max_bytes)));
+            for index in 0..3 * MAX_EVENTS {
+                let name = index.to_string();
+                let (kind, reason) = if index == 0 { ("Warning", GUEST_REASON) } else { ("Normal", "Pulled") };
+                let event = json!({
+                    "lastTimestamp": Timestamp::now().to_string(), "metadata": {"name": name, "namespace": "a"},
+                    "reason": reason, "source": {"host": "node"}, "type": kind,
+                });
+                objects.insert(&EVENTS.key("a", &name), event).await.expect("stored");
+            }
+
+            assert!(objects.read(&EVENTS.key("a", "0")).await.expect("readable").is_some());
+            assert_eq!(objects.read(&EVENTS.key("a", "1")).await, Ok(None));
+        }
+    }
 
     #[tokio::test]
     async fn all_events_are_read_only_if_one_has_expired() {

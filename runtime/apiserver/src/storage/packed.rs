@@ -27,6 +27,8 @@ const HISTORY: usize = 1024;
 const HISTORY_BYTES: usize = 4 << 20;
 /// Size in bytes above which an object is evicted before all smaller ones.
 const LARGE: usize = 16 << 10;
+/// Number of revisions by which a warning outlasts the other events.
+const WARNING_LEAD: u64 = 10_000;
 
 /// Like [`Memory`](crate::Memory), for many objects that are rarely read, such as events.
 #[derive(Debug)]
@@ -102,7 +104,8 @@ impl State {
     fn victim(&self, kept: u64) -> Option<Record> {
         self.max_bytes.filter(|max| self.bytes > *max)?;
         let others = self.objects.iter().filter(|record| record.revision() != kept);
-        others.min_by_key(|record| (record.json_bytes() <= LARGE, record.revision())).cloned()
+        let rank = |record: &Record| record.revision() + if record.is_warning() { WARNING_LEAD } else { 0 };
+        others.min_by_key(|record| (record.json_bytes() <= LARGE, rank(record))).cloned()
     }
 }
 

@@ -13,8 +13,10 @@ use crate::json::{condition, is_equivalent, is_terminal, is_terminating, text};
 
 /// Number of restarts that are reported at once.
 const PROMPT_RESTARTS: i64 = 3;
-/// Minimum time between two reports of one series of events.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(3600);
+/// Minimum time between two reports of one series of events. The cluster deletes an event after an hour.
+const REPEAT_INTERVAL: Duration = Duration::from_mins(50);
+/// Number of a pod's series in that time beyond which a guest's warning is sent only if it recurs.
+const MAX_POD_SERIES: usize = 25;
 /// Reasons of the normal events that add nothing to a pod's status.
 const ROUTINE: [&str; 7] = ["Pulling", "Compiling", "Pulled", "Created", "Started", "Killing", "HandOver"];
 
@@ -140,7 +142,11 @@ impl EventFilter {
 
         let is_routine = event["type"] == "Normal" && ROUTINE.contains(&text(&event["reason"]));
         let is_repeated = self.0.iter().any(|(name, _)| event["metadata"]["name"] == *name);
-        event["involvedObject"]["kind"] != "Pod" || !(is_routine || is_repeated)
+
+        let pod = text(&event["involvedObject"]["name"]);
+        let of_pod = self.0.iter().filter(|(name, _)| name.rsplit_once('.').is_some_and(|(owner, _)| owner == pod));
+        let is_flood = event["reason"] == "ContainerWarning" && event["count"] == 1 && of_pod.count() >= MAX_POD_SERIES;
+        event["involvedObject"]["kind"] != "Pod" || !(is_routine || is_repeated || is_flood)
     }
 
     /// Records that the cluster has received an event.
@@ -242,5 +248,23 @@ mod tests {
         assert!(!filter.admits(&event("Warning", "BackOff"), now));
         assert!(filter.admits(&event("Warning", "Unhealthy"), now));
         assert!(filter.admits(&event("Warning", "BackOff"), now + REPEAT_INTERVAL));
+    }
+
+    #[test]
+    fn only_lasting_guest_warnings_pass_in_a_flood() {
+        let warning = |number: usize, count: u32| {
+            json!({
+                "metadata": {"name": format!("pod.{number}")}, "involvedObject": {"kind": "Pod", "name": "pod"},
+                "reason": "ContainerWarning", "count": count,
+            })
+        };
+        let now = Instant::now();
+        let mut filter = EventFilter::default();
+        for number in 0..MAX_POD_SERIES {
+            assert!(filter.admits(&warning(number, 1), now));
+            filter.sent(&warning(number, 1), now);
+        }
+
+        assert_eq!([1, 2].map(|count| filter.admits(&warning(99, count), now)), [false, true]);
     }
 }

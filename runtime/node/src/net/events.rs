@@ -1,4 +1,4 @@
-//! Rate limiting of a pod's network events. A guest or a client can cause any number of faults.
+//! Rate limiting of a pod's network events and of its guests' warnings. A guest or a client can cause any number of faults.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,6 +11,11 @@ use husk_core::io::PodUid;
 const SERIES_PER_REASON: usize = 3;
 /// Minimum interval between two events of a series.
 const PERIOD: Duration = Duration::from_secs(60);
+
+/// The reason of the events that guests raise. The event correlator does not limit them again.
+const GUEST_REASON: &str = "ContainerWarning";
+/// Number of different messages of a pod's guests, and the time for which each keeps its place unless it is repeated.
+const GUEST_SERIES: (usize, Duration) = (20, Duration::from_mins(6));
 
 /// The recent warnings of one pod.
 #[derive(Debug, Default)]
@@ -39,9 +44,12 @@ impl Warnings {
                 event.clone()
             });
         }
-        if self.series.iter().filter(|(event, _)| event.reason == reason).count() >= SERIES_PER_REASON {
-            let stale =
-                self.series.iter().position(|(event, published)| event.reason == reason && is_due(*published))?;
+
+        let (places, lifetime) = if reason == GUEST_REASON { GUEST_SERIES } else { (SERIES_PER_REASON, PERIOD) };
+        if self.series.iter().filter(|(event, _)| event.reason == reason).count() >= places {
+            let stale = (self.series.iter()).position(|(event, published)| {
+                event.reason == reason && now.saturating_since(*published) >= lifetime
+            })?;
             self.series.remove(stale);
         }
         let event = Event {

@@ -287,6 +287,25 @@ fn events_are_limited_per_reason_and_counted() {
 }
 
 #[test]
+fn repeated_guest_warnings_outlast_a_flood() {
+    let mut warnings = Warnings::default();
+    let pod = PodUid::from("pod");
+    let mut record = |second: u32, number: u32| {
+        let now = husk_core::Instant::ZERO + Duration::from_secs(second.into());
+        warnings.record(&pod, now, "ContainerWarning", format_args!("{number}")).map(|event| event.count)
+    };
+
+    let mut others = 0;
+    for second in 0..3600 {
+        others += record(second, 100 + second).unwrap_or(0);
+        if second % 300 == 0 {
+            assert!((0..8).all(|alarm| record(second, alarm) == Some(1 + second / 300)));
+        }
+    }
+    assert_eq!(others, 120);
+}
+
+#[test]
 fn source_range_annotation_restricts_a_load_balancer() {
     let metadata =
         "name: s, annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: '10.0.0.0/8, 192.0.2.0/28'}";

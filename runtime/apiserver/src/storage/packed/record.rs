@@ -72,6 +72,11 @@ impl Record {
         (&self.0[8..]).get_u32() as usize
     }
 
+    /// Returns whether the object is an event of the type `Warning`, which ends with the last phrase.
+    pub(super) fn is_warning(&self) -> bool {
+        self.0.ends_with(&[PHRASES.len() as u8 - 1])
+    }
+
     pub(super) fn key(&self) -> &[u8] {
         &self.0[PREFIX..][..(&self.0[12..]).get_u32() as usize]
     }
