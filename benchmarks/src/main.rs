@@ -13,6 +13,7 @@ mod logs;
 mod loop_disk;
 mod memory;
 mod network;
+mod outage;
 mod peers;
 mod pod_watch;
 mod running_agent;
@@ -58,12 +59,13 @@ enum Section {
     Wear,
     Bridge,
     Gateway,
+    Outage,
     Fleet,
     Weight,
     Ageing,
 }
 
-const SECTIONS: [(&str, Section); 22] = [
+const SECTIONS: [(&str, Section); 23] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -83,6 +85,7 @@ const SECTIONS: [(&str, Section); 22] = [
     ("wear", Section::Wear),
     ("bridge", Section::Bridge),
     ("gateway", Section::Gateway),
+    ("outage", Section::Outage),
     ("fleet", Section::Fleet),
     ("weight", Section::Weight),
     ("ageing", Section::Ageing),
@@ -126,7 +129,10 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         guests::build_named(&["hello-http"])?;
     } else if selected == [Section::Link] || selected == [Section::Jitter] {
         guests::build_named(&["crasher", "net-bench"])?;
-    } else if !matches!(selected[..], [Section::Fleet | Section::Wear | Section::Gateway | Section::Ageing]) {
+    } else if !matches!(
+        selected[..],
+        [Section::Fleet | Section::Wear | Section::Gateway | Section::Outage | Section::Ageing]
+    ) {
         guests::build_all_rust()?;
     }
     let release = target_dir().join("dist");
@@ -195,6 +201,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if selected.contains(&Section::Gateway) {
         gateway::measure(&husk)?;
+    }
+    if selected.contains(&Section::Outage) {
+        outage::measure(&husk)?;
     }
     if selected.contains(&Section::Fleet) {
         fleet.measure(&husk)?;

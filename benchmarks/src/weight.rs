@@ -1,7 +1,7 @@
 //! The CPU time, memory, flushes and wake-ups of an agent, beside those of another binary.
 
 pub(super) mod counters;
-mod gateway;
+pub(super) mod gateway;
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::path::Path;

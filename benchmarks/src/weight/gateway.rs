@@ -52,7 +52,7 @@ pub(super) fn measure(agent: &mut BenchAgent) -> Result<Column> {
 }
 
 /// Returns a pod on the host's network, with one volume.
-fn host_pod(image: &str, env: &[(&str, String)], mount_path: &str, mut volume: Value) -> Value {
+pub(crate) fn host_pod(image: &str, env: &[(&str, String)], mount_path: &str, mut volume: Value) -> Value {
     volume["name"] = "files".into();
 
     let mut pod = pod(image, &[image]);
@@ -75,7 +75,7 @@ fn check_ready(address: &str) -> Result<()> {
 }
 
 /// Starts a Modbus TCP server with one register, and returns its port.
-fn start_meter() -> Result<u16> {
+pub(crate) fn start_meter() -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
     thread::spawn(move || listener.incoming().map_while(Result::ok).for_each(|stream| drop(serve_meter(stream))));
