@@ -18,6 +18,8 @@ use husk_test_support::mqtt::{Account, Cloud, Publisher, ServerFiles, Service, W
 use husk_test_support::wait::Wait;
 use serde_json::json;
 
+use crate::ledger::{Ledger, crc};
+
 /// The bus loses or damages one response in this number.
 const LOSS_PERIOD: usize = 10;
 /// A rate in bit/s at which no connection lasts long enough for the largest message.
@@ -32,6 +34,8 @@ const WAIT: Wait = Wait::DEFAULT.timeout(Duration::from_secs(480)).interval(Dura
 pub struct LossyBus {
     /// The port for the Modbus client.
     pub port: u16,
+    /// The further meters on the line.
+    pub ledger: Arc<Ledger>,
     responses: Arc<AtomicUsize>,
 }
 
@@ -39,14 +43,17 @@ impl LossyBus {
     /// Forwards connections to the port `device`.
     pub fn start(device: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a listener");
-        let bus = Self { port: listener.local_addr().expect("an address").port(), responses: Arc::default() };
+        let port = listener.local_addr().expect("an address").port();
+        let ledger = Arc::new(Ledger::new());
+        let bus = Self { port, ledger: Arc::clone(&ledger), responses: Arc::default() };
 
         let responses = Arc::clone(&bus.responses);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let device = TcpStream::connect(("127.0.0.1", device)).expect("the device listens");
                 let responses = Arc::clone(&responses);
-                thread::spawn(move || carry(&client, &device, &responses));
+                let ledger = Arc::clone(&ledger);
+                thread::spawn(move || carry(&client, &device, &ledger, &responses));
             }
         });
         bus
@@ -58,23 +65,37 @@ impl LossyBus {
     }
 }
 
-fn carry(mut client: &TcpStream, mut device: &TcpStream, responses: &AtomicUsize) {
+fn carry(client: &TcpStream, mut device: &TcpStream, ledger: &Ledger, responses: &AtomicUsize) {
     let _ = client.set_nodelay(true).and(device.set_nodelay(true));
+    let respond = move |frame: &mut [u8]| {
+        match (responses.fetch_add(1, SeqCst) + 1) % (2 * LOSS_PERIOD) {
+            0 => return,
+            LOSS_PERIOD => frame[frame.len() / 2] ^= 1,
+            _ => {}
+        }
+        let _ = io::Write::write_all(&mut &*client, frame);
+    };
 
     thread::scope(|scope| {
         scope.spawn(move || {
-            let _ = io::copy(&mut client, &mut device);
+            let mut input = Vec::new();
+            for byte in io::BufReader::new(client).bytes().map_while(Result::ok) {
+                // Each request has eight bytes. An unplugged adapter can leave a part of one behind.
+                input.push(byte);
+                let Some(request) = input.last_chunk::<8>().filter(|request| crc(*request) == 0) else { continue };
+
+                match ledger.respond(request) {
+                    Some(mut response) => respond(&mut response),
+                    None => drop(device.write_all(request)),
+                }
+                input.clear();
+            }
             let _ = device.shutdown(Shutdown::Both);
         });
 
         let mut frame = [0; 256];
         while let Ok(length @ 1..) = device.read(&mut frame) {
-            match (responses.fetch_add(1, SeqCst) + 1) % (2 * LOSS_PERIOD) {
-                0 => continue,
-                LOSS_PERIOD => frame[length / 2] ^= 1,
-                _ => {}
-            }
-            let _ = client.write_all(&frame[..length]);
+            respond(&mut frame[..length]);
         }
         let _ = client.shutdown(Shutdown::Both);
     });

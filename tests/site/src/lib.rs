@@ -14,6 +14,8 @@ mod broker;
 mod card;
 #[cfg(feature = "field")]
 pub mod field;
+#[cfg(feature = "field")]
+pub mod ledger;
 mod meter;
 mod monitor;
 mod wait;

@@ -10,6 +10,7 @@ use fastrand::Rng;
 use husk_control_plane::Link;
 use husk_prerequisites::{MOSQUITTO, find_program, pymodbus};
 use husk_site::field::{Field, LossyBus, start_cloud};
+use husk_site::ledger::Ledger;
 use husk_site::{Broker, start_meter};
 use husk_test_support::husk::{root, share_code_cache};
 use husk_test_support::mqtt::Witness;
@@ -77,7 +78,7 @@ fn acknowledged_messages_arrive_over_a_dropping_link() {
             .replace("valueFrom: {fieldRef: {fieldPath: spec.nodeName}}", "value: gateway")
             .replace("      containers:", "      hostNetwork: true\n      containers:")
             .replace("interval: 1s", "interval: 200ms");
-        apply(&world, &manifest);
+        apply(&world, &Ledger::extend_map(&manifest));
     }
 
     let field = Field { witness: &witness, link: &link, cloud: &cloud };
@@ -90,6 +91,26 @@ fn acknowledged_messages_arrive_over_a_dropping_link() {
     world.start();
 
     collect(&mut world, &witness);
+    let acknowledged = witness.acknowledged();
     field.drain(&mut rng);
     assert!(bus.lost() > 0);
+
+    let delivered = cloud.record().messages;
+    println!("{:?}", bus.ledger.audit(&acknowledged, &delivered).expect("each value is right or reported"));
+    assert_audit_finds_faults(&bus.ledger, &acknowledged, &delivered);
+}
+
+/// Falsifies the third readings in several ways.
+fn assert_audit_finds_faults(ledger: &Ledger, acknowledged: &[String], delivered: &[String]) {
+    for (from, to, finding) in [
+        ("modbus/", "lost/", "is missing"),
+        (r#""b":"#, r#""a":"#, "wrong value"),
+        (r#""time":"2"#, r#""time":"3"#, "wrong time"),
+        (r#""values""#, r#""omitted""#, "polled"),
+    ] {
+        let falsify = |text: &String| if text.contains(r#""seq":3,"#) { text.replace(from, to) } else { text.clone() };
+        let falsified: Vec<_> = delivered.iter().map(falsify).collect();
+        let error = ledger.audit(acknowledged, &falsified).expect_err(finding);
+        assert!(format!("{error:#}").contains(finding), "{error:#}");
+    }
 }

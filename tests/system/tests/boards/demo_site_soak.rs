@@ -1,5 +1,5 @@
 //! The demo site under overlapping outages, re-plugging, power cuts and errors of its card.
-//! `HUSK_SEEDS=FIRST..END` selects the schedules.
+//! `HUSK_SEEDS=FIRST..END` selects the schedules, and `HUSK_FIRST_STAGE=1` ends each after its first stage.
 //!
 //! The pods reach the bridge through a [`Witness`], so the test knows exactly which messages were acknowledged. A power
 //! cut discards every write that the board has not flushed.
@@ -18,6 +18,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use husk_prerequisites::built;
 use husk_site::field::{Field, LossyBus, start_cloud};
+use husk_site::ledger::Ledger;
 use husk_site::{Forward, Options, Site, output, wait_until};
 use husk_test_support::mqtt::{Cloud, Witness};
 use husk_test_support::ports;
@@ -82,7 +83,7 @@ impl Soak {
         soak.site.wait_for_api().expect("the board boots");
 
         let edit = |manifest: String| {
-            (manifest.replace("mqtt://mqtt-bridge:1883", &format!("mqtt://{WITNESS}")))
+            (Ledger::extend_map(&manifest).replace("mqtt://mqtt-bridge:1883", &format!("mqtt://{WITNESS}")))
                 .replace("containerPort: 1883", "containerPort: 1883, hostPort: 1883")
                 .replace("interval: 1s", "interval: 200ms")
         };
@@ -110,7 +111,7 @@ impl Soak {
         self.site.uplink.redirect(self.site.broker.port());
         self.cloud.go_down();
         self.collect();
-        self.deliver();
+        self.audit();
         self.unordered.extend(self.witness.acknowledged());
 
         // The schedule must hit a backlog by itself.
@@ -274,6 +275,15 @@ impl Soak {
         assert!(waited.is_ok(), "acknowledged, but not delivered: {:#?}", lost());
     }
 
+    /// Waits for the delivery, and asserts that each polled value has arrived correctly or was reported as missing.
+    fn audit(&self) {
+        let acknowledged = self.witness.acknowledged();
+        self.deliver();
+
+        let totals = self.bus.ledger.audit(&acknowledged, &self.delivered()).expect("each value is right or reported");
+        println!("  coded values: {} delivered, {} reported as missing", totals.delivered, totals.reported);
+    }
+
     fn undelivered(&self) -> Vec<String> {
         let mut messages = self.witness.acknowledged();
         let delivered: HashSet<String> = self.delivered().into_iter().collect();
@@ -332,11 +342,16 @@ fn no_acknowledged_reading_is_lost() {
 
         let mut soak = Soak::start(&dir, seed);
         soak.endure_bad_link(seed);
+        if std::env::var_os("HUSK_FIRST_STAGE").is_some() {
+            continue;
+        }
+
         for step in schedule::draw(seed) {
             println!("  {step:?}");
             soak.perform(step);
         }
 
+        soak.audit();
         soak.assert_order();
         soak.assert_no_crash();
         assert!(soak.at_risk > 0, "no power cut hit a backlog");
