@@ -362,7 +362,8 @@ impl Driver {
                 let object = local.pod.to_pod();
                 let (meta, spec) = (core_meta(&object), core_spec(&object));
                 let pod = PodUid::from(meta.uid.as_str());
-                self.metrics.add_pod(&object, self.deps.users.assigns_range(&object));
+                self.deps.devices.declare(&object);
+self.metrics.add_pod(&object, self.deps.users.assigns_range(&object));
                 self.deps.images.reserve(&pod, local.image_names().collect());
                 match self.pods.entry(pod.clone()) {
                     Entry::Occupied(known) => {

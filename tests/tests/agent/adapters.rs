@@ -161,6 +161,33 @@ fn pods_wait_for_late_adapter_after_any_start() {
 
 // spec: RES-14
 #[test]
+fn optional_adapter_delays_no_start() {
+    let mut world = World::without_agent(&[]);
+    world.configure(&json!({"husk": {"devices": {BUS: {"path": world.path("tty")}}}}).to_string());
+    let write = |world: &World, name: &str| {
+        let mut pod = manifest(world, name, RESPONDER, BUS);
+        pod["metadata"]["annotations"] = json!({"husk.dev/optional-peripherals": "true"});
+        write_manifest(world, "meter.json", &pod.to_string());
+    };
+
+    write(&world, "old");
+    world.start();
+    world.wait_until_running("old-edge-7");
+    world.event("edge-7", "DeviceUnavailable", BUS);
+
+    world.kill();
+    world.start();
+    world.pod_until("old-edge-7", |pod| {
+        restarts(pod) == 1 && pod["status"]["containerStatuses"][0]["state"]["running"].is_object()
+    });
+
+    write(&world, "new");
+    world.wait_until_running("new-edge-7");
+    Adapter::plug(&world, "tty").wait_for_response(&mut world);
+}
+
+// spec: RES-14
+#[test]
 fn handle_works_again_after_each_replug() {
     let (mut world, mut adapter) = start_meter(RESPONDER);
     for _ in 0..3 {

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::preflight::PreflightError;
 use super::tls_volumes;
+use crate::host::peripherals;
 use crate::net::{server, tls, udp};
 
 /// Returns the errors in a pod's annotations that would keep a container from starting on any node, and those in
@@ -34,6 +35,9 @@ pub fn annotation_errors(pod: &Pod) -> Vec<PreflightError> {
     }
 
     // These messages name their annotation.
+    if let Err(message) = peripherals::are_optional(pod) {
+        add("metadata.annotations".into(), message);
+    }
     for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
         if let Err(message) = server::config(pod, container) {
             add("metadata.annotations".into(), message);

@@ -69,7 +69,7 @@ pub(crate) async fn check(
                 continue;
             }
 
-            for (device, message) in deps.devices.unavailable_claims(container).await {
+            for (device, message) in deps.devices.unavailable_claims(pod, container).await {
                 found.push(PreflightError { field: format!("{field}.resources.limits[{device}]"), message });
             }
             let name = container.image.as_deref().unwrap_or_default();

@@ -123,7 +123,7 @@ impl Start {
         config.tty = container.tty.unwrap_or(false);
         config.cpu = allocated.as_ref().map(shares::of_container).unwrap_or_default();
         config.pod = share.map(|share| share.with_quotas(sandbox.quotas()));
-        config.devices = deps.devices.claimed_by(&container)?;
+        config.devices = deps.devices.claimed_by(&pod, &container)?;
         config.fuel_budget = allocated.as_ref().and_then(shares::fuel_budget);
         config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);
         config.memory_throttle = throttle;

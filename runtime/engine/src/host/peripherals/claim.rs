@@ -10,7 +10,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::hardware::Hardware;
-use super::peripheral::{Holder, Kind, Peripheral, State};
+use super::peripheral::{Holder, Kind, Need, Peripheral, State};
 
 /// Timeout for a previous holder's hardware call to return, both when releasing a peripheral and when claiming it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ impl Claims {
     /// Claims and opens peripherals.
     ///
     /// # Errors
-    /// Fails if any of them is unavailable, in which case none is claimed.
+    /// Fails if one of them is in use, or is required and unavailable, in which case none is claimed.
     pub(crate) async fn take(peripherals: Vec<Peripheral>, threads: Handle) -> Result<Self, ClaimError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let id = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -57,6 +57,7 @@ impl Claims {
             let opening = device.clone();
             let opened = claims.threads.spawn_blocking(move || {
                 let opened = opening.ensure_open(&mut state).map(drop);
+                let opened = if opening.1 == Need::Optional { Ok(()) } else { opened };
                 if opened.is_ok() {
                     state.holder = Some(Holder { id, runtime: Handle::current() });
                 }

@@ -64,7 +64,14 @@ type Probe = dyn Fn() -> Result<(), String> + Send + Sync;
 
 /// A peripheral of the node. Clones refer to the same peripheral.
 #[derive(Clone)]
-pub struct Peripheral(Arc<Inner>);
+pub struct Peripheral(Arc<Inner>, pub(super) Need);
+
+/// Whether a claim through a handle fails if the peripheral cannot be opened.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Need {
+    Required,
+    Optional,
+}
 
 struct Inner {
     kind: Kind,
@@ -148,7 +155,7 @@ impl Peripheral {
 
     fn from_parts(kind: Kind, name: String, open: Box<Open>, probe: Option<Box<Probe>>) -> Self {
         let state = Arc::new(Mutex::new(State { hardware: None, holder: None, last_reopen: None }));
-        Self(Arc::new(Inner {
+        let inner = Inner {
             kind,
             name,
             open,
@@ -156,7 +163,15 @@ impl Peripheral {
             state,
             health: Health::default().into(),
             baud_rate: Default::default(),
-        }))
+        };
+        Self(Arc::new(inner), Need::Required)
+    }
+
+    /// Returns a handle with which a container also starts while the peripheral is unplugged.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn optional(self) -> Self {
+        Self(self.0, Need::Optional)
     }
 
     /// Records the baud rate of a serial port. Only the first call has an effect.

@@ -3,7 +3,7 @@
 //! The node's configuration names a peripheral, and a container claims it in `resources.limits`. The core accounts for
 //! peripherals as it does for CPUs, so that no two pods get the same one. The engine opens them and returns them to
 //! their safe state when the container exits. This module periodically checks that they are present, because a missing
-//! one cannot be allocated.
+//! one cannot be allocated unless a pod has declared it optional.
 
 pub(crate) mod can;
 pub mod config;
@@ -22,7 +22,7 @@ use husk_core::spec::ResourceList;
 use husk_engine::internal::can::DOMAIN as CAN_DOMAIN;
 use husk_engine::{Peripheral, PeripheralKind};
 use husk_util::internal::{SmallMap, idle};
-use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -38,6 +38,17 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The environment variable with the baud rates of a container's serial ports, such as `rs485=9600,modem=115200`.
 const SERIAL_VARIABLE: &str = "HUSK_SERIAL";
+
+/// The annotation of a pod whose containers also start while their peripherals are unavailable.
+const OPTIONAL_ANNOTATION: &str = "husk.dev/optional-peripherals";
+
+/// Returns the value of a pod's [`OPTIONAL_ANNOTATION`].
+pub(crate) fn are_optional(pod: &Pod) -> Result<bool, String> {
+    let value = pod.metadata.annotations.as_ref().and_then(|annotations| annotations.get(OPTIONAL_ANNOTATION));
+    let Some(value) = value else { return Ok(false) };
+
+    value.parse().map_err(|_| format!("{OPTIONAL_ANNOTATION} cannot be {value:?}; use \"true\" or \"false\""))
+}
 
 /// Lists the serial ports among `claimed` in a container's environment, unless the pod sets the variable itself.
 pub(crate) fn add_serial_variable(env: &mut Vec<(String, String)>, claimed: &[Peripheral]) {
@@ -61,6 +72,8 @@ struct Inner {
     all: SmallMap<String, Peripheral>,
     /// The unavailable peripherals, each with the reason.
     unusable: watch::Sender<BTreeMap<String, String>>,
+    /// The peripherals that a pod has declared optional.
+    optional: Mutex<Vec<String>>,
     /// Checks that have not completed.
     checks: Mutex<SmallMap<String, PendingCheck>>,
 }
@@ -76,7 +89,7 @@ impl Peripherals {
     pub fn new(devices: impl IntoIterator<Item = Peripheral>) -> Self {
         let all = devices.into_iter().map(|device| (device.name().to_owned(), device)).collect();
         let unusable = watch::Sender::new(BTreeMap::new());
-        Self(Arc::new(Inner { all, unusable, checks: Mutex::default() }))
+        Self(Arc::new(Inner { all, unusable, optional: Mutex::default(), checks: Mutex::default() }))
     }
 
     /// Checks which peripherals are available and puts unclaimed ones in their safe state. Does not wait for one that
@@ -163,10 +176,27 @@ impl Peripherals {
         self.0.all.keys().map(|name| (name.clone(), Quantity::new(1, Notation::Decimal))).collect()
     }
 
-    /// Returns the allocatable amounts: 1 for an available peripheral and 0 for an unavailable one.
+    /// Keeps the optional peripherals of a pod allocatable. That outlasts the pod, so that a cluster's scheduler, which
+    /// ignores the annotation, can place its successor.
+    pub(crate) fn declare(&self, pod: &Pod) {
+        let Some(spec) = pod.spec.as_ref().filter(|_| are_optional(pod) == Ok(true)) else { return };
+
+        for name in spec.init_containers.iter().flatten().chain(&spec.containers).flat_map(claims) {
+            if self.0.all.get(name).is_some() && !self.is_optional(name) {
+                self.0.optional.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
+                self.0.unusable.send_if_modified(|unusable| unusable.contains_key(name));
+            }
+        }
+    }
+
+    fn is_optional(&self, name: &str) -> bool {
+        self.0.optional.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|other| other == name)
+    }
+
+    /// Returns the allocatable amounts: 1 for an available or optional peripheral, and 0 for any other.
     pub fn allocatable(&self) -> ResourceList {
         let unusable = self.0.unusable.borrow();
-        let usable = |name: &String| i64::from(!unusable.contains_key(name));
+        let usable = |name: &String| i64::from(!unusable.contains_key(name) || self.is_optional(name));
         self.0.all.keys().map(|name| (name.clone(), Quantity::new(usable(name), Notation::Decimal))).collect()
     }
 
@@ -174,21 +204,23 @@ impl Peripherals {
     ///
     /// # Errors
     /// Fails if the node has no such peripheral. The message lists those that it has.
-    pub(crate) fn claimed_by(&self, container: &Container) -> Result<Vec<Peripheral>, String> {
+    pub(crate) fn claimed_by(&self, pod: &Pod, container: &Container) -> Result<Vec<Peripheral>, String> {
         claims(container)
             .map(|name| match self.0.all.get(name) {
+                Some(device) if are_optional(pod)? => Ok(device.clone().optional()),
                 Some(device) => Ok(device.clone()),
                 None => Err(self.unknown_peripheral_message(name)),
             })
             .collect()
     }
 
-    /// Returns the name and the reason for each claimed peripheral that is unknown or unavailable.
-    pub(crate) async fn unavailable_claims(&self, container: &Container) -> Vec<(String, String)> {
+    /// Returns the name and the reason for each claimed peripheral that is unknown, or required and unavailable.
+    pub(crate) async fn unavailable_claims(&self, pod: &Pod, container: &Container) -> Vec<(String, String)> {
         let mut unavailable_claims = Vec::new();
         for name in claims(container) {
             let problem = match self.0.all.get(name) {
                 None => Some(self.unknown_peripheral_message(name)),
+                Some(_) if are_optional(pod) == Ok(true) => None,
                 Some(device) => {
                     self.outcome(name, self.start_check(device), Instant::now() + CHECK_TIMEOUT).await.err()
                 }
@@ -270,7 +302,7 @@ mod tests {
     async fn container_gets_the_devices_it_claims() {
         let devices = Peripherals::new([device("a", Arc::new(true.into())), device("b", Arc::new(false.into()))]);
         let labels = |limits| {
-            let claimed = devices.claimed_by(&container(limits));
+            let claimed = devices.claimed_by(&Pod::default(), &container(limits));
             claimed.map(|claimed| claimed.iter().map(|device| device.label().to_owned()).collect::<Vec<_>>())
         };
         assert_eq!(
@@ -284,7 +316,7 @@ mod tests {
             "{unknown}"
         );
         let unavailable_claims = devices
-            .unavailable_claims(&container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1})))
+            .unavailable_claims(&Pod::default(), &container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1})))
             .await;
         let names: Vec<_> = unavailable_claims.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["adc.husk.dev/b", "spi.husk.dev/c"]);
