@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 use std::rc::Rc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mqttbytes::v4::Publish;
 
@@ -119,7 +119,7 @@ impl Commands {
         let register = &device.registers[index];
         let words = encode(device, register, fields.require("value")?.text()?, values)?;
 
-        let time = fields.require("time")?.parse("RFC 3339 in UTC, or seconds since 1970", parse_time)?;
+        let time = fields.require("time")?.parse("RFC 3339 with a time zone, or seconds since 1970", parse_time)?;
         if time.abs_diff(now.wall) > self.max_age {
             return Err(Rejection::Stale);
         }
@@ -194,8 +194,22 @@ fn parse_time(text: &str) -> Option<Duration> {
     match text.parse::<f64>() {
         Ok(milliseconds @ MIN_MILLISECONDS..) => Some(Duration::from_millis(milliseconds as u64)),
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        Err(_) => humantime::parse_rfc3339(text).ok()?.duration_since(UNIX_EPOCH).ok(),
+        Err(_) => parse_rfc3339(text)?.duration_since(UNIX_EPOCH).ok(),
     }
+}
+
+/// Parses a time that ends in `Z` or in an offset such as `+02:00` or `-0330`.
+fn parse_rfc3339(text: &str) -> Option<SystemTime> {
+    let Some(sign) = text.rfind(['+', '-']).filter(|&position| position > "2000-01-01".len()) else {
+        return humantime::parse_rfc3339(text).ok();
+    };
+
+    let digits = text[sign + 1..].replacen(':', "", 1);
+    let number: u64 = digits.parse().ok().filter(|number| digits.len() == 4 && *number < 2400 && number % 100 < 60)?;
+    let offset = Duration::from_secs(number / 100 * 3600 + number % 100 * 60);
+
+    let local = humantime::parse_rfc3339(&format!("{}Z", &text[..sign])).ok()?;
+    if text[sign..].starts_with('+') { local.checked_sub(offset) } else { local.checked_add(offset) }
 }
 
 #[cfg(test)]
@@ -229,7 +243,7 @@ mod tests {
             (command("w", "71"), "MAX_WRITE_AGE"),
             (command("w", "54"), "container's start"),
             (command("w", "null"), "RFC 3339"),
-            (command("w", "\"1970-01-01T00:01:00+02:00\""), "UTC"),
+            (command("w", "\"1970-01-01T00:01:00\""), "time zone"),
         ] {
             let error = admit(&mut commands, &message, 5, 60).unwrap_err();
             assert!(error.contains(reason), "{error}");
@@ -237,6 +251,8 @@ mod tests {
 
         assert_eq!(admit(&mut commands, &command("w", "\"1970-01-01T00:00:57Z\""), 5, 60), Ok(12));
         assert_eq!(admit(&mut commands, &command("w", "\"1970-01-01T00:00:58.5+00:00\""), 5, 60), Ok(13));
+        assert_eq!(admit(&mut commands, &command("w", "\"1970-01-01T02:00:59+02:00\""), 5, 60), Ok(14));
+        assert_eq!(parse_time("1970-01-01T00:00:00.5-0330"), Some(Duration::from_millis(12_600_500)));
     }
 
     fn message(payload: &str) -> Publish {

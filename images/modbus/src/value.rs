@@ -1,6 +1,7 @@
 //! Converts between the 16-bit words of a device and values. A coil or a discrete input is one word, 0 or 1.
 
 use crate::map::{BitField, Kind, Order, Register};
+use crate::yaml;
 
 /// The largest magnitude up to which an `f64` represents every integer.
 const MAX_EXACT: f64 = (1_u64 << 53) as f64;
@@ -40,6 +41,8 @@ pub(crate) enum DecodeError {
     NotAvailable,
     #[error("the scale factor is not from -10 to 10")]
     ScaleFactor,
+    #[error("the scale factor changed during the poll")]
+    FactorChanged,
 }
 
 /// Returns the register with the value of its scale factor folded into its constant scale.
@@ -60,7 +63,10 @@ pub(crate) fn with_factor(register: &Register, factor: &Value) -> Result<Registe
 pub(crate) fn decode(register: &Register, words: &[u16]) -> Result<Value, DecodeError> {
     let words = reorder(register, words.to_vec());
     let bits = words.iter().fold(0, |bits, &word| (bits << 16) | u64::from(word));
-    if register.not_available.contains(&bits) {
+
+    // The first byte shows whether a string is empty.
+    let pattern = if register.kind == Kind::Text { (words[0] >> 8).into() } else { bits };
+    if register.not_available.contains(&pattern) {
         return Err(DecodeError::NotAvailable);
     }
 
@@ -102,7 +108,10 @@ pub(crate) fn encode(register: &Register, text: &str) -> Result<Vec<u16>, Encode
 
     let mut bytes = match register.kind {
         Kind::Bit(_) => return Err(EncodeError::ReadOnly),
-        Kind::Bool => vec![0, text.parse::<bool>().map_err(|_| EncodeError::WrongType("true or false"))?.into()],
+        Kind::Bool => {
+            let state = yaml::lookup(&[("true|on", 1), ("false|off", 0)], text).or_else(|| text.parse().ok());
+            vec![0, state.filter(|&state| state <= 1).ok_or(EncodeError::WrongType("true, false, 1 or 0"))?]
+        }
         Kind::Text if text.len() > length => return Err(EncodeError::Overflow),
         Kind::Text => text.as_bytes().to_vec(),
         Kind::Unsigned | Kind::Signed | Kind::Float => {
@@ -225,6 +234,17 @@ mod tests {
             ("type: S32, notAvailable: standard", &[0xffff; 2], "-1"),
             ("type: U64, notAvailable: standard, scale: 0.001", &[0xffff; 4], "not available"),
             ("type: int32, order: CDAB, notAvailable: [-9, 0X7FFFFFFF]", &[0xffff, 0x7fff], "not available"),
+            ("type: acc16, notAvailable: standard", &[0], "not available"),
+            ("type: acc32, notAvailable: standard", &[0; 2], "not available"),
+            ("type: ACC64, notAvailable: standard", &[0; 4], "not available"),
+            ("type: uint32, notAvailable: standard", &[0; 2], "0"),
+            ("type: enum16, notAvailable: standard", &[0xffff], "not available"),
+            ("type: bitfield32, bits: 3, notAvailable: standard", &[0xffff; 2], "not available"),
+            ("type: bit, bit: 0, notAvailable: standard", &[0xffff], "not available"),
+            ("type: bool, notAvailable: standard", &[0xffff], "not available"),
+            ("type: float32, notAvailable: standard", &[0x7fc0, 0], "not available"),
+            ("type: string, count: 5, notAvailable: standard", &[0; 5], "not available"),
+            ("type: string, count: 5, notAvailable: standard", &[0x4100, 0, 0, 0, 0], "\"A\""),
             ("type: float, notAvailable: 230.1", &[0x4366, 0x199a], "not available"),
             ("data_type: FLOAT32, byte_order: CDAB, unit: V, description: L1", &[0x199a, 0x4366], "230.1"),
             ("type: f32, count: 2, wordOrder: DC BA, interval: 5 min", &[0x9a19, 0x6643], "230.1"),
@@ -233,6 +253,13 @@ mod tests {
             let result = decode(&register(fields), words);
             assert_eq!(result.map_or_else(|error| error.to_string(), |value| value.to_string()), *expected, "{fields}");
         }
+    }
+
+    #[test]
+    fn booleans_are_written_as_words_or_digits() {
+        let words =
+            ["1", "ON", "0", "false", "2", "-1"].map(|text| encode(&register("writable: true, type: bool"), text));
+        assert_eq!(words.map(|words| Some(words.ok()?[0])), [Some(1), Some(1), Some(0), Some(0), None, None]);
     }
 
     #[test]

@@ -104,8 +104,7 @@ impl Node {
 
     /// Returns the value of a key, if this is a mapping that has it.
     pub(crate) fn get(&self, name: &str) -> Option<&Self> {
-        let Content::Mapping(entries) = &self.content else { return None };
-        entries.as_chunks().0.iter().find_map(|[key, node]| is_same_word(name, key.scalar()?).then_some(node))
+        self.entries()?.iter().find_map(|[key, node]| is_same_word(name, key.scalar()?).then_some(node))
     }
 
     pub(crate) fn scalar(&self) -> Option<&str> {
@@ -115,6 +114,26 @@ impl Node {
         }
     }
 
+    /// Returns the entries, if this is a list.
+    pub(crate) fn items(&self) -> Option<&[Self]> {
+        if let Content::List(items) = &self.content { Some(items) } else { None }
+    }
+
+    /// Returns the keys with their values, if this is a mapping.
+    pub(crate) fn entries(&self) -> Option<&[[Self; 2]]> {
+        if let Content::Mapping(entries) = &self.content { Some(entries.as_chunks().0) } else { None }
+    }
+
+    /// Returns a scalar in the same line.
+    pub(crate) fn with_text(&self, text: &str) -> Self {
+        Self { content: Content::Scalar(text.into()), ..*self }
+    }
+
+    /// Returns a mapping in the same line.
+    pub(crate) fn with_entries(&self, entries: &[[Self; 2]]) -> Self {
+        Self { content: Content::Mapping(entries.as_flattened().into()), ..*self }
+    }
+
     /// Returns the fields of a mapping whose keys are unique and all in `known`.
     pub(crate) fn fields(&self, known: &[&'static str]) -> Result<Fields<'_>> {
         self.fields_with_aliases(known, &[])
@@ -122,12 +141,12 @@ impl Node {
 
     /// Like [`fields`](Self::fields), with a table of other spellings for [`lookup`].
     pub(crate) fn fields_with_aliases(&self, known: &[&'static str], aliases: &[(&str, &str)]) -> Result<Fields<'_>> {
-        let Content::Mapping(entries) = &self.content else {
+        let Some(entries) = self.entries() else {
             return Err(self.error(format!("expected a mapping with the fields {}", known.join(", "))));
         };
 
         let mut fields = Fields { node: self, fields: Vec::new() };
-        for [key, node] in entries.as_chunks().0 {
+        for [key, node] in entries {
             let name = key.scalar().unwrap_or_default();
             let find = |name: &str| known.iter().copied().find(|known| is_same_word(known, name));
             let Some(name) = find(name).or_else(|| find(lookup(aliases, name)?)) else {
@@ -184,10 +203,7 @@ impl<'a> Field<'a> {
     }
 
     pub(crate) fn list(self) -> Result<&'a [Node]> {
-        match &self.node.content {
-            Content::List(items) => Ok(items),
-            _ => Err(self.error("is not a list; start each entry with `- `")),
-        }
+        self.node.items().ok_or_else(|| self.error("is not a list; start each entry with `- `"))
     }
 
     /// Returns the entries of a list, or else the field itself.

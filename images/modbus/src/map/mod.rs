@@ -1,6 +1,7 @@
 //! The register map: the devices to poll, and the meaning of their registers.
 
 mod file;
+mod foreign;
 mod parse;
 mod register;
 mod source;
@@ -78,10 +79,10 @@ impl Device {
     }
 }
 
-/// The way to rule out a late RTU response after an unanswered request.
+/// The way to rule out a late response after an unanswered request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Resync {
-    /// Sends the diagnostic request Return Query Data, and pauses only if the device ignores it.
+    /// Sends a request with a different kind of response, and pauses only if the device ignores it.
     Echo,
     Pause,
 }
@@ -98,7 +99,7 @@ pub(crate) enum Endpoint {
 impl Endpoint {
     /// Parses the value of the device field `kind`.
     pub(crate) fn parse(kind: &str, text: &str) -> Option<Self> {
-        let address = || Address::parse(text.trim_start_matches("tcp://"), 502);
+        let address = || Address::parse(text.trim_start_matches("tcp://").trim_end_matches('/'), 502);
         match kind {
             "serial" => {
                 let port = text.trim_start_matches("serial.husk.dev/");

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::register::{self, INHERITED_FIELDS, Inherited};
 use super::spelling::{self, BOOLEANS, FIELD_ALIASES, duration};
-use super::{Device, Endpoint, Map, Register, Resync, WriteFunction};
+use super::{Device, Endpoint, Map, Register, Resync, WriteFunction, foreign};
 use crate::yaml::{self, Field, Fields, Node, Result};
 
 const MAX_DEVICES: usize = 256;
@@ -37,7 +37,8 @@ impl Mode {
 pub(super) fn parse(text: &str, claims: Option<&[String]>, mode: Mode) -> Result<Map> {
     let root = yaml::parse(text)?;
     let mut map = Map::new();
-    for node in root.fields(&["devices"])?.require("devices")?.list()? {
+    let devices = || root.fields_with_aliases(&["devices"], &[("modbus", "devices")])?.require("devices")?.list();
+    for node in root.items().map_or_else(devices, Ok)? {
         let device = device(node, claims, mode).and_then(|device| check_fit(node, device, &map));
         map.extend(mode.filter(device)?.map(Rc::new));
     }
@@ -62,6 +63,7 @@ fn check_fit(node: &Node, device: Device, map: &Map) -> Result<Device> {
 }
 
 fn device(node: &Node, claims: Option<&[String]>, mode: Mode) -> Result<Device> {
+    let node = &foreign::device(node)?;
     let known = [DEVICE_FIELDS, ENDPOINT_FIELDS, TIMING_FIELDS, INHERITED_FIELDS].concat();
     let fields = node.fields_with_aliases(&known, FIELD_ALIASES)?;
     let endpoint = endpoint(node, &fields, claims)?;
@@ -83,7 +85,7 @@ fn device(node: &Node, claims: Option<&[String]>, mode: Mode) -> Result<Device> 
         ..default
     };
 
-    device.registers = registers(&fields, device.max_count, mode)?;
+    device.registers = registers(&fields, &device, mode)?;
     if mode == Mode::Salvage {
         device.registers.iter_mut().for_each(|register| register.writable = None);
     }
@@ -107,8 +109,6 @@ fn endpoint(node: &Node, fields: &Fields<'_>, claims: Option<&[String]>) -> Resu
 
     if endpoint.is_rtu() {
         fields.forbid(&["checkHeader"], "`tcp`")?;
-    } else {
-        fields.forbid(&["resync"], "`serial` and `rtuOverTcp`")?;
     }
     Ok(endpoint)
 }
@@ -116,7 +116,7 @@ fn endpoint(node: &Node, fields: &Fields<'_>, claims: Option<&[String]>) -> Resu
 /// A register with its unresolved field `scaleFactor`.
 type Entry<'a> = (Register, Option<Field<'a>>);
 
-fn registers(fields: &Fields<'_>, max_count: u16, mode: Mode) -> Result<Vec<Register>> {
+fn registers(fields: &Fields<'_>, &Device { unit, max_count, .. }: &Device, mode: Mode) -> Result<Vec<Register>> {
     let inherited = Inherited::DEFAULT.overridden_by(fields)?;
     let list = fields.require("registers")?;
     let wrong_length = || list.error(&format!("must have from 1 to {MAX_REGISTERS} entries"));
@@ -124,8 +124,13 @@ fn registers(fields: &Fields<'_>, max_count: u16, mode: Mode) -> Result<Vec<Regi
         return Err(wrong_length());
     }
 
-    let mut entries: Vec<Entry<'_>> = Vec::new();
+    let mut nodes = Vec::new();
     for node in list.list()? {
+        nodes.extend(mode.filter(foreign::register(node, unit))?);
+    }
+
+    let mut entries: Vec<Entry<'_>> = Vec::new();
+    for node in &nodes {
         let entry = register::parse(node, inherited).and_then(|(register, factor)| {
             if entries.iter().any(|(other, _)| other.name == register.name) {
                 return Err(node.error(format!("two registers are named {}; rename one", register.name)));

@@ -149,9 +149,12 @@ fn bit_field(field: Field<'_>, count: u16) -> Result<BitField> {
 
 /// Returns the bit patterns that stand for a missing value.
 fn not_available(fields: &Fields<'_>, field: Option<Field<'_>>, kind: Kind, count: u16) -> Result<Vec<u64>> {
-    let Some(field) = field.filter(|_| kind != Kind::Text) else {
-        return fields.forbid(&["notAvailable"], "numbers and booleans").map(|()| Vec::new());
-    };
+    let Some(field) = field else { return Ok(Vec::new()) };
+
+    let is_standard = |field: Field<'_>| field.choice(&[("standard", ())]).is_ok();
+    if kind == Kind::Text && !field.items().into_iter().all(is_standard) {
+        return fields.forbid(&["notAvailable"], "numbers and booleans, unless it is `standard`").map(|()| Vec::new());
+    }
 
     let items = field.items();
     if items.len() > MAX_NOT_AVAILABLE {
@@ -166,27 +169,41 @@ fn not_available(fields: &Fields<'_>, field: Option<Field<'_>>, kind: Kind, coun
         "`standard`, or an unscaled value of the register's type such as 0x8000 or -1"
     };
 
-    let size = 1_i128 << (16 * count);
     let mut patterns = Vec::new();
     for item in items {
-        patterns.extend(item.parse(expected, |text| match kind {
-            _ if text.eq_ignore_ascii_case("standard") => match kind {
-                Kind::Signed => Some(Some((size / 2) as u64)),
-                Kind::Unsigned => Some(Some((size - 1) as u64)),
-                _ => Some(None),
-            },
+        if is_standard(item) {
+            patterns.extend(standard_patterns(fields, kind, count));
+            continue;
+        }
+
+        let size = 1_i128 << (16 * count);
+        patterns.push(item.parse(expected, |text| match kind {
             _ if is_inherited => None,
             Kind::Float if !text.contains(['x', 'X']) => {
                 let number: f64 = text.parse().ok()?;
-                Some(Some(if count == 2 { (number as f32).to_bits().into() } else { number.to_bits() }))
+                Some(if count == 2 { (number as f32).to_bits().into() } else { number.to_bits() })
             }
             _ => {
                 let number = yaml::integer(text).filter(|number| (-size / 2..size).contains(number))?;
-                Some(Some(number.rem_euclid(size) as u64))
+                Some(number.rem_euclid(size) as u64)
             }
         })?);
     }
     Ok(patterns)
+}
+
+/// Returns SunSpec's patterns for a missing value. Some devices treat accumulators like other unsigned integers.
+fn standard_patterns(fields: &Fields<'_>, kind: Kind, count: u16) -> Vec<u64> {
+    let is_zero_missing =
+        fields.get("type").is_some_and(|field| field.choice(&[("acc16|acc32|acc64|ipaddr", ())]).is_ok());
+    let ones = || u64::MAX >> (64 - 16 * count);
+    match kind {
+        Kind::Text => vec![0],
+        Kind::Float => vec![if count == 2 { 0x7fc0 << 16 } else { 0x7ff8 << 48 }],
+        Kind::Signed => vec![ones() / 2 + 1],
+        Kind::Unsigned if is_zero_missing => vec![0, ones()],
+        Kind::Unsigned | Kind::Bit(_) | Kind::Bool => vec![ones()],
+    }
 }
 
 fn on_change(fields: &Fields<'_>, inherited: Inherited<'_>) -> Result<Option<OnChange>> {

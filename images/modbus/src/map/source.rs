@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use guest_support::node;
+use guest_support::alarm::Alarm;
 use husk_guest::{info, warn};
 
 use super::file::Error;
@@ -16,8 +16,6 @@ const COPY: &str = "last-good-map.yaml";
 
 const PREVIOUS_MAP: &str = "the previous map stays in use";
 
-/// Interval at which the event about a wrong map is repeated, because events expire.
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The map file, and the copy of its latest valid version.
@@ -28,7 +26,7 @@ pub(crate) struct MapSource {
     awaited_copy: Option<MapFile>,
     /// The mistake in the file.
     problem: Option<String>,
-    warn_at: Duration,
+    alarm: Alarm,
     unsaved: Option<Vec<u8>>,
     save_at: Duration,
 }
@@ -41,7 +39,7 @@ impl MapSource {
             copy: format!("{state_dir}/{COPY}"),
             awaited_copy: None,
             problem: None,
-            warn_at: Duration::ZERO,
+            alarm: Alarm::default(),
             unsaved: None,
             save_at: Duration::ZERO,
         };
@@ -57,7 +55,7 @@ impl MapSource {
                 source.awaited_copy = copy.is_none().then_some(file);
 
                 let fallback = copy.map(|map| (map, PREVIOUS_MAP)).or_else(|| {
-                    // A new pod must fail, so that its rollout stops.
+                    // The first exit puts the mistake into the status of a new pod.
                     let map = source.file.salvage().filter(|_| restarts > 0)?;
                     Some((map, "only the valid entries are polled, and none is writable"))
                 });
@@ -83,7 +81,7 @@ impl MapSource {
             Some(Ok(_)) => self.accept(),
             Some(Err(error)) => {
                 self.problem = Some(format!("{error} ({PREVIOUS_MAP})"));
-                self.warn_at = now;
+                self.alarm = Alarm::default();
             }
             None => {}
         }
@@ -108,16 +106,15 @@ impl MapSource {
     }
 
     fn maintain(&mut self, now: Duration) {
-        if let Some(problem) = self.problem.as_ref().filter(|_| now >= self.warn_at) {
-            node::warn(problem);
-            self.warn_at = now + WARNING_INTERVAL;
+        if let Some(problem) = &self.problem {
+            self.alarm.raise(now, format_args!("{problem}"));
         }
 
         let Some(bytes) = self.unsaved.take_if(|_| now >= self.save_at) else { return };
         match save(Path::new(&self.copy), &bytes) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                info!("{} is not kept; mount an emptyDir at its directory to survive a wrong map", self.copy);
+                info!("{} is not kept; mount a volume at its directory to survive a wrong map", self.copy);
             }
             Err(error) => {
                 if self.save_at.is_zero() {

@@ -9,13 +9,17 @@ use super::{Kind, Order, Table};
 use crate::yaml::{Field, Fields, Result};
 
 pub(super) const FIELD_ALIASES: &[(&str, &str)] = &[
-    ("slave|slaveId|unitId|units|unitOfMeasurement", "unit"),
-    ("dataType", "type"),
+    ("slave|slaveId|unitId|deviceAddress|slaveAddress|units|unitOfMeasurement", "unit"),
+    ("dataType|valueType", "type"),
     ("registerType|inputType", "table"),
-    ("scanInterval|pollInterval", "interval"),
-    ("multiplier", "scale"),
+    ("scanInterval|pollInterval|pollingInterval|updateInterval", "interval"),
+    ("multiplier|multiply|factor", "scale"),
     ("writeable", "writable"),
     ("nanValue", "notAvailable"),
+    ("sensors|fields", "registers"),
+    ("addr|startAddress|registerAddress", "address"),
+    ("length|registerCount", "count"),
+    ("baud", "baudRate"),
     ("comment", "description"),
 ];
 
@@ -30,14 +34,14 @@ pub(crate) const TABLES: &[(&str, Table)] = &[
 
 /// The types with their numbers of addresses. The fields `bit` and `count` complete the last two.
 pub(crate) const TYPES: &[(&str, (Kind, u16))] = &[
-    ("uint16|u16|word", (Kind::Unsigned, 1)),
+    ("uint16|u16|word|acc16|enum16|bitfield16", (Kind::Unsigned, 1)),
     ("int16|i16|s16|sint16|sunssf", (Kind::Signed, 1)),
-    ("uint32|u32|dword|udint|acc32", (Kind::Unsigned, 2)),
+    ("uint32|u32|dword|udint|acc32|enum32|bitfield32|ipaddr", (Kind::Unsigned, 2)),
     ("int32|i32|s32|sint32|dint", (Kind::Signed, 2)),
-    ("float32|f32|float", (Kind::Float, 2)),
-    ("uint64|u64|acc64", (Kind::Unsigned, 4)),
+    ("float32|f32|float|float32Ieee", (Kind::Float, 2)),
+    ("uint64|u64|acc64|bitfield64", (Kind::Unsigned, 4)),
     ("int64|i64|s64|sint64", (Kind::Signed, 4)),
-    ("float64|f64|double", (Kind::Float, 4)),
+    ("float64|f64|double|float64Ieee", (Kind::Float, 4)),
     ("bool|boolean", (Kind::Bool, 1)),
     ("bit", (Kind::Bit(0), 1)),
     ("string|str|ascii", (Kind::Text, 0)),

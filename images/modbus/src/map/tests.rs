@@ -44,6 +44,14 @@ fn wrong_register_is_reported_with_its_line() {
         ("address: 1, heartbeat: 1m", "onChange"),
         ("address: 1, order: CDAB, wordOrder: big", "contradicts"),
         ("address: 1, type: u16, data_type: u32", "set twice"),
+        ("address: 1, scale: 1,000", "such as 0.1"),
+        ("address: 1,5", "unknown field"),
+        ("address: 1, slave: 2", "set `unit` there"),
+        ("address: 1, swap: true", "set `order`"),
+        ("address: 1, gain: 10", "set `scale`"),
+        ("address: [1, 0], data_type: INT32", "first address"),
+        ("address: [0, 1], data_type: FLOAT32", "first address"),
+        ("address: [0, 1]", "first address"),
         ("address: ]", "invalid syntax"),
     ] {
         let text =
@@ -61,6 +69,8 @@ fn wrong_device_is_reported_with_its_line() {
         ("name: b, serial: other", "resources.limits"),
         ("name: b, serial: /dev/ttyUSB0", "serial.husk.dev/NAME"),
         ("name: b, serial: bus, tcp: plc", "exactly one"),
+        ("name: b, host: plc, type: udp", "`tcp: HOST:PORT`"),
+        ("name: b, controller: 'file:///dev/ttyUSB0'", "`serial: NAME`"),
         ("name: b/c, tcp: plc", "letters"),
         ("name: b, tcp: 'plc:0'", "HOST:PORT"),
     ] {
@@ -140,5 +150,23 @@ fn names_may_have_spaces_and_accents() {
         let device =
             device(&format!("name: {name}, tcp: h, registers: [{{name: {name} (°C), table: coil, address: 0}}]"));
         assert_eq!(device.name, name);
+    }
+}
+
+#[test]
+fn notations_of_other_tools_give_the_same_map() {
+    let expected = device(
+        "name: d, tcp: 'h:5020', registers:
+            [{name: r, table: input, address: 4, type: float32, order: CDAB, scale: 0.001, interval: 5s, unit: V}]",
+    );
+    for text in [
+        "modbus: [{name: d, type: tcp, host: h, port: 5020, sensors: [{name: r, slave: 1, address: 4, input_type: input,
+            data_type: float32, swap: word, scale: 0.001, scan_interval: 5, unit_of_measurement: V, device_class: x}]}]",
+        "[{name: d, controller: 'tcp://h:5020', slave_id: 1, table: input, interval: 5s, fields:
+            [{name: r, address: [4, 5], data_type: FLOAT32-IEEE, byte_order: CDAB, scale: '0,001', unit: V}]}]",
+        "devices: [{name: d, tcp: 'tcp://h:5020/', registers:
+            [{name: r, fc: 04, addr: 4, type: float, order: CDAB, scale: 0,001, interval: 5,0s, unit: V}]}]",
+    ] {
+        assert_eq!(parse(text, None, Mode::Strict).expect(text)[0], expected);
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn from_file(path: &Path) -> Option<Map> {
     let json: Value = husk_api::parse_settings(&text).unwrap_or_default();
     let has = |key: &str| json.get(key).is_some() || text.lines().any(|line| line.starts_with(&format!("{key}:")));
     let location = file_problem(path, String::new());
-    (has("devices") && !has("kind")).then_some(Map { content, location, origin: Origin::File })
+    ((has("devices") || has("modbus")) && !has("kind")).then_some(Map { content, location, origin: Origin::File })
 }
 
 /// Returns the maps in the ConfigMaps and Secrets among `objects`.
