@@ -1,29 +1,29 @@
 //! All buses of the container, each with the link that its endpoint needs.
 
-use std::time::Instant;
+use std::rc::Rc;
 
-use mqtt_client::link::{Link, TcpLink, Wakeup};
+use mqtt_client::link::Wakeup;
 
 use crate::bus::{Bus, Event, Poller};
+use crate::host::Host;
 use crate::map::{Endpoint, Map};
-use crate::serial::SerialLink;
 
-#[derive(Default)]
 pub(crate) struct Buses {
+    host: Rc<dyn Host>,
     buses: Vec<Bus>,
     /// Whether the buses emit [`Event::Trace`].
     pub(crate) is_traced: bool,
 }
 
 impl Buses {
+    pub(crate) fn new(host: Rc<dyn Host>) -> Self {
+        Self { host, buses: Vec::new(), is_traced: false }
+    }
+
     /// Returns the bus of an endpoint. It is created on demand, and closed when it has nothing to do.
     pub(crate) fn get(&mut self, endpoint: &Endpoint) -> &mut Bus {
         let index = self.buses.iter().position(|bus| bus.endpoint == *endpoint).unwrap_or_else(|| {
-            let link: Box<dyn Link> = match endpoint {
-                Endpoint::Serial(name) => Box::new(SerialLink::new(name)),
-                Endpoint::Tcp(address) | Endpoint::RtuOverTcp(address) => Box::new(TcpLink::new(address.clone())),
-            };
-            self.buses.push(Bus::new(endpoint.clone(), link));
+            self.buses.push(Bus::new(endpoint.clone(), self.host.link(endpoint)));
             self.buses.len() - 1
         });
         &mut self.buses[index]
@@ -36,15 +36,15 @@ impl Buses {
         self.buses.iter_mut().for_each(|bus| bus.configure(map));
     }
 
-    /// Makes progress without blocking. The buses count their time from `started`.
-    pub(crate) fn advance(&mut self, started: Instant, wakeup: &mut Wakeup) -> Vec<(Endpoint, Event)> {
+    /// Makes progress without blocking.
+    pub(crate) fn advance(&mut self, wakeup: &mut Wakeup) -> Vec<(Endpoint, Event)> {
         self.buses.retain(|bus| !bus.is_finished());
 
         let mut events = Vec::new();
         for bus in &mut self.buses {
             bus.is_traced = self.is_traced;
             events
-                .extend(bus.advance(started.elapsed(), wakeup).into_iter().map(|event| (bus.endpoint.clone(), event)));
+                .extend(bus.advance(self.host.uptime(), wakeup).into_iter().map(|event| (bus.endpoint.clone(), event)));
         }
         events
     }

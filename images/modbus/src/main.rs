@@ -2,7 +2,7 @@
 //!
 //! One thread runs everything, so nothing may block. [`bus`] and [`mqtt_client`] are state machines that receive the
 //! time as an argument and reach their peers through a [`Link`](mqtt_client::link::Link). [`gateway`] connects them to
-//! the clocks and the node.
+//! the [`host`].
 
 #![forbid(unsafe_code)]
 
@@ -11,6 +11,7 @@ mod buses;
 mod command;
 mod commission;
 mod gateway;
+mod host;
 mod map;
 mod message;
 mod metrics;

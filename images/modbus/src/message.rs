@@ -168,7 +168,8 @@ mod tests {
     #[test]
     fn every_format_marks_a_wrong_clock() {
         let device = device("name: d, tcp: h, table: input, registers: [{name: Zähler 1, address: 0}]");
-        let reading = Reading { device, results: vec![(0, Ok(Value::Integer(5)))] };
+        let reading =
+            Reading { device, time: Duration::ZERO, skipped_polls: 0, results: vec![(0, Ok(Value::Integer(5)))] };
         let encode = |format| {
             let now = Timestamp { is_synchronized: Some(false), ..NOW };
             Encoder { format, node: Some("gw".into()), run: 10 }.reading(

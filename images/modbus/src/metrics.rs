@@ -25,6 +25,8 @@ pub(crate) fn respond(path: &str, buses: &Buses, client: Option<&Client>, totals
     // Only a write could show whether a write-only device responds.
     let has_nothing_to_poll = !pollers.is_empty() && pollers.iter().all(|poller| poller.is_write_only());
     match path {
+        // This stops a rollout, and fails a trial, while an older or a salvaged map is polled.
+        "/readyz" if totals.is_map_rejected => Response::text(503, "the map is wrong; see the pod's events\n"),
         "/readyz" if client.is_some_and(|client| !client.is_connected()) => {
             Response::text(503, "the broker is not connected\n")
         }
@@ -89,6 +91,11 @@ impl Page {
         self.family("modbus_retries_total", "Repeated reads.");
         for Poller { device, counters, .. } in pollers {
             self.sample(&[("device", &device.name)], &counters.retries);
+        }
+
+        self.family("modbus_missing_values_total", "Values that could not be read.");
+        for Poller { device, counters, .. } in pollers {
+            self.sample(&[("device", &device.name)], &counters.missing_values);
         }
 
         self.family("modbus_skipped_polls_total", "Polls omitted because of a back-off or a busy bus.");

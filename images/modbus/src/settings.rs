@@ -85,7 +85,7 @@ mod tests {
             ("MQTT_URL", "mqtt://user:secret@broker"),
             ("MQTT_PASSWORD", "secret"),
             ("MQTT_TOPIC_PREFIX", "site/#"),
-            ("BUFFER_BYTES", "1Mi"),
+            ("BUFFER_BYTES", "many"),
             ("MQTT_PASSWORD_FILE", "/secret"),
             ("MQTT_TOPIC", "{node}/a"),
             ("MQTT_RESULT_TOPIC", "a/+"),

@@ -40,6 +40,12 @@ struct Stream {
 pub(crate) struct Streams(BTreeMap<String, Stream>);
 
 impl Streams {
+    /// Returns the number of messages of all devices.
+    #[cfg(test)]
+    pub(crate) fn total(&self) -> u64 {
+        self.0.values().map(|stream| stream.sequence).sum()
+    }
+
     /// Frees the values of removed devices. Their numbers stay, so that none repeats if a device returns.
     pub(crate) fn configure(&mut self, map: &Map) {
         for stream in self.0.values_mut() {
@@ -52,7 +58,7 @@ impl Streams {
 
     /// Removes the results that need not be published. Returns `None` if none remains.
     pub(crate) fn admit(&mut self, reading: &mut Reading, now: Clocks) -> Option<Position> {
-        let Reading { device, results } = reading;
+        let Reading { device, results, .. } = reading;
         let stream = self.0.entry(device.name.clone()).or_default();
         if stream.device.replace(device.clone()).is_some_and(|old| !Rc::ptr_eq(&old, device) && old != *device) {
             stream.published.clear();
@@ -108,7 +114,12 @@ mod tests {
 
     fn admit(streams: &mut Streams, fields: &str, value: Option<f64>, uptime: u64, wall: u64) -> Option<Position> {
         let device = device(&format!("name: d, tcp: h, table: input, registers: [{{name: r, address: 0, {fields}}}]"));
-        let mut reading = Reading { device, results: vec![(0, value.map(Value::Float).ok_or(Failure::Timeout))] };
+        let mut reading = Reading {
+            device,
+            time: Duration::ZERO,
+            skipped_polls: 0,
+            results: vec![(0, value.map(Value::Float).ok_or(Failure::Timeout))],
+        };
         streams.admit(&mut reading, Clocks { uptime: Duration::from_secs(uptime), wall: Duration::from_secs(wall) })
     }
 

@@ -75,6 +75,7 @@ fn map_is_reloaded_unless_it_is_wrong() {
     site.until_logged(r#""u1":230.1"#);
     site.until_logged(r#""temperature":61.3,"setpoint":60.0},"errors":{"alarm":"exception 2 (illegal data address)"}"#);
     assert!(!site.until_page("/metrics", "modbus_map_valid 1").contains("voltage"));
+    site.until_page("/readyz", "200 OK");
     assert_eq!(restarts(&site.world.wait_until_running("modbus")), 0);
 }
 
@@ -96,6 +97,7 @@ fn wrong_map_is_an_event_and_survives_a_power_cut() {
         site.world.start();
         site.until_page("/metrics", r#"register="power"} -1500"#);
         site.until_page("/metrics", "modbus_map_valid 0");
+        site.until_page("/readyz", "the map is wrong");
         site.until_logged(after_restart);
 
         site.world.delete("modbus");
@@ -119,6 +121,7 @@ fn polling_continues_beside_dead_devices() {
         site.until_message(&format!("modbus/{name}"), |message| message["errors"]["r"] == "no response");
         site.until_page("/metrics", &format!("modbus_device_up{{device=\"{name}\"}} 0"));
     }
+    site.world.event("modbus", "ContainerWarning", "readings are missing");
     until_new_readings(&mut site);
     site.until_page("/readyz", "200 OK");
 }

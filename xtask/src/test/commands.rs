@@ -15,7 +15,14 @@ use crate::{boards, compute, fuzz, guests};
 
 pub(super) fn simulate(tier: Tier) -> Result<()> {
     let steps = if tier == Tier::All { "10000000" } else { "1000000" };
-    sim(&["--steps".into(), steps.into()])
+    sim(&["--steps".into(), steps.into()])?;
+
+    // The guests' tests include the short form.
+    if tier == Tier::All {
+        let arguments = ["--bin", "modbus", "--config", "profile.test.opt-level=1", "gateway::simulation"];
+        run(native_guests("test").args(arguments).env("HUSK_SIM_READINGS", "1000000"))?;
+    }
+    Ok(())
 }
 
 pub(super) fn format() -> Result<()> {

@@ -29,9 +29,13 @@ pub(crate) struct Query {
     pub(crate) span: Span,
 }
 
-/// The result of one poll.
+/// The result of one poll, or of a part of a slow one.
 pub(crate) struct Reading {
     pub(crate) device: Rc<Device>,
+    /// The time of the values, on the clock of the bus.
+    pub(crate) time: Duration,
+    /// Number of polls that were skipped before this one.
+    pub(crate) skipped_polls: u64,
     /// The results with their indices into the device's registers.
     pub(crate) results: Vec<(usize, Result<Value, Failure>)>,
 }
@@ -62,6 +66,11 @@ impl Failure {
     /// Returns whether repeating the request may succeed.
     pub(crate) fn is_transient(&self) -> bool {
         !self.is_from_device() || matches!(self, Self::Exception(5 | 6))
+    }
+
+    /// Returns `false` if the device has stated that it has no value, as an inverter does at night.
+    pub(crate) fn is_loss(&self) -> bool {
+        !matches!(self, Self::Value(DecodeError::NotAvailable | DecodeError::NotFinite))
     }
 
     pub(crate) fn remedy(&self) -> &'static str {

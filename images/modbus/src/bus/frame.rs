@@ -60,14 +60,23 @@ impl Request {
         Self::new(device, bytes, Some(span))
     }
 
-    /// Returns an RTU request without an effect, whose response resembles that of no read or write.
-    pub(super) fn barrier(device: &Device) -> Self {
-        Self::new(device, with_crc(&[&[device.unit][..], &RETURN_QUERY_DATA].concat()), None)
+    /// Returns a request without an effect, whose response does not resemble that of this read.
+    ///
+    /// Each failure switches between function 8 and a read. TCP starts with the read, because function 8 is rare there.
+    pub(super) fn barrier(&self, device: &Device, failures: u32, transaction: u16) -> Self {
+        let prefers_read = failures.is_multiple_of(2) != self.is_rtu();
+        if let Some(span) = self.span.filter(|_| prefers_read).and_then(|span| other_shape(device, span)) {
+            return Self::read(device, span, transaction);
+        }
+
+        let body = [&[device.unit][..], &RETURN_QUERY_DATA].concat();
+        let with_header = || [&transaction.to_be_bytes()[..], &[0, 0, 0, 6], &body].concat();
+        Self::new(device, if self.is_rtu() { with_crc(&body) } else { with_header() }, None)
     }
 
-    /// Returns an RTU read from the broadcast address, which units ignore.
-    pub(super) fn echo_test(device: &Device) -> Self {
-        Self::new(device, with_crc(&[0, 3, 0, 0, 0, 1]), Some(Span { table: Table::Holding, first: 0, last: 0 }))
+    /// Returns an RTU read from a unit that is not in use.
+    pub(super) fn echo_test(device: &Device, unit: u8) -> Self {
+        Self::new(device, with_crc(&[unit, 3, 0, 0, 0, 1]), Some(Span { table: Table::Holding, first: 0, last: 0 }))
     }
 
     pub(super) fn write(write: &Write, transaction: u16) -> Self {
@@ -87,9 +96,13 @@ impl Request {
         Self::new(&write.device, bytes, None)
     }
 
+    pub(super) fn is_rtu(&self) -> bool {
+        self.framing == Framing::Rtu
+    }
+
     /// Returns the request from its unit onwards.
-    fn body(&self) -> &[u8] {
-        if self.framing == Framing::Rtu { &self.bytes } else { &self.bytes[TCP_HEADER..] }
+    pub(super) fn body(&self) -> &[u8] {
+        if self.is_rtu() { &self.bytes } else { &self.bytes[TCP_HEADER..] }
     }
 
     pub(super) fn function(&self) -> u8 {
@@ -105,6 +118,11 @@ impl Request {
         }
     }
 
+    /// Returns the number of bytes by which a frame is longer than on a serial line.
+    pub(super) fn overhead(&self) -> usize {
+        if self.is_rtu() { 0 } else { TCP_HEADER - CRC }
+    }
+
     /// Returns the length of a normal response on a serial line.
     pub(super) fn response_length(&self) -> usize {
         self.span.map_or(6, |span| 3 + data_length(span)) + CRC
@@ -115,13 +133,13 @@ impl Request {
         match self.framing {
             Framing::Rtu => self.find_rtu(received),
             Framing::Tcp => self.find_tcp(received),
-            Framing::LenientTcp => self.find_lenient(received),
+            Framing::LenientTcp => self.find_lenient(received).map(|body| self.decode(body)),
         }
     }
 
-    /// Returns whether `checkHeader: false` would make `received` a response.
-    pub(super) fn has_wrong_header(&self, received: &[u8]) -> bool {
-        self.framing == Framing::Tcp && self.find_lenient(received).is_some()
+    /// Returns the unit ID of the TCP frame that would be the response if its header were ignored.
+    pub(super) fn sender(&self, received: &[u8]) -> Option<u8> {
+        self.find_lenient(received).filter(|_| !self.is_rtu()).map(|body| body[0])
     }
 
     fn find_tcp(&self, mut received: &[u8]) -> Option<Response> {
@@ -139,11 +157,11 @@ impl Request {
         }
     }
 
-    /// Finds a TCP frame by its transaction ID, its protocol ID and its signature.
-    fn find_lenient(&self, received: &[u8]) -> Option<Response> {
+    /// Finds the body of a TCP frame by its transaction ID, its protocol ID and its signature.
+    fn find_lenient<'a>(&self, received: &'a [u8]) -> Option<&'a [u8]> {
         (0..received.len()).filter(|&start| received[start..].starts_with(&self.bytes[..4])).find_map(|start| {
             let body = received.get(start + TCP_HEADER..)?;
-            Some(self.decode(body.get(..self.body_length(body)?)?))
+            body.get(..self.body_length(body)?)
         })
     }
 
@@ -185,11 +203,20 @@ impl Request {
     }
 }
 
+/// Returns listed addresses whose response differs from that for `span`. Some devices reject a part of a value.
+fn other_shape(device: &Device, span: Span) -> Option<Span> {
+    let values = device.registers.iter().filter(|register| register.is_readable).map(Span::from_register);
+    let parts = values.clone().filter(|&value| span.contains(value));
+
+    let mut candidates = parts.chain(values).chain([Span { last: span.first, ..span }]);
+    candidates.find(|&other| other.table != span.table || data_length(other) != data_length(span))
+}
+
 fn data_length(span: Span) -> usize {
     usize::from(if span.table.holds_bits() { span.count().div_ceil(8) } else { 2 * span.count() })
 }
 
-pub(super) fn with_crc(body: &[u8]) -> Vec<u8> {
+pub(crate) fn with_crc(body: &[u8]) -> Vec<u8> {
     let shift = |crc: u16, _| (crc >> 1) ^ ((crc & 1) * 0xa001);
     let crc = body.iter().fold(0xffff, |crc, &byte| (0..8).fold(crc ^ u16::from(byte), shift));
     [body, &crc.to_le_bytes()].concat()
@@ -263,7 +290,7 @@ mod tests {
     fn wrong_header_is_recognised_and_can_be_accepted() {
         for (length, unit) in [(4, 1), (6, 1), (5, 255)] {
             let frame = [0, 7, 0, 0, 0, length, unit, 3, 2, 0, 42];
-            assert!(request("tcp: h", 0).has_wrong_header(&frame));
+            assert_eq!(request("tcp: h", 0).sender(&frame), Some(unit));
 
             let lenient = request("tcp: h, checkHeader: false", 0);
             assert_eq!(lenient.find_response(&frame), Some(Ok(vec![42])));

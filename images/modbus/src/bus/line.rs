@@ -23,8 +23,8 @@ pub(super) struct Line {
     pub(super) stray: Vec<u8>,
     /// The time since which a request has been waiting for silence.
     pub(super) waiting_since: Option<Duration>,
-    /// Whether the TCP connection has already carried a response.
-    pub(super) is_reused: bool,
+    /// Number of responses that the TCP connection has carried.
+    pub(super) responses: u64,
     /// Whether the adapter receives its own transmissions, as some two-wire adapters do. `None` until a read shows it.
     pub(super) has_echo: Option<bool>,
     /// Number of consecutive unanswered requests on this connection.
@@ -42,7 +42,7 @@ impl Line {
             received: Vec::new(),
             stray: Vec::new(),
             waiting_since: None,
-            is_reused: false,
+            responses: 0,
             has_echo: (!endpoint.is_rtu()).then_some(false),
             unanswered: 0,
         }
@@ -58,7 +58,7 @@ impl Line {
         match self.link.receive() {
             Ok(bytes) => self.stray = bytes,
             // Reconnecting to a server that closes each new connection needs the back-off.
-            Err(error) if !self.is_reused => return Err(error.into()),
+            Err(error) if self.responses == 0 => return Err(error.into()),
             Err(_) => self.close(),
         }
         if !self.stray.is_empty() {
@@ -144,7 +144,7 @@ impl Line {
             }
             _ => {
                 self.unanswered = 0;
-                self.is_reused = true;
+                self.responses += 1;
             }
         }
     }
@@ -152,7 +152,7 @@ impl Line {
     fn close(&mut self) {
         self.link.close();
         self.opened = None;
-        self.is_reused = false;
+        self.responses = 0;
         self.unanswered = 0;
 
         // The adapter may be replaced with another kind.

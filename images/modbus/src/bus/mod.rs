@@ -2,7 +2,7 @@
 
 mod event;
 mod faults;
-mod frame;
+pub(crate) mod frame;
 mod line;
 mod outstanding;
 pub(crate) mod plan;
@@ -34,6 +34,12 @@ const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Ratio of the bus time that is reserved for responsive devices to the time spent on dead ones.
 const RESERVED_RATIO: u32 = 4;
+
+/// Time for which a server that hides its units' IDs gets no request after an unanswered one, in timeouts.
+const QUIET_TIMEOUTS: u32 = 3;
+
+/// Time after a request within which the end of a connection may have crossed it.
+const CROSSING_TIME: Duration = Duration::from_millis(100);
 
 /// A request that has been sent.
 struct Transaction {
@@ -70,6 +76,10 @@ pub(crate) struct Bus {
     reserved_until: Duration,
     /// The time from which a query may delay a poll.
     query_turn: Duration,
+    /// Whether the server has sent a unit ID that is not in use, so that one unit's response can pass for another's.
+    hides_units: bool,
+    /// The time before which nothing is sent.
+    quiet_until: Duration,
 }
 
 impl Bus {
@@ -89,6 +99,8 @@ impl Bus {
             previous: Purpose::Poll,
             reserved_until: Duration::ZERO,
             query_turn: Duration::ZERO,
+            hides_units: false,
+            quiet_until: Duration::ZERO,
         }
     }
 
@@ -173,7 +185,7 @@ impl Bus {
     }
 
     fn collect_readings(&mut self, now: Duration) {
-        self.events.extend(self.pollers.iter_mut().filter_map(|poller| poller.advance(now)).map(Event::Reading));
+        self.events.extend(self.pollers.iter_mut().flat_map(|poller| poller.advance(now)).map(Event::Reading));
     }
 
     fn start(&mut self, now: Duration, wakeup: &mut Wakeup) {
@@ -208,6 +220,9 @@ impl Bus {
                 job.request.span.map_or(format!("function {}", job.request.function()), |span| span.to_string());
             format!("> {} ({meaning})", hex(&job.request.bytes))
         });
+        if let Some(poller) = self.poller(&job).filter(|_| job.purpose == Purpose::Poll) {
+            poller.is_between_polls = false;
+        }
         if let Some(outstanding) = self.outstanding(&job) {
             outstanding.record_request(&job.request, job.timeout(), now);
         }
@@ -219,7 +234,7 @@ impl Bus {
         let response = Err(failure.clone());
         self.trace(Some(job.device.unit), &|| format!("! {failure}"));
         self.line.record(&response);
-        self.count(job, &response);
+        self.count(job, &response, now);
 
         match self.poller(job) {
             Some(poller) if job.purpose == Purpose::Poll => poller.process_unsent(failure, now),
@@ -229,7 +244,8 @@ impl Bus {
 
     fn complete(&mut self, transaction: Transaction, response: Response, now: Duration) {
         let job = &transaction.job;
-        let is_trusted = self.verify(job, &response, now);
+        let response = self.check_sender(job, response, now);
+        let is_trusted = self.verify(&transaction, &response, now);
         if self.is_traced {
             let verdict = response.as_ref().map_or_else(Failure::to_string, |_| "ok".to_owned());
             let note = if is_trusted { "" } else { ", discarded because it may be late" };
@@ -238,37 +254,83 @@ impl Bus {
             self.events.push(Event::Trace(Some(job.device.unit), line));
         }
 
+        // A converter that has passed on the wrong frame discards those that follow, but only while it is idle.
+        if response == Err(Failure::Invalid) && !self.endpoint.is_rtu() {
+            self.quiet_until = self.quiet_until.max(transaction.sent + job.timeout());
+        }
+
         // Servers close idle connections at any moment, so the read is repeated on a new one.
-        let was_idle = self.line.is_reused && matches!(response, Err(Failure::Link(_))) && transaction.write.is_none();
+        let was_idle =
+            self.line.responses > 0 && matches!(response, Err(Failure::Link(_))) && transaction.write.is_none();
 
         // A scan expects silence, and must not cost the pollers their connection.
         if !matches!((job.purpose, &response), (Purpose::Query(_), Err(Failure::Timeout))) {
             self.line.record(&response);
         }
         if !was_idle {
-            self.count(job, &response);
+            self.count(job, &response, now);
             if is_trusted || transaction.write.is_some() {
                 self.deliver(transaction, response, now);
             }
         }
     }
 
+    /// Returns whether a unit is polled, or may still respond to a request.
+    fn is_in_use(&self, unit: u8, now: Duration) -> bool {
+        self.pollers.iter().any(|poller| poller.device.unit == unit)
+            || self.units.get(&unit).is_some_and(|unit| unit.outstanding.is_waiting(now))
+    }
+
+    /// Rejects the frame of another unit, which `checkHeader: false` has let through.
+    fn check_sender(&mut self, job: &Job, response: Response, now: Duration) -> Response {
+        if job.device.checks_header {
+            return response;
+        }
+
+        if let Some(sender) = job.request.sender(&self.line.received).filter(|&sender| sender != job.device.unit) {
+            if self.is_in_use(sender, now) {
+                return Err(Failure::Invalid);
+            }
+            self.hides_units = true;
+        }
+
+        let is_unanswered = matches!(response, Err(Failure::Timeout | Failure::Invalid | Failure::Exception(11)));
+        if is_unanswered && self.hides_units && self.units.len() > 1 {
+            self.quiet_until = now + job.timeout() * QUIET_TIMEOUTS;
+        }
+        response
+    }
+
     /// Returns `false` if the response may belong to an earlier request.
-    fn verify(&mut self, job: &Job, response: &Response, now: Duration) -> bool {
+    fn verify(&mut self, Transaction { job, sent, .. }: &Transaction, response: &Response, now: Duration) -> bool {
         let echo = if self.line.has_echo == Some(true) { job.request.bytes.len() } else { 0 };
         let length = match response {
             Ok(_) => job.request.response_length(),
             Err(Failure::Exception(_)) => MIN_RESPONSE,
             Err(_) => 0,
         };
-        self.record_unexpected(self.line.received.len().saturating_sub(echo + length), now);
+        self.record_unexpected(self.line.received.len().saturating_sub(echo + length + job.request.overhead()), now);
+
+        // Some servers close each connection after one response.
+        let has_crossed_close = self.line.responses == 1 && now - *sent < CROSSING_TIME && !self.endpoint.is_rtu();
+        // A converter may reject a barrier without passing it on, and the exceptions of all reads look alike.
+        let needs_data = job.purpose == Purpose::Barrier && (!self.endpoint.is_rtu() || job.request.span.is_some());
 
         let Some(outstanding) = self.outstanding(job) else { return true };
-        if length == 0 {
-            outstanding.record_silence();
-            return true;
+        let mut is_trusted = true;
+        match response {
+            Err(Failure::Link(_)) if has_crossed_close => {
+                outstanding.withdraw();
+                return true;
+            }
+            Err(failure) if needs_data || !failure.is_from_device() => outstanding.record_silence(job.device.resync),
+            _ => is_trusted = outstanding.accept(&job.request, response, job.timeout(), now),
         }
-        outstanding.accept(&job.request, response, job.timeout(), now)
+
+        if job.purpose == Purpose::Barrier {
+            outstanding.record_barrier(now);
+        }
+        is_trusted
     }
 
     fn record_unexpected(&mut self, bytes: usize, now: Duration) {
@@ -278,17 +340,19 @@ impl Bus {
     }
 
     /// Updates the metrics, and logs the bytes of an invalid response each time that their number has doubled.
-    fn count(&mut self, job: &Job, response: &Response) {
+    fn count(&mut self, job: &Job, response: &Response, now: Duration) {
         let is_counted = matches!(job.purpose, Purpose::Poll | Purpose::Write(_) | Purpose::WriteProbe);
         let Some(poller) = self.poller(job).filter(|_| is_counted) else { return };
         poller.counters.record(response);
 
         if *response == Err(Failure::Invalid) && poller.counters.invalid.is_power_of_two() {
             let received = &self.line.received;
-            let remedy = if job.request.has_wrong_header(received) {
-                "its header has a wrong length or unit; set `checkHeader: false` to accept that"
-            } else {
-                "run `modbus trace` to see all frames"
+            let remedy = match job.request.sender(received) {
+                Some(unit) if unit != job.device.unit && (!matches!(unit, 0 | 255) || self.is_in_use(unit, now)) => {
+                    "it is from another unit; raise `timeout` and the converter's own timeout"
+                }
+                Some(_) => "its header has a wrong length or unit; set `checkHeader: false` to accept that",
+                None => "run `modbus trace` to see all frames",
             };
             warn!(
                 "{}: invalid response [{}] to [{}]; {remedy}",
@@ -313,7 +377,7 @@ impl Bus {
                     self.reserved_until = reserved_until;
                 }
             }
-            Purpose::Barrier => unit.outstanding.record_barrier(&response, now),
+            Purpose::Barrier => {}
             Purpose::EchoTest if self.line.has_echo.is_some() => {}
             Purpose::EchoTest | Purpose::WriteProbe | Purpose::Write(_) => {
                 if is_silent && unit.write_retry_at.is_some() {
@@ -339,7 +403,7 @@ impl Bus {
     }
 
     fn outstanding(&mut self, job: &Job) -> Option<&mut Outstanding> {
-        let is_tracked = self.endpoint.is_rtu() && job.purpose != Purpose::EchoTest;
+        let is_tracked = job.purpose != Purpose::EchoTest;
         is_tracked.then(|| &mut self.units.entry(job.device.unit).or_default().outstanding)
     }
 

@@ -46,42 +46,47 @@ impl fmt::Display for Span {
     }
 }
 
-/// A read, which consists of parts that are split only as a last resort.
+/// A read, which consists of parts that are split only as a last resort. The read of a scale factor alone has none.
 #[derive(Clone)]
 pub(crate) struct Block {
     pub(crate) span: Span,
     parts: Vec<Part>,
 }
 
-/// A register together with its scale factor, or a scale factor that is read apart from its register.
+/// A register, together with its scale factor if one request can read both.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Part {
     span: Span,
-    /// Index into the device's registers, or `None` for a scale factor.
-    register: Option<usize>,
+    /// Index into the device's registers.
+    register: usize,
 }
 
 impl Block {
     /// Returns the indices of the registers whose values this block provides.
     pub(crate) fn registers(&self) -> impl Iterator<Item = usize> {
-        self.parts.iter().filter_map(|part| part.register)
+        self.parts.iter().map(|part| part.register)
+    }
+
+    /// Returns whether the block can be split without separating a value from its scale factor.
+    pub(super) fn has_smaller_parts(&self) -> bool {
+        self.parts.iter().any(|part| part.span != self.span)
     }
 
     /// Returns smaller reads for the same registers, or none if all of them need the whole span.
     pub(super) fn split(&self, device: &Device) -> Vec<Self> {
-        if self.parts.iter().any(|part| part.span != self.span) {
+        if self.has_smaller_parts() {
             let (left, right) = self.parts.split_at(self.parts.len() / 2);
             return [merge(left, device), merge(right, device)].concat();
         }
 
-        let mut parts: Vec<_> = self.registers().flat_map(|index| separate_parts(device, index)).collect();
-        if parts.iter().any(|part| part.span == self.span) {
+        // Only the addresses between a value and its factor can be left out.
+        let parts: Vec<_> = self.registers().map(|index| Part::without_factor(device, index)).collect();
+        if parts.iter().any(|part| part.span.count() + 1 >= self.span.count()) {
             return Vec::new();
         }
 
-        parts.sort();
         let blocks = parts.chunk_by(|left, right| left.span == right.span).flat_map(|same| merge(same, device));
-        blocks.collect()
+        with_factors(blocks.collect(), device)
     }
 }
 
@@ -93,27 +98,45 @@ pub(crate) fn groups(device: &Device) -> Vec<Group> {
 
     let mut groups = Vec::new();
     for members in registers.chunk_by(|(_, left), (_, right)| left.interval == right.interval) {
-        let mut parts: Vec<_> = members.iter().flat_map(|&(index, _)| joined_parts(device, index)).collect();
+        let mut parts: Vec<_> = members.iter().map(|&(index, _)| Part::new(device, index)).collect();
         parts.sort();
-        groups.push(Group { interval: members[0].1.interval, blocks: merge(&parts, device) });
+        groups.push(Group { interval: members[0].1.interval, blocks: with_factors(merge(&parts, device), device) });
     }
     groups
 }
 
-fn separate_parts(device: &Device, index: usize) -> Vec<Part> {
-    let register = &device.registers[index];
-    let mut parts = vec![Part { span: Span::from_register(register), register: Some(index) }];
-    parts.extend(register.scale_factor.iter().map(|factor| Part { span: Span::from_register(factor), register: None }));
-    parts
+impl Part {
+    fn new(device: &Device, register: usize) -> Self {
+        let part = Self::without_factor(device, register);
+        let joined = factor_span(device, register).and_then(|factor| part.span.join(factor, device));
+        Self { span: joined.unwrap_or(part.span), register }
+    }
+
+    fn without_factor(device: &Device, register: usize) -> Self {
+        Self { span: Span::from_register(&device.registers[register]), register }
+    }
 }
 
-/// Returns the parts for a register. It shares one with its scale factor if possible, because both change together.
-fn joined_parts(device: &Device, index: usize) -> Vec<Part> {
-    let parts = separate_parts(device, index);
-    match parts[..] {
-        [value, factor] => value.span.join(factor.span, device).map_or(parts, |span| vec![Part { span, ..value }]),
-        _ => parts,
+fn factor_span(device: &Device, register: usize) -> Option<Span> {
+    device.registers[register].scale_factor.as_deref().map(Span::from_register)
+}
+
+/// Adds reads of the scale factors that a block lacks, both before and after it, so that a change is detected.
+fn with_factors(blocks: Vec<Block>, device: &Device) -> Vec<Block> {
+    let mut reads = Vec::new();
+    for block in blocks {
+        let mut factors: Vec<Block> = Vec::new();
+        for span in block.registers().filter_map(|index| factor_span(device, index)) {
+            if !block.span.contains(span) && factors.iter().all(|other| other.span != span) {
+                factors.push(Block { span, parts: Vec::new() });
+            }
+        }
+
+        reads.extend_from_slice(&factors);
+        reads.push(block);
+        reads.extend_from_slice(&factors);
     }
+    reads
 }
 
 /// Merges sorted parts within the device's limits.
@@ -147,7 +170,11 @@ mod tests {
             ("maxCount: 3", &["0, type: int32", "2, type: int32"], "input 0-1, input 2-3"),
             ("maxGap: 9", &["0", "1, table: coil", "2, interval: 1h"], "coil 1-1, input 0-0, input 2-2"),
             ("maxGap: 0", &["0, scaleFactor: r1", "4", "6"], "input 0-4, input 6-6"),
-            ("maxGap: 0", &["0, scaleFactor: r1", "400, interval: 1h"], "input 0-0, input 400-400, input 400-400"),
+            (
+                "maxGap: 0",
+                &["0, scaleFactor: r1", "400, interval: 1h"],
+                "input 400-400, input 0-0, input 400-400, input 400-400",
+            ),
             ("maxGap: 0", &["0", "1, table: coil, writable: true, readable: false"], "input 0-0"),
             ("maxGap: 0", &["010", "0xffff"], "input 10-10, input 65535-65535"),
         ];

@@ -12,7 +12,7 @@ use super::faults::Faults;
 use super::plan::{self, Block, Group, Span};
 use super::poll::Poll;
 use super::{Failure, Reading, Response};
-use crate::map::Device;
+use crate::map::{Device, Register};
 use crate::value::{DecodeError, Value};
 
 /// Maximum time until an unanswered poll is repeated, so that a long interval does not prolong an outage.
@@ -29,7 +29,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// Maximum back-off, in timeouts of the device.
 const MAX_BACKOFF_TIMEOUTS: u32 = 30;
 
-/// Numbers of requests by result, and of polls that did not take place.
+/// Numbers of requests by result, of polls that did not take place, and of values that could not be read.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Counters {
     pub(crate) ok: u64,
@@ -39,6 +39,7 @@ pub(crate) struct Counters {
     pub(crate) unreachable: u64,
     pub(crate) retries: u64,
     pub(crate) skipped_polls: u64,
+    pub(crate) missing_values: u64,
 }
 
 impl Counters {
@@ -74,8 +75,12 @@ pub(crate) struct Poller {
     pub(crate) is_up: Option<bool>,
     /// The latest result of each register.
     pub(crate) latest: Vec<Option<Result<Value, Failure>>>,
+    /// The time since which at least one register has been failing.
+    pub(crate) failing_since: Option<Duration>,
     /// The latest read to which the device has responded.
     pub(super) answered: Option<Span>,
+    /// Whether every register has been polled, and the next poll has sent nothing yet.
+    pub(super) is_between_polls: bool,
     health: Health,
     /// Number of consecutive failures in the current state of health.
     failures: u32,
@@ -95,7 +100,9 @@ impl Poller {
             counters: Counters::default(),
             is_up: None,
             latest: vec![None; device.registers.len()],
+            failing_since: None,
             answered: None,
+            is_between_polls: false,
             health: Health::Alive,
             failures: 0,
             probes: 0,
@@ -113,6 +120,15 @@ impl Poller {
             return Self { device, ..self };
         }
         Self { counters: self.counters, is_up: self.is_up, ..Self::new(device, now) }
+    }
+
+    /// Returns the first register whose latest read has failed.
+    pub(crate) fn failure(&self) -> Option<(&Register, &Failure)> {
+        let mut results = self.device.registers.iter().zip(&self.latest);
+        results.find_map(|(register, result)| match result {
+            Some(Err(failure)) if failure.is_loss() => Some((register, failure)),
+            _ => None,
+        })
     }
 
     pub(crate) fn is_write_only(&self) -> bool {
@@ -133,18 +149,23 @@ impl Poller {
         Some(self.schedules.first()?.due.max(self.not_before))
     }
 
-    /// Starts a poll that is due, and passes over the blocks that back off. Returns the reading if none remains.
-    pub(super) fn advance(&mut self, now: Duration) -> Option<Reading> {
-        if self.poll.is_none() && self.due()? <= now {
+    /// Starts a poll that is due, and passes over the blocks that back off. Returns the readings if none remains.
+    pub(super) fn advance(&mut self, now: Duration) -> Vec<Reading> {
+        if self.poll.is_none() && self.due().is_some_and(|due| due <= now) {
             self.poll = Some(Poll::new(&self.schedules[0].group, now));
         }
 
-        let poll = self.poll.as_mut()?;
-        while let Some(block) = poll.current() {
-            let failure = self.faults.active(block.span, now).filter(|_| matches!(self.health, Health::Alive))?;
-            poll.split_or_fail(&self.device, failure.clone());
+        // A value is read apart from its scale factor only if the device has just rejected their common read.
+        while let Some(poll) = self.poll.as_mut().filter(|_| matches!(self.health, Health::Alive))
+            && let Some(block) = poll.current()
+            && let Some(failure) = self.faults.active(block.span, now)
+            && (block.has_smaller_parts() || !failure.is_from_device())
+        {
+            poll.split_or_fail(&self.device, failure.clone(), now);
         }
-        self.finish(now)
+
+        let finished = self.poll.take_if(|poll| poll.current().is_none());
+        finished.map(|poll| self.finish(&poll, now)).unwrap_or_default()
     }
 
     /// Returns the next read of the poll in progress.
@@ -251,19 +272,19 @@ impl Poller {
             Err(failure) if !failure.is_from_device() => {
                 poll.has_silent_block = true;
                 poll.is_worth_repeating |= self.faults.record(span, &failure, self.device.timeout, now);
-                poll.split_or_fail(&self.device, failure);
+                poll.split_or_fail(&self.device, failure, now);
             }
             Err(failure @ Failure::Exception(2..=4)) if !block.split(&self.device).is_empty() => {
                 let is_outermost = !self.faults.covers(span);
                 if self.faults.record(span, &failure, self.device.timeout, now) && is_outermost {
                     warn!("{}: cannot read {span}: {failure}; reading it in parts for now", self.device.name);
                 }
-                poll.split_or_fail(&self.device, failure);
+                poll.split_or_fail(&self.device, failure, now);
             }
             response => {
                 self.faults.clear(span);
                 poll.is_worth_repeating |= response.as_ref().is_err_and(Failure::is_transient);
-                poll.store(response);
+                poll.store(response, now);
             }
         }
     }
@@ -284,15 +305,16 @@ impl Poller {
 
         poll.is_worth_repeating = true;
         while poll.current().is_some() {
-            poll.store(Err(failure.clone()));
+            poll.store(Err(failure.clone()), now);
         }
     }
 
-    fn finish(&mut self, now: Duration) -> Option<Reading> {
-        let poll = self.poll.take()?;
+    fn finish(&mut self, poll: &Poll, now: Duration) -> Vec<Reading> {
         let is_alive = matches!(self.health, Health::Alive);
-        let results = poll.results(&self.device);
-        for (index, result) in &results {
+        let mut readings = poll.readings(&self.device, now);
+        for (index, result) in readings.iter().flat_map(|reading| &reading.results) {
+            self.counters.missing_values += u64::from(result.as_ref().is_err_and(Failure::is_loss));
+
             let previous = self.latest[*index].replace(result.clone());
             if let Err(failure) = result
                 && is_alive
@@ -308,14 +330,19 @@ impl Poller {
             info!("{}: the device responds", self.device.name);
         }
 
-        self.reschedule(&poll, now);
-        Some(Reading { device: self.device.clone(), results })
+        let mut results = self.device.registers.iter().zip(&self.latest);
+        self.is_between_polls = results.all(|(register, result)| result.is_some() || !register.is_readable);
+
+        self.failing_since = self.failure().map(|_| self.failing_since.unwrap_or(poll.started));
+
+        readings[0].skipped_polls = self.reschedule(poll, now);
+        readings
     }
 
     fn log(&self, index: usize, failure: &Failure) {
         let register = &self.device.registers[index];
         let remedy = match failure {
-            Failure::Value(DecodeError::NotAvailable) => return,
+            Failure::Value(DecodeError::NotAvailable | DecodeError::FactorChanged) => return,
             _ if failure.is_from_device() => failure.remedy(),
             _ => "the device responds for other registers, so check `table` and `address`",
         };
@@ -324,8 +351,8 @@ impl Poller {
         warn!("{}: {}: {failure}; {remedy}{}", self.device.name, register.name, hint.unwrap_or_default());
     }
 
-    /// Keeps polls on their grid. A poll may start late, but an interval that passes without a start is skipped.
-    fn reschedule(&mut self, poll: &Poll, now: Duration) {
+    /// Keeps polls on their grid. A poll may start late. Returns the number of intervals that passed without a start.
+    fn reschedule(&mut self, poll: &Poll, now: Duration) -> u64 {
         let Schedule { group, due } = self.schedules.remove(0);
         let skipped = poll.started.saturating_sub(due).as_nanos() / group.interval.as_nanos();
         let due = due + Duration::from_nanos_u128(group.interval.as_nanos() * (skipped + 1));
@@ -335,5 +362,6 @@ impl Poller {
 
         let place = self.schedules.partition_point(|other| other.due <= due);
         self.schedules.insert(place, Schedule { group, due });
+        skipped as u64
     }
 }

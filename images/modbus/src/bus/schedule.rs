@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::frame::Request;
-use super::{Bus, Poller};
-use crate::map::{Device, Resync};
+use super::{Bus, Poller, Unit};
+use crate::map::Device;
 
 /// The purpose of a request.
 #[derive(Clone, Copy, PartialEq)]
@@ -40,11 +40,18 @@ impl Job {
 
 const ECHO_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The highest unit ID that the specification of serial lines assigns.
+const MAX_UNIT: u8 = 247;
+
 /// A job that can start, or else the time at which to check again.
 type Next = Result<Job, Duration>;
 
 impl Bus {
     pub(super) fn next_job(&self, now: Duration) -> Next {
+        if now < self.quiet_until {
+            return Err(self.quiet_until);
+        }
+
         let poll = self.next_poll(now);
 
         // Writes and reads alternate, so that neither starves the other.
@@ -80,7 +87,8 @@ impl Bus {
             let Some(span) = poller.next_span().filter(|_| earliest <= now) else { return Err(next.min(earliest)) };
 
             let request = Request::read(&poller.device, span, self.transaction_id);
-            match self.synchronized(Job { purpose: Purpose::Poll, device: poller.device.clone(), request }, now) {
+            let job = Job { purpose: Purpose::Poll, device: poller.device.clone(), request };
+            match self.synchronized(job, now) {
                 Ok(job) => return Ok(job),
                 Err(time) => next = next.min(time),
             }
@@ -88,21 +96,28 @@ impl Bus {
         Err(next)
     }
 
-    /// Returns the read, or the barrier that must precede it.
+    /// Returns the read, or the barrier or the pause that spares it repetitions.
     fn synchronized(&self, job: Job, now: Duration) -> Next {
-        let Some(unit) = self.units.get(&job.device.unit) else { return Ok(job) };
-
-        let until = unit.outstanding.blocked_until(&job.request);
+        let Some(Unit { outstanding, .. }) = self.units.get(&job.device.unit) else { return Ok(job) };
+        let until = outstanding.doubtful_until(&job.request, now);
         if until <= now {
-            Ok(job)
-        } else if job.device.resync == Resync::Echo
-            && self.line.has_echo.is_some()
-            && unit.outstanding.wants_barrier(now)
-        {
-            Ok(Job { purpose: Purpose::Barrier, request: Request::barrier(&job.device), ..job })
-        } else {
-            Err(until)
+            return Ok(job);
         }
+
+        if !outstanding.uses_barriers(now) {
+            // A pause within a poll would separate its values, and the time between two polls is usually free.
+            let is_free = |poller: &Poller| poller.device.unit == job.device.unit && poller.is_between_polls;
+            let pauses =
+                outstanding.needs_pause() || (job.purpose == Purpose::Poll && self.pollers.iter().any(is_free));
+            return if pauses { Err(until) } else { Ok(job) };
+        }
+
+        if !outstanding.is_responding || self.line.has_echo.is_none() {
+            return Ok(job);
+        }
+
+        let request = job.request.barrier(&job.device, outstanding.total_failed_barriers, self.transaction_id);
+        Ok(Job { purpose: Purpose::Barrier, request, ..job })
     }
 
     fn next_write(&self, now: Duration) -> Option<Job> {
@@ -118,11 +133,12 @@ impl Bus {
                 return None;
             }
             if self.line.has_echo.is_none() {
-                return job(Purpose::EchoTest, Request::echo_test(device));
+                let unused = (1..=MAX_UNIT).rfind(|&unit| !self.is_in_use(unit, now)).unwrap_or(MAX_UNIT + 1);
+                return job(Purpose::EchoTest, Request::echo_test(device, unused));
             }
 
             let request = Request::write(write, self.transaction_id);
-            if unit.is_none_or(|unit| unit.outstanding.blocked_until(&request) <= now) {
+            if unit.is_none_or(|unit| unit.outstanding.doubtful_until(&request, now) <= now) {
                 return job(Purpose::Write(position), request);
             }
 

@@ -9,6 +9,7 @@ mod session;
 mod table;
 
 use std::error::Error;
+use std::rc::Rc;
 use std::time::Instant;
 
 use guest_support::net::{self, Wakeup};
@@ -17,6 +18,7 @@ use husk_guest::signals;
 pub(crate) use self::arguments::USAGE;
 use self::session::Session;
 use crate::buses::Buses;
+use crate::host::Node;
 use crate::map::MapFile;
 use crate::settings::Settings;
 
@@ -35,10 +37,10 @@ fn run_alone(settings: &Settings, arguments: &[&str]) -> Result<(), Box<dyn Erro
         return Err("no poller runs in this container, so there are no frames; run `modbus trace` with exec".into());
     }
 
-    let mut buses = Buses::default();
+    let mut buses = Buses::new(Rc::new(Node { started }));
     while signals::stop_requested().is_none() {
         let mut wakeup = Wakeup::default();
-        for (endpoint, event) in buses.advance(started, &mut wakeup) {
+        for (endpoint, event) in buses.advance(&mut wakeup) {
             session.observe(&endpoint, &event, started.elapsed());
         }
         session.advance(&mut buses, started.elapsed(), &mut wakeup);

@@ -36,6 +36,8 @@ struct Simulation {
     quirk: Quirk,
     /// Number of values in the readings.
     values: usize,
+    /// The time of each reading.
+    seconds: Vec<u64>,
     answers: Vec<Response>,
     now: u64,
     /// Responses with their arrival times. They arrive in order.
@@ -59,6 +61,7 @@ impl Simulation {
             has_echo: false,
             quirk: Box::new(|_, body| Some(body)),
             values: 0,
+            seconds: Vec::new(),
             answers: Vec::new(),
             now: 0,
             responses: Vec::new(),
@@ -113,6 +116,7 @@ impl Simulation {
     }
 
     fn check(&mut self, reading: Reading) {
+        self.seconds.push(reading.time.as_secs());
         if reading.results.iter().all(|(_, result)| result.is_ok()) {
             self.complete.push(reading.device.unit);
         }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::bus::plan::Span;
 use crate::map::Table;
+use crate::value::DecodeError;
 
 const ENDPOINTS: [&str; 4] = ["serial: bus", "serial: bus, resync: pause", "rtuOverTcp: h", "tcp: h"];
 
@@ -150,6 +151,7 @@ fn device_that_ignores_reads_is_written() {
         for latency in [None, Some(0), Some(0)] {
             simulation.write();
             simulation.run(50_000, |_| latency);
+            assert!(simulation.requests.iter().all(|request| request[0] != 0), "only writes may be broadcast");
             assert!(readable || simulation.requests.iter().all(|request| request[..2] != [1, 3]));
         }
         assert!(matches!(simulation.outcomes[..], [Err(WriteError::Failed(Failure::Timeout)), Ok(()), Ok(())]));
@@ -181,4 +183,80 @@ fn long_timeout_does_not_delay_a_query() {
 
     simulation.run(500, |_| Some(0));
     assert_eq!((simulation.answers.len(), simulation.complete.len()), (3, 1));
+}
+
+#[test]
+fn scale_factor_that_is_read_apart_must_not_change() {
+    // The factor is beyond `maxCount`, or behind an address that the unit rejects.
+    for limit in [2, 9] {
+        let registers = "[{name: p, address: 0, scaleFactor: f}, {name: f, address: 2, interval: 1h}]";
+        let fields =
+            format!("name: d, tcp: h, table: holding, interval: 1s, maxCount: {limit}, registers: {registers}");
+        let mut simulation = Simulation::new(vec![device(&fields)]);
+
+        let mut numbers = 0..;
+        simulation.quirk = Box::new(move |request, _| {
+            let number = numbers.next()?;
+            let state = if number < 30 || number / 7 % 2 == 0 { [5, 0, 2] } else { [50, 0, 1] };
+            Some(if reads(request, 1) { vec![1, 0x83, 2] } else { vec![1, 3, 2, 0, state[usize::from(request[3])]] })
+        });
+        simulation.run(100_000, |_| Some(0));
+        assert!(simulation.values > 50 && simulation.failures.contains(&DecodeError::FactorChanged.into()));
+    }
+}
+
+#[test]
+fn adjacent_scale_factor_is_never_read_apart() {
+    let registers = "[{name: p, address: 0, scaleFactor: f}, {name: f, address: 1}]";
+    for code in 2..=4 {
+        let mut simulation =
+            Simulation::new(vec![device(&format!("name: d, tcp: h, table: holding, registers: {registers}"))]);
+        simulation.quirk =
+            Box::new(move |request, body| Some(if request[5] == 2 { vec![1, 0x83, code] } else { body }));
+        simulation.run(30_000, |_| Some(0));
+        assert_eq!(
+            simulation.bus.pollers[0].latest,
+            [Some(Err(Failure::Exception(code))), Some(Ok(Value::Integer(1)))]
+        );
+    }
+}
+
+#[test]
+fn values_of_a_slow_poll_keep_their_times() {
+    let mut simulation = simulation("tcp: h, timeout: 5s, interval: 1h", [1, 3, 5]);
+    simulation.quirk = Box::new(|request, body| (!reads(request, 3)).then_some(body));
+    simulation.run(30_000, |_| Some(0));
+    assert_eq!((simulation.values, &simulation.seconds[..]), (2, &[0, 25][..]));
+}
+
+#[test]
+fn converter_that_rejects_barriers_shifts_no_value() {
+    let mut simulation = simulation("tcp: h", [1, 3, 5, 7]);
+    simulation.run(9000, |_| Some(0));
+
+    // Each read receives the response to its predecessor.
+    let mut previous = vec![1, 0x83, 11];
+    simulation.quirk = Box::new(move |request, body| {
+        Some(if request[1] == 8 { vec![1, 0x88, 1] } else { std::mem::replace(&mut previous, body) })
+    });
+    simulation.run(9000, |_| Some(0));
+    assert_eq!(simulation.complete, [1]);
+}
+
+#[test]
+fn server_that_hides_units_gets_a_pause_after_a_timeout() {
+    let mut simulation = Simulation::new([1, 2].map(|unit| meter(unit, "tcp: h, checkHeader: false")).into());
+    simulation.quirk = Box::new(|_, body| Some([&[255], &body[1..]].concat()));
+    simulation.run(10_000, |_| Some(0));
+    assert_eq!(simulation.complete, [1, 2]);
+
+    simulation.run(390, |_| None);
+    assert_eq!(simulation.requests.len(), 1);
+}
+
+#[test]
+fn start_costs_a_tcp_device_no_poll() {
+    let mut simulation = simulation("tcp: h, interval: 100ms, timeout: 60s", [1, 3]);
+    simulation.run(2000, |_| Some(0));
+    assert_eq!((simulation.complete.len(), simulation.requests.len()), (20, 42));
 }

@@ -1,23 +1,30 @@
 //! The main loop, which connects the buses, the broker, the map file and the HTTP server.
 
+mod alarms;
+#[cfg(test)]
+mod simulation;
+
 use std::error::Error;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write as _};
 use std::net::TcpListener;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use guest_support::server::Server;
 use guest_support::{net, node};
 use husk_guest::{info, signals, warn};
 use mqtt_client::Client;
-use mqtt_client::link::{TcpLink, Wakeup};
+use mqtt_client::link::Wakeup;
 use mqttbytes::v4::Publish;
 
+use self::alarms::Alarms;
 use crate::bus::{Event, Outcome, Reading, WriteError};
 use crate::buses::Buses;
 use crate::command::{Clocks, Commands};
 use crate::commission::control::Control;
-use crate::map::{Device, Map, MapSource, Register};
+use crate::host::{Host, Node};
+use crate::map::{Device, Endpoint, Map, MapSource, Register};
 use crate::message::{Encoder, Timestamp};
 use crate::metrics::{self, Totals};
 use crate::settings::{Output, Settings};
@@ -40,7 +47,16 @@ pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
     let opened = MapSource::open(&settings.map_file, &settings.state_dir, &claims, node::restart_count().unwrap_or(0));
     let (mut source, map) = opened.inspect_err(|error| node::warn(&error.to_string()))?;
 
-    let mut gateway = Gateway::new(settings)?;
+    let listen = settings.listen;
+    let listener =
+        TcpListener::bind(listen).map_err(|error| format!("cannot listen on {listen}: {error}; change LISTEN"))?;
+    let control = Control::listen(&settings).inspect_err(|error| {
+        info!("`modbus read`, `scan` and `trace` are unavailable: {error}; make /tmp or STATE_DIR writable");
+    });
+
+    let mut gateway = Gateway::new(settings, Rc::new(Node { started: Instant::now() }));
+    gateway.server = Some(Server::new(listener)?);
+    gateway.control = control.ok();
     gateway.totals.is_map_rejected = source.is_rejected();
     gateway.load(map);
 
@@ -53,11 +69,14 @@ pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
             gateway.reload(&mut source);
         }
     }
-    Ok(gateway.stop()?)
+
+    gateway.stop()?;
+    gateway.client.into_iter().for_each(Client::disconnect);
+    Ok(())
 }
 
 struct Gateway {
-    started: Instant,
+    host: Rc<dyn Host>,
     map: Map,
     buses: Buses,
     /// The MQTT client, or `None` if the readings go to standard output.
@@ -67,39 +86,33 @@ struct Gateway {
     streams: Streams,
     control: Option<Control>,
     commands: Commands,
-    server: Server,
+    server: Option<Server>,
+    alarms: Alarms,
     totals: Totals,
 }
 
 impl Gateway {
-    fn new(settings: Settings) -> io::Result<Self> {
-        let listen = settings.listen;
-        let listener = TcpListener::bind(listen)
-            .map_err(|error| io::Error::other(format!("cannot listen on {listen}: {error}; change LISTEN")))?;
-
-        let control = Control::listen(&settings).inspect_err(|error| {
-            info!("`modbus read`, `scan` and `trace` are unavailable: {error}; make /tmp or STATE_DIR writable");
-        });
-
+    fn new(settings: Settings, host: Rc<dyn Host>) -> Self {
         let Settings { output, broker, mqtt, password_file, topics, format, node, max_write_age, .. } = settings;
-        let connect = || Client::new(Box::new(TcpLink::new(broker)), mqtt).with_password_file(password_file);
-        Ok(Self {
-            started: Instant::now(),
+        let connect = || Client::new(host.link(&Endpoint::Tcp(broker)), mqtt).with_password_file(password_file);
+        Self {
             map: Map::new(),
-            buses: Buses::default(),
+            buses: Buses::new(host.clone()),
             client: (output == Output::Mqtt).then(connect),
             topics,
             encoder: Encoder { format, node, run: RandomState::new().hash_one(0) as u32 },
             streams: Streams::default(),
-            control: control.ok(),
+            control: None,
             commands: Commands::new(max_write_age),
-            server: Server::new(listener)?,
+            server: None,
+            alarms: Alarms::default(),
             totals: Totals::default(),
-        })
+            host,
+        }
     }
 
     fn reload(&mut self, source: &mut MapSource) {
-        if let Some(map) = source.reload(self.started.elapsed()) {
+        if let Some(map) = source.reload(self.host.uptime()) {
             self.load(map);
         }
         self.totals.is_map_rejected = source.is_rejected();
@@ -122,30 +135,36 @@ impl Gateway {
     /// Advances every part, and waits until one of them can continue or `timeout` expires.
     fn step(&mut self, timeout: Duration) -> io::Result<()> {
         let mut wakeup = Wakeup { descriptors: Vec::new(), timeout };
-        let began = Instant::now();
+        let began = self.host.uptime();
 
-        for (endpoint, event) in self.buses.advance(self.started, &mut wakeup) {
+        for (endpoint, event) in self.buses.advance(&mut wakeup) {
             match (event, &mut self.control) {
                 (Event::Reading(reading), _) => self.publish(reading)?,
                 (Event::Outcome(outcome), _) => self.report(&outcome),
-                (event, Some(control)) => control.observe(&endpoint, &event, self.started.elapsed()),
+                (event, Some(control)) => control.observe(&endpoint, &event, self.host.uptime()),
                 (_, None) => {}
             }
         }
         if let Some(control) = &mut self.control {
-            control.advance(&self.map, &mut self.buses, self.started.elapsed(), &mut wakeup);
+            control.advance(&self.map, &mut self.buses, self.host.uptime(), &mut wakeup);
         }
 
-        let messages = self.client.as_mut().map(|client| client.advance(self.started.elapsed(), &mut wakeup));
+        let messages = self.client.as_mut().map(|client| client.advance(self.host.uptime(), &mut wakeup));
         for message in messages.unwrap_or_default() {
             self.dispatch(&message);
             wakeup.within(Duration::ZERO);
         }
 
-        self.server.advance(|request| metrics::respond(&request.path, &self.buses, self.client.as_ref(), &self.totals));
-        self.server.register(&mut wakeup);
+        if let Some(server) = &mut self.server {
+            server.advance(|request| metrics::respond(&request.path, &self.buses, self.client.as_ref(), &self.totals));
+            server.register(&mut wakeup);
+        }
 
-        net::wait_or_stop(&wakeup.descriptors, wakeup.timeout.saturating_sub(began.elapsed()))
+        self.alarms.update(&self.buses, began);
+        self.client.iter_mut().for_each(|client| client.report(began));
+
+        wakeup.timeout = wakeup.timeout.saturating_sub(self.host.uptime() - began);
+        self.host.wait(&wakeup)
     }
 
     /// Passes a command to the bus of its device.
@@ -184,7 +203,7 @@ impl Gateway {
             warn!("{device}: write {status}: {error}");
         }
 
-        let now = timestamp(self.clocks());
+        let now = timestamp(self.host.wall());
         let payload = self.encoder.result(device, outcome.reply.id.as_deref(), status, error.as_deref(), now);
         if let Some(client) = &mut self.client {
             client.publish_urgent(&self.topics.result(device, &outcome.reply.request), &payload);
@@ -192,10 +211,13 @@ impl Gateway {
     }
 
     fn publish(&mut self, mut reading: Reading) -> io::Result<()> {
+        self.alarms.count(&reading);
+
         let now = self.clocks();
         let Some(position) = self.streams.admit(&mut reading, now) else { return Ok(()) };
 
-        let payload = self.encoder.reading(&reading, &position, timestamp(now));
+        let time = now.wall.saturating_sub(now.uptime - reading.time);
+        let payload = self.encoder.reading(&reading, &position, timestamp(time));
         let Some(client) = &mut self.client else { return io::stdout().write_all(format!("{payload}\n").as_bytes()) };
 
         client.publish(&self.topics.reading(&reading.device.name), &payload);
@@ -203,31 +225,32 @@ impl Gateway {
     }
 
     fn clocks(&self) -> Clocks {
-        Clocks { uptime: self.started.elapsed(), wall: UNIX_EPOCH.elapsed().unwrap_or_default() }
+        Clocks { uptime: self.host.uptime(), wall: self.host.wall() }
     }
 
     /// Finishes the requests in progress, and delivers the buffered messages.
-    fn stop(mut self) -> io::Result<()> {
+    fn stop(&mut self) -> io::Result<()> {
         self.control = None;
         self.map.clear();
         self.buses.configure(&self.map);
         self.client.iter_mut().for_each(Client::retry_now);
 
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        while self.buses.is_writing() || (!self.buses.is_finished() && Instant::now() < deadline) {
+        let deadline = self.host.uptime() + STOP_TIMEOUT;
+        while self.buses.is_writing() || (!self.buses.is_finished() && self.host.uptime() < deadline) {
             self.step(net::CHECK_PERIOD)?;
         }
 
-        let deadline = Instant::now() + FLUSH_TIMEOUT;
-        while self.undelivered() > 0 && Instant::now() < deadline {
+        let deadline = self.host.uptime() + FLUSH_TIMEOUT;
+        while self.undelivered() > 0 && self.host.uptime() < deadline {
             self.step(net::CHECK_PERIOD)?;
         }
 
+        self.alarms.report_losses(Duration::MAX);
+        self.client.iter_mut().for_each(|client| client.report(Duration::MAX));
         match self.undelivered() {
             0 => info!("stopped"),
-            count => warn!("stopped with {count} messages that the broker has not acknowledged"),
+            count => node::warn(&format!("stopped with {count} messages that the broker has not acknowledged")),
         }
-        self.client.into_iter().for_each(Client::disconnect);
         Ok(())
     }
 
@@ -236,6 +259,6 @@ impl Gateway {
     }
 }
 
-fn timestamp(now: Clocks) -> Timestamp {
-    Timestamp { time: now.wall, is_synchronized: node::is_clock_synchronized() }
+fn timestamp(time: Duration) -> Timestamp {
+    Timestamp { time, is_synchronized: node::is_clock_synchronized() }
 }
