@@ -35,6 +35,8 @@ spec:
     metadata:
       labels: {app: gateway}
       annotations:
+        # A missing serial adapter stops only its own devices.
+        husk.dev/optional-peripherals: "true"
         husk.dev/tls: "[{host: azure.example.com, port: 8883, volume: tls}]"
     spec:
       volumes:

@@ -44,6 +44,9 @@ kind: Pod
 metadata:
   name: modbus
   labels: {app: modbus}
+  annotations:
+    # A missing serial adapter stops only its own devices.
+    husk.dev/optional-peripherals: "true"
 spec:
   volumes:
   - name: map

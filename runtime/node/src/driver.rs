@@ -363,7 +363,7 @@ impl Driver {
                 let (meta, spec) = (core_meta(&object), core_spec(&object));
                 let pod = PodUid::from(meta.uid.as_str());
                 self.deps.devices.declare(&object);
-self.metrics.add_pod(&object, self.deps.users.assigns_range(&object));
+                self.metrics.add_pod(&object, self.deps.users.assigns_range(&object));
                 self.deps.images.reserve(&pod, local.image_names().collect());
                 match self.pods.entry(pod.clone()) {
                     Entry::Occupied(known) => {

@@ -60,7 +60,7 @@ fn mqtts_needs_a_declaration() {
     site.world.husk_stdout(&["delete", "pod", "modbus"]);
     site.apply(
         &undeclared
-            .replace("labels:", "annotations: {husk.dev/tls: '[{host: broker, port: 8883, volume: tls}]'}\n  labels:"),
+            .replace("annotations:", "annotations:\n    husk.dev/tls: '[{host: broker, port: 8883, volume: tls}]'"),
     );
     site.until_message("modbus/meter", |message| message["values"]["voltage"] == 230.1);
 }

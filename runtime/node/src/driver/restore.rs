@@ -43,7 +43,7 @@ impl Driver {
             let object = local.pod.to_pod();
             self.deps.images.reserve(&uid, local.image_names().collect());
             self.deps.devices.declare(&object);
-self.metrics.add_pod(&object, self.deps.users.assigns_range(&object));
+            self.metrics.add_pod(&object, self.deps.users.assigns_range(&object));
             let (meta, spec) = (core_meta(&object), Box::new(core_spec(&object)));
             let is_ending = record.is_ending() || deletion.is_some();
             self.pods.insert(uid.clone(), local);

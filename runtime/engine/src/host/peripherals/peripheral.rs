@@ -155,15 +155,8 @@ impl Peripheral {
 
     fn from_parts(kind: Kind, name: String, open: Box<Open>, probe: Option<Box<Probe>>) -> Self {
         let state = Arc::new(Mutex::new(State { hardware: None, holder: None, last_reopen: None }));
-        let inner = Inner {
-            kind,
-            name,
-            open,
-            probe,
-            state,
-            health: Health::default().into(),
-            baud_rate: Default::default(),
-        };
+        let inner =
+            Inner { kind, name, open, probe, state, health: Health::default().into(), baud_rate: Default::default() };
         Self(Arc::new(inner), Need::Required)
     }
 

@@ -316,7 +316,10 @@ mod tests {
             "{unknown}"
         );
         let unavailable_claims = devices
-            .unavailable_claims(&Pod::default(), &container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1})))
+            .unavailable_claims(
+                &Pod::default(),
+                &container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1})),
+            )
             .await;
         let names: Vec<_> = unavailable_claims.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["adc.husk.dev/b", "spi.husk.dev/c"]);
