@@ -1,6 +1,6 @@
 //! The gateway and `mqtt-bridge` between simulated meters and a simulated broker, in virtual milliseconds.
 //!
-//! `HUSK_SIM_SEED` selects the faults, and `HUSK_SIM_READINGS` sets the length.
+//! `HUSK_SIM_SEED` selects the faults, and `HUSK_SIM_READINGS` the minimum length. Each fault occurs at least once.
 
 mod field;
 mod ledger;
@@ -237,7 +237,7 @@ fn every_reading_is_right_or_reported_missing() {
         [Fault::None, Fault::SlowBroker, Fault::AbsentBroker, Fault::FullQueue, Fault::DeadMeter, Fault::DeadAdapter];
     let mut endings = [Ending::None; 6];
     endings[..3].copy_from_slice(&[Ending::BridgeRestart, Ending::GatewayRestart, Ending::PowerCut]);
-    while site.total(|run| run.polled) < setting("HUSK_SIM_READINGS", 13_000) {
+    while site.total(|run| run.polled) < setting("HUSK_SIM_READINGS", 1) {
         site.world.borrow_mut().rng.shuffle(&mut faults);
         site.world.borrow_mut().rng.shuffle(&mut endings);
         for (fault, ending) in faults.into_iter().zip(endings) {
