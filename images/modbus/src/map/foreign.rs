@@ -9,13 +9,14 @@ use crate::yaml::{self, Node, Result, lookup};
 const NOTES: &str = "deviceClass|stateClass|uniqueId|icon|measurement";
 
 /// Fields whose values may have a decimal comma.
-const DECIMALS: &str = "scale|multiplier|multiply|factor|offset|min|max|deadband|timeout|delay|connectDelay|heartbeat|\
+const DECIMALS: &str = "scale|multiplier|multiply|offset|min|max|deadband|timeout|delay|connectDelay|heartbeat|\
                         interval|scanInterval|pollInterval|pollingInterval|updateInterval";
 
 /// Fields without an exact equivalent, each with the remedy.
 const REMEDIES: &[(&str, &str)] = &[
     ("precision|decimals", "remove it, because values are not rounded, and set `scale` to move the decimal point"),
-    ("gain|divider|divisor", "set `scale` to the number by which the raw value is multiplied"),
+    ("factor|gain|divider|divisor", "set `scale` to the number by which the raw value is multiplied"),
+    ("length|size", "set `type`, and for a string `count`, in registers"),
     ("register", "set `address`, counted from 0, and `table`"),
     ("endian|endianness|wordSwap|byteSwap", "set `order` to ABCD, CDAB, BADC or DCBA"),
     ("messageWaitMilliseconds|pauseBetweenRequests", "set `delay`, such as 30ms"),
@@ -29,6 +30,11 @@ const REMEDIES: &[(&str, &str)] = &[
 
 /// Returns a device in this image's spelling.
 pub(super) fn device(node: &Node) -> Result<Node> {
+    let has_type = |node: &Node| ["type", "dataType", "valueType"].iter().any(|name| node.get(name).is_some());
+    if let Some(sensor) = node.get("sensors").and_then(Node::items).into_iter().flatten().find(|node| !has_type(node)) {
+        return Err(sensor.error("`type` is missing; set it to int16, the default of Home Assistant, or to uint16"));
+    }
+
     rewrite(node, &|entry| {
         let transports = [("tcp|modbusTcp", "tcp"), ("rtuOverTcp", "rtuOverTcp")];
         let Some([key, host]) = entry.take("host|hostname|ip|ipAddress|url|controller") else { return Ok(()) };

@@ -71,6 +71,7 @@ fn wrong_device_is_reported_with_its_line() {
         ("name: b, serial: bus, tcp: plc", "exactly one"),
         ("name: b, host: plc, type: udp", "`tcp: HOST:PORT`"),
         ("name: b, controller: 'file:///dev/ttyUSB0'", "`serial: NAME`"),
+        ("name: b, tcp: plc, sensors: [{name: r, address: 0}]", "int16"),
         ("name: b/c, tcp: plc", "letters"),
         ("name: b, tcp: 'plc:0'", "HOST:PORT"),
     ] {
