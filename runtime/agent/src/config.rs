@@ -389,6 +389,11 @@ impl Configuration {
         }
     }
 
+    /// Returns the directories to which the paths in pods are limited, if any.
+    pub(crate) fn allowed_host_paths(&self) -> Option<Vec<PathBuf>> {
+        self.husk.allowed_host_paths.clone().filter(|dirs| !dirs.iter().any(|dir| dir == Path::new("/")))
+    }
+
     /// Returns the enabled feature gates, and warnings about settings that have no effect.
     pub fn gates(&self) -> (Gates, Vec<String>) {
         // Validated when the configuration was parsed.
@@ -442,9 +447,11 @@ impl Configuration {
         let (mut before, mut after) = (fields(self), fields(other));
         let own = (before["husk"].take(), after["husk"].take());
         let differing = |prefix: &str, before: &Value, after: &Value| {
-            let names =
-                after.as_object().into_iter().flatten().filter(|(name, value)| before[name.as_str()] != **value);
-            names.map(|(name, _)| format!("{prefix}{name}")).collect::<Vec<_>>()
+            // Some fields are serialized only if they are set.
+            let mut fields = before.as_object().cloned().unwrap_or_default();
+            fields.extend(after.as_object().cloned().unwrap_or_default());
+            let names = fields.keys().filter(|name| before[name.as_str()] != after[name.as_str()]);
+            names.map(|name| format!("{prefix}{name}")).collect::<Vec<_>>()
         };
         let mut names = differing("", &before, &after);
         names.extend(differing("husk.", &own.0, &own.1));

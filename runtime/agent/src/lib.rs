@@ -20,6 +20,7 @@ pub use paths::{default_data_dir, default_socket};
 // The agent runs only on Linux. Its clients on other systems use the modules above.
 cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
+        mod agent;
         mod backend;
         mod backup;
         #[cfg(feature = "cluster")]
@@ -53,6 +54,7 @@ cfg_if::cfg_if! {
         #[cfg(feature = "controllers")]
         mod volumes;
 
+        pub use agent::{Agent, AgentBuilder, AgentExit};
         pub use backend::Containers;
         #[cfg(feature = "cluster")]
         pub use cluster::ClusterConfig;
@@ -75,19 +77,16 @@ cfg_if::cfg_if! {
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    #[cfg(target_os = "linux")]
-    pub use crate::backup::apply::is_restore_staged;
     pub use crate::backup_format::{BackupSummary, verify_backup};
+    #[cfg(all(target_os = "linux", feature = "cluster"))]
+    pub use crate::cluster::{certified_name, join_config};
     #[cfg(target_os = "linux")]
-    pub use crate::daemon::{disk_unwritable, open_objects, restart_requested, set_managed, start_io_error};
-    #[cfg(target_os = "linux")]
-    pub use crate::managed::{Managed, check_overrides};
-    #[cfg(target_os = "linux")]
-    pub use crate::provisioning::{CREDENTIAL_FILES, check_credentials, merge_files, serial_ports};
-    #[cfg(target_os = "linux")]
-    pub use crate::restart::REBOOT_MESSAGE;
-    #[cfg(target_os = "linux")]
-    pub use crate::sources::static_pods::check_pod_file;
-    #[cfg(target_os = "linux")]
-    pub use crate::state::protected_files::protect_keys;
+    pub use crate::{
+        agent::{Prepared, ProcessSettings},
+        daemon::{DaemonSettings, open_objects},
+        managed::{Managed, check_overrides},
+        provisioning::{CREDENTIAL_FILES, check_credentials, merge_files, serial_ports},
+        restart::REBOOT_MESSAGE,
+        sources::static_pods::check_pod_file,
+    };
 }

@@ -1,52 +1,40 @@
 //! `husk agent`: the long-running node agent, which runs static pods and pods created through the API.
 
 mod confinement;
-pub(crate) mod failing_disk;
 mod log;
 
 use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::internal::{Managed, disk_unwritable, protect_keys, restart_requested, set_managed};
-use husk_agent::{
-    BundlesConfig, Configuration, Daemon, DaemonConfig, LocalNode, StaticPodsConfig, default_data_dir, default_socket,
-};
-use husk_images::bundle::trusted_keys;
-use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
-use husk_util::internal::task::spawn_blocking;
-use husk_util::internal::{Supervisor, lost_found, spare};
+use husk_agent::internal::Prepared;
+use husk_agent::{AgentBuilder, AgentExit, Configuration, LocalNode};
+use husk_util::internal::Supervisor;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
 use self::confinement::Confinement;
-use self::failing_disk::{Attempts, DISK_FAILED, ExitPolicy, Unread};
 use crate::out::err;
 use crate::{INTERNAL, compile, pull};
 
-/// Default of `shutdownGracePeriodCriticalPods` when `shutdownGracePeriod` is set.
-const SHUTDOWN_GRACE_CRITICAL: Duration = Duration::from_secs(10);
-/// Extra time requested from the service manager for the agent's own shutdown, on top of the pods' grace period.
-const SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
+/// `EX_IOERR`, the exit code with which the agent asks its unit to reboot the machine.
+pub(crate) const DISK_FAILED: u8 = 74;
 /// Time for which an exiting agent waits for its blocking threads.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(20);
-/// Default of `maxPods`.
-const MAX_PODS: u32 = 1_000;
 /// Log filter used if `HUSK_LOG` is not set. wasmtime-wasi is silenced because it warns on every unsupported call, and
 /// a guest can repeat such a call indefinitely.
 const DEFAULT_LOG: &str = "info,wasmtime_wasi=off";
 
 /// Arguments of `husk agent`.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(crate) struct Agent {
     /// A KubeletConfiguration file, with Husk's own settings under `husk`; flags take precedence
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
@@ -74,8 +62,9 @@ pub(crate) struct Agent {
     log_format: LogFormat,
     #[command(flatten)]
     confinement: Confinement,
-    #[command(flatten)]
-    exit_policy: ExitPolicy,
+    /// Exit with 74 if the data directory's disk has failed and the machine has been up for this long, such as 1h
+    #[arg(long, value_name = "UPTIME", env = "HUSK_EXIT_ON_DISK_FAILURE", value_parser = parse_uptime)]
+    exit_on_disk_failure: Option<Duration>,
     #[cfg(feature = "cluster")]
     #[command(flatten)]
     cluster: crate::cluster_flags::ClusterFlags,
@@ -90,24 +79,6 @@ enum LogFormat {
     Json,
 }
 
-/// The reason why the agent shuts down.
-enum Ending {
-    Signal,
-    /// The process starts again, for this purpose.
-    Restart(&'static str),
-    /// The disk has failed.
-    Reboot,
-    Failure(String),
-}
-
-/// The inputs of a start.
-struct Prepared {
-    file: Configuration,
-    config: DaemonConfig,
-    managed: Managed,
-    unread: Unread,
-}
-
 impl Agent {
     /// Runs the agent until it receives SIGTERM or SIGINT.
     pub(crate) fn run(self) -> Result<ExitCode> {
@@ -116,26 +87,17 @@ impl Agent {
         // process.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
 
-        let attempts = Attempts::new(self.exit_policy);
-        let prepared = loop {
-            match self.prepare() {
-                Err(error) if failing_disk::is_cause_of(&error) => match attempts.after(&error) {
-                    Some(delay) => std::thread::sleep(delay),
-                    None => return Ok(exit_for_reboot()),
-                },
-                prepared => break prepared?,
-            }
+        let prepared = match self.builder().prepare() {
+            Ok(prepared) => prepared,
+            Err(reason) => return exit(reason),
         };
-
-        let Prepared { file, config, .. } = &prepared;
-        check_open_files(config.max_pods);
-        crate::agent_user::warn_if_foreign(&config.node.data_dir);
-        self.confinement.apply(file, config, &self.kubeconfigs(file));
+        crate::agent_user::warn_if_foreign(&prepared.settings.config.node.data_dir);
+        self.confinement.apply(&prepared.settings);
 
         let runtime = husk_util::internal::agent_runtime().context("cannot start the async runtime")?;
 
         // After the start, which has the deepest calls, only signals and failures wake this thread.
-        let mut serving = self.serve_boxed(prepared, &attempts);
+        let mut serving = serve_boxed(prepared);
         let result = runtime.block_on(std::future::poll_fn(move |context| {
             let poll = std::hint::black_box(serving.as_mut()).poll(context);
             husk_util::internal::trim_stack();
@@ -147,74 +109,37 @@ impl Agent {
         result
     }
 
-    /// Repairs and reads the files that determine the configuration. A confined agent could not reach `lost+found`.
-    fn prepare(&self) -> Result<Prepared> {
-        let own = self.read_config_file()?;
-        let data_dir = self.data_dir(&own)?;
-        let keys = trusted_keys(own.husk.trusted_keys.as_deref(), &data_dir);
-
-        let others = [&self.static_pods, &own.static_pod_path, &own.husk.credentials_path].into_iter().flatten();
-        lost_found::reclaim(&data_dir);
-        others.chain(&keys).filter(|dir| !dir.starts_with(&data_dir)).for_each(|dir| lost_found::reclaim(dir));
-        protect_keys(&data_dir, &keys);
-
-        let mut unread = Unread::default();
-        let mut managed = Managed::new(&data_dir, self.config.as_deref(), &own);
-        unread.check_settings(&managed);
-        managed.begin();
-
-        let file = managed.configuration(own);
-        file.gates().1.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let config = self.daemon_config(&file)?;
-        #[cfg(feature = "cluster")]
-        let config = self.keep_node_name(&file, config, &mut unread);
-        unread.check_credentials(&config);
-        Ok(Prepared { file, config, managed, unread })
-    }
-
-    /// Records the name in the node's certificate, and uses it while that is unreadable. A renamed node would lose pods.
-    #[cfg(feature = "cluster")]
-    fn keep_node_name(&self, file: &Configuration, mut config: DaemonConfig, unread: &mut Unread) -> DaemonConfig {
-        use husk_util::internal::{Durability, FileMode, Replacement};
-
-        if self.node_name.is_some() || file.husk.node_name.is_some() {
-            return config;
+    fn builder(&self) -> AgentBuilder {
+        let flags = self.clone();
+        let mut builder = husk_agent::Agent::builder().configure(move |file| flags.apply(file));
+        if let Some(path) = &self.config {
+            builder = builder.config_file(path);
         }
 
-        let KubeletConfig { data_dir, node_name, .. } = &mut config.node;
-        let kubeconfig = self.kubeconfigs(file).pop().unwrap_or_else(|| data_dir.join("cluster/kubeconfig"));
-        let record = data_dir.join("node-name");
-        let recorded = std::fs::read_to_string(&record).ok().and_then(|line| line.strip_suffix('\n').map(String::from));
-
-        if unread.check_file(&kubeconfig) {
-            *node_name = recorded.unwrap_or_else(default_node_name);
-        } else if kubeconfig.exists() && recorded.as_ref() != Some(&*node_name) {
-            // The next start repeats a failed write.
-            let _ = Replacement::new(&record, FileMode::DEFAULT, Durability::New)
-                .write(format!("{node_name}\n").as_bytes());
-        }
-        config
-    }
-
-    /// Returns the files with the node's credentials that may be outside the data directory.
-    fn kubeconfigs(&self, file: &Configuration) -> Vec<PathBuf> {
+        builder.process.compiler = Some(compile::compiler);
+        builder.process.puller = pull::puller();
+        builder.process.exit_on_disk_failure = self.exit_on_disk_failure;
         #[cfg(feature = "cluster")]
-        let settings = self.cluster.settings(file).unwrap_or_else(|_| file.cluster());
-        #[cfg(not(feature = "cluster"))]
-        let settings = file.cluster();
-        Vec::from_iter(settings.kubeconfig)
+        {
+            let flags = self.cluster.clone();
+            builder.process.cluster = Some(Box::new(move |settings| flags.apply(settings)));
+        }
+        builder
     }
 
-    fn read_config_file(&self) -> Result<Configuration> {
-        let Some(path) = &self.config else { return Ok(Configuration::default()) };
-        let file = Configuration::read(path)?;
-        file.warnings().iter().for_each(|warning| tracing::warn!("{}: {warning}", path.display()));
-        Ok(file)
-    }
+    /// Overrides the configuration with the flags.
+    fn apply(&self, file: &mut Configuration) {
+        file.static_pod_path = self.static_pods.clone().or(file.static_pod_path.take());
 
-    fn data_dir(&self, file: &Configuration) -> Result<PathBuf> {
-        let data_dir = self.data_dir.clone().or_else(|| file.husk.data_dir.clone()).unwrap_or_else(default_data_dir);
-        std::path::absolute(&data_dir).with_context(|| format!("{}: invalid path", data_dir.display()))
+        let husk = &mut file.husk;
+        husk.data_dir = self.data_dir.clone().or(husk.data_dir.take());
+        husk.socket = self.socket.clone().or(husk.socket.take());
+        husk.listen = self.listen.or(husk.listen);
+        husk.node_name = self.node_name.clone().or(husk.node_name.take());
+        husk.images.extend(self.images.clone());
+        if let Some(dir) = &self.confinement.default_host_path {
+            husk.allowed_host_paths.get_or_insert_with(|| vec![dir.clone()]);
+        }
     }
 
     fn init_logging(&self) {
@@ -229,222 +154,73 @@ impl Agent {
             LogFormat::Json => filtered.with(log.json()).try_init(),
         };
     }
+}
 
-    /// Merges the flags, the configuration file and the defaults, in that order of precedence.
-    fn daemon_config(&self, file: &Configuration) -> Result<DaemonConfig> {
-        let husk_config = &file.husk;
-        let data_dir = self.data_dir(file)?;
-        let node_name = self.node_name.clone().or_else(|| husk_config.node_name.clone());
-        // A host name from DHCP may change, but the cluster knows the node by the name in its certificate.
-        #[cfg(feature = "cluster")]
-        let node_name = node_name.or_else(|| {
-            let settings = self.cluster.settings(file).ok()?;
-            crate::join::certified_name(&crate::join::join_config(&settings, &data_dir))
-        });
-        let images = husk_config.images.clone().into_iter().chain(self.images.clone());
-        let static_pods = self.static_pods.as_ref().or(file.static_pod_path.as_ref()).map(|dir| {
-            let mut pods_config = StaticPodsConfig::new(dir.clone());
-            pods_config.gates = file.gates().0;
-            pods_config.check = file.file_check_frequency.map_or(pods_config.check, |span| span.0);
-            pods_config
-        });
-        let grace = file.shutdown_grace_period.map_or(Duration::ZERO, |span| span.0);
-        let critical = file.shutdown_grace_period_critical_pods.map_or(SHUTDOWN_GRACE_CRITICAL, |span| span.0);
-        let keys = trusted_keys(husk_config.trusted_keys.as_deref(), &data_dir);
-        let bundles_path = husk_config.bundles_path.clone().unwrap_or_else(|| data_dir.join("bundles"));
-        let bundles = BundlesConfig::new(bundles_path, keys, husk_config.require_signed_bundles.unwrap_or(false));
-        let credentials = husk_config.credentials_path.clone().unwrap_or_else(|| data_dir.join("credentials"));
-        Ok(DaemonConfig {
-            node: KubeletConfig {
-                cache_dir: Some(husk_config.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
-                images: ImageTable::new(images),
-                images_config: images_config(file),
-                devices: husk_config.devices.peripherals(),
-                references: Arc::new(MemoryReferences::default()),
-                node_name: node_name.unwrap_or_else(default_node_name),
-                limits: file.limits(),
-                data_dir,
+/// Keeps the large future, and the frame of its `poll`, out of the caller's frame, which lasts as long as the agent.
+#[inline(never)]
+fn serve_boxed(prepared: Prepared) -> std::pin::Pin<Box<dyn Future<Output = Result<ExitCode>>>> {
+    Box::pin(serve(prepared))
+}
+
+/// Connects the agent to the signals and to the service manager.
+async fn serve(prepared: Prepared) -> Result<ExitCode> {
+    let mut terminate = signal(SignalKind::terminate()).context("cannot install signal handler")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
+    let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
+    let mut stop = std::pin::pin!(async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    });
+
+    let socket = prepared.settings.config.socket.clone();
+    let mut agent = match prepared.start(&mut stop).await {
+        Ok(Some(agent)) => agent,
+        Ok(None) => return Ok(ExitCode::SUCCESS),
+        Err(reason) => return exit(reason),
+    };
+
+    let daemon = agent.daemon();
+    tracing::info!(
+        socket = %socket.display(),
+        url = daemon.address().map(|address| tracing::field::display(format!("http://{address}"))),
+        secure_url = daemon.secure_address().map(|address| tracing::field::display(format!("https://{address}"))),
+        "ready"
+    );
+    notify_systemd(NotifyState::Ready);
+    tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node()), agent.supervisor()));
+
+    loop {
+        tokio::select! {
+            () = &mut stop => break,
+            () = agent.exit_requested() => break,
+            _ = hang_up.recv() => if let Err(error) = agent.reload() {
+                tracing::error!("reload failed, keeping the current configuration: {error}");
             },
-            socket: self.socket.clone().or_else(|| husk_config.socket.clone()).unwrap_or_else(default_socket),
-            listen: self.listen.or(husk_config.listen),
-            secure_listen: husk_config.secure_listen.map(|address| (address, credentials)),
-            static_pods,
-            bundles: Some(bundles),
-            shutdown_grace: grace,
-            shutdown_grace_critical: critical.min(grace),
-            max_pods: file.max_pods.unwrap_or(MAX_PODS),
-            gates: file.gates().0,
-        })
-    }
-
-    /// Keeps the large future, and the frame of its `poll`, out of the caller's frame, which lasts as long as the agent.
-    #[inline(never)]
-    fn serve_boxed<'a>(
-        &'a self,
-        prepared: Prepared,
-        attempts: &'a Attempts,
-    ) -> std::pin::Pin<Box<dyn Future<Output = Result<ExitCode>> + 'a>> {
-        Box::pin(self.serve(prepared, attempts))
-    }
-
-    async fn serve(&self, prepared: Prepared, attempts: &Attempts) -> Result<ExitCode> {
-        let Prepared { mut file, config, managed, unread } = prepared;
-        let mut terminate = signal(SignalKind::terminate()).context("cannot install signal handler")?;
-        let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
-        let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
-        let socket = config.socket.clone();
-        let data_dir = config.node.data_dir.clone();
-        let supervisor = Supervisor::default();
-        let mut daemon = loop {
-            let error = match supervisor.scope(self.start(&file, config.clone(), managed.clone())).await {
-                Err(error) if failing_disk::is_cause_of(&error) => error,
-                Err(error) if managed.fail_start(&format!("{error:#}")) => {
-                    return restart("with the previous settings");
-                }
-                started => break started?,
-            };
-
-            let Some(delay) = attempts.after(&error) else { return Ok(exit_for_reboot()) };
-            tokio::select! {
-                () = tokio::time::sleep(delay) => {}
-                _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
-                _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
-            }
-
-            // No container runs yet, so a restart now costs less than a later one.
-            if unread.needs_restart() {
-                return restart("with files that have become readable");
-            }
-        };
-        drop(config);
-
-        if let Some(path) = &self.config {
-            daemon.set_config_file(path.clone());
-        }
-        tracing::info!(
-            socket = %socket.display(),
-            url = daemon.address().map(|address| tracing::field::display(format!("http://{address}"))),
-            secure_url = daemon.secure_address().map(|address| tracing::field::display(format!("https://{address}"))),
-            "ready"
-        );
-        notify_systemd(NotifyState::Ready);
-        tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node()), supervisor));
-        let mut requested = std::pin::pin!(restart_requested(&daemon));
-        let mut readable = std::pin::pin!(unread.readable());
-        let mut disk_failed = std::pin::pin!(self.exit_policy.due(disk_unwritable(&daemon)));
-        let ending = loop {
-            tokio::select! {
-                () = &mut requested => break Ending::Restart("at the request of the cluster"),
-                () = &mut readable => break Ending::Restart("with files that have become readable"),
-                () = &mut disk_failed => break Ending::Reboot,
-                _ = terminate.recv() => break Ending::Signal,
-                _ = interrupt.recv() => break Ending::Signal,
-                _ = hang_up.recv() => self.reload(&mut file, &mut daemon, &managed),
-                cause = daemon.task_exited() => break Ending::Failure(cause),
-            }
-        };
-        tracing::info!("shutting down: stopping pods");
-        notify_systemd(NotifyState::Stopping);
-        let stop_timeout = daemon.shutdown_timeout().saturating_add(SHUTDOWN_MARGIN);
-        notify_systemd(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", stop_timeout.as_micros())));
-        let stopping = async {
-            let result = daemon.shut_down().await;
-            // After a reboot, a key that a user has just removed would count as lost.
-            let data_dir = data_dir.clone();
-            let _ = spawn_blocking(move || {
-                protect_keys(&data_dir, &[]);
-                spare::seal(&data_dir);
-            })
-            .await;
-            result
-        };
-        let ending = match tokio::time::timeout(stop_timeout, stopping).await {
-            _ if matches!(ending, Ending::Reboot | Ending::Restart(_)) => ending,
-            Ok(result) => result.map(|()| ending)?,
-            Err(_) => Ending::Failure(format!(
-                "the shutdown did not finish within {stop_timeout:?}; check the data directory's disk"
-            )),
-        };
-        match ending {
-            Ending::Restart(purpose) => restart(purpose),
-            Ending::Reboot => Ok(exit_for_reboot()),
-            Ending::Signal => Ok(ExitCode::SUCCESS),
-            Ending::Failure(_) if husk_agent::internal::is_restore_staged(&data_dir) => restart("to restore a backup"),
-            Ending::Failure(cause) => {
-                err(format_args!("husk agent failed: {cause}"));
-                Ok(ExitCode::from(INTERNAL))
-            }
         }
     }
 
-    #[cfg(feature = "cluster")]
-    async fn start(&self, file: &Configuration, config: DaemonConfig, managed: Managed) -> Result<Daemon> {
-        let settings = self.cluster.settings(file)?;
-        let mut join = crate::join::join_config(&settings, &config.node.data_dir);
-        join.node_name = config.node.node_name.clone();
-        let mut options = file.daemon_options();
-        set_managed(&mut options, managed);
-        options.allowed_host_paths = self.confinement.allowed_host_paths(file);
-        options.network.node_ip = settings.node_ip.first().copied();
-        options.cluster = Some(husk_agent::ClusterConfig::new(join, settings));
-        Ok(Daemon::start_with_options(config, options).await?)
-    }
-
-    #[cfg(not(feature = "cluster"))]
-    async fn start(&self, file: &Configuration, config: DaemonConfig, managed: Managed) -> Result<Daemon> {
-        let cluster = file.cluster();
-        if cluster.kubeconfig.is_some() || cluster.bootstrap_kubeconfig.is_some() {
-            tracing::warn!("husk.cluster is ignored: this build of husk cannot join a cluster");
-        }
-        let mut options = file.daemon_options();
-        set_managed(&mut options, managed);
-        options.allowed_host_paths = self.confinement.allowed_host_paths(file);
-        Ok(Daemon::start_with_options(config, options).await?)
-    }
-
-    /// Reloads the configuration and rescans the static pod directory.
-    fn reload(&self, file: &mut Configuration, daemon: &mut Daemon, managed: &Managed) {
-        daemon.rescan();
-        let (new, config) = match self
-            .read_config_file()
-            .map(|own| managed.configuration(own))
-            .and_then(|new| Ok((self.daemon_config(&new)?, new)))
-        {
-            Ok((config, new)) => (new, config),
-            Err(error) => return tracing::error!("reload failed, keeping the current configuration: {error:#}"),
-        };
-        let differences = file.differences(&new);
-        for (field, takes_effect) in &differences {
-            match takes_effect {
-                true => tracing::info!(field, "configuration field changed and applied"),
-                false => tracing::warn!(field, "configuration field changed; restart the agent to apply it"),
-            }
-        }
-        if differences.is_empty() {
-            tracing::info!("configuration unchanged");
-        }
-        daemon.reconfigure(config.reconfiguration());
-        check_open_files(config.max_pods);
-        // Fields that need a restart keep their running value, so that the next reload reports them again.
-        file.apply_reloadable(&new);
-    }
+    tracing::info!("shutting down: stopping pods");
+    notify_systemd(NotifyState::Stopping);
+    notify_systemd(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", agent.shutdown_timeout().as_micros())));
+    agent.shut_down().await.map_or_else(exit, |()| Ok(ExitCode::SUCCESS))
 }
 
-/// Returns the image sources, together with the compile and pull worker commands.
-fn images_config(file: &Configuration) -> ImagesConfig {
-    let mut config = ImagesConfig { compiler: compile::compiler(file), ..file.images() };
-    if !CAN_PULL && !file.husk.registries.is_empty() {
-        tracing::warn!("husk.registries is ignored: this build of husk has no registry support");
+/// Restarts the process or returns its exit code, as the reason requires.
+fn exit(reason: AgentExit) -> Result<ExitCode> {
+    match reason {
+        AgentExit::Restart(purpose) => restart(purpose),
+        AgentExit::DiskFailed => {
+            tracing::error!("exiting because {reason}");
+            Ok(ExitCode::from(DISK_FAILED))
+        }
+        AgentExit::Failed(_) => {
+            err(format_args!("husk {reason}"));
+            Ok(ExitCode::from(INTERNAL))
+        }
+        _ => Err(reason.into()),
     }
-    if let Some(registries) = &mut config.registries {
-        registries.puller = pull::puller();
-    }
-    config
-}
-
-fn exit_for_reboot() -> ExitCode {
-    tracing::error!("exiting because the disk has failed; reboot with a file system check, or replace the disk");
-    ExitCode::from(DISK_FAILED)
 }
 
 /// Starts the agent again.
@@ -487,11 +263,13 @@ async fn feed_watchdog(node: Weak<LocalNode>, supervisor: Supervisor) {
     }
 }
 
-/// Returns the hostname, converted to a valid node name.
-fn default_node_name() -> String {
-    let name = std::fs::read_to_string(Path::new("/proc/sys/kernel/hostname")).unwrap_or_default();
-    let name: String = name.trim().to_ascii_lowercase().chars().map(|c| if c == '_' { '-' } else { c }).collect();
-    if name.is_empty() { "husk".into() } else { name }
+/// Parses the minimum uptime before a reboot.
+pub(crate) fn parse_uptime(text: &str) -> Result<Duration, String> {
+    let uptime = husk_api::duration::parse_signed(text).map_err(|error| error.to_string())?;
+    if uptime.as_secs() < 1 {
+        return Err("must be at least 1s, because it limits the rate of reboots; use a duration such as 1h".into());
+    }
+    Ok(uptime.unsigned_abs())
 }
 
 /// Parses `HUSK_LOG`.
@@ -512,6 +290,12 @@ mod tests {
     use tracing::Level;
 
     use super::*;
+
+    #[test]
+    fn uptime_must_be_positive() {
+        assert_eq!(parse_uptime("1h"), Ok(Duration::from_secs(3600)));
+        assert!(["0", "-1h", "soon"].iter().all(|text| parse_uptime(text).is_err()));
+    }
 
     #[test]
     fn level_of_the_agent_applies_to_node_and_images() {

@@ -3,16 +3,15 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use anyhow::Result;
 use clap::Args;
-use husk_agent::{ClusterSettings, Configuration};
+use husk_agent::ClusterSettings;
 use husk_api::k8s::Taint;
 
 /// A key and a value, or `None` for an empty item.
 type Label = Option<(String, String)>;
 
 /// Flags that override [`ClusterSettings`].
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct ClusterFlags {
     /// Kubeconfig with the node's credentials; written after bootstrapping
@@ -45,26 +44,22 @@ pub(crate) struct ClusterFlags {
 }
 
 impl ClusterFlags {
-    /// Merges the flags and the configuration file.
-    pub(crate) fn settings(&self, file: &Configuration) -> Result<ClusterSettings> {
-        let mut settings = file.cluster();
-        settings.kubeconfig = self.kubeconfig.clone().or(settings.kubeconfig);
-        settings.bootstrap_kubeconfig = self.bootstrap_kubeconfig.clone().or(settings.bootstrap_kubeconfig);
+    /// Overrides the settings with the flags.
+    pub(crate) fn apply(&self, settings: &mut ClusterSettings) {
+        settings.kubeconfig = self.kubeconfig.clone().or(settings.kubeconfig.take());
+        settings.bootstrap_kubeconfig = self.bootstrap_kubeconfig.clone().or(settings.bootstrap_kubeconfig.take());
         settings.node_labels.extend(self.node_labels.iter().flatten().cloned());
         if let Some(taints) = &self.register_with_taints {
             settings.register_with_taints =
                 Some(taints.iter().filter(|text| !text.is_empty()).map(|text| taint(text)).collect());
         }
-        settings.node_ip = match self.node_ip.is_empty() {
-            true => Vec::from_iter(file.husk.network.node_ip),
-            false => self.node_ip.clone(),
-        };
+        if !self.node_ip.is_empty() {
+            settings.node_ip.clone_from(&self.node_ip);
+        }
         settings.address = self.address.or(settings.address);
         settings.port = self.port.or(settings.port);
-        settings.relay = self.relay.clone().or(settings.relay);
+        settings.relay = self.relay.clone().or(settings.relay.take());
         settings.metered |= self.metered;
-        settings.check().map_err(anyhow::Error::msg)?;
-        Ok(settings)
     }
 }
 

@@ -15,7 +15,7 @@ use husk_agent::Configuration;
 use husk_util::internal::{Durability, FileMode, Replacement};
 
 use self::service_user::ServiceUser;
-use crate::agent::failing_disk::{DISK_FAILED, parse_uptime};
+use crate::agent::{DISK_FAILED, parse_uptime};
 use crate::out::out;
 
 /// Name of the unit.

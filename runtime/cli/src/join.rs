@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use husk_agent::{ClusterSettings, default_data_dir};
+use husk_agent::default_data_dir;
+use husk_agent::internal::{certified_name, join_config};
 use husk_cluster::{Backoff, Bootstrap, JoinCommand, JoinConfig, JoinProgress};
 use tokio::time::{Instant, sleep};
 
@@ -91,21 +92,6 @@ impl Location {
         config.uplink = file.uplink();
         Ok(config)
     }
-}
-
-/// Returns the location of the credentials. The node's name is left empty.
-pub(crate) fn join_config(settings: &ClusterSettings, data_dir: &Path) -> JoinConfig {
-    let absolute = |path: &Option<PathBuf>| path.as_ref().and_then(|path| std::path::absolute(path).ok());
-    let mut config = JoinConfig::new("", data_dir);
-    config.kubeconfig = absolute(&settings.kubeconfig);
-    config.bootstrap_kubeconfig = absolute(&settings.bootstrap_kubeconfig);
-    config.rotate = settings.rotate_certificates.unwrap_or(true);
-    config
-}
-
-/// Returns the name of the node in the stored certificate.
-pub(crate) fn certified_name(config: &JoinConfig) -> Option<String> {
-    config.credentials()?.identity?.info().node_name().map(str::to_owned)
 }
 
 impl Join {

@@ -5,7 +5,10 @@ use std::path::PathBuf;
 
 use husk_core::memory::Reservation;
 
-use crate::{Container, Hardware, ImageError, Mount, Peripheral, Pod};
+use crate::instance::start_error::StartFailure;
+use crate::{ClaimError, Container, Exec, Hardware, ImageError, Mount, Peripheral, Pod, StartError};
+
+const TRANSIENT: &str = "TransientShortage";
 
 #[cfg(feature = "cross")]
 #[doc(hidden)]
@@ -62,7 +65,36 @@ impl Mount {
     }
 }
 
+impl StartError {
+    #[doc(hidden)]
+    #[deprecated(note = "only for the errors of `Container::try_exec`")]
+    pub fn is_transient(&self) -> bool {
+        self.reason == TRANSIENT
+    }
+}
+
+impl From<ImageError> for StartError {
+    fn from(error: ImageError) -> Self {
+        StartFailure::from(error).into()
+    }
+}
+
+impl From<ClaimError> for StartError {
+    fn from(error: ClaimError) -> Self {
+        StartFailure::from(error).into()
+    }
+}
+
 impl Container {
+    #[doc(hidden)]
+    #[deprecated(note = "use `exec`")]
+    pub async fn try_exec(&self, command: &[String]) -> Result<Exec, StartError> {
+        self.start_exec(command).await.map_err(|failure| match failure {
+            StartFailure::Transient(message) => StartError { reason: TRANSIENT, message },
+            other => other.into(),
+        })
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "renamed to `termination_message`")]
     pub fn last_words(&self) -> &[u8] {

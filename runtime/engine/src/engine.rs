@@ -6,7 +6,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use husk_compiler::{CodeConfig, DEFAULT_STACK, address_space};
@@ -24,6 +24,7 @@ use crate::host::net::{Attachment, Dispatch, Ports, Protocol, Published};
 use crate::host::stdio::log::Log;
 use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
+use crate::instance::debugging::Debugging;
 use crate::instance::engine_state::EngineState;
 use crate::instance::options::ContainerOptions;
 use crate::instance::scratch::ScratchArea;
@@ -93,13 +94,31 @@ impl Default for EngineConfig {
     }
 }
 
-impl EngineConfig {
-    /// Returns the settings of the code that a node with this configuration compiles.
-    pub(crate) fn code(&self, counter: FuelCounter) -> CodeConfig {
+/// All settings of an [`Engine`]. Unlike [`EngineConfig`], this type can gain fields.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct EngineSettings {
+    /// The settings that the public constructors accept.
+    pub config: EngineConfig,
+    /// The counter that is used under [`Metering::Fuel`].
+    pub fuel_counter: FuelCounter,
+    /// The debugging aids. They parse DWARF without limits, so they are only for modules that the user trusts.
+    pub debugging: Option<Debugging>,
+}
+
+impl From<EngineConfig> for EngineSettings {
+    fn from(config: EngineConfig) -> Self {
+        Self { config, ..Self::default() }
+    }
+}
+
+impl EngineSettings {
+    /// Returns the settings of the code that the engine compiles.
+    fn code(&self) -> CodeConfig {
         CodeConfig {
-            preemption: preemption(self.metering, counter),
-            stack: self.stack,
-            memory_reservation: self.memory_reservation.or_else(address_space::reservation_here),
+            preemption: preemption(self.config.metering, self.fuel_counter),
+            stack: self.config.stack,
+            memory_reservation: self.config.memory_reservation.or_else(address_space::reservation_here),
         }
     }
 }
@@ -118,13 +137,20 @@ impl Engine {
     /// Creates the engine and starts its threads. Also raises the process's soft limit on open files to the hard limit,
     /// because every directory and socket of every container uses a file descriptor.
     pub fn new(config: EngineConfig) -> Result<Self, EngineError> {
-        Self::with_fuel_counter(config, FuelCounter::default())
+        Self::with_settings(config.into())
     }
 
     /// Like [`new`](Self::new), with the counter that is used under [`Metering::Fuel`].
     pub fn with_fuel_counter(config: EngineConfig, counter: FuelCounter) -> Result<Self, EngineError> {
+        Self::with_settings(EngineSettings { fuel_counter: counter, ..config.into() })
+    }
+
+    /// Like [`new`](Self::new), with all settings.
+    #[doc(hidden)]
+    pub fn with_settings(settings: EngineSettings) -> Result<Self, EngineError> {
         let open_files = raise_open_files();
-        let code = config.code(counter);
+        let code = settings.code();
+        let config = settings.config;
         let compilation = match HAS_COMPILER || config.compiler.is_some() {
             true => Compilation::Available,
             false => Compilation::Unavailable,
@@ -175,7 +201,7 @@ impl Engine {
             handles: Arc::new(HandlePool::new(config.bounds.handles, open_files)),
             memory: Arc::new(Account::for_node(None)),
             threads,
-            debugging: OnceLock::new(),
+            debugging: settings.debugging,
         })))
     }
 
@@ -192,9 +218,7 @@ impl Engine {
         attachment: Attachment,
         log: Log,
     ) -> Result<Container, StartError> {
-        Container::create(self.0.clone(), config, attachment, ContainerOptions::default(), log)
-            .await
-            .map_err(StartError::into_public)
+        Ok(Container::create(self.0.clone(), config, attachment, ContainerOptions::default(), log).await?)
     }
 
     /// Creates and starts a container. Returns when the guest's first instruction is about to run.

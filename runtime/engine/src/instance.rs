@@ -20,6 +20,6 @@ mod root;
 pub(crate) mod scratch;
 #[cfg_attr(not(feature = "network"), path = "instance/server/absent.rs")]
 pub(crate) mod server;
-mod start_error;
+pub(crate) mod start_error;
 mod termination_message;
 pub(crate) mod toolbox;

@@ -3,18 +3,84 @@
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use husk_core::NodeConfig;
 use husk_core::backoff::BackoffConfig;
 use husk_core::eviction::EvictionConfig;
 use husk_core::spec::ResourceList;
-use husk_engine::{Bounds, FuelCounter, LogConfig, Metering};
+use husk_engine::internal::EngineSettings;
+use husk_engine::{Bounds, EngineConfig, FuelCounter, LogConfig, Metering};
+use husk_images::internal::{HostPaths, RegistryAccess};
 use husk_images::{ImageTable, ImagesConfig};
 
+use crate::container::log_store::LogPolicy;
 use crate::host::peripherals::Peripherals;
+use crate::net::NetworkConfig;
 use crate::references::References;
 use crate::security::users::IDS_PER_POD;
 use crate::shares::MemoryQos;
+
+/// Delay after startup before the files left by the containers of a killed agent are removed.
+const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
+
+/// All settings of a kubelet. Unlike the [`KubeletConfig`] that it is converted from, this type can gain fields.
+#[derive(Clone)]
+pub struct KubeletSettings {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) images: ImageTable,
+    pub(crate) images_config: ImagesConfig,
+    pub(crate) devices: Peripherals,
+    pub(crate) node_name: String,
+    pub(crate) limits: NodeLimits,
+    /// The source of the objects that pods refer to.
+    pub references: Arc<dyn References>,
+    /// The settings of the engine.
+    pub engine: EngineSettings,
+    /// The settings of the pods' network.
+    pub network: NetworkConfig,
+    /// The limits of saved logs.
+    pub logs: LogPolicy,
+    /// The keys that are trusted to sign images.
+    pub trusted_keys: Option<Vec<PathBuf>>,
+    /// The uplink, mirrors and client certificates of pulls.
+    pub access: RegistryAccess,
+    /// The paths that pods may name.
+    pub host_paths: HostPaths,
+}
+
+impl From<KubeletConfig> for KubeletSettings {
+    fn from(config: KubeletConfig) -> Self {
+        let defaults = EngineConfig::default();
+        let engine = EngineConfig {
+            workers: config.limits.guest_threads.map_or(defaults.workers, |threads| threads.get() as usize),
+            metering: config.limits.metering,
+            bounds: config.limits.bounds,
+            cache_dir: config.cache_dir,
+            cache_bytes: config.images_config.compiled_code_limit,
+            compiler: config.images_config.compiler.clone(),
+            scratch_dir: Some(config.data_dir.join("containers")),
+            leftovers_after: LEFTOVERS_AFTER,
+            ..defaults
+        };
+
+        Self {
+            data_dir: config.data_dir,
+            images: config.images,
+            images_config: config.images_config,
+            devices: config.devices,
+            node_name: config.node_name,
+            limits: config.limits,
+            references: config.references,
+            engine: engine.into(),
+            network: NetworkConfig::default(),
+            logs: LogPolicy::default(),
+            trusted_keys: None,
+            access: RegistryAccess::default(),
+            host_paths: HostPaths::default(),
+        }
+    }
+}
 
 /// The configuration of a kubelet.
 #[derive(Clone)]
@@ -42,7 +108,7 @@ pub struct KubeletConfig {
 #[non_exhaustive]
 pub struct KubeletOptions {
     /// The limits of saved logs.
-    pub logs: crate::container::log_store::LogPolicy,
+    pub logs: LogPolicy,
     /// The code that counts the fuel of guests (`husk.fuelCounter`).
     pub fuel_counter: FuelCounter,
 }

@@ -45,7 +45,7 @@ use self::restore::DeferredRecord;
 use self::saved_logs::SavedLogs;
 use self::shortage::Shortages;
 use crate::checkpoint::Checkpointer;
-use crate::config::KubeletConfig;
+use crate::config::KubeletSettings;
 use crate::container::histories::Histories;
 use crate::container::instance;
 use crate::container::logs::Logs;
@@ -171,7 +171,7 @@ enum Step {
 
 /// The state of the main task: the core, and the pods, instances and background tasks that exist on its behalf.
 pub(crate) struct Driver {
-    config: KubeletConfig,
+    config: KubeletSettings,
     deps: NodeDeps,
     /// The lifecycle engine.
     node: Node,
@@ -213,7 +213,11 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(crate) fn new(config: KubeletConfig, driver_deps: DriverDeps, updates: broadcast::Sender<NodeUpdate>) -> Self {
+    pub(crate) fn new(
+        config: KubeletSettings,
+        driver_deps: DriverDeps,
+        updates: broadcast::Sender<NodeUpdate>,
+    ) -> Self {
         let DriverDeps {
             deps,
             engine,
@@ -550,7 +554,6 @@ impl Driver {
                 self.pods.remove(&pod);
                 self.declare(&pod);
                 self.deps.images.release(&pod);
-                self.deps.stop_signals.forget(&pod);
                 self.logs.forget(&pod);
                 self.delete_saved_logs(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });

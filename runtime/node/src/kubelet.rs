@@ -2,17 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use husk_core::eviction::EvictionConfig;
 use husk_core::io::PodUid;
 use husk_core::{Input, Instant};
-use husk_engine::{Engine, EngineConfig, EngineError, Log};
+use husk_engine::{Engine, EngineError, Log};
 use husk_images::Images;
-use husk_images::internal::{HostPaths, KeyRemoval, RegistryAccess};
+use husk_images::internal::{KeyRemoval, RegistryAccess};
 use husk_util::internal::task::BoxFuture;
 use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::Pod;
@@ -20,11 +19,10 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::checkpoint::RestoredState;
-use crate::config::{KubeletConfig, KubeletOptions};
+use crate::config::{KubeletConfig, KubeletOptions, KubeletSettings};
 use crate::container::histories::Histories;
 use crate::container::log_store::LogStore;
 use crate::container::logs::Logs;
-use crate::container::stop_signals::PodStopSignals;
 use crate::driver::{Command, Driver, DriverDeps};
 use crate::host::clock::Clock;
 use crate::host::machine::ThisMachine;
@@ -41,9 +39,6 @@ use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
 use crate::volumes::{Drives, MemoryVolumes};
-
-/// Delay after startup before the files left by the containers of a killed agent are removed.
-const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
 
 /// Limits of the number of updates that are buffered for a subscriber.
 const MIN_BUFFERED_UPDATES: usize = 512;
@@ -100,19 +95,9 @@ pub struct Kubelet {
     epoch: SystemTime,
 }
 
-/// Returns the engine that runs a kubelet's containers.
-pub fn engine(kubelet: &Kubelet) -> &Engine {
-    &kubelet.engine
-}
-
 /// Returns the workloads for which a kubelet has no room.
 pub fn backlog(kubelet: &Kubelet) -> crate::backlog::Backlog {
     kubelet.deps.backlog.clone()
-}
-
-/// Returns the stop signals of the containers of a pod that this kubelet has started.
-pub fn stop_signals(kubelet: &Kubelet, pod: &PodUid) -> PodStopSignals {
-    kubelet.deps.stop_signals.of_pod(pod)
 }
 
 /// A handle to an applied pod.
@@ -128,13 +113,13 @@ impl Kubelet {
     /// Starts a kubelet on the current runtime. Dropping the handle stops the kubelet and its containers;
     /// [`shutdown`](Self::shutdown) also waits for them to stop.
     pub fn start(config: KubeletConfig) -> Result<Self, KubeletError> {
-        Self::start_with_options(config, NetworkConfig::default(), None, KubeletOptions::default())
+        Self::start_with_settings(config.into(), None)
     }
 
     /// Starts a kubelet that restores the pods of the previous run. Their state is kept when the kubelet stops, so that
     /// the next run can resume them.
     pub fn restore(config: KubeletConfig, restored: RestoredState) -> Result<Self, KubeletError> {
-        Self::start_with_options(config, NetworkConfig::default(), Some(restored), KubeletOptions::default())
+        Self::start_with_settings(config.into(), Some(restored))
     }
 
     /// Like [`start`](Self::start) or [`restore`](Self::restore), with the given network settings and options. A kubelet
@@ -145,34 +130,17 @@ impl Kubelet {
         restored: Option<RestoredState>,
         options: KubeletOptions,
     ) -> Result<Self, KubeletError> {
-        Self::start_trusting(config, network, restored, options, None, RegistryAccess::default(), HostPaths::default())
+        let mut settings = KubeletSettings { network, logs: options.logs, ..config.into() };
+        settings.engine.fuel_counter = options.fuel_counter;
+        Self::start_with_settings(settings, restored)
     }
 
-    fn start_trusting(
-        config: KubeletConfig,
-        network: NetworkConfig,
-        restored: Option<RestoredState>,
-        options: KubeletOptions,
-        trusted_keys: Option<Vec<PathBuf>>,
-        access: RegistryAccess,
-        host_paths: HostPaths,
-    ) -> Result<Self, KubeletError> {
+    /// Like [`start`](Self::start) or [`restore`](Self::restore), with all settings.
+    #[doc(hidden)]
+    pub fn start_with_settings(config: KubeletSettings, restored: Option<RestoredState>) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
-        let defaults = EngineConfig::default();
-        let number = |set: Option<NonZeroU32>| set.and_then(|number| usize::try_from(number.get()).ok());
-        let engine_config = EngineConfig {
-            workers: number(config.limits.guest_threads).unwrap_or(defaults.workers),
-            metering: config.limits.metering,
-            bounds: config.limits.bounds,
-            cache_dir: config.cache_dir.clone(),
-            cache_bytes: config.images_config.compiled_code_limit,
-            compiler: config.images_config.compiler.clone(),
-            scratch_dir: Some(path.join("containers")),
-            leftovers_after: LEFTOVERS_AFTER,
-            ..defaults
-        };
-        let engine = Engine::with_fuel_counter(engine_config, options.fuel_counter)?;
+        let engine = Engine::with_settings(config.engine.clone())?;
         husk_engine::internal::report_clock_with(|| crate::host::time::status().known);
         let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
         let (commands, command_receiver) = mpsc::unbounded_channel();
@@ -182,11 +150,11 @@ impl Kubelet {
             config.images_config.clone(),
             path,
             config.limits.metering,
-            access,
+            RegistryAccess { fuel_counter: config.engine.fuel_counter, ..config.access.clone() },
         )
-        .with_host_paths(host_paths);
+        .with_host_paths(config.host_paths.clone());
         // A restored pod must not start with the code of a removed key.
-        trusted_keys.into_iter().for_each(|paths| images.set_trusted_keys(paths));
+        config.trusted_keys.clone().into_iter().for_each(|paths| images.set_trusted_keys(paths));
         let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
         let users = Users::new(path, config.limits.ids_per_pod);
         let memory = restored.as_ref().map_or_else(MemoryVolumes::none, |state| state.memory.clone());
@@ -201,7 +169,6 @@ impl Kubelet {
             backlog: Default::default(),
             claims: Default::default(),
             drives: restored.as_ref().map(|_| Drives::new(path)).unwrap_or_default(),
-            stop_signals: Default::default(),
             prepared: Default::default(),
             specs: Default::default(),
         };
@@ -210,12 +177,12 @@ impl Kubelet {
         let epoch = SystemTime::now() - clock.now().since_epoch();
         let budget = restored.as_ref().map(|state| state.keeper.write_budget()).unwrap_or_default();
         let log_store =
-            restored.is_some().then(|| LogStore::new(path, options.logs, config.limits.log, clock, budget.clone()));
+            restored.is_some().then(|| LogStore::new(path, config.logs, config.limits.log, clock, budget.clone()));
         let (logs, weak_sender) = (Logs::new(config.limits.log, log_store.clone()), updates.downgrade());
         let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock, log_store));
         let (event_sender, network_events) = mpsc::unbounded_channel();
-        let unauthenticated_api = network.unauthenticated_api;
-        let network = NodeNetwork::new(network, engine.clone(), clock, event_sender);
+        let unauthenticated_api = config.network.unauthenticated_api;
+        let network = NodeNetwork::new(config.network.clone(), engine.clone(), clock, event_sender);
         let metrics =
             Metrics::new(&node_name, epoch, measures.clone(), network.clone(), deps.claims.clone(), budget, clock);
         let pressure_conditions = watch::Sender::new(BTreeSet::new());
@@ -464,17 +431,4 @@ pub fn remote(
         addresses: Arc::new(Addresses::for_current_user()?),
         data_dir,
     })
-}
-
-/// Like [`Kubelet::start_with_options`], with the keys that are trusted to sign images, and the paths that pods may name.
-pub fn start_trusting(
-    config: KubeletConfig,
-    network: NetworkConfig,
-    restored: Option<RestoredState>,
-    options: KubeletOptions,
-    trusted_keys: Option<Vec<PathBuf>>,
-    access: RegistryAccess,
-    host_paths: HostPaths,
-) -> Result<Kubelet, KubeletError> {
-    Kubelet::start_trusting(config, network, restored, options, trusted_keys, access, host_paths)
 }

@@ -64,14 +64,15 @@ cfg_if::cfg_if! {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::backlog::Backlog;
+    pub use crate::config::KubeletSettings;
     pub use crate::container::log_store::format::saved_raw_lines;
-    pub use crate::container::stop_signals::PodStopSignals;
     pub use crate::host::machine::cache_limits;
     pub use crate::job::JOB_NAME_LABEL;
-    pub use crate::kubelet::{backlog, engine, prepare, remote, start_trusting, stop_signals, verify_without};
+    pub use crate::kubelet::{backlog, prepare, remote, verify_without};
     pub use crate::pod::annotations::annotation_errors;
     pub use crate::pod::preparation::Prepared;
     pub use crate::remote::{Remote, RemoteSockets};
+    pub use crate::updates::view::container_statuses;
     pub use crate::volumes::memory::memory_volumes_dir;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
 }

@@ -9,7 +9,7 @@ use husk_api::EnvSources;
 use husk_core::event::Event;
 use husk_core::spec::{PullPolicy, ResourceList};
 use husk_engine::Engine;
-use husk_engine::internal::{Dialer, TlsVolume, originate_tls, remote_dialer};
+use husk_engine::internal::{Dialer, TlsVolume, remote_dialer};
 use husk_engine::net::ServerConfig;
 use husk_images::{ImageUnavailable, PullContext, ResolvedImage};
 use k8s_openapi::api::core::v1::{ConfigMap, Container, KeyToPath, Pod, Secret, Service};
@@ -66,7 +66,7 @@ impl Remote {
         let network = self.network.add_pod(uid, pod, address.ip());
         network.events.get_or_init(|| events);
         let mut attachment = network.attachment(ServerConfig::default(), Vec::new());
-        originate_tls(&mut attachment, destinations);
+        attachment.tls = destinations;
 
         // A guest outlives the agent, and must not find another socket under a handle of the previous one.
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()) as u16;

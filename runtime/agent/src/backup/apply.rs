@@ -30,7 +30,7 @@ const SUFFIX_FACT: &str = "node.restore-suffix";
 pub(super) const INCOMPLETE_FILE: &str = "incomplete";
 
 /// Returns whether the next start of the agent restores a backup.
-pub fn is_restore_staged(data_dir: &Path) -> bool {
+pub(crate) fn is_restore_staged(data_dir: &Path) -> bool {
     data_dir.join(STAGED_DIR).join(ID_FILE).exists()
 }
 

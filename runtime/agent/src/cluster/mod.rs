@@ -5,7 +5,7 @@ mod report;
 pub(crate) mod settings;
 mod state;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use husk_api::Gates;
@@ -163,6 +163,21 @@ impl ClusterConfig {
         tasks.spawn(named("the kubelet API", kubelet_api));
         (state, membership)
     }
+}
+
+/// Returns the location of the credentials. The node's name is left empty.
+pub fn join_config(settings: &ClusterSettings, data_dir: &Path) -> JoinConfig {
+    let absolute = |path: &Option<PathBuf>| path.as_ref().and_then(|path| std::path::absolute(path).ok());
+    let mut config = JoinConfig::new("", data_dir);
+    config.kubeconfig = absolute(&settings.kubeconfig);
+    config.bootstrap_kubeconfig = absolute(&settings.bootstrap_kubeconfig);
+    config.rotate = settings.rotate_certificates.unwrap_or(true);
+    config
+}
+
+/// Returns the name of the node in the stored certificate.
+pub fn certified_name(config: &JoinConfig) -> Option<String> {
+    config.credentials()?.identity?.info().node_name().map(str::to_owned)
 }
 
 fn preparer(node: Arc<LocalNode>, data_dir: PathBuf) -> Preparer {

@@ -133,14 +133,22 @@ impl AgentConfiguration {
         self.clone().into()
     }
 
+    fn narrow(whole: Configuration) -> Self {
+        let part = Self::from(whole.clone());
+        for (field, _) in whole.differences(&part.complete()) {
+            tracing::warn!("AgentConfiguration cannot hold {field}; use Configuration");
+        }
+        part
+    }
+
     pub fn read(path: &Path) -> Result<Self, ConfigurationError> {
-        Configuration::read(path).map(Self::from)
+        Configuration::read(path).map(Self::narrow)
     }
 
     pub fn read_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigurationError> {
         let configuration = Configuration::read(path)?;
         let warnings = configuration.warnings.iter().map(|warning| format!("{}: {warning}", path.display())).collect();
-        Ok((configuration.into(), warnings))
+        Ok((Self::narrow(configuration), warnings))
     }
 
     pub fn read_log_policy(path: &Path) -> Result<LogPolicy, ConfigurationError> {
@@ -158,7 +166,7 @@ impl AgentConfiguration {
     }
 
     pub fn from_yaml(text: &str) -> Result<Self, InvalidConfiguration> {
-        Configuration::from_yaml(text).map(Self::from)
+        Configuration::from_yaml(text).map(Self::narrow)
     }
 
     pub fn parse(text: &str) -> Result<Self, String> {

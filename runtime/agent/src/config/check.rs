@@ -17,7 +17,7 @@ const MIN_COMPILE_MEMORY: i64 = 16 << 20;
 
 impl Configuration {
     /// Checks the constraints that the types cannot express.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         self.checked_cluster()?;
         self.husk.logs.policy()?;
         self.husk.otlp.settings()?;

@@ -240,7 +240,7 @@ fn unserialized_settings_need_a_restart() {
 
 #[test]
 fn each_configuration_has_its_own_uplink() {
-    let uplink = |text: &str| Configuration::from_yaml(text).expect(text).daemon_options().access.uplink;
+    let uplink = |text: &str| Configuration::from_yaml(text).expect(text).registry_access().uplink;
 
     let first = uplink("husk: {network: {httpsProxy: 'http://u:secret@a.example', caFiles: [/ca.pem]}}");
     assert!(first.proxy.as_ref().is_some_and(|proxy| proxy.http == "http://u:secret@a.example"));

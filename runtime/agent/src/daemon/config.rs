@@ -1,11 +1,12 @@
-//! The optional settings of a running agent.
+//! The options of [`Daemon::start_with_options`](super::Daemon::start_with_options), and their conversion.
 
 use std::path::PathBuf;
 
 use husk_node::container::log_store::LogPolicy;
 use husk_node::net::NetworkConfig;
 
-use crate::Configuration;
+use super::DaemonSettings;
+use crate::{Configuration, DaemonConfig};
 
 /// Further settings of the agent, all of which have defaults. Start from `DaemonOptions::default()`.
 #[derive(Default)]
@@ -19,31 +20,49 @@ pub struct DaemonOptions {
     pub writes_per_day: Option<u64>,
     /// The code that counts the fuel of guests.
     pub fuel_counter: husk_engine::FuelCounter,
-    /// The uplink of all outgoing clients, and the further settings of pulls.
-    pub(crate) access: husk_images::internal::RegistryAccess,
     /// The directories to which `hostPath` and `local` volumes are limited, if any.
     #[doc(hidden)]
     pub allowed_host_paths: Option<Vec<PathBuf>>,
-    /// The export of logs and metrics.
-    pub(crate) otlp: Option<crate::config::otlp::OtlpSettings>,
-    /// The microcontrollers that this node presents as nodes.
-    pub(crate) microcontrollers: crate::config::microcontrollers::MicrocontrollersSection,
-    /// The settings from signed documents, if the process applies them when it starts.
-    #[cfg_attr(not(feature = "cluster"), allow(dead_code))]
-    pub(crate) managed: Option<crate::managed::Managed>,
+    /// The source of all other settings.
+    pub(crate) file: Configuration,
     /// The cluster that the agent has joined or may join later. The start does not wait for it.
     #[cfg(feature = "cluster")]
     pub cluster: Option<crate::cluster::ClusterConfig>,
 }
 
-/// Lets the cluster change the agent's settings and restart it. The caller must then act on
-/// [`restart_requested`](super::restart_requested).
-pub fn set_managed(options: &mut DaemonOptions, managed: crate::managed::Managed) {
-    options.managed = Some(managed);
+impl DaemonOptions {
+    /// Converts the arguments of a start. It warns about settings of the file that the caller has not passed on.
+    pub(super) fn into_settings(self, config: DaemonConfig) -> DaemonSettings {
+        let own = self.file.daemon_config(&config.node.data_dir);
+        let husk = &self.file.husk;
+        let dropped = [
+            ("staticPodPath", own.static_pods.is_some() && config.static_pods.is_none()),
+            ("husk.listen", own.listen.is_some() && config.listen.is_none()),
+            ("husk.secureListen", own.secure_listen.is_some() && config.secure_listen.is_none()),
+            ("husk.bundlesPath", husk.bundles_path.is_some() && config.bundles.is_none()),
+            ("husk.trustedKeys", husk.trusted_keys.is_some() && config.bundles.is_none()),
+            ("husk.requireSignedBundles", own.node.images_config.signed_only && !config.node.images_config.signed_only),
+        ];
+        for (field, _) in dropped.iter().filter(|(_, is_dropped)| *is_dropped) {
+            tracing::warn!(
+                "{field} is ignored, because the DaemonConfig lacks it; set it there, or use Agent::builder"
+            );
+        }
+
+        let mut settings = DaemonSettings::new(config, self.file);
+        settings.writes_per_day = self.writes_per_day;
+        settings.kubelet.network = self.network;
+        settings.kubelet.logs = self.logs;
+        settings.kubelet.engine.fuel_counter = self.fuel_counter;
+        settings.kubelet.host_paths.allowed = self.allowed_host_paths;
+        #[cfg(feature = "cluster")]
+        settings.cluster.clone_from(&self.cluster);
+        settings
+    }
 }
 
 impl Configuration {
-    /// Returns the agent's options, except for the cluster to join.
+    /// Returns all settings that a [`DaemonConfig`] has no field for, except for the cluster to join.
     pub fn daemon_options(&self) -> DaemonOptions {
         DaemonOptions {
             network: self.network(),
@@ -51,11 +70,8 @@ impl Configuration {
             logs: self.husk.logs.policy().unwrap_or_default(),
             writes_per_day: self.writes_per_day().unwrap_or_default(),
             fuel_counter: self.fuel_counter(),
-            otlp: self.husk.otlp.settings().unwrap_or_default(),
-            access: self.registry_access(),
-            managed: None,
-            allowed_host_paths: None,
-            microcontrollers: self.husk.microcontrollers.clone(),
+            allowed_host_paths: self.allowed_host_paths(),
+            file: self.clone(),
             #[cfg(feature = "cluster")]
             cluster: None,
         }

@@ -35,11 +35,3 @@ pub enum DaemonError {
     #[error("agent task panicked or was cancelled: {0}")]
     Lost(String),
 }
-
-/// Returns the I/O error in the data directory that has prevented a start.
-pub fn start_io_error(error: &DaemonError) -> Option<&io::Error> {
-    match error {
-        DaemonError::Data { error, .. } | DaemonError::Store(OpenError::Io { error, .. }) => Some(error),
-        _ => None,
-    }
-}

@@ -7,6 +7,7 @@ mod file_types;
 mod heap;
 mod listen;
 mod open;
+mod settings;
 mod start;
 
 use std::net::SocketAddr;
@@ -21,6 +22,7 @@ use husk_core::node::MAX_SUSPEND_DURATION;
 use husk_node::NodeUpdate;
 use husk_node::host::clock::Clock;
 use husk_store::Store;
+use husk_util::internal::Supervisor;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
@@ -35,8 +37,9 @@ use crate::sources::static_pods::StaticPods;
 use crate::state::records::RecordWriter;
 use crate::tasks::Tasks;
 
-pub use self::config::{DaemonOptions, set_managed};
-pub use self::error::{DaemonError, start_io_error};
+pub use self::config::DaemonOptions;
+pub use self::error::DaemonError;
+pub use self::settings::DaemonSettings;
 pub use self::start::open_objects;
 
 /// Time that a shutdown waits beyond the pods' grace period.
@@ -57,23 +60,12 @@ pub struct Daemon {
     /// The total shutdown grace period, and the part of it that is reserved for critical pods.
     grace: (Duration, Duration),
     max_pods: watch::Sender<u32>,
-    health: Arc<Health>,
+    pub(crate) health: Arc<Health>,
     inspector: Arc<NodeInspector>,
-    restarts: Restarts,
+    pub(crate) restarts: Restarts,
+    pub(crate) supervisor: Supervisor,
     address: Option<SocketAddr>,
     secure_address: Option<SocketAddr>,
-}
-
-/// Returns a future that resolves when the agent's process is to shut down and start again.
-pub fn restart_requested(daemon: &Daemon) -> impl Future<Output = ()> + use<> {
-    daemon.restarts.clone().due()
-}
-
-/// Returns a receiver of whether the disk of the data directory accepts no writes. Its value counts as unseen.
-pub fn disk_unwritable(daemon: &Daemon) -> watch::Receiver<bool> {
-    let mut receiver = daemon.health.is_unwritable.subscribe();
-    receiver.mark_changed();
-    receiver
 }
 
 impl Daemon {

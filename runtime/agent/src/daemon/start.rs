@@ -9,18 +9,17 @@ use husk_apiserver::{Api, Listener, Memory, Objects, Registry, ServiceConfig, co
 use husk_core::record::Interruption;
 use husk_images::ImageStore;
 use husk_images::bundle::{ForNode, pods_dir};
-use husk_images::internal::HostPaths;
 use husk_node::host::clock::Clock;
-use husk_node::internal::{WriteBudget, cache_limits, start_trusting};
+use husk_node::internal::{WriteBudget, cache_limits};
 use husk_node::pod::directory::remove;
-use husk_node::{KubeletConfig, KubeletOptions, RestoredState, volumes};
+use husk_node::{Kubelet, RestoredState, volumes};
 use husk_store::{Opened, Store};
 use husk_util::internal::{Backoff, Supervisor, monitor};
 use tokio::sync::watch;
 
 use super::listen::listen;
 use super::open::{STATE_FILE, open_store};
-use super::{Daemon, DaemonError, DaemonOptions, grace};
+use super::{Daemon, DaemonError, DaemonOptions, DaemonSettings, grace};
 use crate::DaemonConfig;
 use crate::backup::NodeBackups;
 use crate::backup::boards::BoardStores;
@@ -80,24 +79,26 @@ impl Daemon {
 
     /// Like [`start`](Self::start), with the given options.
     pub async fn start_with_options(config: DaemonConfig, options: DaemonOptions) -> Result<Self, DaemonError> {
-        // `husk agent` supplies the supervisor, because its watchdog depends on it.
-        let supervisor = Supervisor::current().unwrap_or_default();
-        supervisor.scope(Box::pin(Self::start_supervised(config, options, supervisor.clone()))).await
+        Self::start_with_settings(Box::new(options.into_settings(config))).await
+    }
+
+    pub(crate) async fn start_with_settings(settings: Box<DaemonSettings>) -> Result<Self, DaemonError> {
+        let supervisor = Supervisor::default();
+        supervisor.scope(Box::pin(Self::start_supervised(*settings, supervisor.clone()))).await
     }
 
     #[cfg_attr(not(feature = "cluster"), expect(unused_mut))]
-    async fn start_supervised(
-        config: DaemonConfig,
-        options: DaemonOptions,
-        supervisor: Supervisor,
-    ) -> Result<Self, DaemonError> {
+    async fn start_supervised(settings: DaemonSettings, supervisor: Supervisor) -> Result<Self, DaemonError> {
+        settings.warn_about_ignored();
         husk_engine::internal::start_launcher();
 
-        let mut network = options.network;
+        let config = settings.config;
+        let mut kubelet = settings.kubelet;
+        let network = &mut kubelet.network;
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, ProtectedFiles::new(&config), on_change).await?;
         let mut events = super::events::for_start(&opened, &config.node.node_name, &boot().id);
-        let budget = wear::budget(options.writes_per_day, options.logs.writes_per_day);
+        let budget = wear::budget(settings.writes_per_day, kubelet.logs.writes_per_day);
         let (mut state, restored, mut recovery) = recover(&config, opened, version, budget).await;
 
         // Guests must never reach the unauthenticated port, so it must be known before any of them starts.
@@ -106,25 +107,11 @@ impl Daemon {
         let services =
             ServiceConfig { range: network.service_range, secure_port: listeners.secure.map(|at| at.port()) };
         create_kubernetes_service(&state.objects, &services).await;
-        let authority = listeners.add_for_pods(&config.node.data_dir, &state.objects, &mut network).await?;
+        let authority = listeners.add_for_pods(&config.node.data_dir, &state.objects, network).await?;
         state.references.set_authority(authority.clone(), &config.node.node_name);
 
-        let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
-        let mut kubelet_options = KubeletOptions::default();
-        (kubelet_options.logs, kubelet_options.fuel_counter) = (options.logs, options.fuel_counter);
-        let keys = config.bundles.as_ref().map(|bundles| bundles.keys.clone());
-        let manifests = config.static_pods.as_ref().and_then(|source| source.folder.clone());
-        let host_paths = HostPaths { allowed: options.allowed_host_paths, manifests };
-        let kubelet = start_trusting(
-            node_config,
-            network,
-            Some(restored),
-            kubelet_options,
-            keys.clone(),
-            options.access.clone(),
-            host_paths.clone(),
-        )?;
-        let node = Arc::new(LocalNode::from(kubelet));
+        kubelet.references = state.references.clone();
+        let node = Arc::new(LocalNode::from(Kubelet::start_with_settings(kubelet.clone(), Some(restored))?));
         // Pods can start before the first scan for bundles, which clears the flag.
         node.images().importing_flag().store(config.bundles.is_some(), Ordering::Release);
         state.objects = with_resource_metrics(state.objects, &node);
@@ -147,17 +134,18 @@ impl Daemon {
 
         let pod_sync = start_pod_sync(&config, &state, &node, &node_status, &mut recovery).await;
         #[cfg(feature = "microcontrollers")]
-        let image_pause = (!options.microcontrollers.nodes.is_empty()).then(|| node.images().pause_collection());
+        let image_pause =
+            (!settings.file.husk.microcontrollers.nodes.is_empty()).then(|| node.images().pause_collection());
         node.set_evictions(config.node.limits.evictions.clone());
 
         #[cfg(feature = "controllers")]
         let volumes = crate::volumes::VolumeController::new(api.registry().clone(), &config.node.data_dir, name).await;
         let mut tasks = Tasks::new();
         tasks.spawn(named("the supervisor", supervisor.clone().run()));
-        tasks.spawn(named("the stall events", stalls::report(supervisor, state.objects.clone(), name.into())));
+        tasks.spawn(named("the stall events", stalls::report(supervisor.clone(), state.objects.clone(), name.into())));
         let board_stores = BoardStores::default();
         start_upkeep(&config, &state, &api, &board_stores, &mut tasks);
-        start_uploads(&config, &state, &api, &node, host_paths, &mut tasks);
+        start_uploads(&config, &state, &api, &node, &mut tasks);
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
         if let Some(workers) = crate::system_update::Workers::detect() {
@@ -196,15 +184,11 @@ impl Daemon {
         });
         tasks.spawn(named("the Services", service_events));
         #[cfg(feature = "pull")]
-        if let Some(settings) = options.otlp {
-            let uplink = options.access.uplink.clone();
+        if let Ok(Some(settings)) = settings.file.husk.otlp.settings() {
+            let uplink = kubelet.access.uplink.clone();
             let export =
                 crate::otlp::run(settings, uplink, api.clone(), node.clone(), config.node.data_dir.join("otlp"));
             tasks.spawn(named("the OTLP export", export));
-        }
-        #[cfg(not(feature = "pull"))]
-        if options.otlp.is_some() {
-            tracing::warn!("husk.otlp is ignored: this build of husk has no HTTP client");
         }
 
         let restarts = Restarts::default();
@@ -215,20 +199,20 @@ impl Daemon {
             node: node.clone(),
             data_dir: config.node.data_dir.clone(),
             gates: config.gates,
-            uplink: options.access.uplink.clone(),
+            uplink: kubelet.access.uplink.clone(),
             stores: board_stores,
             image_pause,
             cluster: None,
         };
         #[cfg(feature = "cluster")]
-        if let Some(cluster) = options.cluster {
-            let cluster = cluster.with_uplink(options.access.uplink);
+        if let Some(cluster) = settings.cluster {
+            let cluster = cluster.with_uplink(kubelet.access.uplink);
             let keys = crate::cluster::settings::Keys {
-                own: keys.unwrap_or_default(),
+                own: kubelet.trusted_keys.unwrap_or_default(),
                 data_dir: config.node.data_dir.clone(),
             };
             let administered =
-                crate::cluster::Administered { keys, managed: options.managed, restarts: restarts.clone() };
+                crate::cluster::Administered { keys, managed: settings.managed, restarts: restarts.clone() };
             #[cfg_attr(not(feature = "microcontrollers"), expect(unused_variables))]
             let (report, membership) =
                 cluster.start(&api, &node, config.gates, administered, &mut recovery.leftovers, &mut cluster_tasks);
@@ -238,11 +222,7 @@ impl Daemon {
         }
 
         #[cfg(feature = "microcontrollers")]
-        gateway.start(options.microcontrollers, &mut cluster_tasks);
-        #[cfg(not(feature = "microcontrollers"))]
-        if !options.microcontrollers.nodes.is_empty() {
-            tracing::warn!("husk.microcontrollers is ignored: this build of husk lacks that feature");
-        }
+        gateway.start(settings.file.husk.microcontrollers, &mut cluster_tasks);
 
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         crate::state::labels::finish_start(&config.node.data_dir);
@@ -266,6 +246,7 @@ impl Daemon {
             health,
             inspector,
             restarts,
+            supervisor,
             address: listeners.unauthenticated,
             secure_address: listeners.secure,
         })
@@ -347,14 +328,7 @@ fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardS
 }
 
 /// Serves the uploads of modules and bundles, and starts to retain the modules that objects refer to.
-fn start_uploads(
-    config: &DaemonConfig,
-    state: &State,
-    api: &Api,
-    node: &LocalNode,
-    host_paths: HostPaths,
-    tasks: &mut Tasks,
-) {
+fn start_uploads(config: &DaemonConfig, state: &State, api: &Api, node: &LocalNode, tasks: &mut Tasks) {
     let data_dir = config.node.data_dir.clone();
     let retention = Arc::new(Retention::new(&state.store, ImageStore::of(&data_dir)));
     let retaining = retention.clone().run(state.version.clone());
@@ -368,7 +342,7 @@ fn start_uploads(
         bundles,
         objects: state.objects.clone(),
         retention,
-        host_paths,
+        host_paths: node.images().host_paths().clone(),
         claimed: 0.into(),
     };
     husk_apiserver::internal::set_uploads(api, Arc::new(uploads));

@@ -46,7 +46,7 @@ impl PodSync {
             true,
             &self.wall.now(),
             self.addresses().internal(),
-            self.stop_signals(uid),
+            self.instances(uid),
         );
         match self.objects.insert(&key, object).await {
             // On a conflict, this is called again when the other object with that name is deleted.

@@ -8,7 +8,7 @@ use husk_apiserver::internal::Object;
 use husk_apiserver::{EventTimes, StorageError};
 use husk_core::event::Event;
 use husk_core::io::PodUid;
-use husk_node::internal::{PodStopSignals, stop_signals};
+use husk_node::container::logs::Logs;
 use serde_json::Value;
 
 use super::mirrors::Attempt;
@@ -156,14 +156,13 @@ impl PodSync {
                 return None;
             }
 
-            let signals = self.stop_signals(uid);
             let status = pod_object::encode_status(
                 pod.pod_spec(),
                 pod.pod_status(),
                 state,
                 &wall,
                 addresses.internal(),
-                signals,
+                self.instances(uid),
             )?;
             let is_new_deletion = state.deletion.is_some() && !known.is_static && !pod.is_terminating();
             needs_body = is_new_deletion || may_change_binding(pod.pod_spec(), view::Encoded::new(&status).view());
@@ -187,7 +186,7 @@ impl PodSync {
         let wall = self.wall.now();
         let addresses = self.addresses();
         let apply = |object: &mut Value| {
-            pod_object::apply_state(object, state, known.is_static, &wall, addresses.internal(), self.stop_signals(uid))
+            pod_object::apply_state(object, state, known.is_static, &wall, addresses.internal(), self.instances(uid))
         };
 
         let mut changes_binding = false;
@@ -207,9 +206,9 @@ impl PodSync {
         Ok(Some(self.unbind_workload_pod(&known.key, pod).await))
     }
 
-    /// Returns the stop signals for a pod's status, unless their feature gate is off.
-    pub(super) fn stop_signals(&self, uid: &PodUid) -> Option<PodStopSignals> {
-        self.gates.has(Gate::ContainerStopSignals).then(|| stop_signals(&self.node, uid))
+    /// Returns the instances whose stop signals a pod's status shows, unless that feature gate is off.
+    pub(super) fn instances<'a>(&'a self, uid: &'a PodUid) -> Option<(&'a Logs, &'a PodUid)> {
+        self.gates.has(Gate::ContainerStopSignals).then(|| (self.node.logs(), uid))
     }
 
     async fn status_written(&mut self, uid: &PodUid, object: &Object) {

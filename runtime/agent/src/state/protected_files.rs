@@ -52,7 +52,7 @@ impl ProtectedFiles {
 }
 
 /// Repairs the keys, the cluster credentials and the managed settings of a node, and updates their spares.
-pub fn protect_keys(data_dir: &Path, trusted_keys: &[PathBuf]) {
+pub(crate) fn protect_keys(data_dir: &Path, trusted_keys: &[PathBuf]) {
     protect_node(data_dir);
     for board in fs::read_dir(data_dir.join("boards")).into_iter().flatten().map_while(Result::ok) {
         protect_node(&board.path());

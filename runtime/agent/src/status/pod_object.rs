@@ -16,7 +16,8 @@ use husk_core::io::PodUid;
 use husk_core::record::{Interruption, PodRecord};
 use husk_core::status::{Condition, ConditionStatus, PodStatus};
 use husk_core::{Input, Instant, Node, reasons};
-use husk_node::internal::PodStopSignals;
+use husk_node::container::logs::{Instance, Logs};
+use husk_node::internal::container_statuses;
 use husk_node::{ContainerView, PodState};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, Pod, PodIP};
@@ -181,10 +182,10 @@ pub(crate) fn apply_state(
     is_static: bool,
     wall: &WallClockEpoch,
     host_ips: &[IpAddr],
-    stop_signals: Option<PodStopSignals>,
+    instances: Option<(&Logs, &PodUid)>,
 ) -> bool {
     let pod = view::Pod::new(object);
-    let new = encode_status(pod.spec(), pod.status(), state, wall, host_ips, stop_signals);
+    let new = encode_status(pod.spec(), pod.status(), state, wall, host_ips, instances);
     let Some(new) = new.and_then(|json| serde_json::from_slice::<Value>(&json).ok()) else { return false };
 
     let is_new_deletion = state.deletion.is_some() && !is_static && !pod.meta().is_terminating();
@@ -202,20 +203,26 @@ pub(crate) fn apply_state(
 }
 
 /// Returns the JSON of a pod's next status: the node's state, and the parts of the `old` status that clients own.
+/// Without `instances`, it has no stop signals.
 pub(crate) fn encode_status(
     spec: view::PodSpec<'_>,
     old: view::PodStatus<'_>,
     state: &State,
     wall: &WallClockEpoch,
     host_ips: &[IpAddr],
-    stop_signals: Option<PodStopSignals>,
+    instances: Option<(&Logs, &PodUid)>,
 ) -> Option<Vec<u8>> {
     let phase = state.status.phase;
     let old_phase = old.phase();
     let mut new = status_object(&state.status, wall);
     ContainerView::complete(&state.views, &mut new);
-    if let Some(signals) = stop_signals {
-        with_earlier_signals(signals, spec, old).complete(&mut new);
+    if let Some((logs, uid)) = instances {
+        for container in container_statuses(&mut new).filter(|status| status.container_id.is_some()) {
+            let name = &container.name;
+            container.stop_signal = own_stop_signal(spec, name)
+                .or_else(|| logs.output(uid, name)?.instances.borrow().last.as_ref().map(Instance::default_stop_signal))
+                .or_else(|| earlier_stop_signal(old, name));
+        }
     }
 
     // A client's reason and message last until the phase changes or the node has its own.
@@ -263,25 +270,17 @@ pub(crate) fn encode_status(
     Some(encode(&new))
 }
 
-/// Adds the stop signals that an object shows, for containers that the kubelet has forgotten or did not start itself.
-fn with_earlier_signals(
-    mut signals: PodStopSignals,
-    spec: view::PodSpec<'_>,
-    status: view::PodStatus<'_>,
-) -> PodStopSignals {
-    let mut add = |name: &str, signal: &str| {
-        if !signal.is_empty() {
-            signals.0.entry(name.into()).or_insert_with(|| signal.into());
-        }
-    };
+/// Returns the stop signal that a container specifies.
+fn own_stop_signal(spec: view::PodSpec<'_>, name: &str) -> Option<String> {
+    let container = spec.init_containers().chain(spec.containers()).find(|container| container.name() == name)?;
+    Some(container.lifecycle().stop_signal().to_owned()).filter(|signal| !signal.is_empty())
+}
 
-    for list in [status.init_container_statuses(), status.container_statuses(), status.ephemeral_container_statuses()] {
-        list.for_each(|container| add(container.name(), container.stop_signal()));
-    }
-    for container in spec.init_containers().chain(spec.containers()) {
-        add(container.name(), container.lifecycle().stop_signal());
-    }
-    signals
+/// Returns the stop signal in a status, for a container that the kubelet has forgotten or did not start itself.
+fn earlier_stop_signal(status: view::PodStatus<'_>, name: &str) -> Option<String> {
+    let lists = [status.init_container_statuses(), status.container_statuses(), status.ephemeral_container_statuses()];
+    let container = lists.into_iter().flatten().find(|container| container.name() == name)?;
+    Some(container.stop_signal().to_owned()).filter(|signal| !signal.is_empty())
 }
 
 /// Returns the mirror pod for a static pod, or `None` for any other pod.

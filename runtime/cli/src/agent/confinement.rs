@@ -2,47 +2,41 @@
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use husk_agent::{Configuration, DaemonConfig};
+use husk_agent::internal::DaemonSettings;
 use husk_confine::internal::{Capability, Writable, confine_agent, is_board};
 use husk_util::internal::parent_dir;
 
 /// The flags of `husk agent` for its second boundary.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(super) struct Confinement {
     /// Keep only the privileges that the configuration needs, under seccomp and Landlock
     #[arg(long, env = "HUSK_CONFINE", value_parser = BoolishValueParser::new())]
     confine: bool,
     /// Internal: the default of husk.allowedHostPaths
     #[arg(long, value_name = "DIR", hide = true)]
-    default_host_path: Option<PathBuf>,
+    pub(super) default_host_path: Option<PathBuf>,
 }
 
 impl Confinement {
-    /// Returns the directories to which host volumes are limited, if any.
-    pub(super) fn allowed_host_paths(&self, file: &Configuration) -> Option<Vec<PathBuf>> {
-        let allowed = file.husk.allowed_host_paths.clone().or_else(|| Some(vec![self.default_host_path.clone()?]));
-        allowed.filter(|dirs| !dirs.iter().any(|dir| dir == Path::new("/")))
-    }
-
-    /// Applies the limits. `files` are further files that the agent writes. No other thread may exist yet.
-    pub(super) fn apply(&self, file: &Configuration, config: &DaemonConfig, files: &[PathBuf]) {
+    /// Applies the limits. No other thread may exist yet.
+    pub(super) fn apply(&self, settings: &DaemonSettings) {
         if !self.confine {
             return;
         }
 
-        let allowed = self.allowed_host_paths(file);
-        let writable = allowed.map_or(Writable::Everything, |dirs| Writable::Only(own_dirs(config, files, dirs)));
+        let allowed = settings.kubelet.host_paths.allowed.clone();
+        let writable = allowed.map_or(Writable::Everything, |dirs| Writable::Only(own_dirs(settings, dirs)));
         let own = std::env::current_exe().ok();
         // A rule cannot name a file in a slot that is not mounted yet.
         let compiler =
             husk_engine::internal::installed_compiler().map(|path| if path.exists() { path } else { "/".into() });
         let programs = Vec::from_iter(own.into_iter().chain(compiler));
         let extra = [
-            file.husk.devices.has_can_buses().then_some(Capability::NetAdmin),
+            settings.file.husk.devices.has_can_buses().then_some(Capability::NetAdmin),
             is_board().then_some(Capability::SysTime),
         ];
 
@@ -53,8 +47,13 @@ impl Confinement {
 }
 
 /// Returns the directories that the agent writes to. It creates them, because a rule needs its directory to exist.
-fn own_dirs(config: &DaemonConfig, files: &[PathBuf], volumes: Vec<PathBuf>) -> Vec<PathBuf> {
-    let parents = files.iter().chain([&config.socket]).map(|file| parent_dir(file).to_owned());
+fn own_dirs(settings: &DaemonSettings, volumes: Vec<PathBuf>) -> Vec<PathBuf> {
+    let config = &settings.config;
+    let files = std::iter::once(&config.socket);
+    #[cfg(feature = "cluster")]
+    let files = files.chain(settings.cluster.iter().flat_map(|cluster| &cluster.settings.kubeconfig));
+
+    let parents = files.map(|file| parent_dir(file).to_owned());
     let private =
         [Some(config.node.data_dir.clone()), config.node.cache_dir.clone(), husk_node::internal::memory_volumes_dir()]
             .into_iter()

@@ -27,9 +27,10 @@ use husk_api::k8s::PodSpec;
 use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
-use husk_engine::internal::{Profiler, enable_debugging};
+use husk_engine::internal::{Debugging, Profiler};
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{Kubelet, KubeletConfig, KubeletError, KubeletOptions, MemoryReferences, NodeLimits, PreflightError};
+use husk_node::internal::KubeletSettings;
+use husk_node::{Kubelet, KubeletConfig, KubeletError, MemoryReferences, NodeLimits, PreflightError};
 
 use self::data::DataDir;
 use self::interrupts::Interrupts;
@@ -133,9 +134,8 @@ impl Run {
                 install_references(&references, &mut manifests, data.path());
             }
 
-            let node = self.node(data.path(), references.clone(), &file)?;
             let profiler = profile.clone().map(|profile| profile as Arc<dyn Profiler>);
-            enable_debugging(husk_node::internal::engine(&node), profiler);
+            let node = self.node(data.path(), references.clone(), &file, Debugging { profiler })?;
             if !self.watch
                 && let Some(code) = self.check_pods(&node, &mut manifests, &mut interrupts).await
             {
@@ -192,8 +192,14 @@ impl Run {
         }
     }
 
-    fn node(&self, data: &Path, references: Arc<MemoryReferences>, file: &Configuration) -> Result<LocalNode> {
-        let config = KubeletConfig {
+    fn node(
+        &self,
+        data: &Path,
+        references: Arc<MemoryReferences>,
+        file: &Configuration,
+        debugging: Debugging,
+    ) -> Result<LocalNode> {
+        let mut settings = KubeletSettings::from(KubeletConfig {
             data_dir: data.to_owned(),
             cache_dir: self.cache_dir.clone().or_else(default_cache_dir),
             images: ImageTable::new(self.images.clone()),
@@ -208,14 +214,15 @@ impl Run {
                 crash_loop: BackoffConfig::standard(self.max_container_restart_period.map(|span| span.0)),
                 ..NodeLimits::default()
             },
-        };
-        let start = |config| Kubelet::start_with_options(config, file.network(), None, KubeletOptions::default());
-        match start(config.clone()).map(LocalNode::from) {
+        });
+        settings.network = file.network();
+        settings.engine.debugging = Some(debugging);
+
+        match Kubelet::start_with_settings(settings.clone(), None).map(LocalNode::from) {
             // An unusable cache is not fatal unless the user specified it.
-            Err(error @ KubeletError::Engine(EngineError::Cache(_)))
-                if self.cache_dir.is_none() && config.cache_dir.is_some() =>
-            {
-                let node = LocalNode::from(start(KubeletConfig { cache_dir: None, ..config })?);
+            Err(error @ KubeletError::Engine(EngineError::Cache(_))) if self.cache_dir.is_none() => {
+                settings.engine.config.cache_dir = None;
+                let node = LocalNode::from(Kubelet::start_with_settings(settings, None)?);
                 let warning = style::yellow("warning");
                 err(format_args!(
                     "{warning}: {error}; continuing without a cache, so modules are compiled on each run"

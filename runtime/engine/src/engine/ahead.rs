@@ -11,8 +11,7 @@ use husk_compiler::CodeConfig;
 use crate::code::cache::Cache;
 use crate::code::compiler::Compiler;
 use crate::code::image::{Image, ImageError, ModuleFile};
-use crate::engine::EngineConfig;
-use crate::spec::metering::FuelCounter;
+use crate::engine::EngineSettings;
 
 /// The compiler of another system, and the cache that it shares with the running one.
 #[derive(Debug)]
@@ -41,15 +40,10 @@ impl PendingModule {
 }
 
 impl AheadCompiler {
-    /// Starts the other system's compiler to learn its cache key. `config` and `counter` are the agent's settings.
-    pub async fn new(
-        compiler: Compiler,
-        cache_dir: &Path,
-        config: &EngineConfig,
-        counter: FuelCounter,
-    ) -> io::Result<Self> {
-        let code = config.code(counter);
-        let open = |key: String| Cache::open(cache_dir, config.cache_bytes, key).map_err(io::Error::other);
+    /// Starts the other system's compiler to learn its cache key. `settings` are those of the running engine.
+    pub async fn new(compiler: Compiler, cache_dir: &Path, settings: &EngineSettings) -> io::Result<Self> {
+        let code = settings.code();
+        let open = |key: String| Cache::open(cache_dir, settings.config.cache_bytes, key).map_err(io::Error::other);
 
         let running = open(code.cache_key())?;
         let other = open(compiler.cache_key(code).await?)?;

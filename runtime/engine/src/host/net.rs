@@ -171,9 +171,11 @@ pub struct Attachment {
     /// The settings that apply if the container exports `wasi:http/incoming-handler`.
     pub server: ServerConfig,
     /// The servers to which the node speaks TLS for the container.
-    pub(crate) tls: Vec<tls::TlsDestination>,
+    #[doc(hidden)]
+    pub tls: Vec<tls::TlsDestination>,
     /// The grants for broadcast and multicast.
-    pub(crate) udp: Option<grants::UdpAccess>,
+    #[doc(hidden)]
+    pub udp: Option<grants::UdpAccess>,
 }
 
 impl Attachment {

@@ -32,6 +32,7 @@ use crate::instance::exec::{Exec, Process, Streams};
 use crate::instance::files::{self, Mounted};
 use crate::instance::options::ContainerOptions;
 use crate::instance::outcome::Ended;
+use crate::instance::start_error::StartFailure;
 use crate::instance::toolbox::{Searches, ToolboxSource};
 use crate::instance::{network, server};
 use crate::limits::account::{InUse, MemoryUse};
@@ -80,11 +81,11 @@ impl Container {
         attachment: Attachment,
         options: ContainerOptions,
         log: Log,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, StartFailure> {
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
-            return Err(StartError { reason: "CreateContainerError", message });
+            return Err(StartFailure::Create(message));
         }
 
         let file_threads = config.pod.as_ref().map(|pod| pod.file_threads.clone()).unwrap_or_default();
@@ -409,19 +410,19 @@ impl Container {
     /// it, the image's entry module runs with the command as its arguments. The instance is killed when the container
     /// exits or the returned handle is dropped.
     pub async fn exec(&self, command: &[String]) -> Result<Exec, StartError> {
-        self.try_exec(command).await.map_err(StartError::into_public)
+        self.start_exec(command).await.map_err(StartError::from)
     }
 
-    /// Like [`exec`](Self::exec), with an error that can be [transient](StartError::is_transient).
+    /// Like [`exec`](Self::exec), with an error that can be [transient](StartFailure::Transient).
     #[doc(hidden)]
-    pub async fn try_exec(&self, command: &[String]) -> Result<Exec, StartError> {
+    pub async fn start_exec(&self, command: &[String]) -> Result<Exec, StartFailure> {
         Exec::start(self.0.context.clone(), command).await
     }
 
     /// Like `exec`, but with streams, for users' sessions. The number of concurrent sessions is
     /// [limited](crate::Bounds::execs).
     pub async fn spawn(&self, command: &[String], streams: Streams) -> Result<Process, StartError> {
-        Process::start(self.0.context.clone(), command, streams).await.map_err(StartError::into_public)
+        Process::start(self.0.context.clone(), command, streams).await.map_err(StartError::from)
     }
 
     /// Attaches streams to the container's subsequent output, and to its stdin if that is open. If `stdin_once` is set,

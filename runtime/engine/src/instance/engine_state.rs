@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use husk_compiler::CodeConfig;
 use husk_util::internal::Interner;
@@ -57,7 +57,7 @@ pub(crate) struct EngineState {
     pub(crate) memory: Arc<Account>,
     pub(crate) threads: Threads,
     /// Set if the engine debugs its guests.
-    pub(crate) debugging: OnceLock<Debugging>,
+    pub(crate) debugging: Option<Debugging>,
 }
 
 impl std::fmt::Debug for EngineState {

@@ -7,11 +7,11 @@ use husk_core::io::Outcome;
 use husk_util::internal::task::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
-use crate::error::StartError;
 use crate::host::signal::{self, Control};
 use crate::host::stdio::{Channel, NullSink, Sink, Stdio, terminal};
 use crate::instance::context::{ExecContext, GuestParts};
 use crate::instance::outcome::Ended;
+use crate::instance::start_error::StartFailure;
 use crate::instance::toolbox::Purpose;
 
 /// Maximum number of bytes of output captured. The rest is discarded.
@@ -46,13 +46,12 @@ impl Process {
         context: Arc<ExecContext>,
         command: &[String],
         streams: Streams,
-    ) -> Result<Self, StartError> {
-        let permit = context.execs.clone().try_acquire_owned().map_err(|_| StartError {
-            reason: "ExecError",
-            message: format!(
+    ) -> Result<Self, StartFailure> {
+        let permit = context.execs.clone().try_acquire_owned().map_err(|_| {
+            StartFailure::Exec(format!(
                 "exec: this container has reached the limit of {} sessions (husk.guestExecs); close one of them",
                 context.engine.bounds.execs
-            ),
+            ))
         })?;
         let Streams { stdin, stdout, stderr, tty } = streams;
         let output = |sender: Option<mpsc::Sender<Bytes>>| sender.map(|sender| Arc::new(Channel::new(sender, tty)));
@@ -87,10 +86,10 @@ impl Process {
         stdio: Stdio,
         channels: [Option<Arc<Channel>>; 2],
         permit: Option<OwnedSemaphorePermit>,
-    ) -> BoxFuture<'_, Result<Self, StartError>> {
+    ) -> BoxFuture<'_, Result<Self, StartFailure>> {
         Box::pin(async move {
             if command.is_empty() {
-                return Err(StartError { reason: "ExecError", message: "exec: the command is empty".into() });
+                return Err(StartFailure::Exec("exec: the command is empty".into()));
             }
             // Only sessions count towards the limit.
             let purpose = if permit.is_some() { Purpose::Session } else { Purpose::ProbeOrHook };
@@ -100,7 +99,7 @@ impl Process {
                     "exec: the image has no program `{}`, only an HTTP handler; use an httpGet probe or hook, or `kubectl debug`",
                     command[0]
                 );
-                return Err(StartError { reason: "ExecError", message });
+                return Err(StartFailure::Exec(message));
             }
             let directories = context.directories(&program, None).await?;
             let control = Control::new(program.handles_signals);
@@ -178,7 +177,7 @@ pub struct ExecOutput {
 }
 
 impl Exec {
-    pub(crate) async fn start(context: Arc<ExecContext>, command: &[String]) -> Result<Self, StartError> {
+    pub(crate) async fn start(context: Arc<ExecContext>, command: &[String]) -> Result<Self, StartFailure> {
         let output = Arc::new(Capture::default());
         let stdio = Stdio { stdin: None, stdout: output.clone(), stderr: output.clone(), is_terminal: false };
         Ok(Self { process: Process::start_with(context, command, stdio, [None, None], None).await?, output })

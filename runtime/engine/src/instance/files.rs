@@ -6,7 +6,6 @@ use std::time::Duration;
 use husk_util::internal::task::spawn_blocking_on;
 use tokio::time::timeout;
 
-use crate::error::StartError;
 use crate::host::fs::preopens::Layout;
 use crate::host::fs::{Credentials, Directories, Namespace, NamespaceConfig, wait_until_closed};
 use crate::instance::config::ContainerConfig;
@@ -14,6 +13,7 @@ use crate::instance::context::ExecContext;
 use crate::instance::engine_state::EngineState;
 use crate::instance::options::ContainerOptions;
 use crate::instance::scratch::ContainerDirs;
+use crate::instance::start_error::StartFailure;
 use crate::instance::termination_message::TerminationMessageFile;
 use crate::spec::conventions::Warnings;
 use crate::spec::owner::Owner;
@@ -43,7 +43,7 @@ pub(crate) fn mount(
     engine: Arc<EngineState>,
     config: &mut ContainerConfig,
     options: &ContainerOptions,
-) -> Result<Mounted, StartError> {
+) -> Result<Mounted, StartFailure> {
     let owner = config.owner.as_ref().map(Owner::check).transpose()?;
     let mut credentials = Credentials::from_agent(options.privileges);
     if let Some(owner) = &owner {

@@ -1,4 +1,4 @@
-//! The conversion of errors to a [`StartError`].
+//! The failure to start an instance, and its conversions.
 
 use husk_util::internal::Shortage;
 
@@ -8,53 +8,59 @@ use crate::host::fs::MountError;
 use crate::host::peripherals::ClaimError;
 use crate::limits::owner::OwnerError;
 
-const CREATE_ERROR: &str = "CreateContainerError";
-/// The reason for a [`Shortage::Transient`]. The released type cannot get a field for it.
-const TRANSIENT: &str = "TransientShortage";
+/// The reason why an instance has not started, with a message. Public functions convert it to a [`StartError`].
+#[derive(Debug, thiserror::Error)]
+pub enum StartFailure {
+    /// The instance cannot be created.
+    #[error("{0}")]
+    Create(String),
+    /// The container cannot run this command.
+    #[error("{0}")]
+    Exec(String),
+    /// The node lacks descriptors, memory or threads.
+    #[error("{0}")]
+    Transient(String),
+}
 
-impl StartError {
+impl StartFailure {
     pub(crate) fn new(shortage: Option<Shortage>, message: String) -> Self {
-        Self { reason: if shortage == Some(Shortage::Transient) { TRANSIENT } else { CREATE_ERROR }, message }
-    }
-
-    /// Returns whether [`Container::try_exec`](crate::Container::try_exec) lacked descriptors, memory or threads.
-    #[doc(hidden)]
-    pub fn is_transient(&self) -> bool {
-        self.reason == TRANSIENT
-    }
-
-    /// Returns the error with a reason that Kubernetes knows.
-    pub(crate) fn into_public(self) -> Self {
-        if self.is_transient() { Self::new(None, self.message) } else { self }
+        if shortage == Some(Shortage::Transient) { Self::Transient(message) } else { Self::Create(message) }
     }
 }
 
-impl From<ImageError> for StartError {
+impl From<StartFailure> for StartError {
+    fn from(failure: StartFailure) -> Self {
+        let reason = if matches!(failure, StartFailure::Exec(_)) { "ExecError" } else { "CreateContainerError" };
+        Self { reason, message: failure.to_string() }
+    }
+}
+
+impl From<ImageError> for StartFailure {
     fn from(error: ImageError) -> Self {
         Self::new(error.shortage(), error.to_string())
     }
 }
 
-impl From<MountError> for StartError {
+impl From<MountError> for StartFailure {
     fn from(error: MountError) -> Self {
         Self::new(error.source.chain().find_map(Shortage::from_cause), error.to_string())
     }
 }
 
-impl From<RootError> for StartError {
+impl From<RootError> for StartFailure {
     fn from(error: RootError) -> Self {
-        Self::new(None, error.to_string())
+        Self::Create(error.to_string())
     }
 }
 
-impl From<ClaimError> for StartError {
+impl From<ClaimError> for StartFailure {
     fn from(error: ClaimError) -> Self {
-        Self::new(None, error.to_string())
+        Self::Create(error.to_string())
     }
 }
 
-impl From<OwnerError> for StartError {
+impl From<OwnerError> for StartFailure {
     fn from(error: OwnerError) -> Self {
-        Self::new(None, error.to_string())
+        Self::Create(error.to_string())
     }
 }

@@ -12,10 +12,10 @@ use async_trait::async_trait;
 pub(crate) use self::shadowing::Searches;
 use crate::code::image::Image;
 use crate::code::working_dir::Support;
-use crate::error::StartError;
 use crate::host::stdio::Sink;
 use crate::instance::context::ExecContext;
 use crate::instance::program::Program;
+use crate::instance::start_error::StartFailure;
 use crate::spec::conventions::OWN_COMMANDS;
 use crate::spec::well_known;
 
@@ -41,7 +41,7 @@ impl ExecContext {
         command: &[String],
         purpose: Purpose,
         stderr: &dyn Sink,
-    ) -> Result<(Arc<Program>, Vec<String>), StartError> {
+    ) -> Result<(Arc<Program>, Vec<String>), StartFailure> {
         if self.conventions.is_own_command(&command[0]) == Some(true) {
             return self.image_program(command).await;
         }
@@ -87,11 +87,11 @@ impl ExecContext {
                 "exec: the image has no program `{name}`, and {obstacle}. If the image's entry module implements \
                  the command, list it in the pod annotation {OWN_COMMANDS}"
             );
-            return self.released_program(command, &message).await.ok_or(StartError { reason: "ExecError", message });
+            return self.released_program(command, &message).await.ok_or(StartFailure::Exec(message));
         }
         if argv.len() > command.len() {
             let message = format!("exec: {}: the image has no interpreter `{name}`; use a shell script", command[0]);
-            return Err(StartError { reason: "ExecError", message });
+            return Err(StartFailure::Exec(message));
         }
 
         let (program, argv) = self.image_program(command).await?;
@@ -110,7 +110,7 @@ impl ExecContext {
     }
 
     /// Returns the module of the image that a command names, or else the entry module.
-    async fn image_program(&self, command: &[String]) -> Result<(Arc<Program>, Vec<String>), StartError> {
+    async fn image_program(&self, command: &[String]) -> Result<(Arc<Program>, Vec<String>), StartFailure> {
         let (module, argv) = self.module(command, &[])?;
         Ok((self.engine.program(module).await?, argv))
     }

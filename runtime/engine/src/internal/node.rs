@@ -1,11 +1,11 @@
 //! The internal items that run guests.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::sync::watch;
 
 use crate::engine::Engine;
+pub use crate::engine::EngineSettings;
 pub use crate::engine::ahead::{AheadCompiler, PendingModule};
 use crate::error::StartError;
 pub use crate::host::dialer::{Dialer, NetError};
@@ -21,9 +21,9 @@ pub use crate::host::stdio::pipe::PipeReader;
 pub use crate::host::wall_clock::report_clock_with;
 use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
-use crate::instance::debugging::Debugging;
-pub use crate::instance::debugging::{Profiler, profile_container};
+pub use crate::instance::debugging::{Debugging, Profiler, profile_container};
 pub use crate::instance::options::ContainerOptions;
+pub use crate::instance::start_error::StartFailure;
 pub use crate::limits::file_threads::FileThreads;
 use crate::limits::pod::Pod;
 pub use crate::spec::conventions::{Conventions, InvalidOrder, Warning};
@@ -48,7 +48,7 @@ pub async fn create_container(
     log: Log,
 ) -> Result<Container, StartError> {
     let attachment = attachment.unwrap_or_else(|| config.standalone_attachment());
-    Container::create(engine.0.clone(), config, attachment, options.into(), log).await.map_err(StartError::into_public)
+    Container::create(engine.0.clone(), config, attachment, options.into(), log).await.map_err(StartError::from)
 }
 
 /// Makes the new containers of a pod use an existing share of the file threads.
@@ -107,22 +107,4 @@ pub fn warn_once(container: &Container, reason: &'static str, message: String) {
 /// Returns whether a guest listens on this TCP port of a pod, and has bound it to localhost only.
 pub fn is_localhost_only(container: &Container, address: std::net::SocketAddrV4) -> bool {
     container.0.context.engine.ports().get(Protocol::Tcp, address).is_some_and(|port| port.inbox.is_none())
-}
-
-/// Lets a container use broadcast and multicast.
-pub fn grant_udp(attachment: &mut Attachment, access: UdpAccess) {
-    attachment.udp = Some(access);
-}
-
-/// Makes the node speak TLS on a container's connections to these destinations.
-pub fn originate_tls(attachment: &mut Attachment, destinations: Vec<TlsDestination>) {
-    attachment.tls = destinations;
-}
-
-/// Makes the engine look up the source lines of traps, and sample the containers that [`profile_container`] names. Only the
-/// first call has an effect.
-///
-/// The engine then parses DWARF without limits on time and memory, so this is only for modules that the user trusts.
-pub fn enable_debugging(engine: &Engine, profiler: Option<Arc<dyn Profiler>>) {
-    engine.0.debugging.get_or_init(|| Debugging { profiler });
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use husk_engine::internal::AheadCompiler;
-use husk_engine::{Compiler, Engine, EngineConfig, FuelCounter, Image, ImageError};
+use husk_engine::{Compiler, Engine, EngineConfig, Image, ImageError};
 
 use crate::it::support::{file, module};
 
@@ -27,7 +27,7 @@ fn config(cache: &Path) -> EngineConfig {
 }
 
 async fn ahead(compiler: Compiler, cache: &Path) -> std::io::Result<AheadCompiler> {
-    AheadCompiler::new(compiler, cache, &config(cache), FuelCounter::default()).await
+    AheadCompiler::new(compiler, cache, &config(cache).into()).await
 }
 
 fn cache_dir() -> tempfile::TempDir {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_agent::Configuration;
 use husk_core::eviction::Pressure;
 use husk_engine::internal::{AheadCompiler, COMPILER_PROGRAM, PendingModule};
-use husk_engine::{EngineConfig, Image, ImageError};
+use husk_engine::{Image, ImageError};
 use husk_images::ImageStore;
 use husk_images::internal::images_for_engine;
 use husk_node::host::machine;
@@ -84,15 +84,10 @@ fn prepare(slot: Slot, engine: &str, configuration: &Configuration) -> Result<Op
 /// Returns the compiler at `program` with the agent's limits and cache.
 async fn open(configuration: &Configuration, program: &Path) -> Result<AheadCompiler, Error> {
     let compiler = configuration.compiler(program.to_owned(), Vec::new());
-    let cache_dir = configuration.husk.cache_dir.clone().unwrap_or_else(|| agent_data_dir().join("modules"));
-    let counter = configuration.fuel_counter();
-    let engine = EngineConfig {
-        metering: configuration.limits().metering,
-        cache_bytes: configuration.images().compiled_code_limit,
-        ..EngineConfig::default()
-    };
+    let engine = configuration.kubelet_settings(configuration.kubelet_config(&agent_data_dir())).engine;
+    let cache_dir = engine.config.cache_dir.clone().unwrap_or_default();
 
-    AheadCompiler::new(compiler, &cache_dir, &engine, counter).await.map_err(Error::io("the update's compiler"))
+    AheadCompiler::new(compiler, &cache_dir, &engine).await.map_err(Error::io("the update's compiler"))
 }
 
 /// Lists the modules of the image store, and then those that pods have loaded from other files.

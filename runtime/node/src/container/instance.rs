@@ -121,9 +121,9 @@ pub(crate) async fn exec(container: &Container, command: &[String]) -> Result<()
         return is_ready.then_some(()).ok_or_else(|| ExecFailure::Failed("guest has not reported ready".into()));
     }
 
-    let mut exec = container.try_exec(command).await.map_err(|error| match error.is_transient() {
-        true => ExecFailure::Transient(error.message),
-        false => ExecFailure::NotRun(error.message),
+    let mut exec = container.start_exec(command).await.map_err(|failure| match failure {
+        internal::StartFailure::Transient(message) => ExecFailure::Transient(message),
+        other => ExecFailure::NotRun(other.to_string()),
     })?;
     let done = exec.wait().await;
     if done.outcome == Outcome::Code(0) {

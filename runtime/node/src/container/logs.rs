@@ -47,6 +47,8 @@ pub struct Instance {
     /// The instance's number, counted from 0 per container.
     number: u64,
     id: Arc<str>,
+    /// The number of the stop signal that the image specifies.
+    stop_signal: Option<i32>,
     /// Sequence number of the instance's first line.
     pub first: u64,
     /// Whether the instance is running.
@@ -66,6 +68,12 @@ impl Instance {
     /// Returns the instance's `containerID`.
     pub fn id(&self) -> &str {
         &self.id
+    }
+
+    /// Returns the signal that stops the instance unless its container specifies one.
+    #[doc(hidden)]
+    pub fn default_stop_signal(&self) -> String {
+        self.stop_signal.and_then(signal_name).unwrap_or_else(|| "SIGTERM".into())
     }
 }
 
@@ -129,7 +137,8 @@ impl Logs {
         output.instances.send_modify(|instances| {
             let number = instances.last.as_ref().map_or(0, |last| last.number + 1);
             let (id, state) = (container.id().into(), State::Running(container.clone()));
-            let new = Instance { number, id, first: container.first_line(), state };
+            let stop_signal = container.image_stop_signal().and_then(husk_core::signal::number);
+            let new = Instance { number, id, stop_signal, first: container.first_line(), state };
             instances.previous = instances.last.replace(new);
         });
     }
@@ -187,5 +196,32 @@ impl Logs {
     fn lock(&self) -> MutexGuard<'_, HashMap<PodUid, SmallMap<String, Output>>> {
         // The map is consistent between any two changes, so poisoning can be ignored.
         self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the API's name of a signal, which an image may specify as a number.
+fn signal_name(number: i32) -> Option<String> {
+    Some(match number {
+        34 => "SIGRTMIN".into(),
+        35..=49 => format!("SIGRTMIN+{}", number - 34),
+        50..=63 => format!("SIGRTMAX-{}", 64 - number),
+        64 => "SIGRTMAX".into(),
+        _ => format!("SIG{}", SIGNALS.split(' ').nth(usize::try_from(number - 1).ok()?)?),
+    })
+}
+
+/// The signals 1 to 31.
+const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP \
+    TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signal_names_agree_with_the_core() {
+        for number in (1..=31).chain(34..=64) {
+            assert_eq!(signal_name(number).as_deref().and_then(husk_core::signal::number), Some(number));
+        }
     }
 }

@@ -4,5 +4,4 @@ pub(crate) mod histories;
 pub mod instance;
 pub mod log_store;
 pub mod logs;
-pub(crate) mod stop_signals;
 pub(crate) mod toolbox;

@@ -293,9 +293,6 @@ impl Driver {
             local.end_wait(Some(&instance.container));
             local.pod.compact();
         }
-        let spec = self.node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));
-        let own_signal = spec.and_then(|(_, container)| container.stop_signal.as_deref());
-        self.deps.stop_signals.record(&instance, own_signal, container.image_stop_signal());
         self.handle_input(Input::Started { instance: instance.clone(), id });
         self.report_warnings(&instance, &container);
         // The task lasts as long as the instance, and would keep room for two copies of an unboxed future.

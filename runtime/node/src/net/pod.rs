@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 use husk_core::io::PodUid;
-use husk_engine::internal::{Ingress, UdpAccess, UdpGrant, UdpHostPort, grant_udp};
+use husk_engine::internal::{Ingress, UdpAccess, UdpGrant, UdpHostPort};
 use husk_engine::net::{Attachment, Network, Protocol, ProxyUse, Refused, Resolution, Route, ServerConfig, Traffic};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -73,7 +73,7 @@ impl PodNetwork {
         if !grants.is_empty() {
             let host_ports = self.udp_host_ports.get().cloned().unwrap_or_default();
             let links = self.node.0.links.subscribe();
-            grant_udp(&mut attachment, UdpAccess { grants, host_ports, links, ingress: self.clone() });
+            attachment.udp = Some(UdpAccess { grants, host_ports, links, ingress: self.clone() });
         }
         attachment
     }

@@ -81,7 +81,6 @@ mod tests {
     fn process(pod: &Pod, container: &Container) -> Result<Process, String> {
         let deps = NodeDeps {
             backlog: Default::default(),
-            stop_signals: Default::default(),
             prepared: Default::default(),
             references: Arc::new(MemoryReferences::default()),
             images: Images::new(ImageTable::new([]), ImagesConfig::default(), Path::new("/"), Metering::default()),

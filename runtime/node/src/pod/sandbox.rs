@@ -11,7 +11,6 @@ use husk_images::{Images, Keyring};
 use husk_util::internal::Interner;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
-use crate::container::stop_signals::StopSignals;
 use crate::host::machine::ThisMachine;
 use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Address;
@@ -76,8 +75,6 @@ pub(crate) struct NodeDeps {
     pub(crate) claims: MountedClaims,
     /// The drives that the node expects.
     pub(crate) drives: Drives,
-    /// The effective stop signals of the containers.
-    pub(crate) stop_signals: StopSignals,
     /// The specs of recent pods, which replicas share.
     pub(crate) specs: Arc<Interner<PodSpec>>,
 }

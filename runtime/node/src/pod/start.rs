@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use husk_core::memory::Throttle;
 use husk_core::spec::Resources;
-use husk_engine::internal::{ContainerOptions, Conventions, FilePrivileges, Mailboxes, MemoryDir, originate_tls};
+use husk_engine::internal::{ContainerOptions, Conventions, FilePrivileges, Mailboxes, MemoryDir};
 use husk_engine::net::Attachment;
 use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
@@ -130,7 +130,7 @@ impl Start {
 
         add_serial_variable(&mut config.env, &config.devices);
         tls::add_variable(&mut config.env, &destinations);
-        originate_tls(&mut attachment, destinations);
+        attachment.tls = destinations;
 
         let privileges = FilePrivileges {
             ids: deps.users.id_map(&run_as.requested, sandbox.users),

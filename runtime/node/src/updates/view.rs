@@ -47,7 +47,7 @@ impl ContainerView {
 }
 
 /// Returns the statuses of all containers of a pod.
-pub(crate) fn container_statuses(status: &mut PodStatus) -> impl Iterator<Item = &mut ContainerStatus> {
+pub fn container_statuses(status: &mut PodStatus) -> impl Iterator<Item = &mut ContainerStatus> {
     let lists =
         [&mut status.init_container_statuses, &mut status.container_statuses, &mut status.ephemeral_container_statuses];
     lists.into_iter().flatten().flatten()

@@ -19,7 +19,9 @@ async fn image_selects_the_stop_signal() {
         let pod = test_node.apply(&node, "app:1.0", "");
         let mut seen = Observed::new(updates, pod.clone());
         seen.until(Observed::is_running).await;
-        assert_eq!(Vec::from_iter(husk_node::internal::stop_signals(&node, &pod.uid).0.into_values()), [name]);
+        let container = pod.logs.keys().next().expect("a container");
+        let output = node.logs().output(&pod.uid, container).expect("a known container");
+        assert_eq!(output.instances.borrow().last.as_ref().expect("an instance").default_stop_signal(), name);
         node.delete(&pod.uid, None);
         seen.until(|seen| seen.exit_code().is_some()).await;
         assert_eq!(seen.exit_code(), Some(exit_code), "{signal}");

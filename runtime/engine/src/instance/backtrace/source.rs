@@ -26,7 +26,7 @@ impl DebugInfo {
     pub(crate) async fn locate(self: &Arc<Self>, engine: &EngineState, frames: &[FrameInfo]) -> Vec<FrameSource> {
         // Only the code of a module with DWARF has offsets.
         let located = frames.iter().find(|frame| frame.module_offset().is_some());
-        let Some(frame) = located.filter(|_| engine.debugging.get().is_some()) else { return Vec::new() };
+        let Some(frame) = located.filter(|_| engine.debugging.is_some()) else { return Vec::new() };
 
         let preemption = Preemption::from_engine(frame.module().engine());
         let instructions: Vec<_> = frames.iter().map(instruction).collect();

@@ -92,6 +92,13 @@ impl Peripherals {
         Self(Arc::new(Inner { all, unusable, optional: Mutex::default(), checks: Mutex::default() }))
     }
 
+    /// Returns a new set that also has the `others`. They replace peripherals of the same name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with(&self, others: &[Peripheral]) -> Self {
+        Self::new(self.0.all.values().chain(others).cloned())
+    }
+
     /// Checks which peripherals are available and puts unclaimed ones in their safe state. Does not wait for one that
     /// hangs.
     pub async fn check(&self) {

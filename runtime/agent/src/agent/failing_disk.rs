@@ -1,22 +1,22 @@
-//! Keeps `husk agent` trying while its disk fails, and ends it for a reboot if that is configured.
+//! Keeps the agent trying while its disk fails, and ends it for a reboot if that is configured.
 
 use std::future::pending;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use clap::Args;
-use husk_agent::internal::{Managed, start_io_error};
-use husk_agent::{ConfigurationError, DaemonConfig, DaemonError};
 use husk_apiserver::Credentials;
 use husk_node::host::clock::uptime;
+use husk_store::OpenError;
 use husk_util::internal::task::spawn_blocking;
 use husk_util::internal::{is_disk_fault, spare};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// `EX_IOERR`, the exit code with which the agent asks its unit to reboot the machine.
-pub(crate) const DISK_FAILED: u8 = 74;
+use super::AgentExit;
+use crate::managed::Managed;
+use crate::{ConfigurationError, DaemonConfig, DaemonError};
+
 /// Time in which a failure may pass without a reboot, unless the minimum uptime is shorter.
 const REBOOT_DELAY: Duration = Duration::from_secs(120);
 /// Limits of the delay between attempts to read or to start.
@@ -25,23 +25,20 @@ const MAX_DELAY: Duration = Duration::from_secs(15);
 /// Number of attempts to read an input. They have no delay, because the peripherals are not in their safe state yet.
 const READ_ATTEMPTS: usize = 4;
 
-/// The flag of `husk agent` that gives up on a failed disk.
-#[derive(Args, Clone, Copy)]
-pub(super) struct ExitPolicy {
-    /// Exit with 74 if the data directory's disk has failed and the machine has been up for this long, such as 1h
-    #[arg(long, value_name = "UPTIME", env = "HUSK_EXIT_ON_DISK_FAILURE", value_parser = parse_uptime)]
-    exit_on_disk_failure: Option<Duration>,
-}
+/// The uptime from which the agent gives up on a failed disk, if it ever does.
+#[derive(Clone, Copy)]
+pub(super) struct ExitPolicy(pub(super) Option<Duration>);
 
 impl ExitPolicy {
     /// Returns the time until the exit. The uptime bounds the rate of reboots, because no count can be stored.
     fn remaining(self, failed_for: Duration, uptime: Duration) -> Option<Duration> {
-        let minimum = self.exit_on_disk_failure?;
+        let minimum = self.0?;
         Some(minimum.saturating_sub(uptime).max(minimum.min(REBOOT_DELAY).saturating_sub(failed_for)))
     }
 
     /// Resolves when the disk has been unwritable for so long that the agent is to exit.
     pub(super) async fn due(self, mut is_unwritable: watch::Receiver<bool>) {
+        is_unwritable.mark_changed();
         while is_unwritable.changed().await.is_ok() {
             if *is_unwritable.borrow_and_update()
                 && let Some(remaining) = self.remaining(Duration::ZERO, uptime())
@@ -56,15 +53,6 @@ impl ExitPolicy {
     }
 }
 
-/// Parses the minimum uptime before a reboot.
-pub(crate) fn parse_uptime(text: &str) -> Result<Duration, String> {
-    let uptime = husk_api::duration::parse_signed(text).map_err(|error| error.to_string())?;
-    if uptime.as_secs() < 1 {
-        return Err("must be at least 1s, because it limits the rate of reboots; use a duration such as 1h".into());
-    }
-    Ok(uptime.unsigned_abs())
-}
-
 /// Paces the attempts to start.
 pub(super) struct Attempts {
     policy: ExitPolicy,
@@ -76,24 +64,31 @@ impl Attempts {
         Self { policy, first: Instant::now() }
     }
 
-    /// Logs a failure. Returns the delay before the next attempt, or `None` if the agent is to exit.
-    pub(super) fn after(&self, error: &anyhow::Error) -> Option<Duration> {
-        tracing::error!("cannot start yet, because the disk fails: {error:#}");
+    /// Returns the delay before the next attempt, or the reason why there is none.
+    pub(super) fn after(&self, error: AgentExit) -> Result<Duration, AgentExit> {
+        if !is_cause_of(&error) {
+            return Err(error);
+        }
+        tracing::error!("cannot start yet, because the disk fails: {error}");
 
-        let is_due = self.policy.remaining(self.first.elapsed(), uptime()) == Some(Duration::ZERO);
-        // The delay doubles with each attempt.
-        (!is_due).then(|| self.first.elapsed().clamp(MIN_DELAY, MAX_DELAY))
+        match self.policy.remaining(self.first.elapsed(), uptime()) {
+            Some(Duration::ZERO) => Err(AgentExit::DiskFailed),
+            // The delay doubles with each attempt.
+            _ => Ok(self.first.elapsed().clamp(MIN_DELAY, MAX_DELAY)),
+        }
     }
 }
 
 /// Returns whether a start has failed because of the disk. A read-only file system prevents a start only if it has no
 /// state, which points to a wrong `--data-dir`.
-pub(super) fn is_cause_of(error: &anyhow::Error) -> bool {
-    let cause = error.chain().find_map(|error| match error.downcast_ref::<ConfigurationError>() {
-        Some(ConfigurationError::Unreadable { error, .. }) => Some(error),
-        _ => error.downcast_ref::<DaemonError>().and_then(start_io_error),
-    });
-    cause.is_some_and(|error| is_disk_fault(error) && error.kind() != ErrorKind::ReadOnlyFilesystem)
+pub(super) fn is_cause_of(error: &AgentExit) -> bool {
+    match error {
+        AgentExit::Configuration(ConfigurationError::Unreadable { error, .. })
+        | AgentExit::Daemon(DaemonError::Data { error, .. } | DaemonError::Store(OpenError::Io { error, .. })) => {
+            is_disk_fault(error) && error.kind() != ErrorKind::ReadOnlyFilesystem
+        }
+        _ => false,
+    }
 }
 
 /// An input that the agent reads only at its start.
@@ -178,14 +173,13 @@ mod tests {
 
     #[test]
     fn exit_waits_for_the_uptime_and_for_a_lasting_failure() {
-        let policy = ExitPolicy { exit_on_disk_failure: parse_uptime("1h").ok() };
+        let policy = ExitPolicy(Some(Duration::from_secs(3600)));
         for times in [[0, 10, 3590], [3000, 3010, 590], [0, 9000, 120], [120, 3600, 0]] {
             let [failed_for, uptime, expected] = times.map(Duration::from_secs);
             assert_eq!(policy.remaining(failed_for, uptime), Some(expected));
         }
 
-        assert_eq!(ExitPolicy { exit_on_disk_failure: None }.remaining(Duration::MAX, Duration::MAX), None);
-        assert!(["0", "-1h", "soon"].iter().all(|text| parse_uptime(text).is_err()));
+        assert_eq!(ExitPolicy(None).remaining(Duration::MAX, Duration::MAX), None);
     }
 
     #[test]
@@ -193,7 +187,7 @@ mod tests {
         for (errno, expected) in
             [(Errno::IO, true), (Errno::UCLEAN, true), (Errno::ACCESS, false), (Errno::ROFS, false)]
         {
-            let errors: [anyhow::Error; 2] = [
+            let errors: [AgentExit; 2] = [
                 DaemonError::Data { path: PathBuf::new(), error: errno.into() }.into(),
                 ConfigurationError::Unreadable { path: PathBuf::new(), error: errno.into() }.into(),
             ];
