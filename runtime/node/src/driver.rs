@@ -22,8 +22,8 @@ mod views;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
-use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use husk_api::{core_meta, core_spec};
 use husk_core::event::{Event, EventKind};
@@ -44,10 +44,11 @@ use self::pressure::PressureState;
 use self::restore::DeferredRecord;
 use self::saved_logs::SavedLogs;
 use self::shortage::Shortages;
-use crate::checkpoint::Checkpointer;
+use crate::checkpoint::{Checkpointer, RestoredState};
 use crate::config::KubeletSettings;
 use crate::container::histories::Histories;
 use crate::container::instance;
+use crate::container::log_store::LogStore;
 use crate::container::logs::Logs;
 use crate::hooks::HookWarning;
 use crate::host::clock::Clock;
@@ -61,8 +62,8 @@ use crate::pod::{LocalPod, SandboxOperation, hung};
 use crate::probes::ProbeLimiter;
 use crate::stats::metrics::Metrics;
 use crate::stats::usage::UsageSampler;
-use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
+use crate::updates::{NodeUpdate, update_capacity};
 use crate::volumes::VolumeHistory;
 
 /// A request from the kubelet's owner to the driver.
@@ -142,25 +143,6 @@ enum Slot {
     Running(Container),
 }
 
-/// The dependencies of a driver.
-pub(crate) struct DriverDeps {
-    pub(crate) deps: NodeDeps,
-    pub(crate) engine: Engine,
-    pub(crate) addresses: Addresses,
-    pub(crate) network: NodeNetwork,
-    /// The agent's unauthenticated port, which probes and hooks must not reach.
-    pub(crate) unauthenticated_api: Option<SocketAddr>,
-    /// The pods' warnings about the network.
-    pub(crate) network_events: mpsc::UnboundedReceiver<Event>,
-    pub(crate) clock: Clock,
-    pub(crate) logs: Logs,
-    pub(crate) metrics: Metrics,
-    pub(crate) measures: UsageSampler,
-    pub(crate) histories: Histories,
-    /// Publishes the node's pressure conditions that are currently true.
-    pub(crate) pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
-}
-
 /// A queued step that results from the core's actions.
 enum Step {
     /// Execute an action.
@@ -175,15 +157,16 @@ pub(crate) struct Driver {
     deps: NodeDeps,
     /// The lifecycle engine.
     node: Node,
-    engine: Engine,
+    pub(crate) engine: Engine,
     addresses: Arc<Addresses>,
-    network: NodeNetwork,
-    unauthenticated_api: Option<SocketAddr>,
+    pub(crate) network: NodeNetwork,
     network_events: mpsc::UnboundedReceiver<Event>,
     /// Notified when a Service or a policy may have changed.
     network_changes: watch::Receiver<u64>,
     publisher: Publisher,
     clock: Clock,
+    /// The wall-clock time of [`Instant::ZERO`] at the start.
+    pub(crate) epoch: SystemTime,
     /// The checkpointer, or `None` if no state outlives the agent.
     checkpointer: Option<Arc<dyn Checkpointer>>,
     /// The writer of logs and timelines, or `None` if no state outlives the agent.
@@ -202,36 +185,38 @@ pub(crate) struct Driver {
     pressure: PressureState,
     shortages: Shortages,
     measuring: Measuring,
-    pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
+    pub(crate) pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
     result_sender: mpsc::UnboundedSender<TaskResult>,
     results: mpsc::UnboundedReceiver<TaskResult>,
-    updates: broadcast::Sender<NodeUpdate>,
-    logs: Logs,
-    metrics: Metrics,
-    measures: UsageSampler,
-    histories: Histories,
+    pub(crate) updates: broadcast::Sender<NodeUpdate>,
+    pub(crate) logs: Logs,
+    pub(crate) metrics: Metrics,
+    pub(crate) measures: UsageSampler,
+    pub(crate) histories: Histories,
 }
 
 impl Driver {
     pub(crate) fn new(
         config: KubeletSettings,
-        driver_deps: DriverDeps,
-        updates: broadcast::Sender<NodeUpdate>,
+        deps: NodeDeps,
+        engine: Engine,
+        addresses: Addresses,
+        restored: Option<RestoredState>,
     ) -> Self {
-        let DriverDeps {
-            deps,
-            engine,
-            addresses,
-            network,
-            unauthenticated_api,
-            network_events,
-            clock,
-            logs,
-            metrics,
-            measures,
-            histories,
-            pressure_conditions,
-        } = driver_deps;
+        let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
+        let epoch = SystemTime::now() - clock.now().since_epoch();
+        let budget = restored.as_ref().map(|state| state.keeper.write_budget()).unwrap_or_default();
+        let log_store = restored
+            .is_some()
+            .then(|| LogStore::new(&config.data_dir, config.logs, config.limits.log, clock, budget.clone()));
+        let logs = Logs::new(config.limits.log, log_store.clone());
+
+        let (event_sender, network_events) = mpsc::unbounded_channel();
+        let network = NodeNetwork::new(config.network.clone(), engine.clone(), clock, event_sender);
+        let measures = UsageSampler::new(clock.now());
+        let claims = deps.claims.clone();
+        let metrics = Metrics::new(&config.node_name, epoch, measures.clone(), network.clone(), claims, budget, clock);
+
         let (result_sender, results) = mpsc::unbounded_channel();
         engine.set_memory_limit(deps.machine.memory_for_pods());
         let node = NodeConfig {
@@ -240,18 +225,19 @@ impl Driver {
             terminated_pod_gc_threshold: config.limits.terminated_pods,
             ..NodeConfig::default()
         };
-        Self {
+
+        let mut driver = Self {
             config,
             network_changes: deps.references.network_changes(),
             publisher: Publisher::new(network.clone()),
             network,
-            unauthenticated_api,
             network_events,
             deps,
             node: Node::new(node),
             engine,
             addresses: Arc::new(addresses),
             clock,
+            epoch,
             checkpointer: None,
             saved_logs: None,
             deferred: HashMap::new(),
@@ -266,15 +252,19 @@ impl Driver {
             pressure: PressureState::new(clock.now()),
             shortages: Shortages::new(),
             measuring: Measuring::default(),
-            pressure_conditions,
+            pressure_conditions: watch::Sender::default(),
             result_sender,
             results,
-            updates,
+            updates: broadcast::Sender::new(update_capacity()),
             logs,
             metrics,
             measures,
-            histories,
+            histories: Histories::new(clock, log_store),
+        };
+        if let Some(state) = restored {
+            driver.restore(state);
         }
+        driver
     }
 
     /// Runs until the command channel closes.

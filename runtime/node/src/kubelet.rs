@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use husk_core::Input;
 use husk_core::eviction::EvictionConfig;
 use husk_core::io::PodUid;
-use husk_core::{Input, Instant};
 use husk_engine::{Engine, EngineError, Log};
 use husk_images::Images;
 use husk_images::internal::{KeyRemoval, RegistryAccess};
@@ -21,10 +21,8 @@ use tokio::task::JoinHandle;
 use crate::checkpoint::RestoredState;
 use crate::config::{KubeletConfig, KubeletOptions, KubeletSettings};
 use crate::container::histories::Histories;
-use crate::container::log_store::LogStore;
 use crate::container::logs::Logs;
-use crate::driver::{Command, Driver, DriverDeps};
-use crate::host::clock::Clock;
+use crate::driver::{Command, Driver};
 use crate::host::machine::ThisMachine;
 use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Addresses;
@@ -39,21 +37,6 @@ use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
 use crate::volumes::{Drives, MemoryVolumes};
-
-/// Limits of the number of updates that are buffered for a subscriber.
-const MIN_BUFFERED_UPDATES: usize = 512;
-const MAX_BUFFERED_UPDATES: usize = 8192;
-/// Bytes of the machine's memory for each buffered update.
-const MEMORY_PER_BUFFERED_UPDATE: u128 = 256 << 10;
-
-/// Returns the number of updates that are buffered for a subscriber.
-///
-/// The channel allocates about 100 bytes for each in advance, so a machine that holds few pods gets a small one.
-fn update_capacity() -> usize {
-    let info = rustix::system::sysinfo();
-    let updates = u128::from(info.totalram) * u128::from(info.mem_unit) / MEMORY_PER_BUFFERED_UPDATE;
-    usize::try_from(updates).unwrap_or(usize::MAX).clamp(MIN_BUFFERED_UPDATES, MAX_BUFFERED_UPDATES)
-}
 
 /// An error from starting or stopping a kubelet.
 #[derive(Debug, thiserror::Error)]
@@ -144,7 +127,6 @@ impl Kubelet {
         husk_engine::internal::report_clock_with(|| crate::host::time::status().known);
         let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
         let (commands, command_receiver) = mpsc::unbounded_channel();
-        let (updates, _) = broadcast::channel(update_capacity());
         let images = Images::with_access(
             config.images.clone(),
             config.images_config.clone(),
@@ -158,12 +140,11 @@ impl Kubelet {
         let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
         let users = Users::new(path, config.limits.ids_per_pod);
         let memory = restored.as_ref().map_or_else(MemoryVolumes::none, |state| state.memory.clone());
-        let (references, peripherals) = (config.references.clone(), config.devices.clone());
         let deps = NodeDeps {
             images,
-            references,
+            references: config.references.clone(),
             machine,
-            devices: peripherals,
+            devices: config.devices.clone(),
             users,
             memory,
             backlog: Default::default(),
@@ -173,52 +154,22 @@ impl Kubelet {
             specs: Default::default(),
         };
         let node_name = config.node_name.clone();
-        let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
-        let epoch = SystemTime::now() - clock.now().since_epoch();
-        let budget = restored.as_ref().map(|state| state.keeper.write_budget()).unwrap_or_default();
-        let log_store =
-            restored.is_some().then(|| LogStore::new(path, config.logs, config.limits.log, clock, budget.clone()));
-        let (logs, weak_sender) = (Logs::new(config.limits.log, log_store.clone()), updates.downgrade());
-        let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock, log_store));
-        let (event_sender, network_events) = mpsc::unbounded_channel();
-        let unauthenticated_api = config.network.unauthenticated_api;
-        let network = NodeNetwork::new(config.network.clone(), engine.clone(), clock, event_sender);
-        let metrics =
-            Metrics::new(&node_name, epoch, measures.clone(), network.clone(), deps.claims.clone(), budget, clock);
-        let pressure_conditions = watch::Sender::new(BTreeSet::new());
-        let driver_deps = DriverDeps {
-            deps: deps.clone(),
-            engine: engine.clone(),
-            addresses,
-            network: network.clone(),
-            unauthenticated_api,
-            network_events,
-            clock,
-            logs: logs.clone(),
-            metrics: metrics.clone(),
-            measures: measures.clone(),
-            histories: histories.clone(),
-            pressure_conditions: pressure_conditions.clone(),
-        };
-        let mut driver = Driver::new(config, driver_deps, updates);
-        if let Some(state) = restored {
-            driver.restore(state);
-        }
-        let driver = husk_engine::task::spawn(inherit(monitor("kubelet", driver.run(command_receiver))));
+        let driver = Driver::new(config, deps.clone(), engine, addresses, restored);
+
         Ok(Self {
             commands,
-            updates: weak_sender,
-            driver,
-            logs,
-            metrics,
-            measures,
-            pressure_conditions,
-            histories,
-            engine,
-            network,
+            updates: driver.updates.downgrade(),
+            logs: driver.logs.clone(),
+            metrics: driver.metrics.clone(),
+            measures: driver.measures.clone(),
+            pressure_conditions: driver.pressure_conditions.clone(),
+            histories: driver.histories.clone(),
+            engine: driver.engine.clone(),
+            network: driver.network.clone(),
             deps,
             node_name,
-            epoch,
+            epoch: driver.epoch,
+            driver: husk_engine::task::spawn(inherit(monitor("kubelet", driver.run(command_receiver)))),
         })
     }
 

@@ -13,6 +13,21 @@ use husk_core::status::PodStatus;
 
 use crate::updates::view::ContainerView;
 
+/// Limits of the number of updates that are buffered for a subscriber.
+const MIN_BUFFERED_UPDATES: usize = 512;
+const MAX_BUFFERED_UPDATES: usize = 8192;
+/// Bytes of the machine's memory for each buffered update.
+const MEMORY_PER_BUFFERED_UPDATE: u128 = 256 << 10;
+
+/// Returns the number of updates that are buffered for a subscriber.
+///
+/// The channel allocates about 100 bytes for each in advance, so a machine that holds few pods gets a small one.
+pub(crate) fn update_capacity() -> usize {
+    let info = rustix::system::sysinfo();
+    let updates = u128::from(info.totalram) * u128::from(info.mem_unit) / MEMORY_PER_BUFFERED_UPDATE;
+    usize::try_from(updates).unwrap_or(usize::MAX).clamp(MIN_BUFFERED_UPDATES, MAX_BUFFERED_UPDATES)
+}
+
 /// An update about a pod or the node.
 #[derive(Clone, Debug)]
 pub enum NodeUpdate {

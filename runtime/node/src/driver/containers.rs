@@ -381,7 +381,7 @@ impl Driver {
             return self.handle_input(Input::ProbeResult { instance, kind, run, result, message });
         };
         let (running, limiter, metrics) = (running.clone(), self.probe_limiter.clone(), self.metrics.clone());
-        let unauthenticated_api = self.unauthenticated_api;
+        let unauthenticated_api = self.config.network.unauthenticated_api;
         self.spawn_while_running(running.clone(), async move {
             let target =
                 Target { container: &container, running: &running, ip: network.address(), unauthenticated_api };
@@ -403,7 +403,7 @@ impl Driver {
             return self.handle_input(Input::HookDone { instance, hook, result });
         };
         let (running, key) = (running.clone(), (instance.clone(), hook));
-        let unauthenticated_api = self.unauthenticated_api;
+        let unauthenticated_api = self.config.network.unauthenticated_api;
         let task = self.spawn_while_running(running.clone(), async move {
             running.started().await;
             let target = Target { container: &container, running: &running, ip, unauthenticated_api };
