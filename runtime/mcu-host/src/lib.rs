@@ -35,6 +35,6 @@ pub mod internal {
     pub use crate::migrate::migrate;
     pub use crate::node::{Provision, firmware_update, node_image};
     pub use crate::pins::{Declarations, check_peripherals};
-    pub use crate::signing::{CodeKind, Footprint, Signed, sign_module, sign_module_for};
+    pub use crate::signing::{CodeKind, Footprint, Signed, sign_module_for};
     pub use crate::sources::{flashed_part, read_file};
 }

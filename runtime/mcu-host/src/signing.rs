@@ -91,11 +91,6 @@ impl fmt::Display for Footprint {
     }
 }
 
-/// Compiles a module to bytecode for boards, and returns it with the signed code in a custom section.
-pub fn sign_module(binary: &[u8], key: &PrivateKey) -> Result<Vec<u8>> {
-    Ok(sign_module_for(binary, key, &[], CodeKind::Bytecode)?.binary)
-}
-
 /// Signs a module that must fit on each of `boards`, or without any, on at least one board.
 pub fn sign_module_for(binary: &[u8], key: &PrivateKey, boards: &[&'static Board], kind: CodeKind) -> Result<Signed> {
     for board in boards {

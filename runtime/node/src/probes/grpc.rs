@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use hyper::client::conn::http2;
 use hyper::header::{CONTENT_TYPE, USER_AGENT};
 use hyper::{Request, Response};
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::io::InspectReader;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_health::pb::HealthCheckRequest;
@@ -20,7 +22,6 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::dial::{AddressMap, ConnectionError, Endpoint, dial};
 use super::http::Caller;
-use super::preface::{Preface, PrefaceDetector};
 use super::task_scope::TaskScope;
 use super::url::parse;
 use super::{ProbeFailure, tls};
@@ -62,7 +63,7 @@ pub(super) async fn check(
     map_address: &impl AddressMap,
     timeout: Duration,
 ) -> Result<(), ProbeFailure> {
-    let preface = Arc::new(Preface::default());
+    let preface = Arc::new(AtomicBool::default());
     let attempts = async {
         let mut pause = INITIAL_BACKOFF;
         loop {
@@ -93,7 +94,7 @@ pub(super) async fn check(
                 format!("error: health rpc probe failed: rpc error: code = {} desc = {message}", name(code))
             }
         },
-        Err(_) if preface.was_received() => format!("timeout: health rpc did not complete within {limit}"),
+        Err(_) if preface.load(Ordering::Relaxed) => format!("timeout: health rpc did not complete within {limit}"),
         Err(_) => {
             format!("timeout: failed to connect service \"{endpoint}\" within {limit}: context deadline exceeded")
         }
@@ -109,7 +110,7 @@ async fn attempt(
     check: &Check<'_>,
     map_address: &impl AddressMap,
     timeout: Duration,
-    preface: &Arc<Preface>,
+    preface: &Arc<AtomicBool>,
 ) -> Result<i32, CheckError> {
     let tcp = dial(&check.endpoint, map_address).await?;
     if !check.tls {
@@ -122,14 +123,27 @@ async fn attempt(
     call(Box::new(stream), check, timeout, preface).await
 }
 
+/// Sets `preface` if the server's first frame is `SETTINGS`. Only then does a gRPC client count as connected.
+fn detect_preface(stream: Box<dyn Stream>, preface: Arc<AtomicBool>) -> Box<dyn Stream> {
+    const TYPE_OFFSET: usize = 3;
+    const SETTINGS: u8 = 4;
+
+    let mut position = 0;
+    Box::new(InspectReader::new(stream, move |bytes: &[u8]| {
+        let kind = TYPE_OFFSET.checked_sub(position).and_then(|at| bytes.get(at));
+        preface.fetch_or(kind == Some(&SETTINGS), Ordering::Relaxed);
+        position += bytes.len();
+    }))
+}
+
 async fn call(
     stream: Box<dyn Stream>,
     check: &Check<'_>,
     timeout: Duration,
-    preface: &Arc<Preface>,
+    preface: &Arc<AtomicBool>,
 ) -> Result<i32, CheckError> {
     let tasks = TaskScope::default();
-    let stream: Box<dyn Stream> = Box::new(PrefaceDetector::new(stream, preface.clone()));
+    let stream = detect_preface(stream, preface.clone());
     let handshake = start_http2(http2::Builder::new(tasks.spawner()), stream).await;
     let (sender, connection) = handshake.map_err(ConnectionError::from)?;
     tasks.drive(connection);
@@ -140,7 +154,7 @@ async fn call(
     let mut client = HealthClient::with_origin(Sender(sender), origin).max_decoding_message_size(MAX_RESPONSE);
     match client.check(request).await {
         Ok(response) => Ok(response.into_inner().status),
-        Err(status) if preface.was_received() => Err(CheckError::Rpc(status)),
+        Err(status) if preface.load(Ordering::Relaxed) => Err(CheckError::Rpc(status)),
         Err(status) => Err(ConnectionError::NotHttp2(status.message().to_owned()).into()),
     }
 }

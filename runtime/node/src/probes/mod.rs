@@ -6,7 +6,6 @@ mod grpc;
 pub(crate) mod http;
 mod limiter;
 mod localhost;
-mod preface;
 mod task_scope;
 mod tls;
 mod url;
