@@ -17,49 +17,70 @@ use tokio::sync::broadcast;
 pub use self::configuration::{AgentConfiguration, HuskConfiguration};
 use crate::{Daemon, DaemonConfig, DaemonError, DaemonOptions, LocalNode, StaticPods, StaticPodsConfig};
 
+// rustc ignores `#[deprecated]` on a re-export.
 #[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::AdcChannel`")]
-pub type AdcChannel = husk_node::host::peripherals::config::AdcChannel;
+pub use {
+    crate::DaemonError as DeviceError,
+    husk_api::duration::ConfigDuration as Span,
+    husk_images::{ImageSource, PullErrorKind as WhyNot, StoreError, run_pull_worker as pull_as_told},
+    husk_node::host::peripherals::config::{
+        Direction, LineId, NamedPeripherals as NamedDevices, PeripheralConfiguration as DeviceConfiguration, PinState,
+    },
+    husk_node::{
+        Checkpointer as Keeper, KubeletError as AgentError, NodeUpdate as Notice, References, check_open_files,
+        serial_port, shares,
+    },
+};
 
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::PeripheralConfiguration`")]
-pub use husk_node::host::peripherals::config::PeripheralConfiguration as DeviceConfiguration;
+/// Defines the aliases of types that have moved to another crate.
+macro_rules! moved {
+    ($($name:ident = $target:ty;)*) => {$(
+        #[doc(hidden)]
+        #[deprecated = concat!("use `", stringify!($target), "`")]
+        pub type $name = $target;
+    )*};
+}
 
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::Direction`")]
-pub use husk_node::host::peripherals::config::Direction;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::GpioLine`")]
-pub type GpioLine = husk_node::host::peripherals::config::GpioLine;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::I2cBus`")]
-pub type I2cBus = husk_node::host::peripherals::config::I2cBus;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::LineId`")]
-pub use husk_node::host::peripherals::config::LineId;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::NamedPeripherals`")]
-pub use husk_node::host::peripherals::config::NamedPeripherals as NamedDevices;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::PinState`")]
-pub use husk_node::host::peripherals::config::PinState;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::PwmChannel`")]
-pub type PwmChannel = husk_node::host::peripherals::config::PwmChannel;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::SerialPort`")]
-pub type SerialPort = husk_node::host::peripherals::config::SerialPort;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::host::peripherals::config::SpiChip`")]
-pub type SpiChip = husk_node::host::peripherals::config::SpiChip;
+moved! {
+    AdcChannel = husk_node::host::peripherals::config::AdcChannel;
+    GpioLine = husk_node::host::peripherals::config::GpioLine;
+    I2cBus = husk_node::host::peripherals::config::I2cBus;
+    PwmChannel = husk_node::host::peripherals::config::PwmChannel;
+    SerialPort = husk_node::host::peripherals::config::SerialPort;
+    SpiChip = husk_node::host::peripherals::config::SpiChip;
+    Devices = husk_node::Peripherals;
+    BuiltinImage = husk_images::BuiltinImage;
+    Collected = husk_images::Collected;
+    Digest = husk_images::Digest;
+    ImageStore = husk_images::ImageStore;
+    ImageTable = husk_images::ImageTable;
+    ImagesConfig = husk_images::ImagesConfig;
+    Imported = husk_images::Imported;
+    InvalidName = husk_images::InvalidName;
+    Keyring = husk_images::Keyring;
+    NoDigest = husk_images::NoDigest;
+    Progress = husk_images::Progress;
+    Pull = husk_images::Pull;
+    PullFailure = husk_images::PullFailure;
+    Puller = husk_images::Puller;
+    Reference = husk_images::Reference;
+    Registries = husk_images::Registries;
+    RegistryConfig = husk_images::RegistryConfig;
+    StoredImage = husk_images::StoredImage;
+    AgentConfig = husk_node::KubeletConfig;
+    Continuation = husk_node::RestoredState;
+    NodeLimits = husk_node::NodeLimits;
+    PodHandle = husk_node::PodHandle;
+    PodState = husk_node::PodState;
+    Restored = husk_node::Restored;
+    Metrics = husk_node::Metrics;
+    Trouble = husk_node::PreflightError;
+    Process = husk_node::Process;
+    MemoryReferences = husk_node::MemoryReferences;
+    MemoryQos = husk_node::MemoryQos;
+    PodName = husk_api::static_pod::PodName;
+    ContainerView = husk_node::ContainerView;
+}
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Daemon`")]
@@ -70,188 +91,8 @@ pub type Device = crate::Daemon;
 pub type DeviceConfig = crate::DaemonConfig;
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `DaemonError`")]
-pub use crate::DaemonError as DeviceError;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::Peripherals`")]
-pub type Devices = husk_node::Peripherals;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::serial_port`")]
-pub use husk_node::serial_port;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::BuiltinImage`")]
-pub type BuiltinImage = husk_images::BuiltinImage;
-
-#[doc(hidden)]
 #[deprecated(note = "use `husk_images::CAN_PULL`")]
 pub const CAN_PULL: bool = husk_images::CAN_PULL;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Collected`")]
-pub type Collected = husk_images::Collected;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Digest`")]
-pub type Digest = husk_images::Digest;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::ImageSource`")]
-pub use husk_images::ImageSource;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::ImageStore`")]
-pub type ImageStore = husk_images::ImageStore;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::ImageTable`")]
-pub type ImageTable = husk_images::ImageTable;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::ImagesConfig`")]
-pub type ImagesConfig = husk_images::ImagesConfig;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Imported`")]
-pub type Imported = husk_images::Imported;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::InvalidName`")]
-pub type InvalidName = husk_images::InvalidName;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Keyring`")]
-pub type Keyring = husk_images::Keyring;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::NoDigest`")]
-pub type NoDigest = husk_images::NoDigest;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Progress`")]
-pub type Progress = husk_images::Progress;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Pull`")]
-pub type Pull = husk_images::Pull;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::PullFailure`")]
-pub type PullFailure = husk_images::PullFailure;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Puller`")]
-pub type Puller = husk_images::Puller;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Reference`")]
-pub type Reference = husk_images::Reference;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::Registries`")]
-pub type Registries = husk_images::Registries;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::RegistryConfig`")]
-pub type RegistryConfig = husk_images::RegistryConfig;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::StoreError`")]
-pub use husk_images::StoreError;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::StoredImage`")]
-pub type StoredImage = husk_images::StoredImage;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::PullErrorKind`")]
-pub use husk_images::PullErrorKind as WhyNot;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_images::run_pull_worker`")]
-pub use husk_images::run_pull_worker as pull_as_told;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::KubeletConfig`")]
-pub type AgentConfig = husk_node::KubeletConfig;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::KubeletError`")]
-pub use husk_node::KubeletError as AgentError;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::RestoredState`")]
-pub type Continuation = husk_node::RestoredState;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::Checkpointer`")]
-pub use husk_node::Checkpointer as Keeper;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::NodeLimits`")]
-pub type NodeLimits = husk_node::NodeLimits;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::PodHandle`")]
-pub type PodHandle = husk_node::PodHandle;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::PodState`")]
-pub type PodState = husk_node::PodState;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::Restored`")]
-pub type Restored = husk_node::Restored;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::Metrics`")]
-pub type Metrics = husk_node::Metrics;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::NodeUpdate`")]
-pub use husk_node::NodeUpdate as Notice;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::check_open_files`")]
-pub use husk_node::check_open_files;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::PreflightError`")]
-pub type Trouble = husk_node::PreflightError;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::Process`")]
-pub type Process = husk_node::Process;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::MemoryReferences`")]
-pub type MemoryReferences = husk_node::MemoryReferences;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::References`")]
-pub use husk_node::References;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::MemoryQos`")]
-pub type MemoryQos = husk_node::MemoryQos;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_api::static_pod::PodName`")]
-pub type PodName = husk_api::static_pod::PodName;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::ContainerView`")]
-pub type ContainerView = husk_node::ContainerView;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_api::duration::ConfigDuration`")]
-pub use husk_api::duration::ConfigDuration as Span;
-
-#[doc(hidden)]
-#[deprecated(note = "use `husk_node::shares`")]
-pub use husk_node::shares;
 
 #[doc(hidden)]
 #[deprecated(note = "use `husk_images::bundle`")]
