@@ -1,5 +1,16 @@
 //! The node agent: connects the kubelet (`husk_node`), the API server and the store into one daemon, a [`Daemon`].
 //!
+//! An [`Agent`] runs it inside your program, with the configuration and the recovery of `husk agent`:
+//!
+//! ```no_run
+//! # async fn run() -> Result<(), husk_agent::AgentExit> {
+//! let builder = husk_agent::Agent::builder().config_file("/etc/husk/config.yaml");
+//! let mut agent = builder.configure(|config| config.max_pods = Some(20)).start().await?;
+//! agent.exit_requested().await;
+//! agent.shut_down().await
+//! # }
+//! ```
+//!
 //! ```text
 //! clients ──▶ API server ──▶ store ──▶ pod_sync ──▶ kubelet ◀── sources (manifest files, bundles)
 //!                              ▲          │  ▲         │

@@ -5,4 +5,5 @@ mod cluster;
 mod config_files;
 mod containers;
 mod differential;
+mod embedding;
 mod static_pods;

@@ -4,6 +4,24 @@
 //! A [`Kubelet`] accepts pods, executes the actions of `husk_core::Node` and publishes the results as [`NodeUpdate`]s.
 //! It knows neither the API server nor the store. Its owner supplies [`References`] to read ConfigMaps and Secrets, and
 //! a [`Checkpointer`] to save pod records.
+//!
+//! ```no_run
+//! # async fn run(config: husk_node::KubeletConfig) -> Result<(), Box<dyn std::error::Error>> {
+//! use husk_node::{Kubelet, NodeUpdate};
+//!
+//! let mut pod = serde_json::from_str(r#"{
+//!     "metadata": {"namespace": "default", "name": "hello", "uid": "1"},
+//!     "spec": {"restartPolicy": "Never", "containers": [{"name": "app", "image": "./hello.wasm"}]}
+//! }"#)?;
+//! husk_api::default_pod(&mut pod);
+//!
+//! let kubelet = Kubelet::start(config)?;
+//! let mut updates = kubelet.watch();
+//! kubelet.apply(pod, std::env::current_dir()?);
+//! while !matches!(updates.recv().await?, NodeUpdate::Status { status, .. } if status.phase.is_terminal()) {}
+//! kubelet.shutdown().await?;
+//! # Ok(()) }
+//! ```
 
 // Only a node uses all of the shared modules. The build for Linux checks for dead code.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]

@@ -32,6 +32,15 @@ pub fn binary(name: &str) -> PathBuf {
     cargo_output(name, &["--bin", name])
 }
 
+/// Returns the path of an example program of the workspace.
+///
+/// # Panics
+///
+/// Panics if the build fails.
+pub fn example(name: &str) -> PathBuf {
+    cargo_output(&format!("examples/{name}"), &["--example", name])
+}
+
 /// Returns the path of the library that overrides a process's clock, built from `tests/prerequisites/examples/clock.rs`.
 ///
 /// # Panics

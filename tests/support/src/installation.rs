@@ -77,6 +77,28 @@ impl Installation {
     }
 }
 
+/// Checks that the example `embed` of `husk-agent` runs its pod, resets the pin on Ctrl-C, and does both again.
+pub fn assert_embedded_pod_switches_lamp(program: &Path) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let pods = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../runtime/agent/examples/embed/pods");
+    let log = dir.path().join("output");
+    let output = || fs::read_to_string(&log).expect("readable");
+
+    for _ in 0..2 {
+        let mut command = Command::new(program);
+        command.arg(&pods).arg(dir.path().join("data")).env_clear();
+        let mut agent = Agent(command.stdout(fs::File::create(&log).expect("created")).spawn().expect("it starts"));
+        wait::until_true("the pod switches the lamp on", || {
+            assert_eq!(agent.0.try_wait().expect("a child"), None, "the program exited");
+            output().ends_with("lamp on\n")
+        });
+
+        succeed(Command::new("sh").args(["-c", &format!("kill -INT {}", agent.0.id())]));
+        assert!(wait::until("the program exits", || agent.0.try_wait().expect("a child")).success());
+        assert!(output().starts_with("lamp off\n") && output().ends_with("lamp off\n"), "{}", output());
+    }
+}
+
 impl Drop for Agent {
     fn drop(&mut self) {
         let _ = self.0.kill();

@@ -4,6 +4,7 @@
 //! `cargo install` and `cargo xtask dist` use the profile in `HUSK_INSTALL_PROFILE`, by default `unoptimized`, and share
 //! their compiled dependencies in `target/dist/build`.
 
+mod embedding;
 mod plain_module;
 mod sdk_project;
 
@@ -47,6 +48,7 @@ fn cargo_install_from_git_runs_pods() {
     install.arg("--root").arg(installation.path("home/.cargo"));
     // The compiler's progress goes to the terminal, because the build takes minutes.
     assert!(install.status().expect("cargo starts").success(), "{install:?}");
+    embedding::assert_builds_and_runs(&installation.path("embed"), &builds);
     clean_workspace_crates();
 
     let versions = succeed(&mut installation.husk(&["version", "--client", "-o", "json"]));
