@@ -53,6 +53,7 @@ pub struct Prepared {
     /// The settings with which the agent will start.
     pub settings: Box<DaemonSettings>,
     builder: AgentBuilder,
+    file: Configuration,
     managed: Managed,
     unread: Unread,
     attempts: Attempts,
@@ -110,11 +111,12 @@ impl AgentBuilder {
         unread.check_settings(&managed);
         managed.begin();
 
-        let settings = self.settings(managed.configuration(file), &data_dir, &mut unread);
+        let file = managed.configuration(file);
+        let settings = self.settings(file.clone(), &data_dir, &mut unread);
         let mut settings = settings.map_err(|error| end_trial(&managed, error))?;
         settings.managed = Some(managed.clone());
         husk_node::check_open_files(settings.config.max_pods);
-        Ok(Prepared { settings, builder: self, managed, unread, attempts })
+        Ok(Prepared { settings, builder: self, file, managed, unread, attempts })
     }
 
     pub(super) fn read_file(&self) -> Result<Configuration, AgentExit> {
@@ -198,7 +200,7 @@ impl AgentBuilder {
 impl Prepared {
     /// Starts the agent. Returns `None` if `stop` resolves between two attempts.
     pub async fn start(self, stop: impl Future<Output = ()>) -> Result<Option<Agent>, AgentExit> {
-        let Self { settings, builder, managed, unread, attempts } = self;
+        let Self { settings, builder, file, managed, unread, attempts } = self;
         let mut stop = pin!(stop);
         let daemon = loop {
             let delay = match Daemon::start_with_settings(settings.clone()).await {
@@ -227,7 +229,7 @@ impl Prepared {
         });
 
         let data_dir = settings.config.node.data_dir;
-        Ok(Some(Agent { daemon, builder, data_dir, file: settings.file, managed, due, exit: None }))
+        Ok(Some(Agent { daemon, builder, data_dir, file, managed, due, exit: None }))
     }
 }
 

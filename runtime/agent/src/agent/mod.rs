@@ -48,7 +48,7 @@ pub struct Agent {
     daemon: Daemon,
     builder: AgentBuilder,
     data_dir: PathBuf,
-    /// The configuration in force.
+    /// The configuration in force, before the program's changes.
     file: Configuration,
     managed: Managed,
     /// Resolves when a restart or a reboot is due.
@@ -86,11 +86,14 @@ impl Agent {
     /// Reads the configuration again, and rescans the static pods and bundles. After an error, no setting has changed.
     pub fn reload(&mut self) -> Result<(), AgentExit> {
         self.daemon.rescan();
-        let new = self.builder.adjusted(self.managed.configuration(self.builder.read_file()?))?;
+        let new = self.managed.configuration(self.builder.read_file()?);
+        let adjusted = self.builder.adjusted(new.clone())?;
+        let effective = self.builder.adjusted(self.file.clone())?.differences(&adjusted);
 
         let differences = self.file.differences(&new);
-        for (field, takes_effect) in &differences {
+        for difference @ (field, takes_effect) in &differences {
             match takes_effect {
+                true if !effective.contains(difference) => tracing::warn!(field, "configuration field is overridden"),
                 true => tracing::info!(field, "configuration field changed and applied"),
                 false => tracing::warn!(field, "configuration field changed; restart the agent to apply it"),
             }
@@ -99,7 +102,7 @@ impl Agent {
             tracing::info!("configuration unchanged");
         }
 
-        let config = self.builder.daemon_config(&new, &self.data_dir);
+        let config = self.builder.daemon_config(&adjusted, &self.data_dir);
         self.daemon.reconfigure(config.reconfiguration());
         check_open_files(config.max_pods);
         // Fields that need a restart keep their running value, so that the next reload reports them again.

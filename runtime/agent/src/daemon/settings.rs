@@ -73,7 +73,9 @@ impl DaemonSettings {
             tracing::warn!("husk.microcontrollers is ignored: this build of husk lacks that feature");
         }
         if !can_join && cluster.kubeconfig.or(cluster.bootstrap_kubeconfig).is_some() {
-            tracing::warn!("husk.cluster is ignored: this build of husk cannot join a cluster");
+            tracing::warn!(
+                "husk.cluster is ignored: this agent was built or started without the means to join a cluster"
+            );
         }
         if self.kubelet.engine.config.compiler.is_none()
             && (husk.compile_memory.is_some() || husk.compile_timeout.is_some())

@@ -220,7 +220,7 @@ pub(crate) fn encode_status(
         for container in container_statuses(&mut new).filter(|status| status.container_id.is_some()) {
             let name = &container.name;
             container.stop_signal = own_stop_signal(spec, name)
-                .or_else(|| logs.output(uid, name)?.instances.borrow().last.as_ref().map(Instance::default_stop_signal))
+                .or_else(|| logs.output(uid, name)?.instances.borrow().last.as_ref().map(Instance::stop_signal))
                 .or_else(|| earlier_stop_signal(old, name));
         }
     }

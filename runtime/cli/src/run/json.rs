@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use husk_api::{WallClockEpoch, status_object};
 use husk_core::event::EventKind;
 use husk_node::ContainerView;
+use husk_node::internal::container_statuses;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -62,7 +63,10 @@ impl Reporter for Json {
             Update::Status(status, views, stop_signals) => {
                 let mut status = status_object(status, &self.wall);
                 ContainerView::complete(views, &mut status);
-                stop_signals.complete(&mut status);
+                for container in container_statuses(&mut status).filter(|status| status.container_id.is_some()) {
+                    let found = stop_signals.iter().find(|(name, _)| *name == container.name);
+                    container.stop_signal = found.map(|(_, signal)| signal.clone());
+                }
                 ("status", json!({ "status": status }))
             }
             Update::Log(container, line) => {

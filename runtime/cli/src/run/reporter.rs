@@ -9,7 +9,6 @@ use husk_core::event::Event;
 use husk_core::status::{ContainerState, ContainerStatus, PodStatus, Terminated};
 use husk_engine::Line;
 use husk_node::ContainerView;
-use husk_node::internal::PodStopSignals;
 
 /// Identifies a pod of the run.
 #[derive(Clone, Debug)]
@@ -27,8 +26,8 @@ pub(crate) enum Update {
     Created(Arc<Pod>),
     /// An event was recorded.
     Event(Arc<Event>),
-    /// A pod's status changed.
-    Status(Arc<PodStatus>, Arc<[ContainerView]>, PodStopSignals),
+    /// A pod's status changed. The last field has the name and the stop signal of each started container.
+    Status(Arc<PodStatus>, Arc<[ContainerView]>, Vec<(String, String)>),
     /// A container wrote a line.
     Log(Arc<str>, Line),
     /// This many lines of a container were dropped from its log before they could be displayed.

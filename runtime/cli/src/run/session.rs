@@ -10,7 +10,7 @@ use husk_agent::LocalNode;
 use husk_core::duration::HumanDuration;
 use husk_core::io::PodUid;
 use husk_core::status::Phase;
-use husk_node::internal::{PodStopSignals, stop_signals};
+use husk_node::container::logs::Output;
 use husk_node::{NodeUpdate, PodHandle};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, oneshot};
@@ -82,8 +82,8 @@ struct PodState {
     phase: Phase,
     /// Whether its deletion was requested after it finished.
     reaped: bool,
-    /// A copy of the kubelet's, which forgets the pod before its last status is shown.
-    stop_signals: PodStopSignals,
+    /// The instances by container. The kubelet may forget the pod before its last status is shown.
+    outputs: Vec<(String, Output)>,
     gone: bool,
 }
 
@@ -131,15 +131,16 @@ impl<'a> Session<'a> {
         self.printer.update(self.started.elapsed(), &pod_ref, Update::Created(Arc::new(found.pod.clone())));
 
         let started = self.node.epoch() + self.offset;
+        let mut outputs = Vec::new();
         let PodHandle { uid, .. } = self.node.apply_with(found.pod, found.base, &mut |handle| {
             for (container, log) in &handle.logs {
                 self.printer.logs.follow(&pod_ref, container, log, started);
+                outputs
+                    .extend(self.node.logs().output(&handle.uid, container).map(|output| (container.clone(), output)));
             }
         });
 
-        let stop_signals = PodStopSignals::default();
-        self.pods
-            .insert(uid.clone(), PodState { pod_ref, phase: Phase::Pending, reaped: false, stop_signals, gone: false });
+        self.pods.insert(uid.clone(), PodState { pod_ref, phase: Phase::Pending, reaped: false, outputs, gone: false });
         uid
     }
 
@@ -289,9 +290,11 @@ impl<'a> Session<'a> {
         let (at, pod, update) = match notice {
             NodeUpdate::Event { at, event } => (at, event.pod.clone(), Update::Event(event)),
             NodeUpdate::Status { at, pod, status, views, .. } => {
-                let Some(state) = self.pods.get_mut(&pod) else { return };
-                state.stop_signals.0.extend(stop_signals(self.node, &pod).0);
-                (at, pod, Update::Status(status, views, state.stop_signals.clone()))
+                let Some(state) = self.pods.get(&pod) else { return };
+                let signals = state.outputs.iter().filter_map(|(name, output)| {
+                    Some((name.clone(), output.instances.borrow().last.as_ref()?.stop_signal()))
+                });
+                (at, pod, Update::Status(status, views, signals.collect()))
             }
             NodeUpdate::Gone { at, pod } => (at, pod, Update::Gone),
             NodeUpdate::Moved { .. }

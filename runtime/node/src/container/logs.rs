@@ -47,8 +47,8 @@ pub struct Instance {
     /// The instance's number, counted from 0 per container.
     number: u64,
     id: Arc<str>,
-    /// The number of the stop signal that the image specifies.
-    stop_signal: Option<i32>,
+    /// The stop signal that the container specifies, or else its image.
+    stop_signal: Option<String>,
     /// Sequence number of the instance's first line.
     pub first: u64,
     /// Whether the instance is running.
@@ -70,10 +70,10 @@ impl Instance {
         &self.id
     }
 
-    /// Returns the signal that stops the instance unless its container specifies one.
+    /// Returns the signal that stops the instance.
     #[doc(hidden)]
-    pub fn default_stop_signal(&self) -> String {
-        self.stop_signal.and_then(signal_name).unwrap_or_else(|| "SIGTERM".into())
+    pub fn stop_signal(&self) -> String {
+        self.stop_signal.clone().unwrap_or_else(|| "SIGTERM".into())
     }
 }
 
@@ -132,12 +132,13 @@ impl Logs {
     }
 
     /// Records the start of an instance.
-    pub(crate) fn started(&self, instance: &InstanceRef, container: &Container) {
+    pub(crate) fn started(&self, instance: &InstanceRef, container: &Container, own_signal: Option<&str>) {
         let Some(output) = self.output(&instance.pod, &instance.container) else { return };
         output.instances.send_modify(|instances| {
             let number = instances.last.as_ref().map_or(0, |last| last.number + 1);
             let (id, state) = (container.id().into(), State::Running(container.clone()));
-            let stop_signal = container.image_stop_signal().and_then(husk_core::signal::number);
+            let image_signal = container.image_stop_signal().and_then(husk_core::signal::number).and_then(signal_name);
+            let stop_signal = own_signal.map(String::from).or(image_signal);
             let new = Instance { number, id, stop_signal, first: container.first_line(), state };
             instances.previous = instances.last.replace(new);
         });

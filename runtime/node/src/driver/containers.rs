@@ -284,7 +284,8 @@ impl Driver {
         if matches!(slot, Some(Slot::Starting { kill: true, .. })) {
             container.kill();
         }
-        self.logs.started(&instance, &container);
+        let spec = self.node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));
+        self.logs.started(&instance, &container, spec.and_then(|(_, spec)| spec.stop_signal.as_deref()));
         self.note_start(&instance, &container);
         self.instances.insert(instance.clone(), Slot::Running(container.clone()));
         let id = container.id().to_owned();

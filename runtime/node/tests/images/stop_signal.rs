@@ -21,7 +21,7 @@ async fn image_selects_the_stop_signal() {
         seen.until(Observed::is_running).await;
         let container = pod.logs.keys().next().expect("a container");
         let output = node.logs().output(&pod.uid, container).expect("a known container");
-        assert_eq!(output.instances.borrow().last.as_ref().expect("an instance").default_stop_signal(), name);
+        assert_eq!(output.instances.borrow().last.as_ref().expect("an instance").stop_signal(), name);
         node.delete(&pod.uid, None);
         seen.until(|seen| seen.exit_code().is_some()).await;
         assert_eq!(seen.exit_code(), Some(exit_code), "{signal}");
