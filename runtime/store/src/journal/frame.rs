@@ -43,7 +43,7 @@ impl Frame {
         detail: Detail,
         visit: &mut dyn FnMut(RowKey, Option<Value>),
     ) -> bool {
-        let fetch = |slot: &Slot| mirror.read(slot.position).map(|(_, page)| page).ok_or(ReadFailure::Damaged);
+        let fetch = |slot: &Slot| mirror.read(slot.position).map(|(_, page)| *page).ok_or(ReadFailure::Damaged);
         let mut reader = Reader { frame: self, fetch: &fetch, cursor: Cursor::new(&self.readers, None) };
         let mut is_whole = true;
         loop {

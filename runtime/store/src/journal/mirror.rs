@@ -1,6 +1,6 @@
 //! The two files of the journal, which hold the same pages at the same positions.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,6 +14,9 @@ use crate::meter::{Meter, Metered, READ_ATTEMPTS};
 use crate::page::{self, Header, Kind, PAGE, Page};
 use crate::value::ReadFailure;
 
+/// A page whose checksum is correct.
+type Intact = (Header, Arc<Page>);
+
 /// The two files.
 #[derive(Debug)]
 pub(super) struct Mirror {
@@ -25,6 +28,8 @@ pub(super) struct Mirror {
     pub(super) has_failed_read: Cell<bool>,
     /// Whether such a read was of a page that the other file cannot replace.
     pub(super) has_unread_page: Cell<bool>,
+    /// The last page that was read. Its copy and most blank pages are equal to it, and need no checksum of their own.
+    last: RefCell<Option<Intact>>,
 }
 
 /// The open files from which bodies are read, concurrently with transactions. The newest come last.
@@ -69,7 +74,7 @@ impl Readers {
 
 /// The contents of both files at one position.
 struct Pair {
-    intact: [Option<(Header, Page)>; 2],
+    intact: [Option<Intact>; 2],
     /// Whether a page that cannot be read may be the only current one.
     is_unread: bool,
 }
@@ -93,6 +98,7 @@ impl Mirror {
             is_stale: [false; 2],
             has_failed_read: Cell::new(false),
             has_unread_page: Cell::new(false),
+            last: RefCell::default(),
         }
     }
 
@@ -137,8 +143,8 @@ impl Mirror {
     }
 
     /// Returns the newer of the intact pages at a position.
-    pub(super) fn read(&self, position: usize) -> Option<(Header, Page)> {
-        newer(&self.read_both(position).intact).copied()
+    pub(super) fn read(&self, position: usize) -> Option<Intact> {
+        newer(&self.read_both(position).intact).cloned()
     }
 
     /// Durably writes pages to one file. The files are written in turn: a power cut that tore a page in both would be
@@ -180,10 +186,12 @@ impl Mirror {
     /// position has. Returns `false`, having written nothing, if a page that is in use is unavailable.
     pub(super) fn heal(&self, position: usize, blank: Option<&Page>, outcomes: &mut [Healed; 2]) -> bool {
         let Pair { intact, is_unread } = self.read_both(position);
-        let Some(wanted) = newer(&intact).filter(|_| !is_unread).map(|(_, page)| page).or(blank) else { return false };
+        let Some(wanted) = newer(&intact).filter(|_| !is_unread).map(|(_, page)| &**page).or(blank) else {
+            return false;
+        };
 
         for (copy, outcome) in outcomes.iter_mut().enumerate() {
-            if intact[copy].as_ref().is_none_or(|(_, page)| page != wanted) {
+            if intact[copy].as_ref().is_none_or(|(_, page)| **page != *wanted) {
                 outcome.damaged += usize::from(intact[copy].is_none());
                 outcome.written.push(position);
                 if let Err(error) = self.file(copy).and_then(|file| file.write(offset(position), wanted)) {
@@ -211,7 +219,7 @@ impl Mirror {
 
     fn read_both(&self, position: usize) -> Pair {
         let mut found = [0, 1].map(|copy| self.read_page(copy, position));
-        let is_unread = |found: &[io::Result<Option<(Header, Page)>>; 2], copy: usize| {
+        let is_unread = |found: &[io::Result<Option<Intact>>; 2], copy: usize| {
             found[copy].is_err() && (self.is_stale[1 - copy] || !matches!(found[1 - copy], Ok(Some(_))))
         };
 
@@ -230,12 +238,18 @@ impl Mirror {
     }
 
     /// Returns `None` if the page is damaged or does not exist.
-    fn read_page(&self, copy: usize, position: usize) -> io::Result<Option<(Header, Page)>> {
+    fn read_page(&self, copy: usize, position: usize) -> io::Result<Option<Intact>> {
         use io::ErrorKind::{NotFound, ReadOnlyFilesystem, UnexpectedEof, Unsupported};
 
         let mut bytes = [0; PAGE];
         match self.file(copy).and_then(|metered| metered.file.read(offset(position), &mut bytes)) {
-            Ok(()) => Ok(page::decode(&bytes).map(|(header, _)| (header, bytes))),
+            Ok(()) => {
+                let mut last = self.last.borrow_mut();
+                if last.as_ref().is_none_or(|(_, page)| **page != bytes) {
+                    *last = page::decode(&bytes).map(|(header, _)| (header, Arc::new(bytes)));
+                }
+                Ok(last.clone())
+            }
             Err(error) if matches!(error.kind(), UnexpectedEof | NotFound | Unsupported) => Ok(None),
             // The file could not be created.
             Err(error) if error.kind() == ReadOnlyFilesystem || is_full(&error) => Ok(None),
@@ -250,7 +264,7 @@ impl Mirror {
     }
 }
 
-fn newer(pages: &[Option<(Header, Page)>; 2]) -> Option<&(Header, Page)> {
+fn newer(pages: &[Option<Intact>; 2]) -> Option<&Intact> {
     pages.iter().flatten().max_by_key(|(header, _)| (header.sequence, header.kind))
 }
 
