@@ -6,7 +6,8 @@
 //! * `HUSK_TEST_SPEED` is a factor by which the clocks have run faster since boot. The timeouts of Tokio and of the
 //!   standard library shrink to match. CPU clocks and the kernel's own timers keep their speed.
 //! * `HUSK_TEST_FLUSH_MS` is the minimum duration of `fsync` and `fdatasync`. As on one disk, they take turns.
-//! * `HUSK_TEST_FLUSH_GATE` names a Unix socket. If that exists, each flush connects and waits until the peer closes.
+//! * `HUSK_TEST_FLUSH_GATE` names a Unix socket. If that exists, each flush of the store's files connects, and waits
+//!   until the peer closes.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_long, c_void};
 use std::io::Read as _;
@@ -144,7 +145,11 @@ pub extern "C" fn fdatasync(file: c_int) -> c_int {
 fn flush(call: c_long, file: c_int) -> c_int {
     static DISK: Mutex<()> = Mutex::new(());
 
-    if let Some(Ok(mut gate)) = std::env::var_os("HUSK_TEST_FLUSH_GATE").map(UnixStream::connect) {
+    if let Some(socket) = std::env::var_os("HUSK_TEST_FLUSH_GATE")
+        && let Ok(path) = std::fs::read_link(format!("/proc/self/fd/{file}"))
+        && path.file_stem().is_some_and(|stem| stem == "state")
+        && let Ok(mut gate) = UnixStream::connect(socket)
+    {
         let _ = gate.read_to_end(&mut Vec::new());
     }
 
