@@ -2,7 +2,6 @@
 //!
 //! `bridge` and the modules that it uses make all decisions. `driver` supplies them with sockets and the time.
 
-mod alarms;
 mod backlog;
 mod bridge;
 mod budget;

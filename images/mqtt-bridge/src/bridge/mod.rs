@@ -1,12 +1,14 @@
 //! Connects the local server, the queues and the upstream client. Times are durations since the start.
 
+mod alarms;
+
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
 use mqtt_proto::TopicFilter;
 
-use crate::alarms::Alarms;
+use self::alarms::Alarms;
 use crate::backlog::{Backlog, Parked};
 use crate::budget::Budget;
 use crate::local::Server;
@@ -106,9 +108,7 @@ impl Bridge {
             self.upstream_failed(&failure, now);
         }
 
-        let mut alarms = std::mem::take(&mut self.alarms);
-        alarms.poll(self, now);
-        self.alarms = alarms;
+        self.raise_alarms(now);
     }
 
     /// Returns the time after which [`Self::poll`] must be called even without input.
@@ -154,7 +154,7 @@ impl Bridge {
         self.upstream.backlog.flush(&mut self.queue, now);
         self.local.flush(now);
         self.upstream.disconnect();
-        std::mem::take(&mut self.alarms).report_losses(self, Duration::MAX);
+        self.report_losses(Duration::MAX);
     }
 
     /// Returns whether a message that would not be parked waits for room in the queue.
