@@ -196,7 +196,11 @@ fn attach_returns_exit_code_of_attached_instance() {
     let test_agent = TestAgent::start();
     test_agent.apply(TWICE);
     test_agent.wait_until_ready("twice");
-    let end = |n: u8| test_agent.husk(&["exec", "twice", "--", "sh", "-c", &format!("echo > /data/end-{n}")]).ok();
+    let end = |n: u8| {
+        let output = test_agent.husk(&["exec", "twice", "--", "sh", "-c", &format!("echo > /data/end-{n}")]);
+        // The container may exit first, which kills the command.
+        assert!(matches!(output.code, 0 | 137), "{output:?}");
+    };
     let gate = AttachProxy::proxy_for(&test_agent);
     let shown = gate.dir.path().join("shown");
     let mut attach = test_agent.command(&["attach", "twice"]);
