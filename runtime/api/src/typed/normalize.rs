@@ -5,6 +5,7 @@
 use std::cell::RefCell;
 
 use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -109,11 +110,18 @@ fn map(item: Item, input: &ValueDeserializer<'_, '_>) -> Decoded {
 
 fn list(item: Item, input: &ValueDeserializer<'_, '_>) -> Decoded {
     let items = input.items().ok_or_else(|| input.type_error(&"a sequence"))?;
-    let values = if let Item::Struct(schema) = item { schema.fields().len() } else { 1 };
+    let item_bytes = match item {
+        // Validation decodes these to types that hold many other structs inline.
+        Item::Struct(Struct::CONTAINER | Struct::EPHEMERAL_CONTAINER) => size_of::<k8s::Container>(),
+        Item::Struct(Struct::VOLUME) => size_of::<k8s::Volume>(),
+        Item::Struct(Struct::CONTAINER_STATUS) => size_of::<k8s::ContainerStatus>(),
+        Item::Struct(schema) => schema.fields().len() * size_of::<Value>(),
+        _ => size_of::<Value>(),
+    };
     let mut output = Vec::with_capacity(items.len());
 
     let mut items = Items { items, next: 0, parent: input };
-    while let Some(json) = items.advance(values * size_of::<Value>())? {
+    while let Some(json) = items.advance(item_bytes)? {
         let child = ValueDeserializer { json, path: ValuePath::Item(&input.path, output.len()), ..*input };
         output.push(value(Container::None, item, &child)?);
     }
