@@ -19,6 +19,7 @@ use std::os::fd::AsRawFd as _;
 use std::time::{Duration, Instant, SystemTime};
 
 use guest_support::net::{self, Interest};
+use guest_support::node;
 use husk_guest::devices::{Can, CanError};
 use husk_guest::{env, error, info, signals, warn};
 use mqtt_client::link::{TcpLink, Wakeup};
@@ -55,6 +56,7 @@ fn run() -> Result<(), Box<dyn Error>> {
             logger.forward(client, &mut wakeup);
         }
         client.advance(started.elapsed(), &mut wakeup);
+        client.report(started.elapsed());
         net::wait_or_stop(&wakeup.descriptors, wakeup.timeout)
     };
     while signals::stop_requested().is_none() {
@@ -67,8 +69,9 @@ fn run() -> Result<(), Box<dyn Error>> {
         step(&mut client, None)?;
     }
     if !client.buffer.is_empty() {
-        warn!("stopped with {} messages that the broker has not acknowledged", client.buffer.len());
+        node::warn(&format!("stopped with {} messages that the broker has not acknowledged", client.buffer.len()));
     }
+    client.report(Duration::MAX);
     client.disconnect();
     Ok(())
 }

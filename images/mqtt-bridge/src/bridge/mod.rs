@@ -84,7 +84,11 @@ impl Bridge {
         [
             ("queue_full", local.queue_full, "publish at QoS 1, or increase QUEUE_SIZE"),
             ("evicted", self.queue.counters.evicted, "increase QUEUE_SIZE"),
-            ("damaged", self.file_counters().iter().map(|file| file.damaged).sum(), "check the disk"),
+            (
+                "damaged",
+                self.file_counters().iter().map(|file| file.damaged).sum(),
+                "unless the power was cut, check the disk",
+            ),
             ("refused", self.parked().evicted, "check the broker's limits and access rules"),
             ("not_forwarded", local.not_forwarded, "add the topic to MQTT_FORWARD"),
             ("too_large", self.upstream.counters.too_large, "increase MAX_PACKET_SIZE"),

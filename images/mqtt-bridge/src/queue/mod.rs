@@ -463,6 +463,9 @@ impl Queue {
             }
             self.segment_bytes -= oldest.len as u64;
             self.segments.pop_front();
+
+            // If a power cut undid this removal but not the next, the gap would be reported as a loss.
+            self.counters.disk_errors += u64::from(self.disk.sync_directory().is_err());
         }
     }
 

@@ -60,3 +60,15 @@ fn every_loss_is_reported_by_the_stop() {
         assert_eq!(events.iter().any(|event| event.contains("the queue is full")), policy == "block");
     }
 }
+
+#[test]
+fn power_cut_after_a_delivery_is_not_a_loss() {
+    for seed in 0..8 {
+        let mut rig = Rig::new(&[("QUEUE_SIZE", "64Ki")]);
+        rig.enqueue(&[1000; 40]);
+        rig.run(5);
+        rig.cut_power(seed);
+        rig.run(5);
+        assert_eq!(take_warnings(), [""; 0], "seed {seed}");
+    }
+}

@@ -27,6 +27,8 @@ const MAX_PROVEN_FAILURES: u32 = 6;
 const MIN_GRACE: Duration = Duration::from_millis(500);
 /// Pause after which the last place of the window is used, for a message that can overtake the others.
 const LAST_PLACE_DELAY: Duration = Duration::from_secs(1);
+/// Size up to which a window cannot spare that place.
+const SMALL_WINDOW: usize = 4;
 /// Time without any acknowledgement after which the oldest message is repeated. Delays and losses are remembered as long.
 const MAX_SILENCE: Duration = Duration::from_secs(90);
 
@@ -254,7 +256,7 @@ impl Outbox {
     fn admit(&mut self, backlog: &mut Backlog, queue: &mut Queue, now: Duration) -> Option<usize> {
         // An ignored probe stays for a long time. The last place is also reserved beyond the limit in bytes.
         let sizes = self.window.iter().filter(|entry| !entry.is_probe()).map(|entry| entry.remote.size());
-        let is_last_place_free = self.settings.max_in_flight == 1 || now >= self.sent_at + LAST_PLACE_DELAY;
+        let is_last_place_free = self.settings.max_in_flight <= SMALL_WINDOW || now >= self.sent_at + LAST_PLACE_DELAY;
         let others = sizes.clone().rev().skip(is_last_place_free.into());
         let count = sizes.count() + usize::from(!is_last_place_free);
         if count >= self.settings.max_in_flight || others.sum::<usize>() >= MAX_IN_FLIGHT_BYTES {

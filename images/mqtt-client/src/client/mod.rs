@@ -115,6 +115,8 @@ pub struct Client {
     backoff: Duration,
     /// The error that was logged last, which is not logged again.
     logged: Option<Error>,
+    /// Whether a connection has ended with messages in flight, and none has been acknowledged since.
+    is_stuck: bool,
     outage: Alarm,
     loss: Alarm,
 }
@@ -138,6 +140,7 @@ impl Client {
             retry_at: Duration::ZERO,
             backoff: MIN_BACKOFF,
             logged: None,
+            is_stuck: false,
             outage: Alarm::default(),
             loss: Alarm::default(),
         }
@@ -200,6 +203,7 @@ impl Client {
                 self.backoff = self.timing.min_backoff;
             }
             self.logged = Some(error);
+            self.is_stuck |= self.buffer.has_in_flight();
 
             self.link.close();
             self.session = Session::default();
@@ -219,13 +223,10 @@ impl Client {
     /// `Duration::MAX` before an exit. It makes the guest import `wasi:logging`.
     #[doc(hidden)]
     pub fn report(&mut self, now: Duration) {
-        let error = self.logged.as_ref().filter(|_| now < Duration::MAX);
-        let cause = error.unwrap_or(&Error::Timeout);
-        self.outage.failure(
-            now,
-            error.is_some(),
-            format_args!("broker: {cause}; messages wait in memory; check MQTT_URL"),
-        );
+        let is_failing = (self.is_failing() || self.is_stuck) && now < Duration::MAX;
+        let cause = self.logged.as_ref().unwrap_or(&Error::Timeout);
+        let message = format_args!("broker: {cause}; messages wait in memory; check the broker and MQTT_URL");
+        self.outage.failure(now, is_failing, message);
 
         let dropped = self.buffer.dropped;
         let remedy = "restore the broker or raise BUFFER_BYTES";
@@ -319,6 +320,7 @@ impl Client {
             (Phase::AwaitingConnAck, Packet::ConnAck(ack)) => return Err(Error::Refused(ack.code)),
             (Phase::Connected, Packet::PubAck(ack)) => {
                 self.buffer.acknowledge(ack.pkid);
+                self.is_stuck = false;
                 self.backoff = self.timing.min_backoff;
             }
             (Phase::Connected, Packet::SubAck(ack)) if ack.return_codes.contains(&SubscribeReasonCode::Failure) => {

@@ -86,6 +86,20 @@ fn outage_and_loss_raise_events() {
 }
 
 #[test]
+fn outage_lasts_until_an_acknowledgement() {
+    let mut broker = Broker::new();
+    broker.client.publish("t", "a");
+    broker.exchange(0, &[]);
+    broker.exchange(30, &[]);
+    broker.accept(31);
+    [31, 55].into_iter().for_each(|second| broker.client.report(Duration::from_secs(second)));
+
+    broker.exchange(56, &[0x40, 2, 0, 2]);
+    broker.client.report(Duration::from_secs(999));
+    assert_eq!(guest_support::node::take_warnings().len(), 1);
+}
+
+#[test]
 fn message_that_may_have_arrived_is_not_dropped() {
     let mut broker = Broker::new();
     broker.client.publish("t", "a");
