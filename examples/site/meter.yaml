@@ -26,6 +26,7 @@ spec:
   template:
     metadata:
       labels: {app: modbus}
+      annotations: {husk.dev/optional-peripherals: "true"}
     spec:
       volumes:
       - {name: map, configMap: {name: modbus}}
@@ -42,3 +43,5 @@ spec:
         resources:
           requests: {memory: 4Mi}
           limits: {serial.husk.dev/rs485: 1, memory: 16Mi}
+        # A wrong map stops the rollout.
+        readinessProbe: {httpGet: {path: /readyz, port: 9502}, periodSeconds: 5}
