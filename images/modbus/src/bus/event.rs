@@ -49,6 +49,8 @@ pub(crate) enum Failure {
     Invalid,
     #[error("the bus is never silent")]
     Busy,
+    #[error("the map changed or the container stopped during the poll")]
+    Interrupted,
     #[error("exception {} ({})", .0, exception_name(*.0))]
     Exception(u8),
     #[error(transparent)]
@@ -68,9 +70,9 @@ impl Failure {
         !self.is_from_device() || matches!(self, Self::Exception(5 | 6))
     }
 
-    /// Returns `false` if the device has stated that it has no value, as an inverter does at night.
+    /// Returns `false` if the device has stated that it has no value, or if a new poll follows at once.
     pub(crate) fn is_loss(&self) -> bool {
-        !matches!(self, Self::Value(DecodeError::NotAvailable | DecodeError::NotFinite))
+        !matches!(self, Self::Interrupted | Self::Value(DecodeError::NotAvailable | DecodeError::NotFinite))
     }
 
     pub(crate) fn remedy(&self) -> &'static str {
@@ -79,6 +81,7 @@ impl Failure {
             Self::Invalid | Self::Busy => "check the wiring and the framing, and that the bus has no second client",
             Self::Exception(5 | 6) => "raise `delay` or `interval`",
             Self::Exception(_) | Self::Value(_) => "check `table`, `address` and `type` against the device's manual",
+            Self::Interrupted => "wait for the next poll",
             Self::Link(_) => "check that it is connected",
         }
     }

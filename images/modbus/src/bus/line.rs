@@ -25,6 +25,8 @@ pub(super) struct Line {
     pub(super) waiting_since: Option<Duration>,
     /// Number of responses that the TCP connection has carried.
     pub(super) responses: u64,
+    /// Whether any connection has carried more than one response.
+    is_persistent: bool,
     /// Whether the adapter receives its own transmissions, as some two-wire adapters do. `None` until a read shows it.
     pub(super) has_echo: Option<bool>,
     /// Number of consecutive unanswered requests on this connection.
@@ -43,9 +45,15 @@ impl Line {
             stray: Vec::new(),
             waiting_since: None,
             responses: 0,
+            is_persistent: false,
             has_echo: (!endpoint.is_rtu()).then_some(false),
             unanswered: 0,
         }
+    }
+
+    /// Returns whether the server may be about to close the connection, as some do after each response.
+    pub(super) fn expects_close(&self) -> bool {
+        self.responses == 1 && !self.is_persistent && !self.is_rtu
     }
 
     pub(super) fn register(&self, wakeup: &mut Wakeup) {
@@ -145,6 +153,7 @@ impl Line {
             _ => {
                 self.unanswered = 0;
                 self.responses += 1;
+                self.is_persistent |= self.responses > 1;
             }
         }
     }

@@ -76,7 +76,7 @@ pub(crate) struct Bus {
     reserved_until: Duration,
     /// The time from which a query may delay a poll.
     query_turn: Duration,
-    /// Whether the server has sent a unit ID that is not in use, so that one unit's response can pass for another's.
+    /// Whether the server may replace unit IDs, so that one unit's response can pass for another's.
     hides_units: bool,
     /// The time before which nothing is sent.
     quiet_until: Duration,
@@ -99,7 +99,7 @@ impl Bus {
             previous: Purpose::Poll,
             reserved_until: Duration::ZERO,
             query_turn: Duration::ZERO,
-            hides_units: false,
+            hides_units: true,
             quiet_until: Duration::ZERO,
         }
     }
@@ -176,6 +176,10 @@ impl Bus {
         let Some(devices) = self.next_devices.take() else { return };
 
         let mut old = std::mem::take(&mut self.pollers);
+        for poller in old.iter_mut().filter(|poller| !devices.contains(&poller.device)) {
+            self.events.extend(poller.interrupt(now).into_iter().map(Event::Reading));
+        }
+
         for device in devices {
             self.pollers.push(match old.iter().position(|poller| poller.device.unit == device.unit) {
                 Some(index) => old.swap_remove(index).reconfigured(device, now),
@@ -287,15 +291,18 @@ impl Bus {
             return response;
         }
 
-        if let Some(sender) = job.request.sender(&self.line.received).filter(|&sender| sender != job.device.unit) {
-            if self.is_in_use(sender, now) {
+        if let Some(sender) = job.request.sender(&self.line.received) {
+            if sender != job.device.unit && self.is_in_use(sender, now) {
                 return Err(Failure::Invalid);
             }
-            self.hides_units = true;
+            self.hides_units = sender != job.device.unit;
         }
 
-        let is_unanswered = matches!(response, Err(Failure::Timeout | Failure::Invalid | Failure::Exception(11)));
-        if is_unanswered && self.hides_units && self.units.len() > 1 {
+        let is_unanswered = response.as_ref().is_err_and(|failure| match failure {
+            Failure::Link(_) => !self.line.expects_close(),
+            _ => !failure.is_from_device(),
+        });
+        if is_unanswered && self.hides_units && self.units.len().max(self.pollers.len()) > 1 {
             self.quiet_until = now + job.timeout() * QUIET_TIMEOUTS;
         }
         response
@@ -311,8 +318,7 @@ impl Bus {
         };
         self.record_unexpected(self.line.received.len().saturating_sub(echo + length + job.request.overhead()), now);
 
-        // Some servers close each connection after one response.
-        let has_crossed_close = self.line.responses == 1 && now - *sent < CROSSING_TIME && !self.endpoint.is_rtu();
+        let has_crossed_close = self.line.expects_close() && now - *sent < CROSSING_TIME;
         // A converter may reject a barrier without passing it on, and the exceptions of all reads look alike.
         let needs_data = job.purpose == Purpose::Barrier && (!self.endpoint.is_rtu() || job.request.span.is_some());
 

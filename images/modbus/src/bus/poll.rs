@@ -44,6 +44,16 @@ impl Poll {
         self.done.extend(self.pending.pop().map(|block| Read { block, response, time }));
     }
 
+    pub(super) fn fail_rest(&mut self, failure: &Failure, now: Duration) {
+        while self.current().is_some() {
+            self.store(Err(failure.clone()), now);
+        }
+    }
+
+    pub(super) fn has_data(&self) -> bool {
+        self.done.iter().any(|read| read.response.is_ok())
+    }
+
     /// Replaces the current block with smaller ones, so that one wrong address does not hide its neighbours.
     pub(super) fn split_or_fail(&mut self, device: &Device, failure: Failure, now: Duration) {
         let parts = self.current().map(|block| block.split(device)).unwrap_or_default();

@@ -49,7 +49,7 @@ impl Counters {
             Err(Failure::Exception(_)) => &mut self.exception,
             Err(Failure::Timeout) => &mut self.timeout,
             Err(Failure::Invalid | Failure::Busy | Failure::Value(_)) => &mut self.invalid,
-            Err(Failure::Link(_)) => &mut self.unreachable,
+            Err(Failure::Link(_) | Failure::Interrupted) => &mut self.unreachable,
         } += 1;
     }
 }
@@ -166,6 +166,14 @@ impl Poller {
 
         let finished = self.poll.take_if(|poll| poll.current().is_none());
         finished.map(|poll| self.finish(&poll, now)).unwrap_or_default()
+    }
+
+    /// Ends the poll in progress, and returns its readings if it has received anything.
+    pub(super) fn interrupt(&mut self, now: Duration) -> Vec<Reading> {
+        let Some(mut poll) = self.poll.take().filter(Poll::has_data) else { return Vec::new() };
+
+        poll.fail_rest(&Failure::Interrupted, now);
+        poll.readings(&self.device, now)
     }
 
     /// Returns the next read of the poll in progress.
@@ -304,9 +312,7 @@ impl Poller {
         self.failures = self.failures.saturating_add(1);
 
         poll.is_worth_repeating = true;
-        while poll.current().is_some() {
-            poll.store(Err(failure.clone()), now);
-        }
+        poll.fail_rest(failure, now);
     }
 
     fn finish(&mut self, poll: &Poll, now: Duration) -> Vec<Reading> {

@@ -198,6 +198,8 @@ fn standard_patterns(fields: &Fields<'_>, kind: Kind, count: u16) -> Vec<u64> {
         fields.get("type").is_some_and(|field| field.choice(&[("acc16|acc32|acc64|ipaddr", ())]).is_ok());
     let ones = || u64::MAX >> (64 - 16 * count);
     match kind {
+        // SunSpec has no such type, and some PLCs set all bits for true.
+        Kind::Bool if fields.get("notAvailable").is_none() => Vec::new(),
         Kind::Text => vec![0],
         Kind::Float => vec![if count == 2 { 0x7fc0 << 16 } else { 0x7ff8 << 48 }],
         Kind::Signed => vec![ones() / 2 + 1],

@@ -171,3 +171,10 @@ fn notations_of_other_tools_give_the_same_map() {
         assert_eq!(parse(text, None, Mode::Strict).expect(text)[0], expected);
     }
 }
+
+#[test]
+fn booleans_do_not_inherit_a_missing_value() {
+    let device =
+        device("name: d, tcp: h, notAvailable: standard, registers: [{name: r, table: input, address: 0, type: bool}]");
+    assert_eq!(device.registers[0].not_available, []);
+}

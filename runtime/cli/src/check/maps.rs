@@ -55,7 +55,7 @@ fn validate(_: &Map) -> anyhow::Result<Verdict> {
     anyhow::bail!("guests run only on Linux")
 }
 
-/// Returns the map in a file that is not a manifest, but has `devices` at its top level.
+/// Returns the map in a file that is not a manifest, but has devices at its top level.
 pub(super) fn from_file(path: &Path) -> Option<Map> {
     // A pipe can be read only once.
     let content = path.is_file().then(|| fs::read(path).ok())??;
@@ -65,7 +65,12 @@ pub(super) fn from_file(path: &Path) -> Option<Map> {
     let json: Value = husk_api::parse_settings(&text).unwrap_or_default();
     let has = |key: &str| json.get(key).is_some() || text.lines().any(|line| line.starts_with(&format!("{key}:")));
     let location = file_problem(path, String::new());
-    ((has("devices") || has("modbus")) && !has("kind")).then_some(Map { content, location, origin: Origin::File })
+    let is_list = ["registers", "sensors", "fields"].into_iter().any(|key| json[0].get(key).is_some());
+    ((has("devices") || has("modbus") || is_list) && !has("kind")).then_some(Map {
+        content,
+        location,
+        origin: Origin::File,
+    })
 }
 
 /// Returns the maps in the ConfigMaps and Secrets among `objects`.

@@ -251,6 +251,7 @@ fn reload_waits_for_the_response_in_progress() {
         .configure(&vec![device("name: d, serial: bus, registers: [{name: c, table: holding, address: 30}]")]);
     simulation.run(1000, |_| Some(80));
     assert_eq!(simulation.complete, [1]);
+    assert_eq!((simulation.values, &simulation.failures[..]), (2, &[Failure::Interrupted][..]));
     assert_eq!(simulation.sent_writes(), 0);
     assert!(matches!(simulation.outcomes[..], [Err(WriteError::Rejected(Rejection::Cancelled))]));
 }
