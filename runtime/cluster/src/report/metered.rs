@@ -141,7 +141,8 @@ impl EventFilter {
         self.0.retain(|(_, sent)| now < *sent + REPEAT_INTERVAL);
 
         let is_routine = event["type"] == "Normal" && ROUTINE.contains(&text(&event["reason"]));
-        let is_repeated = self.0.iter().any(|(name, _)| event["metadata"]["name"] == *name);
+        let key = series_key(event);
+        let is_repeated = self.0.iter().any(|(name, _)| *name == key);
 
         let pod = text(&event["involvedObject"]["name"]);
         let of_pod = self.0.iter().filter(|(name, _)| name.rsplit_once('.').is_some_and(|(owner, _)| owner == pod));
@@ -151,11 +152,22 @@ impl EventFilter {
 
     /// Records that the cluster has received an event.
     pub(crate) fn sent(&mut self, event: &Value, now: Instant) {
-        self.0.push_back((text(&event["metadata"]["name"]).to_owned(), now));
+        self.0.push_back((series_key(event), now));
         if self.0.len() > MAX_QUEUED {
             self.0.pop_front();
         }
     }
+}
+
+/// Returns the name of an event's series. A guest's warnings that differ only in their numbers count as one series.
+fn series_key(event: &Value) -> String {
+    if event["reason"] != "ContainerWarning" {
+        return text(&event["metadata"]["name"]).to_owned();
+    }
+
+    let pod = &event["involvedObject"];
+    let letters: String = text(&event["message"]).chars().filter(|character| character.is_alphabetic()).collect();
+    format!("{}.{}{letters}", text(&pod["name"]), text(&pod["uid"]))
 }
 
 #[cfg(test)]
@@ -254,7 +266,8 @@ mod tests {
     fn only_lasting_guest_warnings_pass_in_a_flood() {
         let warning = |number: usize, count: u32| {
             json!({
-                "metadata": {"name": format!("pod.{number}")}, "involvedObject": {"kind": "Pod", "name": "pod"},
+                "message": format!("{} {count}", "x".repeat(number)),
+                "involvedObject": {"kind": "Pod", "name": "pod"},
                 "reason": "ContainerWarning", "count": count,
             })
         };
@@ -265,6 +278,7 @@ mod tests {
             filter.sent(&warning(number, 1), now);
         }
 
+        assert!(!filter.admits(&warning(1, 2), now), "only the number differs");
         assert_eq!([1, 2].map(|count| filter.admits(&warning(99, count), now)), [false, true]);
     }
 }
