@@ -329,16 +329,23 @@ impl Harness {
 // spec: NODE-04
 #[test]
 fn power_cuts_lose_no_acknowledged_write() {
-    assert_survives(Some(Follow::Periodically), 1000);
+    assert_survives(Some(Follow::Periodically), 400);
 }
 
 #[test]
 fn power_cuts_during_a_trial_lose_nothing() {
-    assert_survives(Some(Follow::EveryCommit), 150);
+    assert_survives(Some(Follow::EveryCommit), 40);
 }
 
 #[test]
 fn power_cuts_without_a_journal_lose_nothing() {
+    assert_survives(None, 560);
+}
+
+#[test]
+fn many_power_cuts_lose_nothing() {
+    assert_survives(Some(Follow::Periodically), 1000);
+    assert_survives(Some(Follow::EveryCommit), 150);
     assert_survives(None, 1000);
 }
 
