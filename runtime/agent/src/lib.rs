@@ -3,6 +3,7 @@
 //! An [`Agent`] runs it inside your program, with the configuration and the recovery of `husk agent`:
 //!
 //! ```no_run
+//! # #[cfg(target_os = "linux")]
 //! # async fn run() -> Result<(), husk_agent::AgentExit> {
 //! let builder = husk_agent::Agent::builder().config_file("/etc/husk/config.yaml");
 //! let mut agent = builder.configure(|config| config.max_pods = Some(20)).start().await?;

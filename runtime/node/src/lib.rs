@@ -6,6 +6,7 @@
 //! a [`Checkpointer`] to save pod records.
 //!
 //! ```no_run
+//! # #[cfg(target_os = "linux")]
 //! # async fn run(config: husk_node::KubeletConfig) -> Result<(), Box<dyn std::error::Error>> {
 //! use husk_node::{Kubelet, NodeUpdate};
 //!
