@@ -46,3 +46,42 @@ pub fn is_terminating(object: &Value) -> bool {
 pub fn has_finished(pod: &Value) -> bool {
     view::Pod::new(pod).has_finished()
 }
+
+/// Applies a JSON merge patch (RFC 7386).
+pub fn merge_patch(object: &mut Value, patch: &Value) {
+    let Value::Object(fields) = patch else { return object.clone_from(patch) };
+    if !object.is_object() {
+        *object = serde_json::Map::new().into();
+    }
+    for (key, value) in fields {
+        match object.as_object_mut() {
+            Some(object) if value.is_null() => drop(object.remove(key)),
+            _ => merge_patch(&mut object[key], value),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn merge_patch_matches_rfc_examples() {
+        for (object, patch, result) in [
+            (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
+            (json!({"a": "b", "b": "c"}), json!({"a": null}), json!({"b": "c"})),
+            (json!({"a": ["b"]}), json!({"a": "c"}), json!({"a": "c"})),
+            (json!({"a": {"b": "c"}}), json!({"a": {"b": "d", "c": null}}), json!({"a": {"b": "d"}})),
+            (json!({"a": [{"b": "c"}]}), json!({"a": [1]}), json!({"a": [1]})),
+            (json!({"e": null}), json!({"a": 1}), json!({"e": null, "a": 1})),
+            (json!([1, 2]), json!({"a": "b", "c": null}), json!({"a": "b"})),
+            (json!({}), json!({"a": {"bb": {"ccc": null}}}), json!({"a": {"bb": {}}})),
+        ] {
+            let mut patched = object.clone();
+            merge_patch(&mut patched, &patch);
+            assert_eq!(patched, result, "{object} with {patch}");
+        }
+    }
+}

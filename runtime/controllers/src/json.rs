@@ -3,20 +3,11 @@
 pub(crate) use husk_api::internal::json::{is_terminating as is_deleted, items, name, text, uid};
 use husk_api::internal::view;
 use jiff::Timestamp;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 /// Applies a JSON merge patch (RFC 7386).
 pub fn merge_patch(object: &mut Value, patch: &Value) {
-    let Value::Object(fields) = patch else { return object.clone_from(patch) };
-    if !object.is_object() {
-        *object = Map::new().into();
-    }
-    for (key, value) in fields {
-        match object.as_object_mut() {
-            Some(object) if value.is_null() => drop(object.remove(key)),
-            _ => merge_patch(&mut object[key], value),
-        }
-    }
+    husk_api::internal::json::merge_patch(object, patch);
 }
 
 /// Returns whether two values are equal if a null field counts as absent. A client's object has Go's nulls, and a

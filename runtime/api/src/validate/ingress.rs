@@ -156,7 +156,7 @@ pub(super) fn path_segment(name: &str, path: &Path, required: &str, errors: &mut
 
 pub(super) fn class(object: &Value, errors: &mut Errors) {
     let class = view::IngressClass::new(object);
-    controller_name(class.spec().controller(), &Path::new("spec.controller"), errors);
+    controller_name(class.spec().controller(), MAX_CONTROLLER_BYTES, &Path::new("spec.controller"), errors);
     if let Some(value) = class.spec().parameters().if_set() {
         parameters(value, &Path::new("spec.parameters"), errors);
     }
@@ -167,12 +167,12 @@ pub(super) fn same_controller(new: &Value, old: &Value, errors: &mut Errors) {
     errors.invalid_if(new != old, &Path::new("spec.controller"), "field is immutable");
 }
 
-fn controller_name(name: &str, path: &Path, errors: &mut Errors) {
+pub(super) fn controller_name(name: &str, max_bytes: usize, path: &Path, errors: &mut Errors) {
     if name.is_empty() {
         return errors.required(path, "");
     }
-    if name.len() > MAX_CONTROLLER_BYTES {
-        errors.too_long(path, MAX_CONTROLLER_BYTES);
+    if name.len() > max_bytes {
+        errors.too_long(path, max_bytes);
     }
 
     let Some((domain, rest)) = name.split_once('/').filter(|(domain, rest)| !domain.is_empty() && !rest.is_empty())

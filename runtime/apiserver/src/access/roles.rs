@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use husk_api::internal::json::name;
 use husk_api::internal::view::{self, ClusterRole, RoleBinding};
 use serde_json::Value;
 
@@ -104,8 +105,4 @@ fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
     let mut seen = HashSet::new();
     let rules = reached.iter().flat_map(|role| list(&role["rules"]));
     Some(rules.filter(|rule| seen.insert(*rule)).cloned().collect())
-}
-
-fn name(role: &Value) -> &str {
-    view::meta(role).name()
 }

@@ -2,7 +2,7 @@
 
 use hyper::body::Incoming;
 use hyper::header::{
-    CONNECTION, HeaderName, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+    CONNECTION, HeaderMap, HeaderName, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
     SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use hyper::upgrade::Upgraded;
@@ -34,11 +34,12 @@ impl Handshake {
     /// in `protocols` accepts a client that requests no subprotocol.
     pub(crate) fn websocket(request: &Request<Incoming>, protocols: &[&'static str]) -> Result<Self, ApiError> {
         check_upgrade(request, "websocket")?;
-        let key = values(request, SEC_WEBSOCKET_KEY).next().unwrap_or_default();
+        let key = values(request.headers(), SEC_WEBSOCKET_KEY).next().unwrap_or_default();
         if !contains(request, SEC_WEBSOCKET_VERSION, "13") || key.is_empty() {
             return Err(ApiError::bad_request("only WebSocket version 13 is supported"));
         }
-        let mut offered: Vec<&str> = values(request, SEC_WEBSOCKET_PROTOCOL).filter(|name| !name.is_empty()).collect();
+        let mut offered: Vec<&str> =
+            values(request.headers(), SEC_WEBSOCKET_PROTOCOL).filter(|name| !name.is_empty()).collect();
         if offered.is_empty() {
             offered.push("");
         }
@@ -53,7 +54,7 @@ impl Handshake {
     /// Validates a SPDY upgrade and selects the first of `protocols` that the client offers.
     pub(crate) fn spdy(request: &Request<Incoming>, protocols: &[&'static str]) -> Result<Self, ApiError> {
         check_upgrade(request, SPDY)?;
-        let offered: Vec<&str> = values(request, STREAM_PROTOCOL).collect();
+        let offered: Vec<&str> = values(request.headers(), STREAM_PROTOCOL).collect();
         if offered.is_empty() {
             return Err(ApiError::bad_request("unable to upgrade: X-Stream-Protocol-Version is required"));
         }
@@ -121,11 +122,11 @@ fn check_upgrade(request: &Request<Incoming>, protocol: &str) -> Result<(), ApiE
 }
 
 fn contains(request: &Request<Incoming>, name: HeaderName, token: &str) -> bool {
-    values(request, name).any(|value| value.eq_ignore_ascii_case(token))
+    values(request.headers(), name).any(|value| value.eq_ignore_ascii_case(token))
 }
 
 /// Returns the comma-separated values of all headers with this name.
-fn values(request: &Request<Incoming>, name: HeaderName) -> impl Iterator<Item = &str> {
-    let lines = request.headers().get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+pub(super) fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }

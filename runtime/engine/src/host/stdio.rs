@@ -9,8 +9,6 @@ pub(crate) mod pipe;
 pub(crate) mod terminal;
 
 use std::collections::VecDeque;
-use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
@@ -163,7 +161,7 @@ impl IsTerminal for Output {
 
 impl StdoutStream for Output {
     fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
-        Box::new(UnsupportedStream)
+        closed_pipe()
     }
 
     fn p2_stream(&self) -> Box<dyn OutputStream> {
@@ -238,7 +236,7 @@ impl IsTerminal for Input {
 
 impl StdinStream for Input {
     fn async_stream(&self) -> Box<dyn AsyncRead + Send + Sync> {
-        Box::new(UnsupportedStream)
+        closed_pipe()
     }
 
     fn p2_stream(&self) -> Box<dyn InputStream> {
@@ -290,31 +288,7 @@ impl InputStream for InputReader {
     }
 }
 
-/// Placeholder for wasmtime-wasi's WASI 0.3 streams, which the linkers do not use.
-struct UnsupportedStream;
-
-impl UnsupportedStream {
-    fn error() -> Poll<io::Result<usize>> {
-        Poll::Ready(Err(io::ErrorKind::Unsupported.into()))
-    }
-}
-
-impl AsyncRead for UnsupportedStream {
-    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut tokio::io::ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Self::error().map_ok(|_| ())
-    }
-}
-
-impl AsyncWrite for UnsupportedStream {
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
-        Self::error()
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
+/// Returns a closed pipe in place of wasmtime-wasi's WASI 0.3 streams, which the linkers do not use.
+fn closed_pipe() -> Box<tokio::io::DuplexStream> {
+    Box::new(tokio::io::duplex(1).0)
 }

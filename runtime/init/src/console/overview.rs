@@ -4,6 +4,7 @@ use std::path::Path;
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use husk_api::internal::json::{items, text};
 use husk_update::{RELEASE_FILE, Release};
 use serde_json::Value;
 
@@ -51,14 +52,6 @@ pub(crate) fn start() -> Option<Thread> {
         }
     });
     Some(drawing.thread().clone())
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Returns the name of the node, or else of the host, with the version of the system.

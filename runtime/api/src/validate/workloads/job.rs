@@ -10,7 +10,7 @@ use super::{immutable, job_policies, name, not_negative};
 use crate::gates::Gates;
 use crate::validate::errors::{Errors, Path};
 use crate::validate::pod::text;
-use crate::validate::{affinity, names};
+use crate::validate::{affinity, ingress, names};
 
 /// The labels of a Job's pods that hold the Job's name.
 pub const JOB_NAME_LABELS: [&str; 2] = ["batch.kubernetes.io/job-name", "job-name"];
@@ -84,7 +84,7 @@ pub(super) fn validate_spec(spec: &JobSpec, gates: &Gates, path: &Path, errors: 
         errors.required(&path.child("backoffLimitPerIndex"), "when maxFailedIndexes is specified");
     }
     if let Some(manager) = &spec.managed_by {
-        managed_by(manager, &path.child("managedBy"), errors);
+        ingress::controller_name(manager, MAX_MANAGED_BY_BYTES, &path.child("managedBy"), errors);
     }
     match spec.completion_mode.as_deref().unwrap_or("NonIndexed") {
         "Indexed" => indexed(spec, path, errors),
@@ -141,23 +141,6 @@ fn indexed(spec: &JobSpec, path: &Path, errors: &mut Errors) {
     errors.invalid_if(exceeds, &path.child("maxFailedIndexes"), "must be less than or equal to completions");
     if let Some(policy) = &spec.success_policy {
         job_policies::success_policy(policy, completions, &path.child("successPolicy.rules"), errors);
-    }
-}
-
-fn managed_by(manager: &str, path: &Path, errors: &mut Errors) {
-    if manager.len() > MAX_MANAGED_BY_BYTES {
-        errors.too_long(path, MAX_MANAGED_BY_BYTES);
-    }
-    match manager.split_once('/').filter(|(domain, rest)| !domain.is_empty() && !rest.is_empty()) {
-        None if manager.is_empty() => errors.required(path, ""),
-        None => errors.invalid(path, "must be a domain-prefixed path (such as \"acme.io/foo\")"),
-        Some((domain, rest)) => {
-            errors.invalid_all(path, names::subdomain(domain));
-            let is_path =
-                rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte));
-            let rule = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
-            errors.invalid_if(!is_path, path, rule);
-        }
     }
 }
 

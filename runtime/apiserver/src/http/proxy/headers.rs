@@ -1,5 +1,6 @@
 //! The headers that the proxy passes on.
 
+use crate::http::upgrade::values;
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{
@@ -23,12 +24,6 @@ const HOP_BY_HOP: [&str; 9] = [
 ];
 /// The prefix of the WebSocket subprotocol in which browsers send a bearer token.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
-
-/// Returns the comma-separated values of all headers with a name.
-fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    let lines = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-    lines.flat_map(|line| line.split(',')).map(str::trim)
-}
 
 pub(super) fn is_upgrade(headers: &HeaderMap) -> bool {
     headers.contains_key(UPGRADE) && values(headers, CONNECTION).any(|value| value.eq_ignore_ascii_case("upgrade"))

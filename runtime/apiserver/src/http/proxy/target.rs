@@ -1,5 +1,6 @@
 //! Finds the pod and the port that `[SCHEME:]NAME[:PORT]` in the path of a proxied request refers to.
 
+use husk_api::internal::json::text;
 use serde_json::Value;
 
 use crate::http::api::Api;
@@ -56,10 +57,6 @@ impl Target {
 
 fn unavailable(message: String) -> ApiError {
     ApiError::new(503, "ServiceUnavailable", message)
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 fn port_number(value: &Value) -> Option<u16> {

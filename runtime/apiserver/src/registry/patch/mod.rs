@@ -1,9 +1,9 @@
 //! The supported patch formats.
 
 mod json_patch;
-mod merge;
 mod strategic;
 
+use husk_api::internal::json::merge_patch;
 use serde_json::Value;
 
 use crate::resource::Resource;
@@ -38,7 +38,7 @@ impl Patch {
     pub(super) fn apply_to(&self, resource: &Resource, mut object: Value) -> Result<Value, ApiError> {
         match self {
             Self::Json(operations) => json_patch::apply(operations, &mut object)?,
-            Self::Merge(patch) => merge::apply(patch, &mut object),
+            Self::Merge(patch) => merge_patch(&mut object, patch),
             Self::Strategic(patch) => strategic::apply(patch, &mut object, Type::from_resource(resource))?,
             Self::Apply { .. } => {}
         }
