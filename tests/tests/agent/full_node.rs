@@ -1,7 +1,9 @@
 //! A node that runs short releases its leftovers, then refuses new work, and only then ends a pod.
 
 use std::fs;
+use std::process::Command;
 
+use crate::soak::disk::output_of;
 use husk_test_support::world::{World, is_ready, restarts, shell};
 use serde_json::{Value, json};
 
@@ -179,37 +181,30 @@ fn full_tmpfs_evicts_its_largest_user() {
 
 #[test]
 fn sockets_leave_the_last_descriptors_to_neighbours() {
-    let mut world = World::without_agent(&[]);
-    world.wrapper = &["prlimit", "--nofile=512"];
-    world.start();
-    world.seed_code_cache();
-
-    // The pods begin together, and each stays within its guaranteed handles.
+    let mut world = World::new(&[]);
     let gate = world.path("gate");
     fs::create_dir(&gate).expect("created");
-    let gated = |file: &str, script: &str| {
-        let mut spec = shell(&format!("until test -e /v/{file}; do sleep 0.5; done; {script}; sleep 100000"));
+
+    let files = "for i in {10..400}; do eval \"exec $i</etc/hosts\"; done; echo opened";
+    let sockets = "for port in {2001..2050}; do nc -l -p $port & done";
+    let scripts = [("flood", files, sockets), ("service", "echo opened", "echo state >/tmp/file; cat /tmp/file")];
+    for (name, first, then) in scripts {
+        let mut spec = shell(&format!("{first}; until test -e /v/{name}; do sleep 0.5; done; {then}; sleep 100000"));
         spec["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
         spec["volumes"] = json!([{"name": "v", "hostPath": {"path": gate}}]);
-        spec
-    };
-    let mut service = gated("write", "echo state >/tmp/file; cat /tmp/file");
-    service["containers"][0]["resources"] = json!({"requests": {"memory": "8Mi"}});
-    world.create("service", &service);
-    world.wait_until_running("service");
-
-    let names = Vec::from_iter((0..20).map(|number| format!("flood-{number}")));
-    for name in &names {
-        world.create(name, &gated("listen", "for port in {2001..2024}; do nc -l -p $port & done; sleep 2; echo held"));
-        world.wait_until_running(name);
+        world.create(name, &spec);
+        wait_for_log(&mut world, name, "opened\n");
     }
-    fs::write(gate.join("listen"), "").expect("written");
-    let logs = String::from_iter(names.iter().map(|name| wait_for_log(&mut world, name, "held\n")));
-    assert!(logs.contains("nc: "), "no socket was refused: {logs}");
 
-    fs::write(gate.join("write"), "").expect("written");
+    // The flood stays within its own handles, so only the agent's limit can stop it.
+    let open = fs::read_dir(format!("/proc/{}/fd", world.pid())).expect("the agent runs").count();
+    output_of(Command::new("prlimit").arg(format!("--pid={}", world.pid())).arg(format!("--nofile={}", open + 40)));
+    fs::write(gate.join("flood"), "").expect("written");
+    world.until("a socket is refused", |world| world.container_log("flood", "app").filter(|log| log.contains("nc: ")));
+
+    fs::write(gate.join("service"), "").expect("written");
     wait_for_log(&mut world, "service", "state\n");
-    names.iter().for_each(|name| assert_undisturbed(&mut world, name));
+    assert_undisturbed(&mut world, "flood");
 }
 
 #[test]
