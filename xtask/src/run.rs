@@ -150,9 +150,13 @@ fn program(command: &Command) -> String {
     name.to_string_lossy().into_owned()
 }
 
-/// Makes a command of Cargo or nextest compile with Clippy, if that is installed. Commands share the workspace's
-/// compiled crates only if they agree in this.
+/// Makes a command of Cargo or nextest compile with Clippy, if that is installed, and at the lowest cost for a first
+/// build. Commands share the workspace's compiled crates only if they agree in this.
 pub(crate) fn use_clippy(command: &mut Command) {
+    if env::var_os("CARGO_INCREMENTAL").is_none_or(|value| value != "1") {
+        command.args(["--config", "profile.dev.incremental=false", "--config", "profile.dev.codegen-units=1"]);
+    }
+
     let Some(driver) = clippy_driver() else { return };
 
     // As an environment variable, the setting would also reach the builds that tests start.
