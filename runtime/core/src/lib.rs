@@ -1,5 +1,21 @@
 //! The pod lifecycle engine of Husk.
 //!
+//! ```
+//! use husk_core::spec::{ContainerSpec, PodMeta, PodSpec};
+//! use husk_core::{Action, Input, Instant, Node, NodeConfig};
+//!
+//! let app = ContainerSpec { name: "app".into(), image: "hello".into(), ..ContainerSpec::default() };
+//! let spec = Box::new(PodSpec { containers: vec![app], ..PodSpec::default() });
+//! let meta = PodMeta { name: "hello".into(), uid: "1".into(), ..PodMeta::default() };
+//!
+//! let mut node = Node::new(NodeConfig::default());
+//! node.handle(Instant::ZERO, Input::Applied { meta, spec });
+//!
+//! // The driver would now set up the pod's sandbox, and report the result as the next input.
+//! let mut actions = std::iter::from_fn(|| node.poll_action());
+//! assert!(actions.any(|action| matches!(action, Action::SetUp { .. })));
+//! ```
+//!
 //! This crate makes all pod lifecycle decisions and has no side effects: no clock, I/O, threads or async. A driver (the
 //! Linux agent, microcontroller firmware or the simulator) supplies inputs and the current time, and performs the
 //! actions:
