@@ -479,17 +479,10 @@ impl<'de: 'p, 'p> MapAccess<'de> for Fields<'de, 'p> {
 }
 
 /// A deserialization error message. The path is recorded separately.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 #[expect(clippy::box_collection, reason = "keeps the error pointer-sized at thousands of return sites")]
 struct ErrorMessage(Box<String>);
-
-impl Display for ErrorMessage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ErrorMessage {}
 
 impl de::Error for ErrorMessage {
     fn custom<T: Display>(message: T) -> Self {

@@ -1,7 +1,6 @@
 //! The USB Flashing Format, in which the boot ROM of an RP2350 accepts a flash image as a file on a USB drive.
 
-use std::fmt;
-
+use anyhow::{Result, ensure};
 use husk_mcu_wire::{Board, RP2350};
 
 const BLOCK_BYTES: usize = 512;
@@ -16,23 +15,9 @@ const HAS_FAMILY: u32 = 0x2000;
 const RP2350_FAMILY: u32 = 0xe48b_ff59;
 const RP2350_FLASH: usize = 0x1000_0000;
 
-/// A board, by name, that cannot be flashed with a UF2 file.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct UnsupportedBoard(&'static str);
-
-impl fmt::Display for UnsupportedBoard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} cannot be flashed with a UF2 file; use an output file that ends in .bin", self.0)
-    }
-}
-
-impl std::error::Error for UnsupportedBoard {}
-
 /// Converts a flash image to UF2. Erased pages are included, so that they replace the state of an earlier firmware.
-pub(super) fn encode(board: &Board, flash: &[u8]) -> Result<Vec<u8>, UnsupportedBoard> {
-    if *board != RP2350 {
-        return Err(UnsupportedBoard(board.name));
-    }
+pub(super) fn encode(board: &Board, flash: &[u8]) -> Result<Vec<u8>> {
+    ensure!(*board == RP2350, "{} cannot be flashed with a UF2 file; use an output file that ends in .bin", board.name);
 
     let pages = flash.chunks(PAGE_BYTES);
     let count = pages.len();
@@ -75,6 +60,6 @@ mod tests {
 
     #[test]
     fn other_boards_are_rejected() {
-        assert_eq!(encode(&NETDUINOPLUS2, &[0]), Err(UnsupportedBoard("netduinoplus2")));
+        assert!(encode(&NETDUINOPLUS2, &[0]).is_err_and(|error| error.to_string().starts_with("netduinoplus2 cannot")));
     }
 }
