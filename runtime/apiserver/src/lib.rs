@@ -80,6 +80,7 @@ pub mod internal {
     pub use husk_api::internal::object::Object;
 
     pub use crate::http::backup::{Backups, Claims, Existing, set_backups};
+    pub use crate::http::bind::listen;
     pub use crate::http::boards::add_board;
     pub use crate::http::exposition::{Exposition, Family, Sample};
     pub use crate::http::kubelet::device::{Restart, Restarter, set_restarter};

@@ -15,9 +15,8 @@ use husk_util::internal::{is_disk_fault, spare};
 
 use super::DaemonError;
 use crate::DaemonConfig;
+use crate::backup_format::AUTHORITY;
 
-/// Name of the file, in the data directory, with the key and the certificate of the node's authority.
-const AUTHORITY_FILE: &str = "authority.pem";
 /// Interval between attempts to create the Unix socket on a full or failing disk.
 const BIND_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -95,7 +94,7 @@ impl Listeners {
         objects: &Objects,
         network: &mut NetworkConfig,
     ) -> Result<Arc<Authority>, DaemonError> {
-        let path = data_dir.join(AUTHORITY_FILE);
+        let path = data_dir.join(AUTHORITY);
         let (authority, is_stored) =
             open_authority(&path).map_err(|error| DaemonError::Data { path: path.clone(), error })?;
         // The node performs TLS for `wasi:http`, so it has to trust the certificate on behalf of its pods.

@@ -24,7 +24,8 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-fn listen(address: SocketAddr, is_absent: bool) -> io::Result<TcpListener> {
+/// Binds a listening socket. With `is_absent`, no interface needs to have the address.
+pub fn listen(address: SocketAddr, is_absent: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, false)?;

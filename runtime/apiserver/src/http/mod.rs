@@ -3,7 +3,7 @@
 pub(crate) mod api;
 mod auth;
 pub(crate) mod backup;
-mod bind;
+pub(crate) mod bind;
 pub(crate) mod boards;
 mod body;
 mod compression;

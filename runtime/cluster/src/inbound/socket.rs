@@ -5,10 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rustix::net::sockopt;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 
-/// Length of the queue of connections that have not been accepted yet.
-const BACKLOG: u32 = 1024;
 /// Idle time after which TCP probes a peer, which may have disappeared while it followed a quiet log. It is longer than
 /// the interval of a metered tunnel's pings, so that the relay adds no traffic to them.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(240);
@@ -17,13 +15,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Binds a listening socket. The address `::` includes IPv4.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    if address.is_ipv6() {
-        sockopt::set_ipv6_v6only(&socket, false)?;
-    }
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
+    husk_apiserver::internal::listen(address, false)
 }
 
 /// Waits for the next connection, and returns it with the peer's address. Cancelling the call loses no connection.

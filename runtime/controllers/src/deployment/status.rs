@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::Rollout;
 use crate::kinds::DEPLOYMENT;
+use crate::status_draft::REPLICA_FAILURE;
 use crate::{Plan, Target, Write, json};
 
 const PROGRESSING: &str = "Progressing";
-const REPLICA_FAILURE: &str = "ReplicaFailure";
 const COMPLETE: &str = "NewReplicaSetAvailable";
 const PAUSED: &str = "DeploymentPaused";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
