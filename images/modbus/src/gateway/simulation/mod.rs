@@ -251,6 +251,7 @@ fn every_reading_is_right_or_reported_missing() {
     let mut world = site.world.borrow_mut();
     world.idle(600_000);
     assert_eq!(world.bridge.undelivered(), 0);
+    assert_eq!(world.bridge.dropped(), 0);
 
     let mut delivered = 0;
     for (number, run) in (0..).zip(&site.runs) {
