@@ -1,6 +1,5 @@
 //! Precedence of flags, environment variables and the configuration file, and the log format.
 
-
 use husk_test_support::husk::command;
 use husk_test_support::world::{World, shell};
 use serde_json::Value;
