@@ -43,10 +43,15 @@ pub struct Tutorial {
 }
 
 impl Tutorial {
-    /// Opens a page by its path in the repository. Its commands use the program and the environment of `husk`.
+    /// Opens a page by its path in the repository, or one section of it as `PATH#ANCHOR`.
+    ///
+    /// Its commands use the program and the environment of `husk`.
     pub fn open(page: &str, husk: &Command) -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the repository");
-        let blocks = parse(&fs::read_to_string(root.join(page)).expect("the page exists"));
+        let (path, heading) = page.split_once('#').unwrap_or((page, ""));
+        let text = fs::read_to_string(root.join(path)).expect("the page exists");
+        let blocks = parse(if heading.is_empty() { &text } else { section(&text, heading) });
+        assert!(!blocks.is_empty(), "{page} has no code blocks");
 
         let home = tempfile::tempdir().expect("a directory");
         for dir in ["bin", "checkout/target"] {
@@ -175,6 +180,18 @@ impl Drop for Tutorial {
             }
         }
     }
+}
+
+/// Returns the anchor that GitHub gives a heading.
+pub fn anchor(heading: &str) -> String {
+    let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    title.chars().filter(|char| char.is_alphanumeric() || matches!(char, '-' | '_')).collect()
+}
+
+/// Returns the second-level section of a page that has the anchor `wanted`, with its subsections.
+fn section<'a>(page: &'a str, wanted: &str) -> &'a str {
+    let is_wanted = |section: &&str| section.lines().next().is_some_and(|heading| anchor(heading) == wanted);
+    page.split("\n## ").skip(1).find(is_wanted).unwrap_or_else(|| panic!("the page has no section #{wanted}"))
 }
 
 /// Returns the fenced code blocks of a page.
