@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use husk_util::internal::FileVersion;
 use husk_engine::{Image, ImageError};
 
 /// Maximum number of remembered images.
@@ -14,17 +15,7 @@ const CAPACITY: usize = 16;
 /// timestamps, which is two seconds for FAT, could not be detected.
 const MIN_AGE: i64 = 3;
 
-static RECENT: Mutex<VecDeque<(FileVersion, Image)>> = Mutex::new(VecDeque::new());
-
-/// The metadata that differs after any change of a file.
-#[derive(PartialEq, Eq)]
-struct FileVersion {
-    path: PathBuf,
-    inode: (u64, u64),
-    size: u64,
-    changed: (i64, i64),
-    modified: (i64, i64),
-}
+static RECENT: Mutex<VecDeque<(PathBuf, FileVersion, Image)>> = Mutex::new(VecDeque::new());
 
 /// Returns the image at `path`. `open` is called unless the path is a file that has not changed since an earlier call.
 pub(crate) fn get_or_open(path: &Path, open: impl FnOnce() -> Result<Image, ImageError>) -> Result<Image, ImageError> {
@@ -39,22 +30,16 @@ fn get_or_open_at(
 ) -> Result<Image, ImageError> {
     let settled = path.metadata().ok().filter(|file| file.is_file() && file.ctime().max(file.mtime()) <= now - MIN_AGE);
     let Some(file) = settled else { return open() };
-    let version = FileVersion {
-        path: path.to_owned(),
-        inode: (file.dev(), file.ino()),
-        size: file.len(),
-        changed: (file.ctime(), file.ctime_nsec()),
-        modified: (file.mtime(), file.mtime_nsec()),
-    };
+    let version = FileVersion::of(&file);
     let recent = || RECENT.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some((_, image)) = recent().iter().find(|(known, _)| *known == version) {
+    if let Some((.., image)) = recent().iter().find(|(name, known, _)| name == path && *known == version) {
         return Ok(image.clone());
     }
     let image = open()?;
     let mut recent = recent();
-    recent.retain(|(known, _)| known.path != path);
+    recent.retain(|(name, ..)| name != path);
     recent.truncate(CAPACITY - 1);
-    recent.push_front((version, image.clone()));
+    recent.push_front((path.to_owned(), version, image.clone()));
     Ok(image)
 }
 

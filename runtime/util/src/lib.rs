@@ -6,6 +6,7 @@ mod block_cache;
 mod certificate_time;
 mod data_dir;
 mod disk_fault;
+mod file_version;
 mod heap;
 mod http;
 #[cfg(feature = "http-client")]
@@ -86,6 +87,7 @@ pub mod internal {
     pub use crate::backoff::Backoff;
     pub use crate::block_cache::CachingAllocator;
     pub use crate::disk_fault::{is_disk_fault, refuses_writes};
+    pub use crate::file_version::FileVersion;
     pub use crate::heap::trim_heap;
     pub use crate::http::{Tunnel, USER_AGENT, open_tunnel, percent_encode};
     pub use crate::inodes::{has_space, separate_inode};

@@ -15,6 +15,7 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use husk_util::internal::FileVersion;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -45,23 +46,8 @@ pub(crate) struct TerminationMessageFile {
     /// UID and GID of the guest, if it does not run as the agent's user.
     owner: Option<(u32, u32)>,
     /// Version of the file that a volume held when the container started. It is not this container's message.
-    initial_version: Option<Stamp>,
+    initial_version: Option<FileVersion>,
     pub(crate) is_in_volume: bool,
-}
-
-/// Identifies a version of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
-    device_and_inode: (u64, u64),
-    length: u64,
-    modified: (i64, i64),
-}
-
-impl Stamp {
-    fn from_metadata(metadata: &Metadata) -> Self {
-        let modified = (metadata.mtime(), metadata.mtime_nsec());
-        Self { device_and_inode: (metadata.dev(), metadata.ino()), length: metadata.len(), modified }
-    }
 }
 
 impl TerminationMessageFile {
@@ -131,7 +117,7 @@ impl TerminationMessageFile {
                 Err(error) => return Err(error.into()),
             }
         }
-        self.initial_version = self.open().map(|(_, metadata)| Stamp::from_metadata(&metadata));
+        self.initial_version = self.open().map(|(_, metadata)| FileVersion::of_content(&metadata));
         Ok(())
     }
 
@@ -154,7 +140,7 @@ impl TerminationMessageFile {
     pub(crate) fn read(mut self, root: &Root) -> Option<Vec<u8>> {
         self.host = root.locate(&self.host);
         let (mut file, metadata) = self.open()?;
-        if self.initial_version == Some(Stamp::from_metadata(&metadata)) {
+        if self.initial_version == Some(FileVersion::of_content(&metadata)) {
             return None;
         }
         file.seek(SeekFrom::Start(metadata.len().saturating_sub(MAX_BYTES))).ok()?;

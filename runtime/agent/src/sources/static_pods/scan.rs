@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use husk_util::internal::FileVersion;
 use husk_api::static_pod::{Identity, Source, StaticPod, problem};
 use husk_api::{Gates, Problem, static_pod as manifest};
 use husk_core::io::PodUid;
@@ -51,7 +52,7 @@ pub(super) struct ManifestDirs {
 /// The state of a file as it was last read.
 #[derive(Debug, Default)]
 struct KnownFile {
-    stamp: Option<Stamp>,
+    stamp: Option<FileVersion>,
     /// The pods of the file's last valid version.
     pods: Vec<StaticPod>,
     /// The other objects of the file's last valid version.
@@ -62,21 +63,6 @@ struct KnownFile {
     problems: Vec<Problem>,
     /// When the file was first found to be missing.
     gone_since: Option<Instant>,
-}
-
-/// Metadata that distinguishes versions of a file without reading it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
-    inode: (u64, u64),
-    length: u64,
-    modified: (i64, i64),
-}
-
-impl Stamp {
-    fn from_metadata(metadata: &Metadata) -> Self {
-        let modified = (metadata.mtime(), metadata.mtime_nsec());
-        Self { inode: (metadata.dev(), metadata.ino()), length: metadata.len(), modified }
-    }
 }
 
 impl KnownFile {
@@ -253,11 +239,9 @@ impl ManifestDirs {
             if !metadata.is_file() {
                 continue;
             }
-            let mut stamp = Stamp::from_metadata(&metadata);
-            if source.prefix == BUNDLE_PREFIX {
-                // The repair of a changed bit keeps the modification time.
-                stamp.modified = (metadata.ctime(), metadata.ctime_nsec());
-            }
+            // The repair of a changed bit in a bundle's file keeps the modification time.
+            let version_of = if source.prefix == BUNDLE_PREFIX { FileVersion::of } else { FileVersion::of_content };
+            let stamp = version_of(&metadata);
             let known = self.files.entry(name.clone()).or_default();
             known.gone_since = None;
             let file = name.to_string_lossy().into_owned();

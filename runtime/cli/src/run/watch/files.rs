@@ -2,29 +2,21 @@
 //! symlinks, and works on network file systems.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use husk_util::internal::FileVersion;
 
 use super::blocking;
 
 /// Interval between polls. A file must stay unchanged for this long before it is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The metadata that differs after any change of a file.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
-    inode: (u64, u64),
-    size: u64,
-    changed: (i64, i64),
-    modified: (i64, i64),
-}
-
 /// A set of paths, which need not exist.
 #[derive(Default)]
 pub(super) struct WatchedFiles {
     /// The result of the last poll for each path.
-    stamps: BTreeMap<PathBuf, Option<Stamp>>,
+    stamps: BTreeMap<PathBuf, Option<FileVersion>>,
     /// Whether a change has not been reported yet.
     is_changed: bool,
 }
@@ -58,12 +50,6 @@ impl WatchedFiles {
     }
 }
 
-fn stamp(path: &Path) -> Option<Stamp> {
-    let file = path.metadata().ok()?;
-    Some(Stamp {
-        inode: (file.dev(), file.ino()),
-        size: file.len(),
-        changed: (file.ctime(), file.ctime_nsec()),
-        modified: (file.mtime(), file.mtime_nsec()),
-    })
+fn stamp(path: &Path) -> Option<FileVersion> {
+    path.metadata().ok().as_ref().map(FileVersion::of)
 }
