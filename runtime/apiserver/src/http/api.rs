@@ -29,45 +29,36 @@ struct Inner {
     registry: Registry,
     backend: Arc<dyn Backend>,
     shutdown: watch::Sender<bool>,
+    parts: Parts,
+}
+
+/// The optional parts of the API, which the node adds after its creation.
+#[derive(Default)]
+pub(super) struct Parts {
     checks: OnceLock<Vec<Check>>,
     authority: OnceLock<Arc<Authority>>,
-    inspector: OnceLock<Arc<dyn Inspector>>,
-    backups: OnceLock<Arc<dyn Backups>>,
-    system_updates: OnceLock<Arc<dyn SystemUpdates>>,
-    uploads: OnceLock<Arc<dyn Uploads>>,
-    restarter: OnceLock<Restarter>,
-    boards: Boards,
-    local_access: LocalAccess,
+    pub(super) inspector: OnceLock<Arc<dyn Inspector>>,
+    pub(super) backups: OnceLock<Arc<dyn Backups>>,
+    pub(super) system_updates: OnceLock<Arc<dyn SystemUpdates>>,
+    pub(super) uploads: OnceLock<Arc<dyn Uploads>>,
+    pub(super) restarter: OnceLock<Restarter>,
+    pub(super) boards: Boards,
+    pub(super) local_access: LocalAccess,
     /// The credentials of the TLS listeners, for token reviews.
-    credentials: OnceLock<Vec<Arc<Credentials>>>,
+    pub(super) credentials: OnceLock<Vec<Arc<Credentials>>>,
 }
 
 impl Api {
     /// Creates the API over an object store and the backend that runs the pods.
     pub fn new(objects: Objects, backend: Arc<dyn Backend>, node_info: NodeInfo) -> Self {
         let registry = Registry::new(objects, node_info);
-        Self(Arc::new(Inner {
-            registry,
-            backend,
-            shutdown: watch::Sender::new(false),
-            checks: OnceLock::new(),
-            authority: OnceLock::new(),
-            inspector: OnceLock::new(),
-            backups: OnceLock::new(),
-            system_updates: OnceLock::new(),
-            uploads: OnceLock::new(),
-            restarter: OnceLock::new(),
-            boards: Boards::default(),
-            local_access: LocalAccess::default(),
-            credentials: OnceLock::new(),
-        }))
+        Self(Arc::new(Inner { registry, backend, shutdown: watch::Sender::new(false), parts: Parts::default() }))
     }
 
     /// Adds checks to the health endpoints. Only the first call has an effect.
     #[must_use]
     pub fn with_checks(self, checks: Vec<Check>) -> Self {
-        // Later calls are ignored.
-        let _ = self.0.checks.set(checks);
+        let _ = self.parts().checks.set(checks);
         self
     }
 
@@ -81,48 +72,24 @@ impl Api {
     /// Sets the authority that issues and verifies service account tokens. Only the first call has an effect.
     #[must_use]
     pub fn with_authority(self, authority: Arc<Authority>) -> Self {
-        let _ = self.0.authority.set(authority);
+        let _ = self.parts().authority.set(authority);
         self
     }
 
     /// Sets the source of the node's facts for the status page. Only the first call has an effect.
     #[must_use]
     pub fn with_inspector(self, inspector: Arc<dyn Inspector>) -> Self {
-        let _ = self.0.inspector.set(inspector);
+        let _ = self.parts().inspector.set(inspector);
         self
     }
 
     /// Serves `/husk/update`. Only the first call has an effect.
     pub fn set_system_updates(&self, updates: Arc<dyn SystemUpdates>) {
-        let _ = self.0.system_updates.set(updates);
+        let _ = self.parts().system_updates.set(updates);
     }
 
-    pub(crate) fn system_updates(&self) -> Option<&Arc<dyn SystemUpdates>> {
-        self.0.system_updates.get()
-    }
-
-    pub(crate) fn backups(&self) -> &OnceLock<Arc<dyn Backups>> {
-        &self.0.backups
-    }
-
-    pub(crate) fn uploads(&self) -> &OnceLock<Arc<dyn Uploads>> {
-        &self.0.uploads
-    }
-
-    pub(crate) fn boards(&self) -> &Boards {
-        &self.0.boards
-    }
-
-    pub(crate) fn local_access(&self) -> &LocalAccess {
-        &self.0.local_access
-    }
-
-    pub(crate) fn restarter(&self) -> &OnceLock<Restarter> {
-        &self.0.restarter
-    }
-
-    pub(crate) fn inspector(&self) -> Option<&Arc<dyn Inspector>> {
-        self.0.inspector.get()
+    pub(super) fn parts(&self) -> &Parts {
+        &self.0.parts
     }
 
     /// Maintains the built-in and the aggregated ClusterRoles, and in each namespace the ServiceAccount `default` and
@@ -134,20 +101,16 @@ impl Api {
     }
 
     pub(crate) fn authority(&self) -> Option<&Authority> {
-        self.0.authority.get().map(|authority| &**authority)
-    }
-
-    pub(crate) fn set_credentials(&self, credentials: Vec<Arc<Credentials>>) {
-        let _ = self.0.credentials.set(credentials);
+        self.parts().authority.get().map(|authority| &**authority)
     }
 
     /// Returns the token files of the TLS listeners.
     pub(crate) fn token_files(&self) -> impl Iterator<Item = &TokenFile> {
-        self.0.credentials.get().into_iter().flatten().filter_map(|credentials| credentials.tokens.as_ref())
+        self.parts().credentials.get().into_iter().flatten().filter_map(|credentials| credentials.tokens.as_ref())
     }
 
     pub(crate) fn checks(&self) -> &[Check] {
-        self.0.checks.get().map(Vec::as_slice).unwrap_or_default()
+        self.parts().checks.get().map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Returns the object store.

@@ -59,7 +59,7 @@ pub trait Backups: Send + Sync + 'static {
 
 /// Serves the two routes. Only the first call has an effect.
 pub fn set_backups(api: &Api, backups: Arc<dyn Backups>) {
-    let _ = api.backups().set(backups);
+    let _ = api.parts().backups.set(backups);
 }
 
 /// Streams a backup. The method is POST, so that the audit log has the request.
@@ -97,7 +97,7 @@ pub(crate) async fn restore(api: &Api, request: &mut Request<Incoming>) -> Resul
 
 /// Requires all rights on all resources. A rule for URLs is not enough, because a backup holds every Secret and key.
 async fn authorize(api: &Api) -> Result<Arc<dyn Backups>, ApiError> {
-    let backups = api.backups().get().ok_or_else(ApiError::no_such_path)?;
+    let backups = api.parts().backups.get().ok_or_else(ApiError::no_such_path)?;
     require_administrator(api).await?;
     Ok(backups.clone())
 }

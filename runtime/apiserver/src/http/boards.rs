@@ -25,7 +25,7 @@ impl Boards {
 
 /// Serves the API of a board through that of its gateway.
 pub fn add_board(gateway: &Api, board: Api) {
-    gateway.boards().lock().insert(board.node_info().node_name.clone(), board);
+    gateway.parts().boards.lock().insert(board.node_info().node_name.clone(), board);
 }
 
 /// Returns whether a path belongs to the boards.
@@ -38,11 +38,11 @@ pub(super) async fn serve(api: &Api, request: &mut Request<Incoming>) -> Result<
     let rest = request.uri().path()[PREFIX.len()..].trim_start_matches('/');
     let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
     if name.is_empty() {
-        return Ok(respond::json(200, &json!({"boards": Vec::from_iter(api.boards().lock().keys())})));
+        return Ok(respond::json(200, &json!({"boards": Vec::from_iter(api.parts().boards.lock().keys())})));
     }
 
     let missing = || ApiError::new(404, "NotFound", format!("there is no board {name:?}; see husk.microcontrollers"));
-    let board = api.boards().lock().get(name).cloned().ok_or_else(missing)?;
+    let board = api.parts().boards.lock().get(name).cloned().ok_or_else(missing)?;
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     *request.uri_mut() = format!("/{path}{query}").parse().map_err(|_| ApiError::no_such_path())?;
     Ok(Box::pin(board.handle_own(request)).await)

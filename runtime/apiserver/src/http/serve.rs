@@ -141,7 +141,7 @@ impl Listener {
 pub async fn serve_connections(api: Api, listeners: Vec<Listener>) {
     let mut tasks = JoinSet::new();
     let local = Limits::new(Sizes::LOCAL);
-    api.set_credentials(listeners.iter().filter_map(Listener::credentials).cloned().collect());
+    let _ = api.parts().credentials.set(listeners.iter().filter_map(Listener::credentials).cloned().collect());
     for listener in listeners {
         let limits = match &listener {
             Listener::Unix(_) | Listener::Tcp(_) => local.clone(),
@@ -152,7 +152,7 @@ pub async fn serve_connections(api: Api, listeners: Vec<Listener>) {
     }
     api.ended().await;
     while tasks.join_next().await.is_some() {}
-    api.local_access().join().await;
+    api.parts().local_access.join().await;
 }
 
 /// Serves one connection from within this process.

@@ -116,7 +116,7 @@ pub(crate) async fn serve(api: &Api, route: PageRoute, query: &Query) -> Result<
     let fields = match route {
         PageRoute::Page => return Ok(page(200)),
         PageRoute::Status => status(api, query.get("pod")).await?,
-        PageRoute::Diagnostics => api.inspector().ok_or_else(ApiError::no_such_path)?.files().await,
+        PageRoute::Diagnostics => api.parts().inspector.get().ok_or_else(ApiError::no_such_path)?.files().await,
     };
     Ok(respond::json(200, &Value::Object(fields)))
 }
@@ -142,7 +142,7 @@ pub(super) async fn status(api: &Api, pod: Option<&str>) -> Result<Map<String, V
         let error = (check.look)().await.err();
         checks.push(json!({"name": check.name, "error": error}));
     }
-    let mut fields = match api.inspector() {
+    let mut fields = match api.parts().inspector.get() {
         Some(inspector) => inspector.status(pod).await,
         None => Map::new(),
     };

@@ -34,7 +34,7 @@ pub trait SystemUpdates: Send + Sync + 'static {
 pub(crate) async fn serve(api: &Api, action: &str, request: &mut Request<Incoming>) -> Result<Response, ApiError> {
     let message =
         "this node is not a board with A/B slots; update it with its package manager, or flash a current image";
-    let updates = api.system_updates().ok_or_else(|| ApiError::new(404, "NotFound", message))?;
+    let updates = api.parts().system_updates.get().ok_or_else(|| ApiError::new(404, "NotFound", message))?;
     let status = |code: u16| -> Result<Response, ApiError> {
         let status = updates.status().ok_or_else(|| ApiError::internal("the update status is unreadable"))?;
         Ok(respond::json(code, &json!(status)))

@@ -73,7 +73,7 @@ pub trait Uploads: Send + Sync + 'static {
 
 /// Serves the two routes. Only the first call has an effect.
 pub fn set_uploads(api: &Api, uploads: Arc<dyn Uploads>) {
-    let _ = api.uploads().set(uploads);
+    let _ = api.parts().uploads.set(uploads);
 }
 
 /// Returns whether a request uploads a module for a pod or workload that the user may apply. Such a user can already
@@ -107,7 +107,7 @@ pub(crate) async fn serve(
     route: UploadRoute,
     request: &mut Request<Incoming>,
 ) -> Result<Response, ApiError> {
-    let uploads = api.uploads().get().ok_or_else(ApiError::no_such_path)?.clone();
+    let uploads = api.parts().uploads.get().ok_or_else(ApiError::no_such_path)?.clone();
     if request.method() != Method::POST {
         return Err(ApiError::method_not_allowed());
     }

@@ -9,7 +9,7 @@ use crate::http::read::{object_response, stored_response};
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::write_options::{patch_options, write_options};
-use crate::registry::{DeleteOptions, Patch, Stored};
+use crate::registry::{DeleteOptions, Patch, Stored, update};
 use crate::resource::Removal;
 use crate::status::ApiError;
 use crate::storage::{Shared, revision_of, set_revision};
@@ -37,14 +37,15 @@ pub(crate) async fn create(api: &Api, req: &ObjectRequest, body: Body) -> Result
 
 /// Handles `PUT`.
 pub(crate) async fn replace(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().put(req.target(), body.object()?, &write_options(req, "UpdateOptions")?).await?;
+    let written =
+        update::put(api.registry(), req.target(), body.object()?, &write_options(req, "UpdateOptions")?).await?;
     response(req, &written)
 }
 
 /// Handles `PATCH`.
 pub(crate) async fn patch(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
     let patch = read_patch(&body)?;
-    let written = api.registry().patch(req.target(), &patch, &patch_options(req, &patch)?).await?;
+    let written = update::patch(api.registry(), req.target(), &patch, &patch_options(req, &patch)?).await?;
     response(req, &written)
 }
 

@@ -17,7 +17,7 @@ mod priority_classes;
 mod replicas;
 mod scale;
 pub(crate) mod services;
-mod update;
+pub(crate) mod update;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -227,25 +227,6 @@ impl Registry {
         options: &'a WriteOptions,
     ) -> BoxFuture<'a, Result<Stored, ApiError>> {
         Box::pin(update::replace(self, target, object, options))
-    }
-
-    /// Replaces an object for a client. Some kinds are created if they do not exist, and some need a resource version.
-    pub(crate) async fn put(
-        &self,
-        target: ObjectRef<'_>,
-        object: RawObject,
-        options: &WriteOptions,
-    ) -> Result<Stored, ApiError> {
-        update::put(self, target, object, options).await
-    }
-
-    pub(crate) async fn patch(
-        &self,
-        target: ObjectRef<'_>,
-        patch: &Patch,
-        options: &WriteOptions,
-    ) -> Result<Stored, ApiError> {
-        update::patch(self, target, patch, options).await
     }
 
     /// Removes an object, or marks it as deleted if it has a grace period or finalizers.

@@ -45,8 +45,8 @@ pub(super) async fn replace(
     change(registry, target, options, &desired).await
 }
 
-/// Replaces an object for a client.
-pub(super) async fn put(
+/// Replaces an object for a client. Some kinds are created if they do not exist, and some need a resource version.
+pub(crate) async fn put(
     registry: &Registry,
     target: ObjectRef<'_>,
     decoded: RawObject,
@@ -74,7 +74,7 @@ pub(super) async fn put(
 }
 
 /// Patches an object. A server-side apply creates the object if it does not exist.
-pub(super) async fn patch(
+pub(crate) async fn patch(
     registry: &Registry,
     target: ObjectRef<'_>,
     patch: &Patch,

@@ -37,12 +37,12 @@ pub type Restarter = Box<dyn Fn(Restart) -> Result<(), String> + Send + Sync>;
 
 /// Serves `/restart` and `/reboot` to the cluster. Only the first call has an effect.
 pub fn set_restarter(api: &Api, restarter: Restarter) {
-    let _ = api.restarter().set(restarter);
+    let _ = api.parts().restarter.set(restarter);
 }
 
 impl Kubelet<'_> {
     pub(super) fn restart(&self, part: Restart) -> Result<Response, ApiError> {
-        let restarter = self.api.restarter().get().ok_or_else(ApiError::no_such_path)?;
+        let restarter = self.api.parts().restarter.get().ok_or_else(ApiError::no_such_path)?;
         restarter(part).map_err(|reason| ApiError::new(409, "Conflict", reason))?;
         Ok(respond::json(202, &json!({"kind": "Status", "apiVersion": "v1", "status": "Success"})))
     }

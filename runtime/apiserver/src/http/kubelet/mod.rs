@@ -133,7 +133,7 @@ impl Kubelet<'_> {
 
     /// Returns the persistent log of a board, which reaches back over restarts.
     async fn system_log(&self) -> Result<Response, ApiError> {
-        let files = self.api.inspector().ok_or_else(ApiError::no_such_path)?.files().await;
+        let files = self.api.parts().inspector.get().ok_or_else(ApiError::no_such_path)?.files().await;
         let text: String =
             ["data/messages.old", "data/messages"].iter().filter_map(|name| files.get(*name)?.as_str()).collect();
 

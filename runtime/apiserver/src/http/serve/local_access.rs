@@ -51,7 +51,7 @@ pub(super) fn handle(api: &Api, request: &Request<Incoming>) -> Option<Response>
     let port = request.uri().path().strip_prefix("/husk/local-access/")?.parse().ok()?;
     let authority = api.authority().filter(|_| request.method() == Method::POST)?;
 
-    let mut listeners = api.local_access().0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut listeners = api.parts().local_access.0.lock().unwrap_or_else(PoisonError::into_inner);
     Some(match listeners.open(api, authority, port) {
         Ok(port) => {
             respond::json(200, &json!({"port": port, "authority": authority.certificate(), "token": listeners.token}))
