@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use husk_util::internal::FileVersion;
 use husk_engine::{Image, ImageError};
+use husk_util::internal::FileVersion;
 
 /// Maximum number of remembered images.
 const CAPACITY: usize = 16;

@@ -1,8 +1,11 @@
 //! The `deletecollection` verb. Its response lists the deleted objects, so a long one is sent while they are deleted.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::http::api::Api;
 use crate::http::body::Body;
@@ -17,8 +20,10 @@ use crate::resource::Resource;
 use crate::status::{ApiError, api_error};
 use crate::storage::Snapshot;
 
-/// Minimum size in bytes of a part of the response. Only an error in the first part can set the status code.
+/// Size in bytes at which a part of the response is sent. Only an error in the first part can set the status code.
 const PART_BYTES: usize = 1 << 20;
+/// Time after which a smaller part is sent. A client that gives up before the first part would end the deletion.
+const PART_TIME: Duration = Duration::from_secs(10);
 
 /// A deletion in progress.
 struct Deletion {
@@ -69,9 +74,11 @@ pub(crate) async fn serve(api: &Api, req: &ObjectRequest, body: Body) -> Result<
 }
 
 impl Deletion {
-    /// Deletes objects and appends them to `json`, until the part is full or the list ends.
+    /// Deletes objects and appends them to `json`, until the part is due or the list ends.
     async fn next_part(&mut self, mut json: Vec<u8>) -> Result<Bytes, ApiError> {
+        let start = Instant::now();
         while json.len() < PART_BYTES
+            && (json.is_empty() || start.elapsed() < PART_TIME)
             && let Some(object) = self.remaining.next()
         {
             let object = object.map_err(|error| api_error(error, self.resource, ""))?;

@@ -2,11 +2,18 @@
 //! disruption budgets, and namespaces. The last tests cover events: pruning, rate limiting, and events in a deleted
 //! namespace.
 
-use husk_apiserver::{EventTimes, RESOURCES, Resource};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use husk_apiserver::{
+    EventTimes, Expected, Key, Memory, Page, RESOURCES, Resource, Scope, Shared, Storage, StorageError, Watch,
+};
 use husk_core::event::{Event, EventKind};
-use husk_test_support::async_wait::until;
+use husk_test_support::async_wait::{until, within};
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 use crate::it::client::{Client, MERGE};
 use crate::it::server::{Server, pod, shell_pod};
@@ -142,6 +149,60 @@ async fn a_collection_is_deleted_by_selector() {
     let status = client.delete(&format!("{maps}/b")).await.ok();
     assert_eq!((&status["status"], &status["details"]["name"]), (&json!("Success"), &json!("b")));
     assert_eq!(client.delete("/api/v1/namespaces").await.error().0, 405);
+    server.shut_down().await;
+}
+
+/// Storage in which each deletion needs a permit, and takes 20 virtual seconds.
+struct SlowDeletions(Memory, Arc<Semaphore>);
+
+#[async_trait]
+impl Storage for SlowDeletions {
+    fn revision(&self) -> u64 {
+        self.0.revision()
+    }
+
+    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
+        self.0.get(key).await
+    }
+
+    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
+        self.0.list(scope, after).await
+    }
+
+    async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
+        self.0.put(key, expected, object).await
+    }
+
+    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
+        self.1.acquire().await.expect("open").forget();
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(20)).await;
+        tokio::time::resume();
+
+        self.0.delete(key, revision).await
+    }
+
+    fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
+        self.0.watch(scope, since)
+    }
+}
+
+#[tokio::test]
+async fn slow_deletion_of_a_collection_responds_early_and_outlives_its_client() {
+    let permits = Arc::new(Semaphore::new(1));
+    let server = Server::with(SlowDeletions(Memory::default(), permits.clone())).await;
+    let client = server.client();
+    let maps = "/api/v1/namespaces/default/configmaps";
+    for name in ["a", "b", "c"] {
+        client.post(maps, &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}})).await.ok();
+    }
+
+    let request = hyper::Request::delete(maps).header("host", "localhost").body("".into()).expect("a request");
+    assert_eq!(within("a response", client.open(request)).await.status(), 200);
+
+    permits.add_permits(2);
+    let is_empty = async || client.get(maps).await.ok()["items"] == json!([]);
+    until("all are deleted", async || is_empty().await.then_some(())).await;
     server.shut_down().await;
 }
 

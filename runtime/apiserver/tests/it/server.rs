@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use husk_apiserver::{Api, Listener, Memory, NodeInfo, NodeReport, Objects, controllers, serve_connections};
+use husk_apiserver::{Api, Listener, Memory, NodeInfo, NodeReport, Objects, Storage, controllers, serve_connections};
 use husk_test_support::async_wait::{until, within};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -30,9 +30,9 @@ impl Server {
         Self::with(Memory::default()).await
     }
 
-    pub(crate) async fn with(memory: Memory) -> Self {
+    pub(crate) async fn with(storage: impl Storage + 'static) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let objects = Objects::new(Arc::new(memory)).with("events", Arc::new(Memory::default()));
+        let objects = Objects::new(Arc::new(storage)).with("events", Arc::new(Memory::default()));
         let processes = Arc::new(Processes::new(objects.clone()));
         let node_info = NodeInfo { node_name: NODE.into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
         let api = Api::new(objects.clone(), processes.clone(), node_info);

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_util::internal::FileVersion;
 use husk_api::static_pod::{Identity, Source, StaticPod, problem};
 use husk_api::{Gates, Problem, static_pod as manifest};
 use husk_core::io::PodUid;
+use husk_util::internal::FileVersion;
 use husk_util::internal::spare;
 
 use super::names::{self, is_manifest};
