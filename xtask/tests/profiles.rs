@@ -16,12 +16,11 @@ fn setting(profiles: &Value, profile: &str, package: &str, key: &str) -> String 
 fn shipped_binaries_are_fully_optimised() {
     let manifest: Table = toml::from_str(MANIFEST).expect("valid TOML");
     let profiles = &manifest["profile"];
-    assert_eq!(profiles["release"].get("package"), None, "every other profile would inherit the exceptions");
 
     for (profile, level, lto) in
         [("release", r#""s""#, r#""fat""#), ("dist", r#""s""#, r#""fat""#), ("board", r#""z""#, r#""fat""#)]
     {
-        for package in ["husk", "husk-apiserver", "tokio"] {
+        for package in ["husk", "husk-apiserver", "serde_json"] {
             assert_eq!(setting(profiles, profile, package, "opt-level"), level, "{package} in {profile}");
         }
         for (key, value) in [("lto", lto), ("codegen-units", "1"), ("panic", r#""abort""#), ("strip", "true")] {
@@ -35,7 +34,12 @@ fn engine_is_optimised_for_speed_except_on_boards() {
     let manifest: Table = toml::from_str(MANIFEST).expect("valid TOML");
     let profiles = &manifest["profile"];
 
-    for package in ["husk-engine", "husk-wasi", "wasmtime", "wasmtime-wasi-http", "wasmtime-wasi-io"] {
+    let packages = profiles["release"]["package"].as_table().expect("a table");
+    assert!(packages.contains_key("husk-engine") && packages.contains_key("wasmtime"));
+
+    for package in packages.keys() {
+        assert_eq!(setting(profiles, "release", package, "opt-level"), "3", "{package}");
+        assert_eq!(setting(profiles, "unoptimized", package, "opt-level"), "0", "{package}");
         assert_eq!(setting(profiles, "dist", package, "opt-level"), "3", "{package}");
         assert_eq!(setting(profiles, "board", package, "opt-level"), r#""z""#, "{package}");
     }
