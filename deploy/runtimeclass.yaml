@@ -26,7 +26,7 @@ scheduling:
   - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute}
   - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute}
 ---
-# Microcontrollers behind a gateway, which keep their pods while they are silent. See docs/guide/microcontroller-nodes.md.
+# Microcontrollers behind a gateway, which keep their pods while they are silent. See docs/guide/microcontrollers.md#behind-a-gateway.
 apiVersion: node.k8s.io/v1
 kind: RuntimeClass
 metadata:

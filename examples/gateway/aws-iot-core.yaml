@@ -1,5 +1,5 @@
 # A Modbus gateway for AWS IoT Core. It is tested against a mock, and has not been run against the service.
-# Replace the register map, and aws.example.com with your data endpoint. See docs/guide/clouds.md#aws-iot-core.
+# Replace the register map, and aws.example.com with your data endpoint. See docs/guide/protocols.md#aws-iot-core.
 #
 #   kubectl create secret generic cloud-tls --from-file=ca.crt --from-file=tls.crt --from-file=tls.key
 apiVersion: v1

@@ -1,5 +1,5 @@
 # A Modbus gateway for Azure IoT Hub. It is tested against a mock, and has not been run against the service.
-# Replace the register map, and azure.example.com with your hub's host name. See docs/guide/clouds.md#azure-iot-hub.
+# Replace the register map, and azure.example.com with your hub's host name. See docs/guide/protocols.md#azure-iot-hub.
 #
 #   kubectl create secret generic cloud-tls --from-file=ca.crt
 #   kubectl create secret generic cloud-login --from-file=token

@@ -1,5 +1,5 @@
 # A Modbus gateway for ThingsBoard. It is tested against a mock, and has not been run against the service.
-# Replace the register map, and thingsboard.example.com with your server. See docs/guide/clouds.md#thingsboard.
+# Replace the register map, and thingsboard.example.com with your server. See docs/guide/protocols.md#thingsboard.
 #
 #   kubectl create secret generic cloud-tls --from-file=ca.crt
 #   kubectl create secret generic cloud-login --from-file=token

@@ -1,5 +1,5 @@
 # One thermometer on each of two microcontrollers. The readings go through the gateway's mqtt-bridge to your broker.
-# See docs/guide/microcontroller-nodes.md.
+# See docs/guide/microcontrollers.md#behind-a-gateway.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: thermometer}

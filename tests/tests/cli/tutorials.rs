@@ -9,7 +9,7 @@ use husk_tests::tutorial::Tutorial;
 
 #[test]
 fn first_pod() {
-    let mut tutorial = Tutorial::open("docs/start/first-pod.md", &command());
+    let mut tutorial = Tutorial::open("docs/start/install.md#your-first-pod", &command());
     tutorial.show_on_failure("greeter/agent.log");
     tutorial.finish();
 }
@@ -22,7 +22,7 @@ fn rollout() {
         return;
     }
 
-    let mut tutorial = Tutorial::open("docs/tutorials/rollout.md", &command());
+    let mut tutorial = Tutorial::open("docs/guide/images.md#pushing-to-a-registry", &command());
     tutorial.provide("kubectl", &kubectl);
     tutorial.provide("docker-registry", &registry);
     tutorial.show_on_failure("rollout/agent.log");
@@ -31,7 +31,7 @@ fn rollout() {
 
 #[test]
 fn replace_device() {
-    let mut tutorial = Tutorial::open("docs/tutorials/replace-device.md", &command());
+    let mut tutorial = Tutorial::open("docs/guide/recovery.md#replacing-a-node-from-a-backup", &command());
     for device in ["old", "new"] {
         share_code_cache(&tutorial.path(&format!("replace/{device}")));
         tutorial.show_on_failure(&format!("replace/{device}.log"));
@@ -61,7 +61,7 @@ fn own_service() {
 
 #[test]
 fn first_manifests_print_what_their_pages_show() {
-    for page in ["README.md", "docs/guide/lifecycle.md"] {
+    for page in ["README.md", "docs/guide/workloads.md"] {
         let mut tutorial = Tutorial::open(page, &command());
         fs::write(tutorial.path("pod.yaml"), tutorial.jump_to("kind: Pod")).expect("written");
 
@@ -74,8 +74,8 @@ fn first_manifests_print_what_their_pages_show() {
 }
 
 #[test]
-fn deployment_of_the_lifecycle_guide() {
-    let mut tutorial = Tutorial::open("docs/guide/lifecycle.md", &command());
+fn deployment_of_the_workloads_guide() {
+    let mut tutorial = Tutorial::open("docs/guide/workloads.md", &command());
     share_code_cache(&tutorial.path("data"));
     tutorial.show_on_failure("agent.log");
     tutorial.execute("husk agent --data-dir data > agent.log 2>&1 & until husk get nodes; do sleep 1; done");

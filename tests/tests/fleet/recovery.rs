@@ -83,7 +83,7 @@ fn cross_signed_ca_recovers_a_node_that_missed_the_rotation() {
 
     fs::write(plane.dir().join("old-ca.crt"), old.certificate).expect("written");
     fs::write(plane.dir().join("old-ca.key"), old.key).expect("written");
-    let page = fs::read_to_string(root().join("docs/guide/cluster-recovery.md")).expect("the page exists");
+    let page = fs::read_to_string(root().join("docs/guide/recovery.md")).expect("the page exists");
     let recipe = page.split("```").find_map(|block| block.strip_prefix("sh\n").filter(|it| it.contains("old-ca.key")));
     run(Command::new("sh").current_dir(plane.dir()).args(["-ec", recipe.expect("a recipe")]));
 

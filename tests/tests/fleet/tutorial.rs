@@ -81,6 +81,6 @@ fn rollout() {
 
 #[test]
 fn replace_node() {
-    let Some(mut tutorial) = start("docs/tutorials/replace-node.md", &["spare"]) else { return };
+    let Some(mut tutorial) = start("docs/guide/recovery.md#replacing-a-node-of-a-cluster", &["new"]) else { return };
     tutorial.finish();
 }

@@ -58,7 +58,7 @@ const VARIABLES: &str = "\
 |---|---|---|
 | `HUSK_CONFIG` | none | The agent's configuration file, like `--config`. |
 | `HUSK_CONFINE` | `false` | Whether the agent [confines itself](../guide/security.md#confinement), like `--confine`. |
-| `HUSK_EXIT_ON_DISK_FAILURE` | none | The uptime after which a failed disk [ends the agent with 74](disk-failures.md#rebooting-a-host), like `--exit-on-disk-failure`. |
+| `HUSK_EXIT_ON_DISK_FAILURE` | none | The uptime after which a failed disk [ends the agent with 74](../guide/recovery.md#rebooting-a-host), like `--exit-on-disk-failure`. |
 | `HUSK_DATA_DIR` | `husk.dataDir` | The data directory, like `--data-dir`. |
 | `HUSK_SOCKET` | `husk.socket` | The API's socket for the agent and its clients, like `--socket`. |
 | `HUSK_LOG` | `info` | Log filter of the agent and the relay, such as `info,husk_engine=debug`. |

@@ -1,4 +1,4 @@
-//! The deliberate differences from the kubelet. `docs/reference/kubelet-differences.md` has the reason for each name.
+//! The deliberate differences from the kubelet. `docs/reference/api.md` has the reason for each name.
 
 use super::compare::{Delay, FOREVER, Field, Mismatch, Series, TOLERANCE, are_close};
 use super::queries::PostStart;

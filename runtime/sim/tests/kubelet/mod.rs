@@ -51,8 +51,9 @@ fn recorded_pods_agree() {
 
 #[test]
 fn manual_lists_every_difference() {
-    let page = include_str!("../../../../docs/reference/kubelet-differences.md");
-    let listed: BTreeSet<_> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    let page = include_str!("../../../../docs/reference/api.md");
+    let (_, tables) = page.split_once("## Differences from the kubelet").expect("the section exists");
+    let listed: BTreeSet<_> = tables.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
 
     assert_eq!(listed, RULES.iter().map(|(name, _)| *name).collect());
 }

@@ -60,7 +60,7 @@ fn start_tutorial_board(tutorial: &Tutorial) -> Board {
 /// Follows the tutorial, and cuts the power after the commit.
 #[test]
 fn delta_is_staged_tried_and_committed() {
-    let mut tutorial = Tutorial::open("docs/tutorials/staged-update.md", &husk_test_support::husk::command());
+    let mut tutorial = Tutorial::open("docs/guide/updates.md#a-walk-through", &husk_test_support::husk::command());
     tutorial.skip("cargo xtask boards");
     let mut board = start_tutorial_board(&tutorial);
     let before = board.wait_until_ready("shell-husk");

@@ -1,13 +1,12 @@
 //! Tests the status page in Chromium, in a network namespace from which no packet can leave.
 //!
-//! The steps are in `tests/browser/status_page.js`. The screenshots are written to `target/tmp/status-page`, and with
-//! `HUSK_UPDATE_DOCS=1` also to `docs/guide/status-page.png`.
+//! The steps are in `tests/browser/status_page.js`. The screenshots are written to `target/tmp/status-page`.
 
 use std::fs;
 
-use husk_test_support::chromium::{Chromium, screenshots};
+use husk_test_support::chromium::Chromium;
+use husk_test_support::namespace;
 use husk_test_support::world::World;
-use husk_test_support::{husk, namespace};
 use serde_json::json;
 
 /// Address of the listener without authentication.
@@ -49,14 +48,8 @@ fn status_page_works_in_chromium() {
         return;
     }
     let world = start_agent();
-    let updates_docs = std::env::var_os("HUSK_UPDATE_DOCS").is_some();
-    // For the README, the test waits until the charts are filled.
-    let settings = json!({"plainUrl": format!("http://{PLAIN}"), "samples": if updates_docs { 11 } else { 1 }});
+    let settings = json!({"plainUrl": format!("http://{PLAIN}"), "samples": 1});
     if let Err(error) = chromium.run("status_page.js", &world.path("kubeconfig"), settings) {
         panic!("{error}\nThe agent's log:\n{}", world.log());
-    }
-    if updates_docs {
-        fs::copy(screenshots().join("desktop-overview.png"), husk::root().join("docs/guide/status-page.png"))
-            .expect("copied");
     }
 }
