@@ -84,6 +84,7 @@ impl Registry {
         object: Value,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
-        self.patch(target, &Patch::Apply { object, duplicates: Vec::new() }, options).await.map(Stored::decode)
+        let patch = Patch::Apply { object, duplicates: Vec::new() };
+        crate::registry::update::patch(self, target, &patch, options).await.map(Stored::decode)
     }
 }
