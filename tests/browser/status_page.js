@@ -1,7 +1,6 @@
 // Uses the status page of a running agent, which tests/system/tests/browser/mod.rs starts.
 //
-// The kubeconfig has the role `view`. The script creates its pods through `settings.plainUrl`, which needs no token. It
-// takes the screenshots when the node has `settings.samples` usage samples.
+// The kubeconfig has the role `view`. The script creates its pods through `settings.plainUrl`, which needs no token.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -204,7 +203,7 @@ await createPod("flow-meter", "echo polling the meter; sleep 2; echo error: no r
 await withBrowser(async (browser) => {
   const phone = await openPage(browser, PHONE);
   await signsInOnAPhone(phone);
-  await until("usage samples", async () => (await api("GET", "/ui/status")).usage.points.length >= settings.samples);
+  await until("usage samples", async () => (await api("GET", "/ui/status")).usage.points.length > 0);
   await showsTheNode(phone);
   await screenshot(phone, "phone-overview");
 

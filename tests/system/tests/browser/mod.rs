@@ -48,7 +48,7 @@ fn status_page_works_in_chromium() {
         return;
     }
     let world = start_agent();
-    let settings = json!({"plainUrl": format!("http://{PLAIN}"), "samples": 1});
+    let settings = json!({"plainUrl": format!("http://{PLAIN}")});
     if let Err(error) = chromium.run("status_page.js", &world.path("kubeconfig"), settings) {
         panic!("{error}\nThe agent's log:\n{}", world.log());
     }
