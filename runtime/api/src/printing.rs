@@ -106,7 +106,7 @@ impl ContainerSummary {
                 self.sidecar_restarts.count(container);
             }
             let state = container.state.clone().unwrap_or_default();
-            if state.terminated.as_ref().is_some_and(|end| end.exit_code == 0) {
+            if state.terminated.as_ref().is_some_and(is_success) {
                 continue;
             }
             if container.started == Some(true) && is_sidecar {
@@ -140,7 +140,7 @@ impl ContainerSummary {
                     if word != "Completed" || !any_failed {
                         self.status = word;
                     }
-                    any_failed |= end.exit_code != 0;
+                    any_failed |= !is_success(&end);
                 }
                 (None, None) if container.ready && state.running.is_some() => {
                     any_running = true;
@@ -154,6 +154,11 @@ impl ContainerSummary {
             self.status = if has_true(status, "Ready") { "Running" } else { "NotReady" }.into();
         }
     }
+}
+
+/// Returns whether a container finished its work. One that the node interrupted may also exit with 0.
+fn is_success(end: &k8s::ContainerStateTerminated) -> bool {
+    end.exit_code == 0 && end.reason.as_deref() != Some(husk_core::reasons::TERMINATED)
 }
 
 #[derive(Clone, Default)]

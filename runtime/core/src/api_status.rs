@@ -151,7 +151,7 @@ fn set_probed(status: &mut PodStatus, input: StatusInput<'_>) {
             status.ready = match &status.state {
                 // The kubelet never reports an ephemeral container as ready.
                 _ if kind == ContainerKind::Ephemeral => false,
-                ContainerState::Terminated(end) => init && !spec.is_sidecar() && end.exit_code == 0,
+                ContainerState::Terminated(end) => init && !spec.is_sidecar() && end.is_success(),
                 _ if init && !spec.is_sidecar() => false,
                 _ => status.started && probe_passes(verdicts.readiness, spec.readiness_probe.is_some()),
             };
@@ -333,8 +333,7 @@ impl Generator<'_> {
         status: &mut ContainerStatus,
     ) {
         let Some(failure) = self.input.start_failures.iter().find(|f| f.container == spec.name) else { return };
-        let done =
-            kind == ContainerKind::Init && newest.is_some_and(|i| i.state == InstanceState::Exited && i.exit_code == 0);
+        let done = kind == ContainerKind::Init && newest.and_then(terminated).is_some_and(|end| end.is_success());
         let policy = self.input.spec.restart_policy;
         if done || !restart::should_start(spec, policy, self.input.deleting, newest) {
             return;

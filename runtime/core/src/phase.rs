@@ -66,7 +66,7 @@ impl Init {
                 Stage::Unknown | Stage::Waiting | Stage::Running { .. } => init.pending = true,
                 Stage::Ended(last_exit) | Stage::WaitingAgain(last_exit) => {
                     init.failed |=
-                        last_exit.exit_code != 0 && !may_restart(container, input.spec.restart_policy, last_exit);
+                        !last_exit.is_success() && !may_restart(container, input.spec.restart_policy, last_exit);
                 }
             }
         }
@@ -119,7 +119,7 @@ impl Containers {
                 Stage::Running { .. } => all.running = true,
                 Stage::Ended(last_exit) | Stage::WaitingAgain(last_exit) => {
                     all.stopped = true;
-                    all.failed |= last_exit.exit_code != 0 || matches!(stage, Stage::WaitingAgain(_));
+                    all.failed |= !last_exit.is_success() || matches!(stage, Stage::WaitingAgain(_));
                     all.restartable |= may_restart(app, input.spec.restart_policy, last_exit);
                 }
             }
@@ -155,4 +155,5 @@ impl<'a> Stage<'a> {
 fn may_restart(container: &ContainerSpec, pod: RestartPolicy, last_exit: &Terminated) -> bool {
     last_exit.reason == reasons::RESTARTING_ALL_CONTAINERS
         || restart::should_restart_after_exit(container, pod, last_exit.exit_code)
+        || (!last_exit.is_success() && restart::should_restart_on_failure(container, pod))
 }

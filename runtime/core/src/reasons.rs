@@ -126,7 +126,7 @@ pub const SCHEDULING_GATED_MESSAGE: &str = "Scheduling is blocked due to non-emp
 
 /// Pod reason: the pod was evicted for node pressure or for exceeding a limit (RES-09).
 pub const EVICTED: &str = "Evicted";
-/// Pod reason: the node shut down (TERM-10).
+/// Pod reason: the node shut down (TERM-10). Terminated reason: the node interrupted a container, which exited with 0.
 pub const TERMINATED: &str = "Terminated";
 /// Message for `Terminated`.
 pub const TERMINATED_MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";

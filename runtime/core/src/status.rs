@@ -181,3 +181,10 @@ pub struct Terminated {
     /// `containerID`.
     pub container_id: String,
 }
+
+impl Terminated {
+    /// Returns true if the container finished its work. One that the node interrupted may also exit with 0.
+    pub(crate) fn is_success(&self) -> bool {
+        self.exit_code == 0 && self.reason != crate::reasons::TERMINATED
+    }
+}

@@ -149,7 +149,7 @@ fn has_been_initialized(spec: &PodSpec, status: &PodStatus) -> bool {
         Some(container) if container.is_sidecar() => {
             matches!(last.state, ContainerState::Running { .. }) && last.started
         }
-        Some(_) => terminated_state(last).into_iter().chain(&last.last_state).any(|end| end.exit_code == 0),
+        Some(_) => terminated_state(last).into_iter().chain(&last.last_state).any(Terminated::is_success),
         None => false,
     }
 }

@@ -4,6 +4,7 @@
 //! pods. [`InvariantChecker::check_all`] checks every pod and runs periodically.
 
 mod actions;
+mod interruption;
 mod model;
 mod post_start;
 mod status;

@@ -32,6 +32,12 @@ impl Pod {
         self.delete(grace_seconds, context);
     }
 
+    /// Sets the `DisruptionTarget` condition of a pod that fails because the node interrupted it (TERM-10, TERM-11).
+    pub(super) fn mark_interrupted(&mut self, context: &mut SyncContext<'_>) {
+        let message = "The node interrupted the pod, whose restart policy does not let it resume".into();
+        self.set_condition(self.disruption_target(Disruption::TerminationByKubelet, message), context);
+    }
+
     /// Terminates the pod on the node's behalf. The object remains, in phase Failed.
     ///
     /// If the pod is already terminating, only its grace period is shortened (edge case 19).

@@ -223,6 +223,7 @@ impl Pod {
             self.ending.as_ref().is_some_and(|termination| termination.cause == Cause::DeadlineExceeded);
         let reason = match outcome.reason() {
             reasons::ERROR if past_deadline && stopped_for == Some(StopReason::PodEnds) => reasons::DEADLINE_EXCEEDED,
+            _ if outcome.exit_code() == 0 && stopped_for == Some(StopReason::Interrupted) => reasons::TERMINATED,
             reason => reason,
         };
         slot.state = SlotState::Idle;

@@ -63,6 +63,7 @@ impl Pod {
         // Publish how the containers exited before their instances are dropped.
         self.report(context);
         if fails {
+            self.mark_interrupted(context);
             self.start_termination(Cause::Finished, context);
         } else if is_resumable && interruption == Interruption::Reboot {
             self.forget_init_containers();
@@ -100,8 +101,7 @@ impl Pod {
 
     /// Returns true if no app container will run again, or an interrupted init container must not run again.
     fn has_nothing_to_resume(&self) -> bool {
-        let init_failed =
-            |slot: &Slot| slot.kind == ContainerKind::Init && self.interrupted(slot).is_some() && !self.restarts(slot);
+        let init_failed = |slot: &Slot| slot.kind == ContainerKind::Init && self.was_cut_short(slot);
         !self.restart_all
             && !actions::restart_all_wanted(&self.spec, &self.runtime, &self.status)
             && (self.all_app_containers_finished() || self.slots.iter().any(init_failed))
@@ -110,6 +110,11 @@ impl Pod {
     /// Returns the newest instance of a container if it was interrupted by an agent restart or a reboot.
     pub(super) fn interrupted(&self, slot: &Slot) -> Option<&Instance> {
         self.runtime.newest(&slot.name).filter(|newest| newest.stopped_for == Some(StopReason::Interrupted))
+    }
+
+    /// Returns true if an init or app container was interrupted and does not run again, which fails the pod.
+    pub(super) fn was_cut_short(&self, slot: &Slot) -> bool {
+        slot.kind != ContainerKind::Ephemeral && self.interrupted(slot).is_some() && !self.restarts(slot)
     }
 
     /// Returns true if policy or rules start the container again after its newest instance.

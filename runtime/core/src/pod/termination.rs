@@ -157,6 +157,9 @@ impl Pod {
             let message = reasons::DEADLINE_EXCEEDED_MESSAGE;
             self.event(context, None, EventKind::Normal, reasons::DEADLINE_EXCEEDED, message);
         }
+        if cause == Cause::Finished && self.slots.iter().any(|slot| self.was_cut_short(slot)) {
+            self.mark_interrupted(context);
+        }
         self.ending = Some(Termination { cause });
         self.restart_all = false;
         self.stop_containers(StopReason::PodEnds, context);

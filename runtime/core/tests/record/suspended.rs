@@ -6,8 +6,8 @@ use husk_core::Input;
 use husk_core::io::{Outcome, PodUid};
 use husk_core::node::NodeConfig;
 use husk_core::spec::RestartPolicy::{Always, Never, OnFailure};
-use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
-use husk_core::status::Phase;
+use husk_core::spec::{ContainerSpec, PodSpec, SYSTEM_CRITICAL_PRIORITY};
+use husk_core::status::{ConditionStatus, Phase};
 
 use crate::record::{RESTART_AND_REBOOT, app};
 use crate::world::{OnSignal, Script, World, container, exits, pod, secs, sidecar};
@@ -56,6 +56,75 @@ fn suspension_does_not_rerun_a_never_container() {
         world.interrupt(after, 1.0);
         world.run_for(10.0);
         assert_eq!((world.phase(), world.starts("a0").len()), (Phase::Failed, 1));
+    }
+}
+
+fn assert_disrupted(world: &World) {
+    assert_eq!((world.phase(), &*world.condition("DisruptionTarget").reason), (Phase::Failed, "TerminationByKubelet"));
+}
+
+// spec: TERM-10, TERM-11, COND-06
+#[test]
+fn interrupted_work_is_a_disruption() {
+    let as_init = pod(Never, vec![container("a0")], vec![container("a1")]);
+    let with_sidecar = pod(Never, vec![sidecar("s0")], vec![container("a0")]);
+    let once = ContainerSpec { restart_policy: Some(Never), ..container("a0") };
+    let with_survivor = pod(OnFailure, vec![], vec![once, container("a1")]);
+
+    for spec in [app(Never), as_init, with_sidecar, with_survivor] {
+        for after in RESTART_AND_REBOOT {
+            for code in [Some(0), Some(143), None] {
+                let scripts = [("a0", exits_on_signal(1, code.unwrap_or(0))), ("a1", exits(20, 0))];
+                let mut world = World::with(spec.clone(), &scripts);
+                world.run_until(10.0);
+                if code.is_some() {
+                    suspend(&mut world);
+                    world.run_for(2.0);
+                }
+
+                for _ in 0..2 {
+                    world.interrupt(after, 1.0);
+                    world.run_for(30.0);
+                    assert_disrupted(&world);
+                    assert_eq!((world.terminated("a0").exit_code, world.starts("a0").len()), (code.unwrap_or(137), 1));
+                }
+            }
+        }
+    }
+}
+
+// spec: TERM-10, INIT-04
+#[test]
+fn interrupted_init_container_does_not_initialize() {
+    for after in RESTART_AND_REBOOT {
+        for policy in [Always, OnFailure, Never] {
+            let spec = pod(policy, vec![container("i0")], vec![container("a0")]);
+            let mut world = World::with(spec, &[("i0", exits_on_signal(1, 0))]);
+            world.run_until(10.0);
+            suspend(&mut world);
+            world.run_for(2.0);
+            assert_eq!(world.condition("Initialized").status, ConditionStatus::False);
+
+            world.interrupt(after, 1.0);
+            world.run_for(10.0);
+            assert_eq!(world.condition("Initialized").status, ConditionStatus::False);
+            assert_eq!((world.is_running("i0"), world.starts("a0").len()), (policy != Never, 0));
+        }
+    }
+}
+
+// spec: TERM-10, SIDE-06
+#[test]
+fn finished_work_is_not_disrupted() {
+    for (code, phase) in [(0, Phase::Succeeded), (1, Phase::Failed)] {
+        let spec = pod(Never, vec![sidecar("s0")], vec![container("a0")]);
+        let mut world = World::with(spec, &[("s0", exits_on_signal(20, 0)), ("a0", exits(5, code))]);
+        world.run_until(10.0);
+        suspend(&mut world);
+        world.interrupt(RESTART_AND_REBOOT[1], 1.0);
+        world.run_for(30.0);
+
+        assert_eq!((world.phase(), world.condition_of("u1", "DisruptionTarget")), (phase, None));
     }
 }
 

@@ -116,10 +116,14 @@ impl PodModel {
                 self.forgotten = true;
             }
             Action::Record { event } => {
+                let is_suspension = self.suspended && !self.deletion_requested && !self.terminated_by_node;
                 if let Some(container) = event.container().and_then(|name| self.container(name)) {
                     match &*event.reason {
                         "Started" => container.started_at = Some(now),
-                        "Killing" => container.stopping = true,
+                        "Killing" => {
+                            container.stopping = true;
+                            container.interrupted = is_suspension && !container.has_stop_cause;
+                        }
                         _ => {}
                     }
                 }
@@ -206,6 +210,7 @@ impl PodModel {
             rule!(again, now, "restart policies are honoured", "{at:?} after exit code {code}");
         }
         (container.started_at, container.stopping) = (None, false);
+        container.interrupted = false;
         (container.alive, container.pulled, container.ended, container.may_rerun) =
             (Some(at.attempt), None, None, false);
         Ok(())

@@ -127,6 +127,8 @@ pub(super) struct ContainerModel {
     pub(super) started_at: Option<Instant>,
     /// The current instance has had its `Killing` event.
     pub(super) stopping: bool,
+    /// The newest instance was stopped for a suspension, or was lost with the agent.
+    pub(super) interrupted: bool,
     pub(super) signalled: Option<Instant>,
     pub(super) killed: bool,
     /// The core may have a reason to stop this instance.
@@ -321,6 +323,7 @@ impl PodModel {
             let once = container.role == Role::App && policy == RestartPolicy::Never && !container.may_rerun;
             let ended = if ran { Some(reasons::EXIT_CODE_UNKNOWN) } else { container.ended };
             let is_final = once && ended.is_some() && !container.has_stop_cause && !self.restart_all;
+            container.interrupted |= ran && !container.stopping && !container.killed;
             container.reset();
             container.lost = ran && container.role == Role::Sidecar;
             container.may_rerun = !is_final;

@@ -18,6 +18,7 @@ impl PodModel {
         self.check_phase(now, status)?;
         self.check_containers(now, status)?;
         self.check_ready(now, status)?;
+        self.check_interruptions(now, status)?;
         rule!(
             status.observed_generation <= self.generation + 1,
             now,
@@ -66,10 +67,11 @@ impl PodModel {
         for container in self.containers.iter_mut().filter(|container| container.role != Role::Ephemeral) {
             (container.has_stop_cause, container.may_rerun, container.ever_started) = (true, true, false);
             container.ended = None;
+            container.interrupted = false;
         }
     }
 
-    fn is_true(&self, kind: &str) -> bool {
+    pub(super) fn is_true(&self, kind: &str) -> bool {
         self.conditions.iter().any(|(known, status, _)| known == kind && *status == ConditionStatus::True)
     }
 

@@ -82,7 +82,8 @@ impl Rng {
             facts.push(Fact { at: self.time(seconds), what });
         }
         if self.one_in(8) {
-            let grace = self.span_up_to(100);
+            // Without a grace period, the pods are suspended.
+            let grace = if self.one_in(2) { HumanDuration::secs(0) } else { self.span_up_to(100) };
             let critical = HumanDuration::secs(grace.0.as_secs() / 3);
             facts.push(Fact { at: self.time(seconds), what: What::ShutDown { grace, critical } });
         }
