@@ -2,6 +2,7 @@
 
 mod board;
 pub mod go_json;
+pub mod keys;
 pub mod modules;
 pub mod node_marks;
 pub mod object;

@@ -82,7 +82,7 @@ pub fn problem(key: &str, value: &str) -> Option<&'static str> {
     }
 }
 
-fn is_off(value: &str) -> bool {
+pub(super) fn is_off(value: &str) -> bool {
     value == "false" || parse_signed(value).is_ok_and(|span| span.is_zero())
 }
 

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use serde_json::Value as Json;
 
 use crate::check::{check_object, field_problem};
+use crate::internal::keys;
 use crate::k8s::{Pod, PodTemplateSpec};
 use crate::schema::{Runner, Struct, all_kinds};
 use crate::strict::{self, Finding, Findings};
@@ -200,6 +201,11 @@ impl<'a> Reader<'a> {
                 warnings.extend(warnings.iter().all(|known| known.path != warning.path).then_some(warning));
             }
         }
+
+        for keys::Warning { field, message } in keys::warnings(&entry.written.json, None) {
+            warnings.push(entry.written.problem(file, &field, message));
+        }
+
         manifest.errors.append(&mut errors);
         manifest.warnings.append(&mut warnings);
         entry

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::{Driver, TaskResult};
 use crate::job::job_name;
+use crate::pod::annotations::ignored_keys;
 use crate::pod::directory::{pod_dir, remove};
 use crate::pod::sandbox::Sandbox;
 use crate::pod::upkeep::{self, RefreshTarget, Updating};
@@ -75,7 +76,9 @@ impl Driver {
                 }
 
                 let address = || reserved.map_or_else(|| addresses.allocate().map(Arc::new), Ok);
-                let resolv_conf = network.resolv_conf(&object.to_pod());
+                let whole = object.to_pod();
+                history.warnings.append(&mut ignored_keys(&whole));
+                let resolv_conf = network.resolv_conf(&whole);
                 (
                     Sandbox::create(&object, images, &deps, address, &resolv_conf, &dir, &mut history).map(Arc::new),
                     history,

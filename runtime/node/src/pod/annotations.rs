@@ -2,13 +2,25 @@
 
 use std::sync::Weak;
 
-use husk_engine::internal::Conventions;
+use husk_api::internal::keys;
+use husk_engine::internal::{Conventions, Warning};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::preflight::PreflightError;
 use super::tls_volumes;
 use crate::host::peripherals;
 use crate::net::{server, tls, udp};
+
+/// Returns the events about a pod's unknown and misplaced `husk.dev/` keys. A cluster's API server accepts them all.
+pub(crate) fn ignored_keys(pod: &Pod) -> Vec<Warning> {
+    let maps = pod.metadata.annotations.iter().chain(&pod.metadata.labels);
+    if !maps.flatten().any(|(key, _)| keys::is_for_husk(key)) {
+        return Vec::new();
+    }
+
+    let found = keys::warnings(&serde_json::to_value(pod).unwrap_or_default(), None);
+    found.iter().map(|it| Warning { reason: "IgnoredKey", message: format!("{} {}", it.field, it.message) }).collect()
+}
 
 /// Returns the errors in a pod's annotations that would keep a container from starting on any node, and those in
 /// the terms of its trial.

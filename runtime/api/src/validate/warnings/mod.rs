@@ -13,6 +13,7 @@ use std::fmt;
 use serde_json::Value;
 
 use crate::amount;
+use crate::internal::keys;
 use crate::untyped::{items, text};
 
 /// Maximum number of warnings about one object.
@@ -24,10 +25,12 @@ const MAX_QUOTED: usize = 253;
 
 /// Returns the warnings about a create, or about an update of `old`. The object must have its defaults.
 pub fn for_write(object: &Value, old: Option<&Value>) -> Vec<String> {
-    check(object, old).texts
+    let mut texts = check(object, old).texts;
+    texts.extend(keys::warnings(object, old).iter().map(|it| format!("{}: {}", it.field, it.message)));
+    texts
 }
 
-/// Like [`for_write`], with the path of each warning. Most objects have none, so the first pass builds no paths.
+/// Returns upstream's warnings, each with its path. Most objects have none, so the first pass builds no paths.
 pub(crate) fn check(value: &Value, old: Option<&Value>) -> Warnings {
     let trial = kinds::check(Field { path: None, value }, old);
     if trial.texts.is_empty() { trial } else { kinds::check(Field { path: Some(String::new()), value }, old) }

@@ -1,0 +1,136 @@
+//! Warnings about `husk.dev/` keys that are unknown, or that have no effect where they are.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+use serde_json::Value;
+
+use self::table::{KEYS, Place};
+use super::trial::{self, TRIAL};
+use crate::object::template_path;
+use crate::suggest::nearest;
+use crate::untyped::{items, text};
+use crate::view;
+
+const DOMAIN: &str = "husk.dev";
+/// Maximum number of warnings about one object.
+const MAX_WARNINGS: usize = 20;
+
+/// A key that has no effect.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// The path of the key, such as `metadata.annotations[husk.dev/trail]`.
+    pub field: String,
+    /// The cause and the remedy.
+    pub message: String,
+}
+
+/// The map in which a key is.
+#[derive(Clone, Copy)]
+enum Site<'a> {
+    /// The annotations of a pod or a template, which has this spec.
+    Pod(&'a Value),
+    NodeAnnotations,
+    OtherAnnotations,
+    Labels,
+}
+
+/// Returns whether a key is under `husk.dev/`, or under a misspelling of that.
+pub fn is_for_husk(key: &str) -> bool {
+    key.split_once('/').is_some_and(|(domain, name)| {
+        let is_similar = || domain.split('.').next() == Some("husk") || nearest(domain, [DOMAIN].into_iter()).is_some();
+        domain == DOMAIN || (place(name).is_some() && is_similar())
+    })
+}
+
+/// Returns the warnings about an object, which replaces `old` if there is one.
+pub fn warnings(object: &Value, old: Option<&Value>) -> Vec<Warning> {
+    let kind = text(&object["kind"]);
+    let template = template_path(kind).or((kind == "Pod").then_some(""));
+    let home = join(template.unwrap_or_default(), "metadata.annotations");
+
+    let mut found = Vec::new();
+    let mut check = |parent: &str, map: &str, site: Site<'_>| {
+        let keys = get(get(object, parent), map).as_object().into_iter().flat_map(|map| map.keys());
+        for key in keys.filter(|key| is_for_husk(key)) {
+            if found.len() < MAX_WARNINGS
+                && let Some(message) =
+                    problem(key, site, if template.is_some() { &home } else { "a pod's annotations" })
+            {
+                found.push(Warning { field: format!("{}[{key}]", join(parent, map)), message });
+            }
+        }
+    };
+
+    for parent in ["", "spec.jobTemplate"].into_iter().filter(|parent| template != Some(parent)) {
+        check(
+            parent,
+            "metadata.annotations",
+            if kind == "Node" { Site::NodeAnnotations } else { Site::OtherAnnotations },
+        );
+        check(parent, "metadata.labels", Site::Labels);
+    }
+
+    let Some(parent) = template else { return found };
+    let pod = get(object, parent);
+    check(parent, "metadata.annotations", Site::Pod(&pod["spec"]));
+    check(parent, "metadata.labels", Site::Labels);
+    check(parent, "spec.nodeSelector", Site::Labels);
+
+    let had_trial = old.is_some_and(|old| {
+        view::meta(get(old, parent)).annotations().get(TRIAL).is_some_and(|value| !trial::is_off(value))
+    });
+    if had_trial && pod["metadata"]["annotations"][TRIAL].is_null() {
+        let message = "was removed, so a bad version is no longer reverted; restore it, or set it to \"false\"";
+        found.push(Warning { field: format!("{home}[{TRIAL}]"), message: message.into() });
+    }
+    found
+}
+
+/// Returns the reason why a key has no effect. `home` describes the place of the pod's annotations.
+fn problem(key: &str, site: Site<'_>, home: &str) -> Option<String> {
+    let (domain, full_name) = key.split_once('/')?;
+    let suffixed = full_name.split_once('.').filter(|(name, _)| place(name) == Some(Place::Container));
+    let name = suffixed.map_or(full_name, |(name, _)| name);
+
+    let Some(place) = place(name).filter(|_| domain == DOMAIN) else {
+        let names =
+            KEYS.iter().filter(|(place, _)| *place != Place::Written).flat_map(|(_, names)| names.iter().copied());
+        return Some(match nearest(name.split('.').next().unwrap_or(name), names) {
+            Some(known) => format!("is unknown to Husk; did you mean {DOMAIN}/{known}?"),
+            None => "is unknown to Husk; remove it, or see docs/reference/annotations.md".into(),
+        });
+    };
+
+    let destination = match (place, site) {
+        (Place::Written, _) | (Place::Node, Site::NodeAnnotations) | (Place::NodeLabel, Site::Labels) => return None,
+        (Place::Pod, Site::Pod(spec)) => {
+            let is_void = key == TRIAL && !matches!(text(&spec["restartPolicy"]), "" | "Always");
+            return is_void.then(|| "has no effect without `restartPolicy: Always`; remove it".into());
+        }
+        (Place::Container, Site::Pod(spec)) => {
+            let (_, container) = suffixed?;
+            let lists = ["initContainers", "containers", "ephemeralContainers"];
+            let exists = lists.iter().any(|list| items(&spec[list]).iter().any(|it| it["name"] == container));
+            return (!exists).then(|| "names no container of the pod; correct the part after the last dot".into());
+        }
+        (Place::Other, _) => return Some("is not an annotation or a label; see docs/reference/annotations.md".into()),
+        (Place::Pod | Place::Container, _) => home,
+        (Place::Node, _) => "a Node's annotations",
+        (Place::NodeLabel, _) => "a nodeSelector",
+    };
+    Some(format!("has no effect here; move it to {destination}"))
+}
+
+fn place(name: &str) -> Option<Place> {
+    KEYS.iter().find(|(_, names)| names.contains(&name)).map(|(place, _)| *place)
+}
+
+fn get<'a>(object: &'a Value, path: &str) -> &'a Value {
+    path.split_terminator('.').fold(object, |value, name| &value[name])
+}
+
+fn join(parent: &str, child: &str) -> String {
+    if parent.is_empty() { child.into() } else { format!("{parent}.{child}") }
+}
