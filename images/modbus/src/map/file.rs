@@ -22,6 +22,9 @@ pub(crate) enum Error {
 }
 
 pub(crate) struct MapFile {
+    /// The file, or the directory if it ends with a slash.
+    location: String,
+    /// The file of the latest read.
     path: String,
     claims: Option<Vec<String>>,
     /// The result of the latest read.
@@ -32,8 +35,9 @@ pub(crate) struct MapFile {
 
 impl MapFile {
     /// Reads the file. If `claims` is given, the map may use only the serial ports among these resource names.
-    pub(crate) fn new(path: &str, claims: Option<Vec<String>>) -> Self {
-        Self { path: path.to_owned(), claims, content: read(path), is_changed: false }
+    pub(crate) fn new(location: &str, claims: Option<Vec<String>>) -> Self {
+        let path = select(location);
+        Self { location: location.to_owned(), content: read(&path), path, claims, is_changed: false }
     }
 
     pub(super) fn bytes(&self) -> Result<&[u8], Error> {
@@ -69,6 +73,7 @@ impl MapFile {
 
     /// Reads the file again. Returns each new content once, after two equal reads, to skip a half-written file.
     pub(crate) fn reload(&mut self) -> Option<Result<Map, Error>> {
+        self.path = select(&self.location);
         let content = read(&self.path);
         if content != self.content {
             self.content = content;
@@ -78,6 +83,17 @@ impl MapFile {
 
         std::mem::take(&mut self.is_changed).then(|| self.load())
     }
+}
+
+/// Returns the file for a location. In a directory, the node's own map takes precedence over `map.yaml`.
+fn select(location: &str) -> String {
+    if !location.ends_with('/') {
+        return location.to_owned();
+    }
+
+    // Only a map that is certainly absent yields to the default, which may describe other devices.
+    let own = std::env::var("NODE_NAME").map(|node| format!("{location}{node}.yaml"));
+    own.ok().filter(|own| std::fs::exists(own).unwrap_or(true)).unwrap_or_else(|| format!("{location}map.yaml"))
 }
 
 fn read(path: &str) -> Result<Vec<u8>, io::ErrorKind> {

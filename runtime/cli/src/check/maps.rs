@@ -4,7 +4,7 @@
 mod guest;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -91,12 +91,14 @@ pub(super) fn from_objects(objects: &[Located<'_>]) -> Vec<Map> {
                 continue;
             }
 
-            let Some(mut map) = mounted(objects, &entry.namespace, &spec, container) else { continue };
-            if image != IMAGE || has_own_image(path) {
-                map.origin = Origin::Presumed;
-            }
-            if !maps.contains(&map) {
-                maps.push(map);
+            for file in map_files(objects, container) {
+                let Some(mut map) = mounted(objects, &entry.namespace, &spec, container, &file) else { continue };
+                if image != IMAGE || has_own_image(path) {
+                    map.origin = Origin::Presumed;
+                }
+                if !maps.contains(&map) {
+                    maps.push(map);
+                }
             }
         }
     }
@@ -137,12 +139,26 @@ pub(super) fn check(maps: &[Map]) -> Findings {
     findings
 }
 
-/// Returns the map that a container reads, if the manifests contain it.
-fn mounted(objects: &[Located<'_>], namespace: &str, spec: &Value, container: &Value) -> Option<Map> {
+/// Returns the files from which a container may read its map. In a directory, each node can have its own.
+fn map_files(objects: &[Located<'_>], container: &Value) -> Vec<PathBuf> {
     let variable = items(&container["env"]).rfind(|variable| variable["name"] == "MAP_FILE");
-    let file = variable.map_or(Some(""), |variable| variable["value"].as_str())?;
-    let file = Path::new(if file.is_empty() { DEFAULT_PATH } else { file });
 
+    match variable.map_or(Some(""), |variable| variable["value"].as_str()) {
+        None => Vec::new(),
+        Some("") => vec![DEFAULT_PATH.into()],
+        Some(directory) if directory.ends_with('/') => objects
+            .iter()
+            .flat_map(|(_, entry)| ["data", "stringData", "binaryData"].map(|field| &entry.written.json[field]))
+            .filter_map(Value::as_object)
+            .flat_map(|data| data.keys().filter(|key| key.ends_with(".yaml")))
+            .map(|key| Path::new(directory).join(key))
+            .collect(),
+        Some(file) => vec![file.into()],
+    }
+}
+
+/// Returns the map in a container's file, if the manifests contain it.
+fn mounted(objects: &[Located<'_>], namespace: &str, spec: &Value, container: &Value, file: &Path) -> Option<Map> {
     // The innermost mount provides the file.
     let mounts = items(&container["volumeMounts"]);
     let mounts = mounts.filter_map(|mount| Some((mount, file.strip_prefix(mount["mountPath"].as_str()?).ok()?)));
