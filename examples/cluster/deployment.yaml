@@ -12,6 +12,7 @@ spec:
   template:
     metadata:
       labels: {app: sensor}
+      annotations: {husk.dev/trial: 60s}
     spec:
       # The class selects Husk nodes, and keeps the pods on a node that is unreachable.
       runtimeClassName: husk-offline

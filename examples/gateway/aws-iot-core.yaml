@@ -34,6 +34,8 @@ spec:
     metadata:
       labels: {app: gateway}
       annotations:
+        # The node returns to the last good version unless a new one works for this long.
+        husk.dev/trial: 60s
         # A missing serial adapter stops only its own devices.
         husk.dev/optional-peripherals: "true"
         husk.dev/tls: "[{host: aws.example.com, port: 443, volume: tls, alpn: [x-amzn-mqtt-ca]}]"

@@ -45,6 +45,8 @@ metadata:
   name: modbus
   labels: {app: modbus}
   annotations:
+    # In a manifest directory or a bundle, a new version must work for this long, or the last good one returns.
+    husk.dev/trial: 60s
     # A missing serial adapter stops only its own devices.
     husk.dev/optional-peripherals: "true"
 spec:

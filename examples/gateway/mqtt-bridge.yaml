@@ -27,7 +27,7 @@ spec:
     metadata:
       labels: {app: mqtt-bridge}
       # The node speaks TLS to the broker. See docs/guide/networking.md#tls.
-      annotations: {husk.dev/tls: "[{host: broker.example.com, port: 8883, volume: tls}]"}
+      annotations: {husk.dev/trial: 60s, husk.dev/tls: "[{host: broker.example.com, port: 8883, volume: tls}]"}
     spec:
       volumes:
       - {name: data, persistentVolumeClaim: {claimName: mqtt-bridge}}

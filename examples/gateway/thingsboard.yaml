@@ -35,6 +35,8 @@ spec:
     metadata:
       labels: {app: gateway}
       annotations:
+        # The node returns to the last good version unless a new one works for this long.
+        husk.dev/trial: 60s
         # A missing serial adapter stops only its own devices.
         husk.dev/optional-peripherals: "true"
         husk.dev/tls: "[{host: thingsboard.example.com, port: 8883, volume: tls}]"

@@ -16,7 +16,7 @@ spec:
     metadata:
       labels: {app: mqtt-bridge}
       # The node speaks TLS to the broker, with the certificates in the volume `tls`.
-      annotations: {husk.dev/tls: "[{host: broker.site.test, port: 8883, volume: tls}]"}
+      annotations: {husk.dev/trial: 60s, husk.dev/tls: "[{host: broker.site.test, port: 8883, volume: tls}]"}
     spec:
       # The demo site has no name server.
       hostAliases: [{ip: 10.0.2.100, hostnames: [broker.site.test]}]

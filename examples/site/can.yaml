@@ -8,6 +8,7 @@ spec:
   template:
     metadata:
       labels: {app: can-logger}
+      annotations: {husk.dev/trial: 60s}
     spec:
       containers:
       - name: logger
@@ -31,6 +32,7 @@ spec:
   template:
     metadata:
       labels: {app: can-sensor}
+      annotations: {husk.dev/trial: 60s}
     spec:
       containers:
       - name: sensor

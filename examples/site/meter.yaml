@@ -26,7 +26,7 @@ spec:
   template:
     metadata:
       labels: {app: modbus}
-      annotations: {husk.dev/optional-peripherals: "true"}
+      annotations: {husk.dev/trial: 60s, husk.dev/optional-peripherals: "true"}
     spec:
       volumes:
       - {name: map, configMap: {name: modbus}}

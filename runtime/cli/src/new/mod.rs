@@ -26,6 +26,7 @@ Examples:
 
   husk new web --template service
   husk new plant --template gateway
+  husk new plants --template fleet
   husk new sensor --template mcu-rust";
 
 /// Name of the SDK's package, and of its directory in a project.
@@ -77,9 +78,13 @@ impl New {
 
         let verb = if cfg!(target_os = "linux") { "run" } else { "check" };
         let Project { summary, build, .. } = project;
-        let first = if matches!(self.template, Template::Gateway) { "" } else { "build and " };
+        let (goal, command) = match self.template {
+            Template::Fleet => ("deploy".to_owned(), "fleet rollout -f"),
+            Template::Gateway => (verb.to_owned(), verb),
+            _ => (format!("build and {verb}"), verb),
+        };
         let manifest = self.template.manifest();
-        out(format_args!("Created {name}/ with {summary} To {first}{verb} it:\n\n{build}\n  husk {verb} {manifest}"));
+        out(format_args!("Created {name}/ with {summary} To {goal} it:\n\n{build}\n  husk {command} {manifest}"));
         Ok(ExitCode::SUCCESS)
     }
 

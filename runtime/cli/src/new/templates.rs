@@ -54,6 +54,8 @@ pub(super) enum Template {
     Service,
     /// YAML alone: polls a Modbus TCP device, and forwards its readings to an MQTT broker
     Gateway,
+    /// YAML alone: such a gateway on every node of a cluster, with mutual TLS and a map per site
+    Fleet,
     /// Rust for a microcontroller behind a gateway: reads an I2C sensor, and publishes JSON to an MQTT broker
     McuRust,
     /// C for any microcontroller: reads an I2C sensor, and logs its readings
@@ -77,6 +79,7 @@ impl Template {
             Self::Hello | Self::RustMqtt | Self::PythonMqtt | Self::McuRust | Self::McuC => "pod.yaml",
             Self::Service => "service.yaml",
             Self::Gateway => "gateway.yaml",
+            Self::Fleet => "fleet.yaml",
         }
     }
 
@@ -88,6 +91,7 @@ impl Template {
             Self::PythonMqtt => python_mqtt(),
             Self::Service => service(),
             Self::Gateway => gateway(),
+            Self::Fleet => fleet(),
             Self::McuRust => mcu_rust(),
             Self::McuC => mcu_c(),
         }
@@ -139,6 +143,22 @@ fn gateway() -> Project {
     let files = vec![(Template::Gateway.manifest(), include_str!("gateway.yaml.in").into())];
     let summary = "gateway.yaml.\nSet the device, its registers and MQTT_URL in that file.";
     Project { files, summary, build: "  cd {{name}}".into() }
+}
+
+fn fleet() -> Project {
+    let files = vec![
+        (".gitignore", "*.key\n".into()),
+        ("enroll.sh", include_str!("fleet/enroll.sh.in").into()),
+        (Template::Fleet.manifest(), include_str!("fleet/fleet.yaml.in").into()),
+    ];
+
+    let summary =
+        "fleet.yaml and enroll.sh.\nSet the device, its registers, the broker and the password in fleet.yaml.";
+    Project {
+        files,
+        summary,
+        build: "  cd {{name}}\n  sh enroll.sh NODE ca.crt NODE.crt NODE.key    # for each node".into(),
+    }
 }
 
 fn rust_mqtt() -> Project {
