@@ -323,6 +323,11 @@ pub async fn get_bytes(client: &Client, path: &str) -> Result<Vec<u8>, Error> {
     client.bytes(client.send(Method::GET, path, None).await?).await
 }
 
+/// Sends a server-side apply. The query of `path` must name the field manager.
+pub async fn apply(client: &Client, path: &str, object: &Value) -> Result<Value, Error> {
+    client.call(Method::PATCH, path, Some(("application/apply-patch+yaml", object))).await
+}
+
 fn gunzip(bytes: &[u8]) -> Result<Vec<u8>, Error> {
     let decoded = read_limited(GzDecoder::new(bytes), MAX_BODY_BYTES as u64);
     decoded.map_err(|error| Error::Invalid(format!("cannot decompress the response: {error}")))

@@ -51,6 +51,14 @@ pub(crate) fn credentials(given: Option<&Path>, context: Option<&str>) -> Result
     Ok(first.or_else(|error| results.filter(|_| context.is_some()).find(Result::is_ok).unwrap_or(Err(error)))?)
 }
 
+/// Reads an object, which is null if it does not exist.
+pub(super) async fn find(client: &Client, path: &str) -> Result<Value, Error> {
+    match client.get(path).await {
+        Err(error) if error.is_not_found() => Ok(Value::Null),
+        other => other,
+    }
+}
+
 /// Reads the objects of a collection that match a label selector, and returns those that `keep` converts.
 pub(super) async fn list<T>(
     client: &Client,

@@ -32,7 +32,7 @@ Run the same command again to resume one.
 
 Examples:
   husk fleet status
-  husk fleet rollout daemonset/sensor --canaries 2 --wave 10
+  husk fleet rollout -f fleet.yaml --canaries 2 --wave 10
   husk fleet update --version 1.4.0 --url 'https://updates.example.com/{board}-1.4.0.huskup'
   husk fleet sign settings.yaml --key release.pem -o settings.json
   husk fleet configure settings.json -l site=north
@@ -52,7 +52,7 @@ pub(crate) struct Fleet {
 enum Verb {
     /// List the nodes with their versions, workloads, settings, keys and problems
     Status(status::Status),
-    /// Bring a DaemonSet's pods to its current template: canaries first, then waves
+    /// Roll out a DaemonSet with its ConfigMaps and Secrets: canaries first, then waves
     #[command(after_help = daemon_set::HELP)]
     Rollout(daemon_set::RollOut),
     /// Install a system update on boards: canaries first, then waves

@@ -17,6 +17,8 @@ pub(super) enum Progress {
     /// A step has failed and is being repeated. Holds the cause.
     Stuck(String),
     OnTrial,
+    /// It does not work, and neither does the previous version, so the node has no verdict. Holds the cause.
+    Waiting(String),
     /// It has failed its trial, and the node has returned to an earlier version. Holds the cause.
     Reverted(String),
     /// It has failed its trial, and the node has no earlier version. Holds the cause.
@@ -74,6 +76,11 @@ impl Pod {
         self.condition(CONDITION)["status"] == "True"
     }
 
+    /// Returns whether the progress is [`Progress::Waiting`].
+    pub(super) fn is_waiting(&self) -> bool {
+        text(&self.condition(CONDITION)["message"]).starts_with("waiting: ")
+    }
+
     pub(super) fn restarts(&self) -> u64 {
         self.containers().filter_map(|container| container["restartCount"].as_u64()).sum()
     }
@@ -84,6 +91,7 @@ impl Pod {
 
         match text(&trial["reason"]) {
             _ if self.is_committed() && self.is_ready() => Progress::Committed,
+            _ if self.is_waiting() => Progress::Waiting(cause),
             "Reverted" => Progress::Reverted(cause),
             "Failed" => Progress::Failed(cause),
             // The node has its own deadline for the readiness.

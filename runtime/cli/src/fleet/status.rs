@@ -11,7 +11,7 @@ use husk_update::Phase;
 use serde_json::{Value, json};
 
 use super::node::{Node, Selection};
-use super::workloads::{Inventory, Workload};
+use super::workloads::{Inventory, Summary, Workload};
 use crate::cells::columns;
 use crate::out::{err, out, printable};
 
@@ -29,7 +29,7 @@ pub(super) struct Status {
 enum Output {
     /// One line per node
     Table,
-    /// Also the trusted keys and the CAs
+    /// Also the phase of the system update, the trusted keys and the CAs
     Wide,
     /// One line per workload of each node, with the version that runs and the reason
     Workloads,
@@ -41,14 +41,13 @@ impl Status {
     pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
         let nodes = self.selection.list(client).await.context("cannot list the nodes")?;
         let inventory = Inventory::read(client, &nodes).await.context("cannot list the workloads")?;
-        let rows: Vec<Value> = nodes.iter().map(|node| describe(node, &inventory.workloads(node))).collect();
+        let rows: Vec<Value> =
+            nodes.iter().map(|node| describe(node, &inventory.workloads(node), self.output)).collect();
 
         match self.output {
             Output::Json => out(serde_json::to_string_pretty(&rows)?),
             _ if rows.is_empty() => err("No Husk nodes found"),
-            Output::Table => {
-                print(&rows, ["name", "status", "board", "version", "update", "settings", "runs", "problems"])
-            }
+            Output::Table => print(&rows, ["name", "status", "board", "version", "settings", "runs", "problems"]),
             Output::Workloads => {
                 let workloads: Vec<Value> = rows.iter().flat_map(|row| items(&row["workloads"])).cloned().collect();
                 print(&workloads, ["node", "namespace", "workload", "revision", "images", "ready", "state", "reason"]);
@@ -90,7 +89,27 @@ fn print<const N: usize>(rows: &[Value], fields: [&str; N]) {
     out(columns(&Vec::from_iter([fields.map(str::to_uppercase)].into_iter().chain(lines))).trim_end());
 }
 
-fn describe(node: &Node, workloads: &[Workload]) -> Value {
+fn summary(node: &Node, workloads: &[Workload]) -> Summary {
+    let own = match node.readiness() {
+        "True" => Summary::Ready,
+        "False" => Summary::Failing,
+        _ => Summary::Offline,
+    };
+    let system = match node.system().map(|system| system.phase) {
+        None | Some(Phase::Idle | Phase::Committed) => Summary::Ready,
+        Some(Phase::Failed | Phase::RolledBack) => Summary::Reverted,
+        Some(_) => Summary::Updating,
+    };
+    let settings = match text(&node.report()["settings"]["phase"]) {
+        "Reverted" | "Refused" => Summary::Reverted,
+        "Trial" | "Waiting" => Summary::Updating,
+        _ => Summary::Ready,
+    };
+
+    workloads.iter().map(Workload::summary).chain([system, settings]).fold(own, Ord::max)
+}
+
+fn describe(node: &Node, workloads: &[Workload], output: Output) -> Value {
     let system = node.system();
     let report = node.report();
     let status = match node.readiness() {
@@ -108,12 +127,14 @@ fn describe(node: &Node, workloads: &[Workload]) -> Value {
     problems.extend(
         settings["message"].as_str().map(|message| format!("settings {}: {message}", text(&settings["phase"]))),
     );
-    problems.extend(workloads.iter().filter_map(Workload::problem));
+
+    let is_brief = output == Output::Table;
+    problems.extend(workloads.iter().filter_map(if is_brief { Workload::cause } else { Workload::problem }));
 
     let agent = text(&node.0["status"]["nodeInfo"]["containerRuntimeVersion"]).trim_start_matches("husk://");
     json!({
         "name": node.name(),
-        "status": status,
+        "status": if is_brief { json!(summary(node, workloads)) } else { json!(status) },
         "board": system.as_ref().map(|system| &system.board),
         "version": system.as_ref().map_or_else(|| agent.to_owned(), |system| system.version.to_string()),
         "update": system.as_ref().map(|system| system.phase),

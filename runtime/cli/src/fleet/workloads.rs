@@ -51,7 +51,32 @@ enum State {
     Restored,
 }
 
+/// The state of a node and its workloads in one word. Of several, the later one applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) enum Summary {
+    Ready,
+    Updating,
+    /// A change has failed, and the last good version runs.
+    Reverted,
+    Failing,
+    Offline,
+}
+
 impl Workload {
+    pub(super) fn summary(&self) -> Summary {
+        match self.state {
+            State::Current | State::Outdated => Summary::Ready,
+            _ if !self.is_problem => Summary::Updating,
+            State::Held | State::Restored if self.ready => Summary::Reverted,
+            _ => Summary::Failing,
+        }
+    }
+
+    /// Like [`problem`](Self::problem), without the state.
+    pub(super) fn cause(&self) -> Option<String> {
+        self.is_problem.then(|| format!("{}: {}", self.workload, self.reason))
+    }
+
     /// Returns the images that run, without their registries and paths.
     pub(super) fn versions(&self) -> Vec<&str> {
         self.images.iter().filter(|_| self.has_started).map(|image| short_name(image)).collect()
@@ -145,7 +170,9 @@ impl Inventory {
             _ if pod.is_terminating() => (State::Terminating, "the node has not confirmed the deletion".to_owned()),
             _ if is_unreachable => (State::Starting, "waiting for the node to return".to_owned()),
             Progress::Starting(step) => (State::Starting, step.to_owned()),
-            Progress::Stuck(cause) | Progress::Reverted(cause) | Progress::Failed(cause) => (State::Failing, cause),
+            Progress::Stuck(cause) | Progress::Waiting(cause) | Progress::Reverted(cause) | Progress::Failed(cause) => {
+                (State::Failing, cause)
+            }
             Progress::OnTrial => (State::OnTrial, "it has not been ready for long enough".to_owned()),
             Progress::Committed | Progress::Ready => match latest.filter(|latest| *latest != pod.revision()) {
                 Some(latest) => (State::Outdated, format!("revision {latest} has not been rolled out to the node")),
@@ -226,6 +253,17 @@ mod tests {
             let row = workload(pods, held);
             assert_eq!((row.versions().concat().as_str(), row.state), (version, state), "{pods:?}");
         }
+    }
+
+    #[test]
+    fn summary_has_one_word() {
+        assert_eq!(workload(&["v1 ready"], None).summary(), Summary::Ready);
+        assert_eq!(workload(&["v2"], Some("Held")).summary(), Summary::Updating);
+
+        let mut restored = workload(&["v2 Reverted"], Some("Restored"));
+        assert_eq!(restored.summary(), Summary::Failing);
+        restored.ready = true;
+        assert_eq!(restored.summary(), Summary::Reverted);
     }
 
     #[test]

@@ -4,26 +4,31 @@
 //! do so on the node's return, from a template that may by then be another, untried one. The rollout therefore creates
 //! that successor itself.
 
+mod release;
 mod template;
 mod tracker;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Args;
+use clap::{ArgGroup, Args};
+use husk_api::DEFAULT_NAMESPACE;
 use husk_api::internal::json::{is_terminating, text, texts, uid};
+use husk_api::internal::keys;
 use husk_api::internal::trial::TRIAL;
 use husk_cluster::{Client, Error, Patch, encode};
 use serde_json::{Value, json};
 
 use self::template::Template;
 use self::tracker::{Assessment, PROVEN, Tracker};
-use super::cluster::list;
+use super::cluster::{find, list};
 use super::node::Node;
 use super::pod::{Pod, REVISION, controller, latest_revision};
 use super::rollout::{Outcome, Rollout, State, Target};
+use crate::client::files::Files;
 use crate::out::err;
 
 /// The annotation of a DaemonSet with the nodes that wait for a successor. Without it, a canary whose successor cannot
@@ -34,59 +39,100 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(120);
 const CONTROLLER_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) const HELP: &str = "\
-The DaemonSet needs `updateStrategy: {type: OnDelete}`. With the annotation husk.dev/trial in its template, a node on which
-the new version fails returns to the last good one.
+With -f, the command shows the changes, gives each DaemonSet a trial and the strategy OnDelete, and takes its ConfigMaps and
+Secrets through the canaries too. After a failure, it restores the previous template.
+
+With a name, it only replaces the pods of a DaemonSet that already has that strategy and its new template.
 
 Examples:
-  kubectl apply -f sensor.yaml && husk fleet rollout daemonset/sensor
+  husk fleet rollout -f fleet.yaml
+  helm template plant ./chart | husk fleet rollout -f - --dry-run
   kubectl rollout undo daemonset/sensor && husk fleet rollout daemonset/sensor";
 
 /// Arguments of `husk fleet rollout`.
 #[derive(Args)]
+#[command(group = ArgGroup::new("subject").args(["name", "filename"]).required(true))]
 pub(super) struct RollOut {
-    /// The DaemonSet, as NAME or daemonset/NAME
-    #[arg(value_name = "DAEMONSET", value_parser = parse_name)]
-    name: String,
-    /// Namespace of the DaemonSet
-    #[arg(short, long, default_value = "default")]
-    namespace: String,
+    /// A DaemonSet in the cluster, as NAME or daemonset/NAME
+    #[arg(value_name = "DAEMONSET", value_parser = parse_name, conflicts_with_all = ["recursive", "dry_run", "remove_nodes"])]
+    name: Option<String>,
+    #[command(flatten)]
+    files: Files,
+    /// Namespace of the objects (default: that in the manifest, or else `default`)
+    #[arg(short, long)]
+    namespace: Option<String>,
+    /// Only validate the manifests and show their changes
+    #[arg(long)]
+    dry_run: bool,
+    /// Accept a template that excludes nodes of the current one; their pods stop at once
+    #[arg(long)]
+    remove_nodes: bool,
     #[command(flatten)]
     rollout: Rollout,
 }
 
 impl RollOut {
     pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
-        let subject = format!("daemonset/{} in namespace {}", self.name, self.namespace);
-        let template = self.read_template(client).await.context(subject)?;
+        let Some(name) = &self.name else { return release::run(&self, client).await };
+        let namespace = self.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE);
+
+        let mut target = Replacement::open(client, Address { namespace: namespace.into(), name: name.clone() }).await?;
+        let template = &target.tracker.template;
+        for keys::Warning { field, message } in keys::warnings(&template.set, None) {
+            err(format_args!("warning: {field}: {message}"));
+        }
         if template.trial_time().is_none() {
             err(format_args!(
                 "warning: the template lacks {TRIAL}, so a failed node will not return to the old version"
             ));
         }
 
-        let mut target = Replacement {
-            client,
-            set_path: self.set_path(),
-            pods_path: format!("/api/v1/namespaces/{}/pods", encode(&self.namespace)),
-            tracker: Tracker::new(template),
-        };
-        target.refresh(&[]).await.context("cannot read the pods of the DaemonSet")?;
-        self.rollout.drive(client, target).await
+        let code = self.rollout.drive(client, &mut target).await?;
+        if target.outcome == Some(Outcome::Stopped) {
+            err(format_args!(
+                "New pods still get this template. Correct it or run `kubectl rollout undo daemonset/{name} -n \
+                 {namespace}`, and roll out again."
+            ));
+        }
+        Ok(code)
+    }
+}
+
+/// The place of a DaemonSet in the cluster's API.
+#[derive(Clone)]
+struct Address {
+    namespace: String,
+    name: String,
+}
+
+impl Address {
+    fn path(&self) -> String {
+        format!("/apis/apps/v1/namespaces/{}/daemonsets/{}", encode(&self.namespace), encode(&self.name))
     }
 
-    fn set_path(&self) -> String {
-        format!("/apis/apps/v1/namespaces/{}/daemonsets/{}", encode(&self.namespace), encode(&self.name))
+    fn pods_path(&self) -> String {
+        format!("/api/v1/namespaces/{}/pods", encode(&self.namespace))
+    }
+
+    async fn pods(&self, client: &Client, template: &Template) -> Result<Vec<Pod>, Error> {
+        let keep = |pod| Some(Pod(pod)).filter(|pod| controller(&pod.0)["uid"] == uid(&template.set));
+        list(client, &self.pods_path(), &template.selector(), keep).await
+    }
+
+    /// Returns the ControllerRevisions of all DaemonSets in the namespace.
+    async fn history(&self, client: &Client) -> Result<Vec<Value>, Error> {
+        let path = format!("/apis/apps/v1/namespaces/{}/controllerrevisions", encode(&self.namespace));
+        list(client, &path, REVISION, Some).await
     }
 
     /// Waits until the controller has given the DaemonSet's template a revision.
     async fn read_template(&self, client: &Client) -> Result<Template> {
-        let Self { name, namespace, .. } = self;
-        let history_path = format!("/apis/apps/v1/namespaces/{}/controllerrevisions", encode(namespace));
+        let Self { name, namespace } = self;
         let remedy = json!({"spec": {"updateStrategy": {"type": "OnDelete"}}});
         let deadline = Instant::now() + CONTROLLER_TIMEOUT;
 
         loop {
-            let set = client.get(&self.set_path()).await?;
+            let set = client.get(&self.path()).await?;
             ensure!(
                 is_on_delete(&set),
                 "its update strategy is RollingUpdate, which replaces pods without canaries; before you change the \
@@ -94,7 +140,7 @@ impl RollOut {
             );
 
             if set["status"]["observedGeneration"] == set["metadata"]["generation"] {
-                let history = list(client, &history_path, REVISION, Some).await?;
+                let history = self.history(client).await?;
                 if let Some(revision) = latest_revision(&history, uid(&set)) {
                     return Ok(Template { revision: revision.to_owned(), set });
                 }
@@ -112,19 +158,35 @@ impl RollOut {
 /// The replacement of a DaemonSet's pods with those of one revision.
 struct Replacement<'a> {
     client: &'a Client,
-    set_path: String,
-    pods_path: String,
+    address: Address,
     tracker: Tracker,
+    /// The names of the nodes that the change affects more than others.
+    affected: BTreeSet<String>,
+    outcome: Option<Outcome>,
 }
 
-impl Replacement<'_> {
+impl<'a> Replacement<'a> {
+    async fn open(client: &'a Client, address: Address) -> Result<Self> {
+        let subject = format!("daemonset/{} in namespace {}", address.name, address.namespace);
+        let tracker = Tracker::new(address.read_template(client).await.context(subject)?);
+
+        let mut target = Self { client, address, tracker, affected: BTreeSet::new(), outcome: None };
+        target.refresh(&[]).await.context("cannot read the pods of the DaemonSet")?;
+        Ok(target)
+    }
+
+    /// Includes the nodes for which the controller has yet to create a first pod, so that they fail if it cannot.
+    async fn expect_pods(&mut self, nodes: &[Node]) -> Result<(), Error> {
+        let admitted = nodes.iter().filter(|node| node.is_ready() && self.tracker.template.admits(node));
+        let mut vacated = self.tracker.vacated.clone();
+        vacated.extend(admitted.map(Node::name).filter(|node| !self.tracker.has_pod(node)).map(String::from));
+        self.set_vacated(vacated).await
+    }
+
     /// Reads the DaemonSet, and fails if it no longer has the template that the canaries have tried.
     async fn read_set(&self) -> Result<Value, Error> {
         let template = &self.tracker.template;
-        let set = match self.client.get(&self.set_path).await {
-            Err(error) if error.is_not_found() => Value::Null,
-            other => other?,
-        };
+        let set = find(self.client, &self.address.path()).await?;
 
         let change = if uid(&set) != uid(&template.set) || is_terminating(&set) {
             "has been deleted"
@@ -142,7 +204,7 @@ impl Replacement<'_> {
     async fn set_vacated(&mut self, nodes: BTreeSet<String>) -> Result<(), Error> {
         if nodes != self.tracker.vacated {
             let record = json!({"revision": self.tracker.template.revision, "nodes": nodes});
-            self.annotate(&self.set_path, VACATED, (!nodes.is_empty()).then(|| record.to_string())).await?;
+            self.annotate(&self.address.path(), VACATED, (!nodes.is_empty()).then(|| record.to_string())).await?;
             self.tracker.vacated = nodes;
         }
         Ok(())
@@ -154,7 +216,7 @@ impl Replacement<'_> {
     }
 
     fn pod_path(&self, pod: &Pod) -> String {
-        format!("{}/{}", self.pods_path, encode(pod.name()))
+        format!("{}/{}", self.address.pods_path(), encode(pod.name()))
     }
 
     async fn delete_pod(&self, node: &Node) -> Result<(), Error> {
@@ -167,12 +229,16 @@ impl Replacement<'_> {
     }
 
     async fn create_pod(&self, node: &Node) -> Result<(), Error> {
-        self.client.create(&self.pods_path, &self.tracker.template.pod(node.name())).await.map(drop)
+        self.client.create(&self.address.pods_path(), &self.tracker.template.pod(node.name())).await.map(drop)
     }
 
     /// Returns the error with which the API server would reject a new pod for a node.
     async fn rejection(&self, node: &str) -> Result<Option<String>, Error> {
-        match self.client.create(&format!("{}?dryRun=All", self.pods_path), &self.tracker.template.pod(node)).await {
+        match self
+            .client
+            .create(&format!("{}?dryRun=All", self.address.pods_path()), &self.tracker.template.pod(node))
+            .await
+        {
             Err(error) if error.is_transient() => Err(error),
             other => Ok(other.err().map(|error| error.to_string())),
         }
@@ -182,8 +248,7 @@ impl Replacement<'_> {
 impl Target for Replacement<'_> {
     async fn refresh(&mut self, nodes: &[Node]) -> Result<(), Error> {
         let template = &self.tracker.template;
-        let keep = |pod| Some(Pod(pod)).filter(|pod| controller(&pod.0)["uid"] == uid(&template.set));
-        let pods = list(self.client, &self.pods_path, &template.selector(), keep).await?;
+        let pods = self.address.pods(self.client, template).await?;
 
         let set = self.read_set().await?;
         let record: Value = serde_json::from_str(text(&set["metadata"]["annotations"][VACATED])).unwrap_or_default();
@@ -223,7 +288,19 @@ impl Target for Replacement<'_> {
 
     fn is_online(&self, node: &Node) -> bool {
         // The controller creates no pod for a node that is connected but not ready.
-        node.is_ready()
+        node.is_ready() && !self.tracker.is_waiting(node)
+    }
+
+    fn rank(&self, node: &Node) -> u8 {
+        // A site that does not work before the change cannot judge it.
+        let is_working = self.tracker.live_pod(node.name()).is_some_and(|pod| pod.is_ready() && !pod.is_waiting());
+        if self.affected.contains(node.name()) {
+            0
+        } else if is_working {
+            1
+        } else {
+            2
+        }
     }
 
     async fn request(&mut self, nodes: &[&Node]) -> Result<(), Error> {
@@ -255,14 +332,8 @@ impl Target for Replacement<'_> {
     }
 
     async fn end(&mut self, outcome: Outcome, unfinished: &[&Node]) -> Result<(), Error> {
+        self.outcome = Some(outcome);
         if outcome == Outcome::Stopped {
-            let template = &self.tracker.template;
-            err(format_args!(
-                "New pods still get this template. Correct it or run `kubectl rollout undo daemonset/{} -n {}`, and \
-                 roll out again.",
-                template.name(),
-                template.namespace()
-            ));
             return Ok(());
         }
 
@@ -283,6 +354,11 @@ fn is_on_delete(set: &Value) -> bool {
 
 fn parse_name(text: &str) -> Result<String, String> {
     let (kind, name) = text.split_once('/').unwrap_or(("daemonset", text));
+
+    let is_manifest = [".yaml", ".yml", ".json"].iter().any(|extension| text.ends_with(extension));
+    if is_manifest && Path::new(text).is_file() {
+        return Err("this is a file; pass a manifest with -f".into());
+    }
 
     match kind.to_lowercase().trim_end_matches(".apps") {
         "daemonset" | "daemonsets" | "ds" if !name.is_empty() => Ok(name.to_owned()),

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use husk_api::internal::json::{items, name, text, uid};
 use husk_api::internal::{trial, view};
+use husk_api::{from_json, node_demand};
+use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
 use crate::fleet::node::Node;
@@ -20,6 +22,8 @@ const TOLERATED_TAINTS: [&str; 4] = [
 ];
 /// Time for which a pod must stay ready if the DaemonSet has neither a trial nor `minReadySeconds`.
 const DEFAULT_READY_TIME: Duration = Duration::from_secs(60);
+/// Maximum time that is allowed for a reverted pod to stop, and again for the restored one to work.
+const MAX_VERDICT_STEP: Duration = Duration::from_secs(30);
 
 pub(super) struct Template {
     /// The DaemonSet at the start of the rollout.
@@ -52,6 +56,33 @@ impl Template {
     pub(super) fn ready_time(&self) -> Duration {
         let minimum = self.set["spec"]["minReadySeconds"].as_u64().map(Duration::from_secs);
         self.trial_time().max(minimum).unwrap_or(DEFAULT_READY_TIME)
+    }
+
+    /// Returns the time after a revert within which the node may find that the old version fails too.
+    pub(super) fn verdict_time(&self) -> Duration {
+        let template = &self.set["spec"]["template"];
+        let grace = Duration::from_secs(template["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or(0));
+        let deadline = trial::policy(view::meta(template)).map(|policy| policy.deadline).unwrap_or_default();
+        grace.min(MAX_VERDICT_STEP) + deadline.min(MAX_VERDICT_STEP)
+    }
+
+    /// Returns whether a node matches the selector and the affinity. Otherwise the controller deletes its pod.
+    pub(super) fn selects(&self, node: &Node) -> bool {
+        let spec = &self.set["spec"]["template"]["spec"];
+        let placement = PodSpec {
+            node_selector: from_json(&spec["nodeSelector"]).ok(),
+            affinity: from_json(&spec["affinity"]).ok(),
+            ..PodSpec::default()
+        };
+
+        let labels = from_json(&node.0["metadata"]["labels"]).unwrap_or_default();
+        ["", node.name()].contains(&text(&spec["nodeName"]))
+            && node_demand(&placement).matches(node.name(), &labels).unwrap_or(false)
+    }
+
+    /// Returns whether the controller creates a pod for a node while that is online.
+    pub(super) fn admits(&self, node: &Node) -> bool {
+        self.selects(node) && self.blocking_taint(node).is_none()
     }
 
     /// Returns the key of a lasting taint under which a node keeps its pod, but would get no new one.

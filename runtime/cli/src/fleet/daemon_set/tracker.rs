@@ -34,6 +34,9 @@ struct Observation {
     /// The restart count and the readiness condition, which reveal a failure between two polls.
     last: (u64, Value),
     ready_since: Option<Instant>,
+    reverted_since: Option<Instant>,
+    /// Whether the node may still withdraw the blame for a revert.
+    is_provisional: bool,
 }
 
 /// The state of a node, or the cause of a failure that may end by itself.
@@ -80,12 +83,20 @@ impl Tracker {
         let Some(pod) = self.live_pod(node.name()).filter(|pod| self.is_current(pod) && !self.is_proven(pod)) else {
             return false;
         };
-        let is_on_trial = pod.progress() == Progress::OnTrial;
-        let is_ready = node.is_ready() && pod.is_ready();
+        let is_on_trial = matches!(pod.progress(), Progress::OnTrial | Progress::Waiting(_));
+        let is_reverted = matches!(pod.progress(), Progress::Reverted(_));
+        let is_ready =
+            node.is_ready() && pod.is_ready() && !matches!(pod.progress(), Progress::Reverted(_) | Progress::Failed(_));
         let seen = (pod.restarts(), pod.condition("ContainersReady").clone());
         let uid = pod.uid().to_owned();
 
-        let first = Observation { initial_restarts: seen.0, last: seen.clone(), ready_since: None };
+        let first = Observation {
+            initial_restarts: seen.0,
+            last: seen.clone(),
+            ready_since: None,
+            reverted_since: None,
+            is_provisional: false,
+        };
         let observation = self.observations.entry(uid).or_insert(first);
         if is_on_trial {
             observation.initial_restarts = seen.0;
@@ -94,6 +105,10 @@ impl Tracker {
         observation.ready_since = is_ready.then_some(since);
         observation.last = seen;
 
+        observation.reverted_since = is_reverted.then(|| observation.reverted_since.unwrap_or(now));
+        observation.is_provisional =
+            observation.reverted_since.is_some_and(|it| now - it < self.template.verdict_time());
+
         is_ready && !is_on_trial && now - since >= self.template.ready_time()
     }
 
@@ -101,6 +116,10 @@ impl Tracker {
     ///
     /// No node is ever [`State::Changing`]: one that goes offline ends its trial alone, and does not delay the others.
     pub(super) fn assess(&self, node: &Node) -> Result<Assessment, String> {
+        if !self.template.selects(node) {
+            return Err("the template's nodeSelector or affinity excludes it".into());
+        }
+
         let pod = self.live_pod(node.name());
         if let Some(pod) = pod.filter(|pod| self.is_current(pod)) {
             return Ok(self.assess_successor(node, pod));
@@ -130,6 +149,10 @@ impl Tracker {
         let restarts = observation.map_or(0, |it| pod.restarts().saturating_sub(it.initial_restarts));
 
         match pod.progress() {
+            Progress::Waiting(cause) => requested(&cause),
+            Progress::Reverted(_) if node.is_ready() && observation.is_some_and(|it| it.is_provisional) => {
+                requested("reverted; checking that the previous version works")
+            }
             Progress::Reverted(cause) => failed(format!("reverted: {cause}")),
             Progress::Failed(cause) => failed(cause),
             Progress::OnTrial => requested("on trial"),
@@ -158,6 +181,21 @@ impl Tracker {
         node.held_pods()
             .iter()
             .any(|it| it["kind"] == "DaemonSet" && it["namespace"] == own.namespace() && it["name"] == own.name())
+    }
+
+    /// Returns whether a node cannot judge the template, because the previous version does not work there either.
+    pub(super) fn is_waiting(&self, node: &Node) -> bool {
+        self.live_pod(node.name()).is_some_and(|pod| self.is_current(pod) && pod.is_waiting())
+    }
+
+    /// Returns whether the template has passed on any node.
+    pub(super) fn has_proven_pod(&self) -> bool {
+        self.pods.values().flatten().any(|pod| self.is_current(pod) && self.is_proven(pod))
+    }
+
+    /// Returns whether every pod of another template has been deleted.
+    pub(super) fn is_uniform(&self) -> bool {
+        self.pods.values().flatten().all(|pod| pod.is_terminating() || self.is_current(pod))
     }
 }
 
@@ -235,6 +273,31 @@ mod tests {
 
         let keys = ["repair", "node.kubernetes.io/unschedulable", "node.kubernetes.io/unreachable"];
         assert_eq!(keys.map(is_skipped), [true, false, false]);
+    }
+
+    #[test]
+    fn excluded_node_is_skipped() {
+        let mut tracker = tracker(&["v1 ready deleted"]);
+        tracker.template.set["spec"]["template"]["spec"]["nodeSelector"]["site"] = "nroth".into();
+        assert_eq!(states(&tracker), ["skipped"; 2]);
+    }
+
+    #[test]
+    fn revert_fails_only_if_the_node_keeps_blaming_the_release() {
+        let start = Instant::now();
+        let mut tracker = tracker(&[]);
+
+        for (second, message, expected) in
+            [(0, "cause", "asked"), (40, "waiting: cause", "asked"), (50, "cause", "asked"), (80, "cause", "failed")]
+        {
+            let mut pod = Pod::sample("v2 Reverted");
+            pod.0["status"]["conditions"][0]["message"] = message.into();
+            tracker.set_pods(vec![pod]);
+            tracker.observe(&node("True"), start + Duration::from_secs(second));
+
+            assert_eq!(states(&tracker)[0], expected, "{second}");
+            assert_eq!(tracker.is_waiting(&node("True")), second == 40);
+        }
     }
 
     #[test]

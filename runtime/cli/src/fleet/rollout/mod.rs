@@ -19,7 +19,7 @@ pub(super) use self::target::{Change, Outcome, Target};
 use super::node::{Node, Selection};
 use crate::out::{err, out, printable};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The flags of a rollout.
 #[derive(Args)]
@@ -40,7 +40,7 @@ pub(super) struct Rollout {
     timeout: Duration,
     /// Time for which a node may repeat a failed step, such as a download, before it counts as failed
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
-    retry_time: Duration,
+    pub(super) retry_time: Duration,
     /// Leave offline nodes alone; by default they are asked at the end, and change when they return
     #[arg(long)]
     skip_offline: bool,
@@ -99,22 +99,27 @@ impl Seen {
 struct Run<'a, T> {
     flags: &'a Rollout,
     client: &'a Client,
-    target: T,
+    target: &'a mut T,
     seen: BTreeMap<String, Seen>,
     /// The names of the nodes that `--retry-failed` has made pending again.
     retried: BTreeSet<String>,
 }
 
 impl Rollout {
+    /// Returns the selected nodes.
+    pub(super) async fn nodes(&self, client: &Client) -> Result<Vec<Node>> {
+        self.selection.list(client).await.context("cannot list the nodes")
+    }
+
     /// Rolls out a change of the Nodes' annotations.
     pub(super) async fn run(&self, client: &Client, change: &dyn Change) -> Result<ExitCode> {
-        self.drive(client, Annotations { client, change }).await
+        self.drive(client, &mut Annotations { client, change }).await
     }
 
     /// Runs until every online node has finished, or until failures stop the rollout.
-    pub(super) async fn drive(&self, client: &Client, mut target: impl Target) -> Result<ExitCode> {
+    pub(super) async fn drive(&self, client: &Client, target: &mut impl Target) -> Result<ExitCode> {
         // Only an outage after the start is waited out, so that a wrong kubeconfig is reported at once.
-        let nodes = self.selection.list(client).await.context("cannot list the nodes")?;
+        let nodes = self.nodes(client).await?;
         let skipped: Vec<_> = nodes.iter().filter_map(|node| Some((node.name(), target.state(node).err()?))).collect();
         skipped.iter().for_each(|(name, reason)| err(format_args!("{name}: skipped, because {reason}")));
         ensure!(skipped.len() < nodes.len(), "the change applies to none of the {} selected nodes", nodes.len());
@@ -150,12 +155,16 @@ impl Rollout {
 impl<T: Target> Run<'_, T> {
     /// Reads the nodes and acts on them. Returns the exit code if the rollout has ended.
     async fn step(&mut self) -> Result<Option<ExitCode>, Error> {
-        let nodes = self.flags.selection.list(self.client).await?;
+        let mut nodes = self.flags.selection.list(self.client).await?;
         self.target.refresh(&nodes).await?;
 
         // The plan takes nodes in this order, so a repeated attempt risks no further node as its canary.
-        let mut members: Vec<Member> = nodes.iter().filter_map(|node| self.observe(node)).collect();
-        members.sort_by_key(|member| !self.retried.contains(&member.name));
+        nodes.sort_by_key(|node| (!self.retried.contains(node.name()), self.target.rank(node)));
+        let members: Vec<Member> = nodes.iter().filter_map(|node| self.observe(node)).collect();
+        if members.is_empty() {
+            out("stopped, because the change no longer applies to any node");
+            return Ok(Some(ExitCode::FAILURE));
+        }
 
         let requested = members.iter().filter(|member| matches!(member.state, State::Requested(_)));
         let unfinished = named(&nodes, requested.map(|member| &member.name));
@@ -189,10 +198,15 @@ impl<T: Target> Run<'_, T> {
                 self.target.request(&named(&nodes, asked)).await?;
                 self.target.end(Outcome::Finished, &unfinished).await?;
 
-                let later = asked.len() + unfinished.len();
+                let waiting = Vec::from_iter(unfinished.iter().filter(|node| node.is_ready()).map(|node| node.name()));
+                let later = asked.len() + unfinished.len() - waiting.len();
                 out(format_args!(
                     "finished: {done} of {total} done, {failed} failed, {later} offline and asked to follow"
                 ));
+                if !waiting.is_empty() {
+                    out(format_args!("neither version works on {}, where the trial continues", waiting.join(", ")));
+                }
+
                 let is_complete = untried.is_empty() || self.flags.skip_offline;
                 if !is_complete {
                     out(format_args!(
@@ -200,7 +214,8 @@ impl<T: Target> Run<'_, T> {
                         untried.join(", ")
                     ));
                 }
-                return Ok(Some(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }));
+                let has_verdict = done > 0 || waiting.is_empty();
+                return Ok(Some(if is_complete && has_verdict { ExitCode::SUCCESS } else { ExitCode::FAILURE }));
             }
         };
 
@@ -247,7 +262,7 @@ impl<T: Target> Run<'_, T> {
 
         let line = match &member.state {
             State::Pending | State::Current => String::new(),
-            State::Requested(step) | State::Changing(step) if member.is_online => step.clone(),
+            State::Requested(step) | State::Changing(step) if member.is_online || node.is_ready() => step.clone(),
             State::Requested(step) | State::Changing(step) => format!("{step} (offline)"),
             State::Done => "committed".into(),
             State::Failed(cause) => format!("failed: {cause}"),

@@ -22,6 +22,11 @@ pub(in crate::fleet) trait Target {
     /// Returns whether a node can act on a request now.
     fn is_online(&self, node: &Node) -> bool;
 
+    /// Returns the place of a node in the order of the rollout. Nodes of equal rank change in the order of their names.
+    fn rank(&self, _node: &Node) -> u8 {
+        0
+    }
+
     /// Returns the time within which a node undoes a change that has cut it off, if that is known.
     fn trial_time(&self) -> Option<Duration> {
         None

@@ -1,0 +1,141 @@
+//! `husk fleet rollout -f`: writes the objects of manifests to a cluster, so that only canaries run a risk.
+//!
+//! The API server validates everything before the first write. Each write can be repeated, so the same command resumes.
+
+mod diff;
+mod object;
+mod prepare;
+mod restore;
+mod update;
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use husk_api::internal::json::text;
+use husk_api::manifest::template_path;
+use husk_cluster::Client;
+use serde_json::Value;
+
+use self::object::Object;
+use self::update::Update;
+use super::RollOut;
+use crate::BAD_INPUT;
+use crate::fleet::cluster::list;
+use crate::fleet::node::Node;
+use crate::out::{err, out, printable};
+
+/// The objects of the manifests, by the time at which they are written.
+#[derive(Default)]
+struct Release {
+    /// The other objects that do not exist yet, which the new pods may need.
+    additions: Vec<Object>,
+    updates: Vec<Update>,
+    /// The other objects that change. They affect all nodes at once, so they wait until the rollout has succeeded.
+    edits: Vec<Object>,
+}
+
+pub(super) async fn run(flags: &RollOut, client: &Client) -> Result<ExitCode> {
+    let manifests = match flags.files.checked() {
+        Ok((objects, _)) => objects.into_iter().map(|object| object.written.json).collect(),
+        Err(failure) => {
+            failure.report();
+            return Ok(ExitCode::from(BAD_INPUT));
+        }
+    };
+
+    let objects = resolve(client, manifests, flags.namespace.as_deref()).await?;
+    let release = Release::plan(flags, client, objects).await?;
+    if flags.dry_run {
+        out("dry run: nothing has been changed");
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    for object in &release.additions {
+        object.apply(client).await?;
+    }
+    for update in &release.updates {
+        if release.updates.len() > 1 {
+            out(format_args!("rolling out {}", update.set));
+        }
+        if update.roll_out(client, &flags.rollout).await? != ExitCode::SUCCESS {
+            return Ok(ExitCode::FAILURE);
+        }
+    }
+    for object in &release.edits {
+        object.apply(client).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Finds the objects in the cluster, and rejects those that a rollout cannot protect.
+async fn resolve(client: &Client, manifests: Vec<Value>, namespace: Option<&str>) -> Result<Vec<Object>> {
+    let mut objects: Vec<Object> = Vec::new();
+
+    for manifest in manifests {
+        let object = Object::resolve(client, manifest, namespace).await?;
+        let kind = object.kind();
+
+        match text(&object.json["metadata"]["annotations"]["helm.sh/hook"]) {
+            "" => {}
+            "test" | "test-success" => {
+                err(format_args!("{object}: skipped, because it is a test of a Helm chart"));
+                continue;
+            }
+            _ => bail!("{object} is a hook, which only Helm can run; pass --no-hooks to `helm template`"),
+        }
+
+        ensure!(
+            kind == "DaemonSet" || (kind != "Pod" && template_path(kind).is_none()),
+            "{object} would change without canaries; make it a DaemonSet, or apply it separately with kubectl"
+        );
+        ensure!(objects.iter().all(|other| other.path() != object.path()), "{object} is defined twice; remove one");
+        objects.push(object);
+    }
+
+    objects.sort_by_key(|object| object.kind() != "Namespace");
+    Ok(objects)
+}
+
+impl Release {
+    /// Validates the objects, and prints their changes.
+    async fn plan(flags: &RollOut, client: &Client, objects: Vec<Object>) -> Result<Self> {
+        let (sets, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(|object| object.kind() == "DaemonSet");
+        ensure!(
+            !sets.is_empty(),
+            "the manifests contain no DaemonSet; pass it together with its ConfigMaps and Secrets"
+        );
+
+        let nodes =
+            list(client, "/api/v1/nodes", "", |node| Some(Node(node))).await.context("cannot list the nodes")?;
+        let chosen = flags.rollout.nodes(client).await?;
+        let mut release = Self::default();
+        let mut versioned = BTreeSet::new();
+
+        for set in sets {
+            let update = Update::plan(client, set, &others).await?;
+            update.check_nodes(&nodes, &chosen, flags)?;
+            versioned.extend(update.originals.iter().cloned());
+            release.updates.push(update);
+        }
+
+        for object in others.iter().filter(|object| !versioned.contains(&object.path())) {
+            let result = object.try_apply(client, &others).await?;
+            let changes = diff::objects(&object.live, &result);
+
+            if object.live.is_null() {
+                out(format_args!("{object}: new"));
+                release.additions.push(object.clone());
+            } else if !changes.is_empty() {
+                print_changes(&format!("{object}: changes after the rollout, for all nodes at once"), &changes);
+                release.edits.push(object.clone());
+            }
+        }
+        Ok(release)
+    }
+}
+
+fn print_changes(heading: &str, changes: &[String]) {
+    out(heading);
+    changes.iter().for_each(|line| out(format_args!("  {}", printable(line))));
+}

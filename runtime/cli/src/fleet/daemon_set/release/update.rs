@@ -1,0 +1,253 @@
+//! The change of one DaemonSet, with the versions of its ConfigMaps and Secrets.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, ensure};
+use husk_api::internal::json::{items, name, uid};
+use husk_cluster::{Client, Patch, encode};
+use serde_json::{Value, json};
+
+use super::object::{Object, QUERY};
+use super::prepare::{self, VERSION_LABEL, is_version_of, references};
+use super::restore::{self, PREVIOUS};
+use super::{diff, print_changes};
+use crate::fleet::cluster::{find, list};
+use crate::fleet::daemon_set::template::Template;
+use crate::fleet::daemon_set::{Address, Replacement, RollOut};
+use crate::fleet::node::Node;
+use crate::fleet::pod::controller;
+use crate::fleet::rollout::{Outcome, Rollout, Target as _};
+use crate::out::{err, out};
+
+/// The key of the register map for all nodes that have no map of their own.
+const DEFAULT_MAP: &str = "map.yaml";
+
+pub(super) struct Update {
+    pub(super) set: Object,
+    /// The paths of the ConfigMaps and Secrets that `versions` replace.
+    pub(super) originals: Vec<String>,
+    versions: Vec<Object>,
+    /// The changed keys of those objects, without their extensions. A node of such a name is the best canary.
+    changed_keys: BTreeSet<String>,
+    /// The new value of [`PREVIOUS`].
+    previous: Option<String>,
+}
+
+impl Update {
+    /// Prepares and validates a DaemonSet, and prints its changes. `others` are the other objects of the manifests.
+    pub(super) async fn plan(client: &Client, mut set: Object, others: &[Object]) -> Result<Self> {
+        let class_name = prepare::class_name(&set.json);
+        let class = find(client, &format!("/apis/node.k8s.io/v1/runtimeclasses/{}", encode(class_name))).await?;
+        let own_class = others.iter().find(|it| it.kind() == "RuntimeClass" && it.name() == class_name);
+        let class =
+            Some(&class).filter(|class| !class.is_null()).or(own_class.map(|it| &it.json)).with_context(|| {
+                format!(
+                    "{set}: the cluster has no RuntimeClass {class_name}; run `husk manifests | kubectl apply -f -`"
+                )
+            })?;
+        prepare::protect(&mut set.json, &set.live, class);
+
+        let mut update =
+            Self { set, originals: Vec::new(), versions: Vec::new(), changed_keys: BTreeSet::new(), previous: None };
+        for object in others {
+            update.add_version(client, object, others).await?;
+        }
+
+        let set = &update.set;
+        if set.live.is_null() {
+            set.try_apply(client, others).await?;
+            out(format_args!("{set}: new in namespace {}, so it starts on all its nodes at once", set.namespace()));
+            return Ok(update);
+        }
+
+        let result = update.patch(client, "&dryRun=All").await.with_context(|| format!("the cluster rejects {set}"))?;
+        let changes = diff::values(&set.live["spec"], &result["spec"], &result["kind"]);
+        print_changes(&format!("{set}: {}", if changes.is_empty() { "unchanged" } else { "changes" }), &changes);
+
+        if result["spec"]["template"] != set.live["spec"]["template"] {
+            update.previous = Some(restore::fallback(client, &update.address(), &set.live).await?.to_string());
+        }
+        Ok(update)
+    }
+
+    /// Replaces an object with a version, if it is a ConfigMap or a Secret that the template uses.
+    async fn add_version(&mut self, client: &Client, object: &Object, others: &[Object]) -> Result<()> {
+        let is_used = references(&self.set.json["spec"]["template"], object.kind()).contains(object.name());
+        // The cluster itself writes the content of a token.
+        let is_token = object.json["type"] == "kubernetes.io/service-account-token";
+        if !is_used || is_token || object.namespace() != self.set.namespace() {
+            return Ok(());
+        }
+
+        let version = Object { json: prepare::version(&object.json, self.set.name()), ..object.clone() };
+        prepare::rename(&mut self.set.json["spec"]["template"], object.name(), &version.json);
+        let new = data(&version.try_apply(client, others).await?);
+
+        let in_use = references(&self.set.live["spec"]["template"], object.kind());
+        if let Some(name) = in_use.iter().find(|name| is_version_of(name, object.name())) {
+            let old = data(&find(client, &format!("{}/{}", object.collection, encode(name))).await?);
+            let changed = keys(&old).chain(keys(&new)).filter(|key| old[key] != new[key]);
+            self.changed_keys.extend(changed.map(|key| key.rsplit_once('.').map_or(key, |(stem, _)| stem).to_owned()));
+
+            if old != new {
+                print_changes(&format!("{object}: changes"), &diff::values(&old, &new, &object.json["kind"]));
+            }
+        } else {
+            out(format_args!("{object}: new, as {}", version.name()));
+        }
+
+        self.originals.push(object.path());
+        self.versions.push(version);
+        Ok(())
+    }
+
+    /// Prints the nodes that gain or lose the pod, and rejects a loss that the flags do not allow.
+    pub(super) fn check_nodes(&self, all: &[Node], chosen: &[Node], flags: &RollOut) -> Result<()> {
+        let set = &self.set;
+        let [old, new] = [&set.live, &set.json].map(|set| Template { set: set.clone(), revision: String::new() });
+        ensure!(
+            chosen.iter().any(|node| new.admits(node)),
+            "{set} would run on none of the {} selected nodes; check -l, and its nodeSelector, affinity and tolerations",
+            chosen.len()
+        );
+
+        // A mistyped name would silently give a site the default map.
+        for maps in self.versions.iter().map(|it| &it.json["data"]).filter(|data| data[DEFAULT_MAP].is_string()) {
+            let sites = keys(maps).filter(|key| *key != DEFAULT_MAP).filter_map(|key| key.strip_suffix(".yaml"));
+            for site in sites.filter(|site| all.iter().all(|node| node.name() != *site)) {
+                err(format_args!("warning: the cluster has no node {site}; if {site}.yaml is a site's map, rename it"));
+            }
+        }
+        if set.live.is_null() {
+            return Ok(());
+        }
+
+        let names = |is_listed: &dyn Fn(&Node) -> bool| {
+            Vec::from_iter(all.iter().filter(|node| is_listed(node)).map(Node::name)).join(", ")
+        };
+        let gained = names(&|node| new.admits(node) && !old.admits(node));
+        let lost = names(&|node| (old.selects(node) && !new.selects(node)) || (old.admits(node) && !new.admits(node)));
+        ensure!(
+            lost.is_empty() || flags.remove_nodes,
+            "{set} would lose the nodes {lost}; correct its nodeSelector, affinity or tolerations, or pass --remove-nodes"
+        );
+
+        for (verb, names) in [("gains", gained), ("loses", lost)].iter().filter(|(_, names)| !names.is_empty()) {
+            out(format_args!("{set}: {verb} these nodes at once: {names}"));
+        }
+        Ok(())
+    }
+
+    /// Writes the objects, and replaces the pods. Restores the template if that fails.
+    pub(super) async fn roll_out(&self, client: &Client, rollout: &Rollout) -> Result<ExitCode> {
+        let written = self.write(client).await?;
+        let mut target = Replacement::open(client, self.address()).await?;
+        ensure!(
+            target.tracker.template.set["spec"]["template"] == written["spec"]["template"],
+            "another client has changed {}; run this again when its rollout has ended",
+            self.set
+        );
+
+        target.affected.clone_from(&self.changed_keys);
+        target.expect_pods(&rollout.nodes(client).await?).await?;
+        let code = rollout.drive(client, &mut target).await?;
+
+        if target.outcome == Some(Outcome::Stopped) {
+            let restored = restore::restore(&target, rollout).await;
+            restored.context("the return to the previous template is incomplete; run the same command again")?;
+            return Ok(code);
+        }
+        if code == ExitCode::SUCCESS && !target.tracker.has_proven_pod() {
+            out("no node has tried the release; run this again later");
+            return Ok(ExitCode::FAILURE);
+        }
+
+        // The last step has replaced the pods of the offline nodes.
+        target.refresh(&[]).await?;
+        if code == ExitCode::SUCCESS && target.tracker.is_uniform() {
+            target.annotate(&self.set.path(), PREVIOUS, None).await?;
+            if let Err(error) = self.prune(client, &written).await {
+                err(format_args!("warning: cannot remove the unused ConfigMaps and Secrets of {}: {error}", self.set));
+            }
+        }
+        Ok(code)
+    }
+
+    fn address(&self) -> Address {
+        Address { namespace: self.set.namespace().into(), name: self.set.name().into() }
+    }
+
+    /// Writes the versions and the DaemonSet, and returns the latter.
+    async fn write(&self, client: &Client) -> Result<Value> {
+        for version in &self.versions {
+            version.apply(client).await?;
+        }
+
+        let set = match self.set.live {
+            Value::Null => self.set.apply(client).await?,
+            _ => self.patch(client, "").await.with_context(|| format!("cannot write {}; run this again", self.set))?,
+        };
+
+        let owner = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "name": name(&set), "uid": uid(&set)});
+        for mut version in self.versions.iter().cloned() {
+            version.json["metadata"]["ownerReferences"] = json!([owner]);
+            version.apply(client).await?;
+        }
+        Ok(set)
+    }
+
+    /// Replaces the whole spec, because an apply would keep the fields that kubectl or Helm have set before.
+    async fn patch(&self, client: &Client, query: &str) -> Result<Value> {
+        let Object { json, live, .. } = &self.set;
+        let [labels, mut annotations] =
+            ["labels", "annotations"].map(|map| merged([live, json].map(|it| &it["metadata"][map])));
+        if let Some(previous) = &self.previous {
+            annotations[PREVIOUS] = previous.as_str().into();
+        }
+
+        let patch = json!([
+            {"op": "test", "path": "/metadata/generation", "value": live["metadata"]["generation"]},
+            {"op": "add", "path": "/metadata/labels", "value": labels},
+            {"op": "add", "path": "/metadata/annotations", "value": annotations},
+            {"op": "add", "path": "/spec", "value": json["spec"]},
+        ]);
+        Ok(client.patch(&format!("{}?{QUERY}{query}", self.set.path()), Patch::Json, &patch).await?)
+    }
+
+    /// Deletes the versions that no revision uses. The controller keeps the revisions of all pods, and some for an undo.
+    async fn prune(&self, client: &Client, set: &Value) -> Result<()> {
+        let history = self.address().history(client).await?;
+        let own = history.iter().filter(|revision| controller(revision)["uid"] == uid(set));
+        let templates =
+            Vec::from_iter(own.map(|revision| &revision["data"]).chain([set]).map(|it| &it["spec"]["template"]));
+        let is_owned =
+            |object: &Value| items(&object["metadata"]["ownerReferences"]).iter().any(|it| it["uid"] == uid(set));
+
+        for (kind, resource) in [("ConfigMap", "configmaps"), ("Secret", "secrets")] {
+            let used = BTreeSet::from_iter(templates.iter().flat_map(|template| references(template, kind)));
+            let path = format!("/api/v1/namespaces/{}/{resource}", encode(self.set.namespace()));
+
+            for version in list(client, &path, VERSION_LABEL, |object| Some(object).filter(is_owned)).await? {
+                if !used.contains(name(&version)) {
+                    client.delete(&format!("{path}/{}", encode(name(&version))), &Value::Null).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the entries of a stored ConfigMap or Secret.
+fn data(object: &Value) -> Value {
+    merged([&object["data"], &object["binaryData"]])
+}
+
+/// Returns the entries of two maps. The second takes precedence.
+fn merged(maps: [&Value; 2]) -> Value {
+    Value::Object(maps.into_iter().filter_map(Value::as_object).flat_map(Clone::clone).collect())
+}
+
+fn keys(map: &Value) -> impl Iterator<Item = &str> {
+    map.as_object().into_iter().flat_map(|map| map.keys().map(String::as_str))
+}
