@@ -4,6 +4,7 @@ mod agent;
 mod cli;
 mod clouds;
 mod fleet;
+mod gateways;
 mod hostile;
 mod init;
 mod modbus;

@@ -8,6 +8,7 @@ mod link;
 mod pki;
 mod process;
 mod proxy;
+mod volumes;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,6 +25,7 @@ pub use process::Process;
 pub use proxy::Proxy;
 use tempfile::TempDir;
 use tokio_rustls::rustls::ClientConfig;
+pub use volumes::with_own_volumes;
 
 /// Timeout of [`wait_for`] and of a request.
 const TIMEOUT: Duration = Duration::from_secs(180);

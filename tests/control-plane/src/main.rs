@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, io, thread};
 
-use husk_control_plane::{ControlPlane, Link, Options, Process, wait_for};
+use husk_control_plane::{ControlPlane, Link, Options, Process, wait_for, with_own_volumes};
 use husk_test_support::ports;
 
 const COMMANDS: &str = "\
@@ -40,6 +40,13 @@ impl Agent {
         agent.env_remove("HUSK_CONFIG").args(["agent", "--node-name", &self.name, "--port", &self.port.to_string()]);
         agent.args(["--address", "127.0.0.1", "--node-ip", "127.0.0.1", "--data-dir"]).arg(&self.dir);
         agent.arg("--socket").arg(self.dir.join("husk.sock"));
+
+        let host = self.dir.with_extension("host");
+        if with_own_volumes(&Command::new("true"), &host).output().is_ok_and(|output| output.status.success()) {
+            agent = with_own_volumes(&agent, &host);
+        } else {
+            eprintln!("warning: {} has no /data/volumes of its own; allow user namespaces, or run as root", self.name);
+        }
         self.process.get_or_insert_with(|| Process::spawn(agent, &self.dir.with_extension("log")));
     }
 

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 use std::{fs, thread};
 
-use husk_control_plane::{Link, Options, wait_for};
+use husk_control_plane::{Link, Options, wait_for, with_own_volumes};
 use husk_test_support::hosts::CLUSTER;
 use husk_test_support::husk::command;
 use husk_test_support::ports;
@@ -36,6 +36,7 @@ impl Plant {
         let downloads = Link::to(registry.host.rsplit(':').next()?.parse().expect("a port"));
 
         let plant = Self { fleet, _registry: registry, downloads };
+        plant.write("resolv.conf", "");
         plant.husk("bundle keygen old");
         plant.husk("bundle keygen new");
         Some(plant)
@@ -69,6 +70,15 @@ impl Plant {
     pub(crate) fn husk(&self, line: &str) -> String {
         let (code, output) = self.try_husk(line);
         assert_eq!(code, Some(0), "{line}: {output}");
+        output
+    }
+
+    /// Rolls a manifest out, checks the exit code and parts of the output, and returns the output.
+    #[track_caller]
+    pub(crate) fn roll_out(&self, manifest: &str, flags: &str, code: i32, expected: &[&str]) -> String {
+        self.write("release.yaml", manifest);
+        let (actual, output) = self.try_husk(&format!("fleet rollout -f release.yaml --timeout 5m{flags}"));
+        assert!(actual == Some(code) && expected.iter().all(|it| output.contains(it)), "{actual:?}: {output}");
         output
     }
 
@@ -115,6 +125,13 @@ impl Plant {
 
     /// Starts an agent that runs only images signed by the key `old`. `more` has further fields under `husk`.
     pub(crate) fn add_device(&self, name: &str, more: &Value) -> Device {
+        let mut device = self.prepare_device(name, more);
+        device.start();
+        device
+    }
+
+    /// Like [`add_device`](Self::add_device), without starting the agent.
+    pub(crate) fn prepare_device(&self, name: &str, more: &Value) -> Device {
         let link = Link::to(self.fleet.plane.port());
         let mut husk = json!({
             "trustedKeys": [self.path("old.pub.pem")],
@@ -125,9 +142,9 @@ impl Plant {
         more.as_object().expect("an object").iter().for_each(|(field, value)| husk[field] = value.clone());
         husk["cluster"]["bootstrapKubeconfig"] = json!(self.fleet.plane.bootstrap_kubeconfig_via(&link.server()));
 
-        let mut device = Device { name: name.into(), world: World::without_agent(&[]), link };
-        device.world.configure(&json!({"port": ports::reserve(), "husk": husk}).to_string());
-        device.start();
+        let mut device = Device { name: name.into(), world: World::without_agent(&[]), link, host: None };
+        let configuration = json!({"port": ports::reserve(), "resolvConf": self.path("resolv.conf"), "husk": husk});
+        device.world.configure(&configuration.to_string());
         device
     }
 
@@ -195,6 +212,8 @@ pub(crate) struct Device {
     pub(crate) name: String,
     pub(crate) world: World,
     pub(crate) link: Link,
+    /// The directory with its own `/data/volumes`, if it has one.
+    pub(crate) host: Option<PathBuf>,
 }
 
 impl Device {
@@ -202,6 +221,10 @@ impl Device {
         let mut agent = command();
         agent.args(["agent", "--node-name", &self.name, "--node-ip", CLUSTER]).args(&self.world.extra_args);
         agent.arg("--data-dir").arg(&self.world.data).arg("--socket").arg(self.world.path("husk.sock"));
+        if let Some(host) = &self.host {
+            agent = with_own_volumes(&agent, host);
+        }
+
         self.world.launch_as(agent);
         self.world.wait_until_serving();
     }

@@ -19,6 +19,9 @@ pub(crate) enum Flaw {
     MissingConfigMap,
     MisspeltPeripheral,
     MissingServiceAccount,
+    /// This flaw and the next are in the objects of [`Release::with_gateway`].
+    WrongPassword,
+    WrongMap,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +67,30 @@ impl Release {
         };
     }
 
+    /// Adds the guest to the manifest of the template `fleet`. The topics of its readings start with the release's number.
+    pub(crate) fn with_gateway(self, plant: &Plant, manifest: &str) -> String {
+        let manifest = manifest.replace("\"meter/", &format!("\"{}/", self.number));
+        let manifest = match self.flaw {
+            Some(Flaw::WrongPassword) => manifest.replace("change-me", "mistyped"),
+            Some(Flaw::WrongMap) => manifest.replace("address: 1,", "address: 100,"),
+            _ => manifest,
+        };
+
+        let mut objects =
+            Vec::from_iter(husk_api::written(&manifest, "").expect("valid").into_iter().map(|it| it.json));
+        let template = &mut objects.last_mut().expect("a DaemonSet")["spec"]["template"];
+        let own = self.template(plant);
+        template["spec"]["containers"].as_array_mut().expect("a list").insert(0, own["spec"]["containers"][0].clone());
+        for field in ["serviceAccountName", "terminationGracePeriodSeconds"] {
+            template["spec"][field] = own["spec"][field].clone();
+        }
+
+        let annotations = &mut template["metadata"]["annotations"];
+        annotations["husk.dev/trial"] = "10s".into();
+        annotations["husk.dev/trial-deadline"] = if self.flaw.is_some() { "30s" } else { "10m" }.into();
+        json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string()
+    }
+
     fn template(self, plant: &Plant) -> Value {
         let number = self.number.to_string();
         let mut account = "default";
@@ -71,7 +98,7 @@ impl Release {
             json!({"name": "meter", "image": plant.image(&number), "env": [{"name": "RELEASE", "value": number}]});
 
         match self.flaw {
-            None | Some(Flaw::Crash) => {}
+            None | Some(Flaw::Crash | Flaw::WrongPassword | Flaw::WrongMap) => {}
             Some(Flaw::NeverReady) => container["readinessProbe"] = json!({"tcpSocket": {"port": 8080}}),
             Some(Flaw::TinyMemoryLimit) => container["resources"]["limits"]["memory"] = "16m".into(),
             Some(Flaw::MistypedTag) => container["image"] = plant.image("typo").into(),

@@ -5,11 +5,13 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use husk_prerequisites::{CONTROL_PLANE, SYSTEMD_ANALYZE, built, find_program, registry};
+use husk_prerequisites::{CONTROL_PLANE, MOSQUITTO, OPENSSL, SYSTEMD_ANALYZE, built, find_program};
 use husk_test_support::husk::{command, root};
 use husk_test_support::namespace::is_isolated;
 use husk_test_support::world::compiled_shell;
 use husk_tests::tutorial::Tutorial;
+
+use crate::fleet::site::compiled_images;
 
 /// Spares an agent the compilation of the toolbox.
 fn seed_code_cache(data_dir: &Path) {
@@ -59,8 +61,14 @@ fn start(page: &str, added: &[&str]) -> Option<Tutorial> {
 
 #[test]
 fn tutorial_works() {
+    let Some(broker) = MOSQUITTO.check_some(find_program("mosquitto")) else { return };
+    let Some(_) = OPENSSL.check_some(find_program("openssl")) else { return };
     let Some(mut tutorial) = start("docs/tutorials/fleet.md", &["pump-1"]) else { return };
     tutorial.show_on_failure("target/cluster/relay.log");
+    tutorial.provide("mosquitto", &broker);
+
+    let code = compiled_images().display().to_string();
+    tutorial.execute(&format!("for cache in target/cluster/edge-?/modules; do cp '{code}'/*.cwasm $cache; done"));
 
     let unit = tutorial.skip("[Service]");
     verify_unit(&unit, &tutorial.path("husk-relay.service"));
@@ -68,14 +76,6 @@ fn tutorial_works() {
     // These need real machines.
     tutorial.skip("sudo systemctl enable");
     tutorial.skip("sudo husk join");
-    tutorial.finish();
-}
-
-#[test]
-fn rollout() {
-    let Some(registry) = registry() else { return };
-    let Some(mut tutorial) = start("docs/tutorials/fleet-rollout.md", &[]) else { return };
-    tutorial.provide("docker-registry", &registry);
     tutorial.finish();
 }
 

@@ -11,10 +11,11 @@ use husk_control_plane::Options;
 use husk_test_support::husk::target_tmp;
 use husk_test_support::wait::Wait;
 use husk_test_support::world::PODS;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::generator::Fault;
 use crate::fleet::plant::{Device, Plant, SLOW, report};
+use crate::fleet::site::Site;
 
 /// The wait for the whole fleet. A poll is expensive.
 const FLEET: Wait = Wait::DEFAULT.timeout(Duration::from_secs(420)).interval(Duration::from_secs(3));
@@ -23,6 +24,7 @@ const COMMAND: Wait = Wait::DEFAULT.timeout(Duration::from_secs(900)).interval(D
 
 pub(super) struct Field {
     pub(super) devices: Vec<Device>,
+    pub(super) site: Site,
     pub(super) plant: Plant,
     offline: Vec<usize>,
     rng: Rng,
@@ -53,13 +55,22 @@ impl Field {
         let _ = fs::remove_dir_all(&evidence);
         fs::create_dir_all(&evidence).expect("a directory");
 
-        let settings = json!({"cluster": {"leaseInterval": "5s"}});
-        let devices =
-            Vec::from_iter((0..count).map(|number| plant.add_device(&format!("pump-{number:02}"), &settings)));
+        let names = Vec::from_iter((0..count).map(|number| format!("pump-{number:02}")));
+        let site = Site::start(&plant, &names)?;
+        let devices = Vec::from_iter(names.iter().map(|name| site.add_gateway(&plant, name)));
         devices.iter().for_each(|device| device.link.limit(SLOW));
         plant.downloads.limit(SLOW);
 
-        Some(Self { devices, plant, offline: Vec::new(), rng: Rng::with_seed(seed), started, evidence, commands: 0 })
+        Some(Self {
+            devices,
+            site,
+            plant,
+            offline: Vec::new(),
+            rng: Rng::with_seed(seed),
+            started,
+            evidence,
+            commands: 0,
+        })
     }
 
     /// Prints a line with the time of the agents' logs, and the time since the start.
@@ -112,6 +123,17 @@ impl Field {
         self.require(met.is_some(), &format!("{expectation}, but not these:\n{}", exceptions.join("\n")));
     }
 
+    /// Waits until the broker has a new, complete reading from each device, of a release that `is_expected` accepts.
+    #[track_caller]
+    pub(super) fn wait_for_readings(&self, expectation: &str, is_expected: impl Fn(&Device, u64) -> bool) {
+        let now = jiff::Timestamp::now();
+
+        self.wait_for_all(expectation, |device, _| {
+            let reading = self.site.delivered(&device.name, now).filter(|it| it.values["energy"].is_number());
+            reading.and_then(|it| it.prefix.parse().ok()).is_some_and(|release| is_expected(device, release))
+        });
+    }
+
     /// Fails the run unless a condition holds. The message also ends the printed history.
     #[track_caller]
     pub(super) fn require(&self, condition: bool, expectation: &str) {
@@ -150,6 +172,12 @@ impl Field {
                     self.plant.downloads.cut();
                     thread::sleep(*length);
                     self.plant.downloads.restore();
+                }
+                Fault::MeterOutage(length) => {
+                    self.note(&format!("  {fault:?}"));
+                    self.site.stop_meter();
+                    thread::sleep(*length);
+                    self.site.start_meter();
                 }
                 Fault::Interruption => {
                     self.note(&format!("  {fault:?}"));

@@ -6,8 +6,8 @@ use fastrand::Rng;
 
 use crate::fleet::releases::Flaw;
 
-/// Number of changes in a round, which has a good and a bad change of each kind, and a second bad release.
-pub(super) const ROUND: usize = 7;
+/// Number of changes in a round, which has a good and a bad change of each kind, and three further bad releases.
+pub(super) const ROUND: usize = 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
@@ -32,6 +32,7 @@ pub(super) enum Fault {
     PowerCut,
     LinkOutage(Duration),
     RegistryOutage(Duration),
+    MeterOutage(Duration),
     /// The operator's command is killed, and run again.
     Interruption,
 }
@@ -77,6 +78,8 @@ fn round(rng: &mut Rng) -> Vec<Change> {
         Change::Release(None),
         Change::Release(rng.choice(after_hand_over)),
         Change::Release(rng.choice(before_hand_over)),
+        Change::Release(Some(Flaw::WrongPassword)),
+        Change::Release(Some(Flaw::WrongMap)),
         Change::Settings,
         Change::BadDocument(if rng.u8(..3) > 0 { Mistake::EvictsEveryPod } else { Mistake::UnreachableRelay }),
         Change::KeyRotation,
@@ -89,10 +92,11 @@ fn round(rng: &mut Rng) -> Vec<Change> {
 fn fault(rng: &mut Rng) -> Fault {
     let length = Duration::from_secs(rng.u64(2..10));
 
-    match rng.u8(..8) {
+    match rng.u8(..9) {
         0..3 => Fault::PowerCut,
         3..6 => Fault::LinkOutage(length),
         6 => Fault::RegistryOutage(length),
+        7 => Fault::MeterOutage(length),
         _ => Fault::Interruption,
     }
 }

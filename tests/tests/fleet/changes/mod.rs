@@ -1,7 +1,8 @@
 //! A soak test: good and bad releases, settings and keys reach a fleet on slow links, amid outages and power cuts.
 //!
-//! It asserts that no bad change passes the canaries, that every device ends with a working version, and that no good
-//! change stalls. `HUSK_SEED`, `HUSK_FLEET_SIZE` and `HUSK_FLEET_STEPS` select the run.
+//! The devices run the template `fleet`, with a signed guest beside it. The readings at the broker must show that no bad
+//! change passes the canaries, that no good one stays reverted, and that every site ends up delivering. `HUSK_SEED`,
+//! `HUSK_FLEET_SIZE` and `HUSK_FLEET_STEPS` select the run.
 
 mod field;
 mod generator;
@@ -17,7 +18,7 @@ use self::field::Field;
 use self::generator::{Change, Fault, Mistake, ROUND, Step};
 use crate::fleet::releases::{Release, node_of, release_of, running_releases};
 
-const ROLLOUT: &str = "fleet rollout meter --wave 50% --timeout 6m";
+const ROLLOUT: &str = "fleet rollout -f release.json --wave 50% --timeout 6m";
 const CONFIGURE: &str = "fleet configure settings.json --wave 50% --timeout 6m";
 /// Number of nodes that a bad change may reach: the canary, and its replacement if it goes offline.
 const MAX_CANARIES: usize = 2;
@@ -57,11 +58,15 @@ fn only_good_changes_reach_the_fleet() {
 }
 
 impl Operator {
-    fn deploy(field: Field) -> Self {
+    fn deploy(mut field: Field) -> Self {
         let keys = vec!["old".to_owned()];
         let first = Release { number: 0, flaw: None };
         first.publish(&field.plant, &keys);
-        first.apply(&field.plant);
+        field.plant.write("release.json", &first.with_gateway(&field.plant, &field.site.manifest));
+
+        field.wait_for_links();
+        let (code, output) = field.run(ROLLOUT, &[]);
+        field.require(code == Some(0), &format!("the first release succeeds:\n{output}"));
 
         field.wait_for_all("the first release passes its trial", |_, row| {
             row["workloads"][0]["state"] == "Current" && row["settings"] == 0
@@ -86,19 +91,21 @@ impl Operator {
         self.field.wait_for_all("every device runs a good release without help", |device, _| {
             matches!(running_releases(device)[..], [running] if self.releases.iter().any(|good| good.number == running))
         });
+        self.field.wait_for_readings(
+            "every site delivers, and the online ones have a good release at once",
+            |device, release| {
+                let is_due = step.change == Change::Release(None) && !self.field.is_offline(device);
+                if is_due { release == number } else { self.releases.iter().any(|good| good.number == release) }
+            },
+        );
         self.check_containment();
-
-        if let Change::Release(Some(_)) = step.change {
-            self.latest().apply(&self.field.plant);
-            self.roll_out_good(ROLLOUT, &[]);
-        }
     }
 
     fn latest(&self) -> Release {
         *self.releases.last().expect("a release")
     }
 
-    /// Applies the template or signs the document of a change.
+    /// Writes the manifest or signs the document of a change.
     fn prepare(&mut self, number: u64, change: Change) {
         let plant = &self.field.plant;
 
@@ -106,7 +113,7 @@ impl Operator {
             Change::Release(flaw) => {
                 let release = Release { number, flaw };
                 release.publish(plant, &self.keys);
-                release.apply(plant);
+                plant.write("release.json", &release.with_gateway(plant, &self.field.site.manifest));
                 self.releases.extend(flaw.is_none().then_some(release));
             }
             Change::Settings => {
@@ -173,16 +180,18 @@ impl Operator {
         let canaries: BTreeSet<String> = lists.flat_map(|(_, names)| names.split(", ")).map(String::from).collect();
 
         let has_stopped = code == Some(1) && output.contains("a canary has failed: 0 of") && !output.contains("wave:");
+        // A command that is interrupted after it has restored the template begins a new rollout.
+        let attempts = output.matches("a canary has failed").count();
         let has_offline_canary =
             self.field.devices.iter().any(|device| self.field.is_offline(device) && canaries.contains(&device.name));
         self.field.require(
-            has_stopped && canaries.len() <= MAX_CANARIES && !has_offline_canary,
+            has_stopped && canaries.len() <= attempts * MAX_CANARIES && !has_offline_canary,
             &format!("a bad change stops at its online canaries:\n{output}"),
         );
         self.canaries.insert(number, canaries);
     }
 
-    /// Checks in the cluster's objects that only canaries have got a bad change, and that none has committed one.
+    /// Checks at the broker and in the cluster that only canaries have got a bad change, and that none has committed one.
     fn check_containment(&self) {
         let plant = &self.field.plant;
         let check = |node: &str, number: Option<u64>| {
@@ -191,6 +200,9 @@ impl Operator {
             self.field.require(is_allowed, &format!("the bad change {number:?} does not reach {node}"));
         };
 
+        for reading in self.field.site.readings("") {
+            check(&reading.node, reading.prefix.parse().ok());
+        }
         for pod in plant.fleet.pods("meter") {
             check(node_of(&pod), release_of(&pod));
         }
@@ -229,7 +241,7 @@ impl Operator {
         self.field.wait_for_all("the good changes reach every device without another command", |device, row| {
             row["status"] == "Ready"
                 && row["workloads"][0]["state"] == "Current"
-                && row["runs"] == json!([format!("meter:{latest}")])
+                && row["runs"] == json!([format!("meter:{latest}"), "modbus"])
                 && (row["settings"] == self.document || is_displaced(&device.name))
         });
         self.check_containment();
@@ -247,6 +259,7 @@ impl Operator {
         });
 
         self.restart_offline(latest);
+        self.field.wait_for_readings("every site delivers with the last good release", |_, release| release == latest);
         self.field.note("passed");
     }
 
