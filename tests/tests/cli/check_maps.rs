@@ -64,3 +64,16 @@ fn mistakes_in_a_map_are_reported() {
     let other = "image: example.com/other, volumeMounts: [{name: v, mountPath: /etc/modbus}]";
     assert_clean(&[&config_map, &pod("p", "p", "volumes: [{name: v, configMap: {name: m}}]", other)]);
 }
+
+#[test]
+fn mistakes_in_the_fleet_template_are_reported() {
+    let fleet = include_str!("../../../runtime/cli/src/new/fleet/fleet.yaml.in").replace("{{name}}", "plant");
+    let result = check(&[&fleet]);
+    assert!(result.code == 0 && !result.err.contains("warning"), "{result:?}");
+
+    let site = format!("\ndata:\n  pump-3.yaml: {}\n", json!(WRONG));
+    assert_rejected(&[&fleet.replace("\ndata:\n", &site)], "data[pump-3.yaml]");
+
+    let result = check(&[&fleet.replace("dev/trial", "dev/trail")]);
+    assert!(result.code == 0 && result.err.contains("did you mean husk.dev/trial?"), "{result:?}");
+}
