@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use crate::{Disk, SECTOR_SIZE, Sector, crc32, invalid, little_endian};
 
-const SIGNATURE: &[u8; 8] = b"EFI PART";
+pub(crate) const SIGNATURE: &[u8; 8] = b"EFI PART";
 const HEADER_SIZE: usize = 92;
 const ENTRY_SIZE: usize = 128;
 const ENTRY_COUNT: usize = 128;

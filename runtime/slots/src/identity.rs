@@ -5,7 +5,7 @@
 
 use std::io;
 
-use crate::gpt::{LARGE_SECTOR, Table};
+use crate::gpt::{LARGE_SECTOR, Table, guid};
 use crate::partitions::{self, CARD_SIZE, GPT, SHARED_ID};
 use crate::{Disk, SECTOR_SIZE, invalid, update_all};
 
@@ -36,6 +36,11 @@ impl DiskId {
     /// Reads the GUID of a disk, and those of its partitions.
     pub fn read(disk: &impl Disk, disk_size: u64) -> Option<(Self, Vec<u128>)> {
         Table::read(disk, disk_size).map(|table| (Self(table.id), table.partition_ids()))
+    }
+
+    /// Returns the GUID of one of the disk's partitions, in the byte order of UEFI.
+    pub fn partition_guid(self, number: u32) -> [u8; 16] {
+        guid(self.0 + u128::from(number))
     }
 
     /// Returns whether the GUID was generated for one disk.
@@ -112,6 +117,12 @@ mod tests {
                 assert_eq!(Partitions::read(&disk, DISK_SIZE).expect("a card").data.range.end, DISK_SIZE - (1 << 20));
             }
         }
+    }
+
+    #[test]
+    fn protective_record_follows_uefi() {
+        let record = image().read_sector(0).expect("readable");
+        assert_eq!(record[446..462], *b"\0\0\x02\0\xee\xff\xff\xff\x01\0\0\0\xff\xff\xff\xff");
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod der;
 pub mod fat;
 #[cfg(test)]
 mod faulty_disk;
+mod firmware;
 mod gpt;
 mod identity;
 pub mod layout;
@@ -31,6 +32,7 @@ pub mod internal {
     pub use crate::fat::used_size_at as fat_used_size;
     pub use crate::fat::write::{FatFile, image as fat_image};
     pub use crate::fat::{read as read_fat_file, try_read as try_read_fat_file};
+    pub use crate::firmware::find_firmware;
     pub use crate::identity::{DiskId, IMAGE_TABLES_END};
     pub use crate::partitions::{
         CARD_SIZE, LARGE_SLOT_SIZE, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, grow, grow_with_sectors,

@@ -20,10 +20,10 @@ pub const VENDOR_AREA: Range<u64> = 34 * SECTOR_SIZE..32 * MIB;
 
 /// Partition types of a master boot record.
 const EXTENDED_LBA: u8 = 0x0f;
-const PROTECTIVE: u8 = 0xee;
+pub(crate) const PROTECTIVE: u8 = 0xee;
 
 /// Partition types of a GPT. A laptop mounts only `BASIC_DATA`, and so leaves the slots unchanged.
-const EFI_SYSTEM: Guid = guid(0xc12a7328_f81f_11d2_ba4b_00a0c93ec93b);
+pub(crate) const EFI_SYSTEM: Guid = guid(0xc12a7328_f81f_11d2_ba4b_00a0c93ec93b);
 const BASIC_DATA: Guid = guid(0xebd0a0a2_b9e5_4433_87c0_68b6b72699c7);
 const LINUX_DATA: Guid = guid(0x0fc63daf_8483_4772_8e79_3d69d8477de4);
 const LINUX_RESERVED: Guid = guid(0x8da63339_0007_60c0_c436_083ac8230908);
@@ -147,7 +147,10 @@ impl Partitions {
 
 /// Returns the master boot record that announces a GPT. It suits every sector size.
 pub(crate) fn protective_record() -> Sector {
-    layout::record(&[(PROTECTIVE, SECTOR_SIZE..SECTOR_SIZE + u64::from(u32::MAX) * SECTOR_SIZE)])
+    let mut record = layout::record(&[(PROTECTIVE, SECTOR_SIZE..SECTOR_SIZE + u64::from(u32::MAX) * SECTOR_SIZE)]);
+    // UEFI 2.10, section 5.2.3, prescribes both CHS addresses.
+    record[ENTRIES..][1..8].copy_from_slice(&[0, 2, 0, PROTECTIVE, 0xff, 0xff, 0xff]);
+    record
 }
 
 /// Returns the end of a data partition that fills a disk with a GPT.
@@ -170,7 +173,7 @@ fn new_mbr() -> [(u64, Sector); 3] {
 }
 
 /// Returns the type and the byte range of an entry in a boot record.
-fn entry(record: &Sector, index: usize) -> (u8, Range<u64>) {
+pub(crate) fn entry(record: &Sector, index: usize) -> (u8, Range<u64>) {
     let entry = &record[ENTRIES + index * ENTRY_SIZE..][..ENTRY_SIZE];
     (entry[4], layout::range(entry))
 }
