@@ -21,6 +21,7 @@ struct guid {
 static const struct guid LOADED_IMAGE = {0x5b1b31a1, 0x9562, 0x11d2, {0x8e, 0x3f, 0, 0xa0, 0xc9, 0x69, 0x72, 0x3b}};
 static const struct guid DEVICE_PATH = {0x09576e91, 0x6d3f, 0x11d2, {0x8e, 0x39, 0, 0xa0, 0xc9, 0x69, 0x72, 0x3b}};
 static const struct guid FILE_SYSTEM = {0x964e5b22, 0x6459, 0x11d2, {0x8e, 0x39, 0, 0xa0, 0xc9, 0x69, 0x72, 0x3b}};
+static const struct guid DEVICE_TREE = {0xb1b621d5, 0xf19c, 0x41a5, {0x83, 0x0b, 0xd9, 0x15, 0x2c, 0x69, 0xaa, 0xe0}};
 
 enum { BY_PROTOCOL = 2, LOADER_DATA = 2, MODE_READ = 1, RESET_COLD = 0, BOOT_AND_RUNTIME_ACCESS = 6 };
 // Types and subtypes of the nodes of a device path.
@@ -72,7 +73,8 @@ struct boot_services {
 	status (*free_pool)(void *);
 	void *unused_2[9];
 	status (*handle_protocol)(handle, const struct guid *, void *result);
-	void *unused_3[5];
+	void *unused_3[4];
+	status (*install_configuration_table)(const struct guid *, const void *);
 	status (*load_image)(bool policy, handle parent, const void *path, void *bytes, size_t size, handle *);
 	status (*start_image)(handle, size_t *, char16 **);
 	void *unused_4[4];
@@ -91,6 +93,11 @@ struct runtime_services {
 	void (*reset_system)(int type, status, size_t, void *);
 };
 
+struct configuration_table {
+	struct guid guid;
+	void *content;
+};
+
 struct system_table {
 	void *unused_1[3];
 	const char16 *vendor;
@@ -99,4 +106,6 @@ struct system_table {
 	void *unused_3[2];
 	struct runtime_services *runtime;
 	struct boot_services *boot;
+	size_t table_count;
+	struct configuration_table *tables;
 };

@@ -19,6 +19,8 @@ static const uint64_t STATES[] = {40, 44};
 enum { STATE_OFFSET = 1021, STATE_OK = 0, LETTER_OFFSET = 10 };
 // Maximum length of a file's path, and of a device path in bytes.
 enum { MAX_PATH = 255, MAX_DEVICE_PATH = 1024 };
+// Maximum size of the headers of a program, which name its sections.
+enum { MAX_HEADERS = 4096 };
 enum { CRC_DIGITS = 8, RESET_DELAY_MICROSECONDS = 5000000 };
 
 // The files whose checksums must match.
@@ -212,6 +214,39 @@ static handle load(int slot, struct volume volume, struct content kernel)
 	return result ? NULL : image;
 }
 
+static bool has_device_trees(struct content kernel)
+{
+	static const char SECTION[] = ".dtb-1";
+	for (size_t offset = 0; offset < MAX_HEADERS && offset + sizeof SECTION <= kernel.size; offset++)
+		if (is_equal(kernel.bytes + offset, SECTION, sizeof SECTION))
+			return true;
+	return false;
+}
+
+// A kernel's stub with device trees exits unless the firmware has one to compare them with. With this tree, which has
+// no devices, the stub continues and Linux uses ACPI.
+static void provide_device_tree(int slot)
+{
+	static const _Alignas(8) char TREE[] =
+		"\xd0\x0d\xfe\xed" "\0\0\0\x68"                  // The magic number and the size.
+		"\0\0\0\x38" "\0\0\0\x5c" "\0\0\0\x28"           // Offsets of the nodes, the names and the reserved memory.
+		"\0\0\0\x11" "\0\0\0\x10" "\0\0\0\0"             // Version 17, compatible with 16; the boot CPU.
+		"\0\0\0\x0b" "\0\0\0\x24"                        // Sizes of the names and the nodes.
+		"\0\0\0\0\0\0\0\0" "\0\0\0\0\0\0\0\0"            // No reserved memory.
+		"\0\0\0\1" "\0\0\0\0"                            // The root.
+		"\0\0\0\3" "\0\0\0\5" "\0\0\0\0" "acpi\0\0\0\0"  // Its only property.
+		"\0\0\0\2" "\0\0\0\x09"                          // The ends of the root and of the nodes.
+		"compatible\0";
+	_Static_assert(sizeof TREE == 0x68, "the header has another size");
+
+	for (size_t index = 0; index < firmware->table_count; index++)
+		if (is_equal((const char *)&firmware->tables[index].guid, (const char *)&DEVICE_TREE, sizeof DEVICE_TREE))
+			return;
+
+	report(slot, "deviceTrees", " is ignored, because the firmware provides only ACPI; select Device Tree in its setup");
+	boot->install_configuration_table(&DEVICE_TREE, TREE);
+}
+
 // Returns only if the slot does not start.
 static void start(int slot, enum check check)
 {
@@ -223,6 +258,8 @@ static void start(int slot, enum check check)
 	else if (check == NO_FILE || is_intact(slot, volume, kernel, check))
 		image = load(slot, volume, kernel);
 
+	if (image && has_device_trees(kernel))
+		provide_device_tree(slot);
 	release(&kernel);
 	if (!image)
 		return;

@@ -76,11 +76,12 @@ fn copy_firmware(board: &Board, firmware: &Firmware, selector: &Path, boot: &Pat
 fn copy_boot_guard(board: &Board, uefi: &Uefi, selector: &Path) -> Result<()> {
     let dir = selector.join("EFI/BOOT");
     fs::create_dir_all(&dir)?;
-    fs::copy(boot_guard_file(board, BOOT_GUARD, uefi)?, dir.join(format!("BOOT{}.EFI", uefi.suffix.to_uppercase())))?;
+    let name = format!("BOOT{}.EFI", uefi.suffix.to_uppercase());
+    fs::copy(boot_guard_file(board, BOOT_GUARD, uefi)?, dir.join(&name))?;
     build_starter(board, &selector.join(STARTER_FILE))?;
 
-    // EDK2 falls back to its shell if a slot cannot be started. The next boot then uses the other slot.
-    Ok(fs::write(selector.join("startup.nsh"), "reset\r\n")?)
+    // EDK2's shell runs this script if it precedes the disk in the boot order, or if the loader has failed.
+    Ok(fs::write(selector.join("startup.nsh"), format!("%homefilesystem%\\EFI\\BOOT\\{name}\r\nreset\r\n"))?)
 }
 
 /// Compiles the program that checks a slot and starts it.
