@@ -11,7 +11,6 @@ pub(crate) mod cross;
 mod data;
 pub mod disk;
 mod dynamic;
-mod fat;
 mod host;
 mod husk;
 mod image;

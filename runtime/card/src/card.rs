@@ -9,6 +9,7 @@ use husk_slots::internal::{
     BootGuard, CARD_SIZE, DiskId, IMAGE_TABLES_END, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, fat_image,
     write_label,
 };
+use husk_slots::layout::{DATA_START, PartitionTable, SLOT_SIZE};
 use husk_slots::{BootState, Disk, SECTOR_SIZE, Sector};
 use husk_update::Slot;
 use sha2::{Digest as _, Sha256};
@@ -56,6 +57,26 @@ impl Disk for Image {
 /// Writes a sparse image with `system` in slot A. The file appears at `path` only when it is complete.
 pub fn write_card(kit: &Kit, system: &System, options: &CardOptions, path: &Path) -> Result<(), Error> {
     check_vendor_loaders(kit, &options.vendor_loaders)?;
+    write_image(path, &|image| fill(image, kit, system, options, path))
+}
+
+/// Writes the part before the data partition of a card with slots of 64 MiB, which has no settings partition.
+pub fn write_small_system(system: &System, path: &Path) -> Result<(), Error> {
+    if system.slot_size > SLOT_SIZE {
+        return Err(Error::Invalid("the system does not fit a slot of 64 MiB; remove some modules".into()));
+    }
+
+    write_image(path, &|image| {
+        let create = || {
+            image.0.set_len(DATA_START)?;
+            image.write_sector(0, PartitionTable::with_slots().as_sector())?;
+            Partitions::read(image, CARD_SIZE).ok_or(io::Error::from(io::ErrorKind::InvalidData))
+        };
+        write_system(image, &create().map_err(Error::io(path))?, system, &CardOptions::default(), path)
+    })
+}
+
+fn write_image(path: &Path, fill: &dyn Fn(&Image) -> Result<(), Error>) -> Result<(), Error> {
     if fs::metadata(path).is_ok_and(|existing| !existing.is_file()) {
         return Err(Error::Invalid(format!("{}: exists, and is not a regular file; remove it", path.display())));
     }
@@ -66,8 +87,7 @@ pub fn write_card(kit: &Kit, system: &System, options: &CardOptions, path: &Path
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&new);
     let image = Image(file.map_err(Error::io(&new))?);
 
-    let written =
-        fill(&image, kit, system, options, &new).and_then(|()| fs::rename(&new, path).map_err(Error::io(path)));
+    let written = fill(&image).and_then(|()| fs::rename(&new, path).map_err(Error::io(path)));
     written.inspect_err(|_| drop(fs::remove_file(&new)))
 }
 
@@ -115,6 +135,25 @@ fn fill(image: &Image, kit: &Kit, system: &System, options: &CardOptions, path: 
         identify(image, system, options).map_err(Error::io(path))?;
     }
 
+    for (name, blocks) in kit.tree(parts::DATA) {
+        let room = |offset: &u64| offset.saturating_add(blocks.len() as u64) <= NEW_DATA.end - NEW_DATA.start;
+        let offset = u64::from_str_radix(&name, 16).ok().filter(room);
+        let offset =
+            offset.ok_or_else(|| Error::Invalid("the kit's data partition is damaged; get a new copy".into()))?;
+        image.0.write_all_at(&blocks, NEW_DATA.start + offset).map_err(Error::io(path))?;
+    }
+
+    write_system(image, &partitions, system, options, path)
+}
+
+/// Fills all partitions except that of the data, and commits slot A.
+fn write_system(
+    image: &Image,
+    partitions: &Partitions,
+    system: &System,
+    options: &CardOptions,
+    path: &Path,
+) -> Result<(), Error> {
     let write = |offset: u64, bytes: &[u8]| image.0.write_all_at(bytes, offset).map_err(Error::io(path));
     let format = |partition: &Partition, name: &str, label: &str, files: &Files| {
         let remedy = "deliver some bundles on a USB drive";
@@ -130,14 +169,6 @@ fn fill(image: &Image, kit: &Kit, system: &System, options: &CardOptions, path: 
         format(partition, "the settings partition", "HUSK-SETUP", &settings)?;
     }
     options.vendor_loaders.iter().try_for_each(|loader| write(loader.offset, &loader.content))?;
-
-    for (name, blocks) in kit.tree(parts::DATA) {
-        let room = |offset: &u64| offset.saturating_add(blocks.len() as u64) <= NEW_DATA.end - NEW_DATA.start;
-        let offset = u64::from_str_radix(&name, 16).ok().filter(room);
-        let offset =
-            offset.ok_or_else(|| Error::Invalid("the kit's data partition is damaged; get a new copy".into()))?;
-        write(NEW_DATA.start + offset, &blocks)?;
-    }
 
     let committed = match partitions.states.clone() {
         Some(states) => BootGuard(states)

@@ -105,6 +105,8 @@ pub struct Device {
     pub role: Role,
     /// The first `compatible` string of each node without a driver, among the device and all of its suppliers.
     pub missing: BTreeSet<String>,
+    /// The files below `/lib/firmware` that the tree names for the device and its suppliers.
+    pub firmware: BTreeSet<String>,
 }
 
 impl DeviceTree {
@@ -118,7 +120,7 @@ impl DeviceTree {
 
         let devices = (0..graph.nodes.len()).filter(|index| graph.is_enabled(*index)).filter_map(|index| {
             let role = if sensors.contains(&index) { Role::ThermalSensor } else { role(graph.nodes[index].0)? };
-            Some(Device { role, missing: graph.missing(index, if role.is_disk() { early } else { all }) })
+            Some(graph.check(index, role, if role.is_disk() { early } else { all }))
         });
         devices.collect()
     }
@@ -141,8 +143,8 @@ fn role(node: &Node) -> Option<Role> {
     }
 }
 
-fn compatible(node: &Node) -> Vec<&str> {
-    node.get("compatible").unwrap_or_default().split_inclusive(|byte| *byte == 0).filter_map(string).collect()
+fn strings<'a>(node: &'a Node, property: &str) -> Vec<&'a str> {
+    node.get(property).unwrap_or_default().split_inclusive(|byte| *byte == 0).filter_map(string).collect()
 }
 
 /// Returns whether the device's bus identifies it, so that its `compatible` selects no driver.
@@ -205,7 +207,8 @@ impl<'a> Graph<'a> {
         own.chain(parts.map(|part| self.suppliers(part, role))).flatten().collect()
     }
 
-    fn missing(&self, device: usize, drivers: &Drivers) -> BTreeSet<String> {
+    fn check(&self, device: usize, purpose: Role, drivers: &Drivers) -> Device {
+        let mut firmware = BTreeSet::new();
         let mut missing = BTreeSet::new();
         let mut visited = BTreeSet::new();
         let mut pending = vec![device];
@@ -217,8 +220,9 @@ impl<'a> Graph<'a> {
             }
             pending.push(parent);
             pending.extend(self.suppliers(node, role(node)));
+            firmware.extend(strings(node, "firmware-name").into_iter().map(String::from));
 
-            let names = compatible(node);
+            let names = strings(node, "compatible");
             let is_provider = SUPPLIERS.iter().any(|(_, cells)| node.get(cells).is_some());
             let is_served = |name: &&str| match CONTAINERS.contains(name) {
                 true => !is_provider,
@@ -228,6 +232,6 @@ impl<'a> Graph<'a> {
                 missing.extend(names.first().map(ToString::to_string));
             }
         }
-        missing
+        Device { role: purpose, missing, firmware }
     }
 }

@@ -25,7 +25,7 @@ mod system;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::authenticode::{Signer, signed_public_key};
-    pub use crate::card::{CardOptions, VendorLoader, write_card};
+    pub use crate::card::{CardOptions, VendorLoader, write_card, write_small_system};
     pub use crate::cpio::Archive;
     pub use crate::device_tree::DeviceTree;
     pub use crate::drivers::{Device, Drivers, Role};

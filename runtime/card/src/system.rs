@@ -61,6 +61,8 @@ pub struct System {
     pub image: Vec<u8>,
     /// The files of the loader's partition.
     pub(crate) loader: Files,
+    /// Size of the file system in `image`, in bytes.
+    pub(crate) slot_size: u64,
 }
 
 impl System {
@@ -115,10 +117,11 @@ impl System {
 
         // The smaller file system lets the update fit the slots of earlier cards.
         let small = (!is_uefi).then(|| fat_image(SLOT_SIZE, "HUSK-SLOT", &files).ok()).flatten();
+        let slot_size = if small.is_some() { SLOT_SIZE } else { LARGE_SLOT_SIZE };
         let image = small.map_or_else(|| fat_image(LARGE_SLOT_SIZE, "HUSK-SLOT", &files), Ok);
         let image = image
             .map_err(|error| Error::from_fat("a slot", LARGE_SLOT_SIZE, "strip or remove some modules", &error))?;
-        Ok(Self { release, image, loader: loader_files(kit, options.signer.as_ref())? })
+        Ok(Self { release, image, slot_size, loader: loader_files(kit, options.signer.as_ref())? })
     }
 }
 

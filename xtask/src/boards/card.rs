@@ -1,20 +1,14 @@
-//! The part of an SD card before the data partition: the partition table, the boot state, the selector and the slots.
+//! Gathers the boot files and the device trees of a real board.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 
 use anyhow::{Context, Result};
-use husk_card::internal::{DeviceTree, read_tree};
-use husk_slots::internal::checksums;
-use husk_slots::layout::{DATA_START, PartitionTable, SELECTOR, SLOT_SIZE, slot_range};
-use husk_slots::{BootState, Disk as _};
-use husk_update::Slot;
+use husk_card::internal::DeviceTree;
 
 use super::board::{Board, Card, boards_dir};
-use super::husk::Program;
+use super::disk;
 use super::kernel::Unpacked;
-use super::{disk, fat};
 use crate::debian;
 use crate::run::{output, run};
 
@@ -65,41 +59,4 @@ fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
     put("compatible", "s", &["ramoops".into()])?;
     put("record-size", "u", &[(64 << 10).to_string()])?;
     put("reg", "u", &region)
-}
-
-/// Creates the image of a slot from the `boot` directory and an initramfs. It ends after its last file.
-pub(super) fn make_slot(slot: &Path, boot: &Path, initramfs: &[u8]) -> Result<()> {
-    let tree = read_tree(boot)?;
-    let mut listed: Vec<_> = tree.iter().map(|(path, content)| (path.as_str(), content.as_slice())).collect();
-    listed.push(("initramfs.img", initramfs));
-    fs::write(boot.join(checksums::FILE), checksums::list(&listed))?;
-
-    let (mut files, last) = (contents(boot)?, slot.with_file_name("initramfs.img"));
-    fs::write(&last, initramfs).with_context(|| format!("{}", last.display()))?;
-    // The programs change most often. As the last files, they do not move the others.
-    files.sort_by_key(|(_, path)| path.as_os_str() == Program::Compiler.name());
-    files.push((last.clone(), "initramfs.img".into()));
-    fat::make(slot, SLOT_SIZE, "HUSK-SLOT", &files)?;
-    let file = File::options().read(true).write(true).open(slot)?;
-    file.set_len(husk_slots::fat::used_size(&file).with_context(|| format!("{}", slot.display()))?)?;
-    Ok(fs::remove_file(last)?)
-}
-
-/// Creates the image of everything before the data partition, with `slot` committed in slot A.
-pub(super) fn make_system(system: &Path, selector: &Path, slot: &Path) -> Result<()> {
-    let partition = selector.with_extension("img");
-    fat::make(&partition, SELECTOR.end - SELECTOR.start, "HUSK", &contents(selector)?)?;
-    let file = File::options().read(true).write(true).create(true).truncate(true).open(system);
-    let file = file.with_context(|| format!("{}", system.display()))?;
-    file.set_len(DATA_START)?;
-    file.write_sector(0, PartitionTable::with_slots().as_sector())?;
-    file.write_all_at(&fs::read(&partition)?, SELECTOR.start)?;
-    BootState::locate(&file)?.commit(&file, Slot::A)?;
-    file.write_all_at(&fs::read(slot)?, slot_range(Slot::A).start)?;
-    Ok(fs::remove_file(partition)?)
-}
-
-/// Returns the absolute and the relative path of everything in a directory.
-fn contents(dir: &Path) -> Result<Vec<(PathBuf, PathBuf)>> {
-    Ok(disk::tree(dir)?.into_iter().map(|path| (dir.join(&path), path)).collect())
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use husk_card::internal::{Archive, Files, Modules};
+use husk_card::internal::{Archive, Files, Kit, Modules, System, SystemOptions, write_small_system};
 use husk_slots::layout;
 use husk_update::{RELEASE_FILE, Release, Slot, Version};
 
@@ -106,12 +106,12 @@ fn build_with_date(board: &Board, flavour: Flavour, version: Version, date: u64)
         return Ok(image);
     }
 
-    let base = [base, modules.write(BUILD_TIME)?].concat();
-    card::make_slot(&image.slot, &boot, &[&base[..], &link, &own.write_uncompressed(date)?].concat())?;
-    card::make_system(&image.system, &selector, &image.slot)?;
+    let system = System::build(&Kit::open(&kit::directory(board))?, &SystemOptions::default())?;
+    fs::write(&image.slot, &system.image).with_context(|| format!("{}", image.slot.display()))?;
+    write_small_system(&system, &image.system)?;
 
     // An emulator that starts the kernel directly may have little RAM, so everything is compressed for it.
-    let run_only = [base, own.write(date)?].concat();
+    let run_only = [base, modules.write(BUILD_TIME)?, own.write(date)?].concat();
     for (path, content) in [(&image.initramfs, [&run_only[..], &link].concat()), (&image.run_only_initramfs, run_only)]
     {
         fs::write(path, content).with_context(|| format!("{}", path.display()))?;

@@ -45,7 +45,7 @@ fn drivers_without(absent: &str) -> Drivers {
 
 fn failures(early: &Drivers, all: &Drivers) -> Vec<(Role, String)> {
     let devices = board().check(early, all).into_iter();
-    devices.flat_map(|Device { role, missing }| missing.into_iter().map(move |name| (role, name))).collect()
+    devices.flat_map(|Device { role, missing, .. }| missing.into_iter().map(move |name| (role, name))).collect()
 }
 
 #[test]
@@ -74,4 +74,20 @@ fn only_disks_need_early_drivers() {
 fn strings_outside_match_tables_are_not_drivers() {
     let image = [&b"a,quirk\0"[..], &[0; 64], b"a,clock\0", &[0; 192], b"a,message\0next", &[0; 200]].concat();
     assert_eq!(Vec::from_iter(Drivers::built_in(&image).0), ["a,clock"]);
+}
+
+#[test]
+fn device_needs_the_firmware_of_its_suppliers() {
+    let mut tree = board();
+    for (index, files) in [(2, "gpio.bin\0"), (5, "a.elf\0b.elf\0"), (8, "disabled.bin\0")] {
+        tree.root.children[0].children[index].set("firmware-name", files.into());
+    }
+
+    let drivers = drivers_without("");
+    for Device { role, firmware, .. } in tree.check(&drivers, &drivers) {
+        assert_eq!(
+            Vec::from_iter(firmware).join(" "),
+            if role == Role::Ethernet { "a.elf b.elf gpio.bin" } else { "" }
+        );
+    }
 }

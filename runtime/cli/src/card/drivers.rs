@@ -25,10 +25,10 @@ pub(super) fn load_by_name(names: &[String], kit: &Kit, options: &mut SystemOpti
     Ok(())
 }
 
-/// Returns a warning for each device in the selected trees that the kernel of a UEFI kit cannot operate.
+/// Returns a warning for each device in the selected trees of a UEFI card that lacks a driver or its firmware.
 pub(super) fn warnings(kit: &Kit, options: &SystemOptions) -> Result<BTreeSet<String>> {
     let mut warnings = BTreeSet::new();
-    if kit.info.loader != Loader::Uefi || options.kernel.is_some() || options.device_trees.is_empty() {
+    if kit.info.loader != Loader::Uefi || options.device_trees.is_empty() {
         return Ok(warnings);
     }
 
@@ -40,14 +40,23 @@ pub(super) fn warnings(kit: &Kit, options: &SystemOptions) -> Result<BTreeSet<St
     for (name, content) in &options.device_trees {
         // The build of the system rejects a tree that is not valid.
         let devices = DeviceTree::parse(content).unwrap_or_default().check(&early, &all);
-        warnings.extend(devices.into_iter().filter(|device| !device.missing.is_empty()).map(|device| {
-            format!(
-                "warning: {name}: {} will not work, because the kit has no driver for {}; name the vendor's kernel in \
-                 kernel.image",
-                device.role,
-                Vec::from_iter(device.missing).join(" and ")
-            )
-        }));
+        for mut device in devices {
+            // The drivers in a vendor's kernel are unknown, because it may be compressed.
+            device.missing.retain(|_| options.kernel.is_none());
+            device.firmware.retain(|file| {
+                let path = format!("lib/firmware/{file}");
+                !options.root_files.keys().any(|added| added.starts_with(&path))
+            });
+
+            for (kind, lacking, remedy) in [
+                ("driver for", device.missing, "name the vendor's kernel in kernel.image"),
+                ("firmware", device.firmware, "add the vendor's files to lib/firmware with rootFiles"),
+            ] {
+                let cause = format!("the kit has no {kind} {}", Vec::from_iter(lacking.clone()).join(" and "));
+                let warning = format!("warning: {name}: {} will not work, because {cause}; {remedy}", device.role);
+                warnings.extend((!lacking.is_empty()).then_some(warning));
+            }
+        }
     }
     Ok(warnings)
 }

@@ -69,10 +69,25 @@ fn card_build_reports_missing_drivers() {
     let (is_built, messages) = build("kernel", json!({"load": ["softdog", "it87_wtd"]}));
     assert!(!is_built && messages.contains("no optional module `it87_wtd`"), "{messages}");
 
-    workstation.write("odd.dts", r#"/dts-v1/; / { mmc { compatible = "acme,mmc"; }; };"#);
+    workstation.write("odd.dts", r#"/dts-v1/; / { mmc { compatible = "acme,mmc"; firmware-name = "acme.bin"; }; };"#);
     stdout_of(program("dtc").args(["-q", "-o", "odd.dtb", "odd.dts"]).current_dir(workstation.path("")));
     let (is_built, messages) = build("deviceTrees", json!(["odd.dtb"]));
     assert!(is_built && messages.contains("odd.dtb: SD will not work") && messages.contains("acme,mmc"), "{messages}");
+    assert!(messages.contains("no firmware acme.bin"), "{messages}");
+}
+
+#[test]
+fn card_with_a_device_tree_boots_under_acpi() {
+    let workstation = Workstation::new();
+    workstation.write("own.dts", r#"/dts-v1/; / { compatible = "acme,gateway"; };"#);
+    stdout_of(program("dtc").args(["-q", "-o", "own.dtb", "own.dts"]).current_dir(workstation.path("")));
+    let mut description = workstation.describe(&[plain_pod("bundled")]);
+    description["deviceTrees"] = json!(["own.dtb"]);
+
+    let mut board = Board::from_description(workstation, &description);
+    board.power_on();
+    board.wait_for_console("the firmware provides only ACPI");
+    board.wait_until_ready("bundled-husk");
 }
 
 /// Debian's kernel stands in for the vendor's. Its modules are compressed, as theirs often are.
