@@ -26,6 +26,7 @@
 
 mod backup_format;
 mod paths;
+mod settings_request;
 
 pub use paths::{default_data_dir, default_socket};
 
@@ -92,11 +93,12 @@ pub mod internal {
     pub use crate::backup_format::{BackupSummary, verify_backup};
     #[cfg(all(target_os = "linux", feature = "cluster"))]
     pub use crate::cluster::{certified_name, join_config};
+    pub use crate::settings_request::{settings_annotations, settings_secret};
     #[cfg(target_os = "linux")]
     pub use crate::{
         agent::{Prepared, ProcessSettings},
         daemon::{DaemonSettings, open_objects},
-        managed::{Managed, check_overrides},
+        managed::{Managed, boot::NETWORK_UNPROVEN, check_overrides},
         provisioning::{CREDENTIAL_FILES, check_credentials, merge_files, serial_ports},
         restart::REBOOT_MESSAGE,
         sources::static_pods::check_pod_file,

@@ -8,7 +8,7 @@
 //! The agent can write both, so every reader of the state verifies it against the node's own keys. Process 1 and its
 //! update workers never use the derived file.
 
-// Only a node of a cluster receives documents. Every build honours the ones that it finds.
+// Only a build with the feature `cluster` receives documents. Every build honours the ones that it finds.
 #![cfg_attr(not(feature = "cluster"), allow(dead_code))]
 
 pub(crate) mod boot;
@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 
 use husk_api::Settings;
 use husk_images::bundle::{Trust, trusted_keys};
-use husk_images::internal::{MANAGED_KEYS, is_read_failure};
+use husk_images::internal::{Document, MANAGED_KEYS, is_read_failure};
 use husk_util::internal::spare::{self, Removal, Writer};
 use husk_util::internal::{Durability, FileMode, Replacement, parent_dir, read_file_limited, sync_dir};
 use serde_json::Value;
@@ -105,6 +105,19 @@ impl Managed {
     /// Returns the keys that a document has set, or `None` if the node's own apply.
     pub fn trust(&self) -> io::Result<Option<Trust>> {
         self.load().map(|state| state.trust())
+    }
+
+    /// Checks that the node would accept the signature and the version of a file.
+    pub fn check(&self, file: &[u8]) -> Result<Document, String> {
+        let unreadable = |error| format!("cannot read the node's settings: {error}");
+        let state = self.load().map_err(unreadable)?;
+        let trust = state.trust().map_or_else(|| self.own_trust(), Ok).map_err(unreadable)?;
+
+        let document = Document::verify(file, &trust).map_err(|error| error.to_string())?;
+        match state.active().document.version {
+            own if own < document.version => Ok(document),
+            own => Err(format!("the node already has version {own}; a change needs a higher one")),
+        }
     }
 
     /// Returns the record of a boot, and the settings that override the `own` ones of the board.
@@ -202,7 +215,7 @@ pub(crate) fn protect(data_dir: &Path) {
 pub fn check_overrides(text: &str) -> Result<Value, String> {
     let overrides = Settings::parse(text).map_err(|error| format!("configuration: {error}"))?.json_mut().take();
     match FIXED_FIELDS.iter().find(|field| !overrides["husk"][**field].is_null()) {
-        Some(field) => Err(format!("configuration: husk.{field} cannot be changed through the cluster; remove it")),
+        Some(field) => Err(format!("configuration: husk.{field} cannot be changed by a document; remove it")),
         None => Ok(overrides),
     }
 }

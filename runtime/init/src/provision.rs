@@ -1,6 +1,7 @@
 //! Gives a board its name, its cluster and its software from its card or a USB drive.
 
 pub(crate) mod config;
+mod document;
 pub(crate) mod hostname;
 pub(crate) mod install;
 pub(crate) mod join;

@@ -7,7 +7,7 @@ mod sections;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use husk_agent::internal::Managed;
+use husk_agent::internal::{Managed, NETWORK_UNPROVEN};
 use husk_agent::{Configuration, ConfigurationError};
 use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, spare};
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,8 @@ pub(crate) struct Working {
     pub(crate) board: Option<Board>,
     /// The evidence for them. Other settings must do as well.
     pub(crate) proof: Proof,
+    /// The evidence with which the network of a settings document passes the agent's trial.
+    pub(crate) required: Proof,
     /// The content of the file that is in use, unless it is unreadable.
     current: Option<Vec<u8>>,
 }
@@ -71,7 +73,7 @@ impl Working {
     pub(crate) fn save_current(&mut self, proof: Proof) {
         self.proof = proof;
         let Some(current) = &self.current else { return };
-        let proof = serde_json::to_vec(&proof).unwrap_or_default();
+        let proof = serde_json::to_vec(&proof.max(self.required)).unwrap_or_default();
 
         for (path, content) in
             [(WORKING, current), (WORKING_PROOF, &proof)].map(|(name, it)| (Path::new(DATA).join(name), it))
@@ -181,6 +183,7 @@ impl Board {
         Working {
             board: has_worked.then_some(previous),
             proof: proof.filter(|_| has_worked).unwrap_or(Proof::Local),
+            required: proof.filter(|_| is_managed).unwrap_or(Proof::Local),
             current,
         }
     }
@@ -195,6 +198,9 @@ impl Board {
 
         let Ok(Some(managed)) = decoded else { return false };
         let has_network = managed.network.is_some() || managed.wifi.is_some();
+        if has_network {
+            let _ = fs::write(NETWORK_UNPROVEN, "");
+        }
 
         self.network = managed.network.or(self.network.take());
         self.wifi = managed.wifi.or(self.wifi.take());

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use husk_update::{Baseline, Boot, Error, Host as _, Operation, Phase, RunDir, Slots as _, Trial, Verdict};
 use rustix::process::{Pid, Signal, kill_process};
 
-pub(crate) use self::health::{agent_json, local_node, responds_to_arp};
+pub(crate) use self::health::{agent_json, local_node, responds_to_arp, send_to_agent};
 use self::host::System;
 pub(crate) use self::host::agent_socket;
 pub use self::worker::run_update_worker;

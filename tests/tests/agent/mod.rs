@@ -66,6 +66,7 @@ mod secrets;
 mod serial_lines;
 mod service;
 mod service_user;
+mod settings;
 mod shortages;
 mod shutdown;
 mod signed_pulls;

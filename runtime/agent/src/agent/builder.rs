@@ -222,7 +222,7 @@ impl Prepared {
         let disk_failed = ExitPolicy(builder.process.exit_on_disk_failure).due(daemon.health.is_unwritable.subscribe());
         let due = Box::pin(async {
             tokio::select! {
-                () = requested => AgentExit::Restart("at the request of the cluster"),
+                () = requested => AgentExit::Restart("for new settings or at the request of the cluster"),
                 () = unread.readable() => FILES_READABLE,
                 () = disk_failed => AgentExit::DiskFailed,
             }

@@ -20,10 +20,12 @@ use husk_util::internal::{Uplink, supervise};
 use tokio::sync::watch;
 
 use self::report::Reporter;
-use self::settings::{Keys, SettingsSync};
+use self::settings::local::LocalRequests;
+use self::settings::{Channel, Keys, Origin, SettingsSync};
 use crate::ClusterSettings;
 use crate::inspector::ClusterState;
 use crate::managed::Managed;
+use crate::managed::state::Access;
 use crate::node::LocalNode;
 use crate::restart::Restarts;
 use crate::status::pod_object::is_mirror_pod;
@@ -45,6 +47,8 @@ pub(crate) struct Administered {
     /// Set if the agent's process applies managed settings when it starts.
     pub(crate) managed: Option<Managed>,
     pub(crate) restarts: Restarts,
+    /// Whether the node's own API listens with TLS.
+    pub(crate) is_listening: bool,
 }
 
 impl ClusterConfig {
@@ -108,7 +112,7 @@ impl ClusterConfig {
             Replicator::new(config, client.clone(), api.registry().clone(), endpoint.clone(), services);
         set_preparer(&mut replicator, preparer(node.clone(), administered.keys.data_dir.clone()));
 
-        let Administered { keys, managed, restarts } = administered;
+        let Administered { keys, managed, restarts, is_listening } = administered;
         let (status, settings) = watch::channel(serde_json::Value::Null);
         let reporter = Reporter {
             node_name: name.to_owned(),
@@ -126,6 +130,9 @@ impl ClusterConfig {
             // The first dial must not wait for an address that the cluster has left.
             let addresses = self.join.uplink.addresses.clone();
             addresses.set_servers(managed.load().unwrap_or_default().active().document.extension.servers.clone());
+
+            let local = LocalRequests::new(api.objects().clone(), name.to_owned());
+            let cluster = Channel { origin: Origin::Cluster, annotations: node_annotations(&replicator), status };
             let sync = SettingsSync {
                 addresses,
                 lease_seconds: self.settings.lease_interval.map_or(0, |interval| interval.as_secs()),
@@ -136,11 +143,13 @@ impl ClusterConfig {
                 objects: api.objects().clone(),
                 client: client.clone(),
                 restarts,
-                annotations: node_annotations(&replicator),
+                channels: [cluster, local.channel()],
+                membership: membership.clone(),
+                own_access: if is_listening { Access::Api } else { Access::OnSite },
                 connection: replicator.connection(),
                 endpoint,
-                status,
             };
+            tasks.spawn(named("the local settings", async move { supervise("local-settings", || local.run()).await }));
             tasks.spawn(named(
                 "the managed settings",
                 async move { supervise("cluster-settings", || sync.run()).await },

@@ -1,6 +1,7 @@
-//! Fetches the settings document that the Node names, tries it, and commits or reverts it.
+//! Fetches the settings document that the cluster's Node or the node's own names, tries it, and commits or reverts it.
 
 mod keys;
+pub(super) mod local;
 mod trial;
 
 use std::path::PathBuf;
@@ -8,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_ATTEMPT, SETTINGS_KEY, SETTINGS_NAMESPACE};
-use husk_apiserver::Objects;
 use husk_apiserver::internal::Restart;
-use husk_cluster::{Backoff, Client, KubeletEndpoint, Server, encode};
+use husk_apiserver::{Objects, SECRETS};
+use husk_cluster::{Backoff, Client, KubeletEndpoint, Membership, Server, encode};
 use husk_engine::task::spawn_blocking;
 use husk_images::bundle::Trust;
 use husk_images::internal::{Document, managed_keys_or};
@@ -21,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::managed::boot::Boot;
-use crate::managed::state::{Applied, State};
+use crate::managed::state::{Access, Applied, State};
 use crate::managed::{MAX_STATE_BYTES, Managed};
 use crate::node::LocalNode;
 use crate::node_events::{self, NodeEvent};
@@ -61,13 +62,50 @@ pub(super) struct SettingsSync {
     /// The configured interval of the lease, or 0 for the default.
     pub(super) lease_seconds: u64,
     pub(super) restarts: Restarts,
-    pub(super) annotations: watch::Receiver<Option<Value>>,
+    pub(super) channels: [Channel; 2],
+    pub(super) membership: watch::Receiver<Membership>,
+    /// The access that the node offers without a cluster.
+    pub(super) own_access: Access,
     /// The result of the last renewal of the lease.
     pub(super) connection: watch::Receiver<Option<Result<(), String>>>,
     /// The address at which the cluster reaches the node, directly or through the relay.
     pub(super) endpoint: watch::Receiver<Option<KubeletEndpoint>>,
+}
+
+/// The API that holds a request and its Secret.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Cluster,
+    Local,
+}
+
+/// The requests of one API, and their results.
+pub(super) struct Channel {
+    pub(super) origin: Origin,
+    pub(super) annotations: watch::Receiver<Option<Value>>,
     /// The field `settings` of the node's report.
     pub(super) status: watch::Sender<Value>,
+}
+
+impl Channel {
+    /// Reports the outcome of the `wanted` document if it is known, and otherwise that of the last one.
+    fn publish(&self, state: &State, wanted: Option<&str>) {
+        let reverted = state.reverted.as_ref().filter(|it| match wanted {
+            Some(wanted) => it.source == wanted,
+            None => it.version > state.committed.document.version,
+        });
+        let version = state.committed.document.version;
+
+        let mut status = match (&state.trial, reverted) {
+            (Some(trial), _) => json!({"source": trial.settings.source, "phase": "Trial"}),
+            (None, Some(it)) => json!({"source": it.source, "phase": "Reverted", "message": it.cause}),
+            (None, None) if version == 0 => json!({}),
+            (None, None) => json!({"source": state.committed.source, "phase": "Committed"}),
+        };
+        status["version"] = version.into();
+        status["attempt"] = state.active().attempt.max(state.reverted.as_ref().map_or(0, |it| it.attempt)).into();
+        self.status.send_if_modified(|known| std::mem::replace(known, status) != *known);
+    }
 }
 
 /// The document that the annotations of the Node request.
@@ -97,7 +135,7 @@ impl SettingsSync {
     /// Follows the Node's annotation. Never returns.
     pub(super) async fn run(&self) {
         let mut state = self.load().await;
-        self.publish(&state, None);
+        self.channels.iter().for_each(|channel| channel.publish(&state, None));
         if self.managed.has_abandoned_trial() {
             self.save(&state).await;
         }
@@ -107,26 +145,37 @@ impl SettingsSync {
         }
         Box::pin(self.judge(&mut state)).await;
 
-        let mut annotations = self.annotations.clone();
+        let [first, second] = &self.channels;
+        loop {
+            let (accepted, channel) = tokio::select! {
+                accepted = Box::pin(self.follow(first)) => (accepted, first),
+                accepted = Box::pin(self.follow(second)) => (accepted, second),
+            };
+            Box::pin(self.apply(accepted, channel)).await;
+        }
+    }
+
+    /// Answers the requests of a channel until one is acceptable, and returns the state that it leads to.
+    async fn follow(&self, channel: &Channel) -> State {
+        let mut annotations = channel.annotations.clone();
         loop {
             let wanted = Request::from_annotations(&annotations.borrow_and_update());
             // `husk leave` removes the documents.
-            state = self.load().await;
+            let state = self.load().await;
             self.use_servers(&state);
-            self.publish(&state, wanted.as_ref().map(|request| request.source.as_str()));
+            channel.publish(&state, wanted.as_ref().map(|request| request.source.as_str()));
 
             let is_changed = |all: &Option<Value>| all.is_some() && Request::from_annotations(all) != wanted;
             let changed = async { drop(idle(annotations.wait_for(is_changed)).await) };
-            let accepted = tokio::select! {
-                accepted = Box::pin(self.obtain(&state, wanted.as_ref())) => accepted,
-                () = changed => continue,
-            };
-            Box::pin(self.apply(accepted)).await;
+            tokio::select! {
+                accepted = Box::pin(self.obtain(&state, wanted.as_ref(), channel)) => return accepted,
+                () = changed => {}
+            }
         }
     }
 
     /// Waits until a new document is acceptable, and returns the state that it leads to.
-    async fn obtain(&self, state: &State, wanted: Option<&Request>) -> State {
+    async fn obtain(&self, state: &State, wanted: Option<&Request>, channel: &Channel) -> State {
         let Some(request) = wanted.filter(|it| !state.has_answered(&it.source, it.attempt)) else {
             if wanted.is_some() && state.committed.document.extension.force_key_removal {
                 self.refresh_images().await;
@@ -137,7 +186,7 @@ impl SettingsSync {
         let Request { source, attempt } = request;
         let mut backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
         loop {
-            let (phase, message) = match self.check(state.clone(), request).await {
+            let (phase, message) = match Box::pin(self.check(state.clone(), request, channel.origin)).await {
                 Ok(accepted) => return accepted,
                 Err(Failure::Waiting(message)) => ("Waiting", message),
                 Err(Failure::Refused(message)) => ("Refused", message),
@@ -146,26 +195,36 @@ impl SettingsSync {
             let version = state.committed.document.version;
             let status =
                 json!({"version": version, "source": source, "attempt": attempt, "phase": phase, "message": message});
-            self.status.send_if_modified(|known| std::mem::replace(known, status) != *known);
+            channel.status.send_if_modified(|known| std::mem::replace(known, status) != *known);
             if phase == "Refused" {
                 self.record(NodeEvent::warning("SettingsRefused", format!("{source}: {message}"))).await;
                 return idle(std::future::pending()).await;
             }
+            tracing::info!("{source} is waiting: {message}");
             idle(sleep(backoff.next_delay())).await;
         }
     }
 
-    async fn check(&self, mut state: State, request: &Request) -> Result<State, Failure> {
+    async fn secret(&self, name: &str, origin: Origin) -> Result<Arc<Value>, String> {
+        if origin == Origin::Local {
+            let secret = self.objects.get(&SECRETS.key(SETTINGS_NAMESPACE, name)).await.ok().flatten();
+            return secret.ok_or_else(|| "cannot read the document's Secret; submit the document again".into());
+        }
+
+        let secret =
+            self.client.get(&format!("/api/v1/namespaces/{SETTINGS_NAMESPACE}/secrets/{}", encode(name))).await;
+        secret.map(Arc::new).map_err(|error| match error.is_forbidden() {
+            true => "the node may not read the document; apply `husk manifests`".into(),
+            false => format!("cannot read the document: {error}"),
+        })
+    }
+
+    async fn check(&self, mut state: State, request: &Request, origin: Origin) -> Result<State, Failure> {
         let source = &request.source;
         if husk_update::is_on_trial() {
             return Err(Failure::Waiting("a system update is on trial".into()));
         }
-        let secret =
-            self.client.get(&format!("/api/v1/namespaces/{SETTINGS_NAMESPACE}/secrets/{}", encode(source))).await;
-        let secret = secret.map_err(|error| match error.is_forbidden() {
-            true => Failure::Waiting("the node may not read the document; apply `husk manifests`".into()),
-            false => Failure::Waiting(format!("cannot read the document: {error}")),
-        })?;
+        let secret = self.secret(source, origin).await.map_err(Failure::Waiting)?;
 
         let file: ByteString = serde_json::from_value(secret["data"][SETTINGS_KEY].clone()).unwrap_or_default();
         let managed = self.managed.clone();
@@ -191,6 +250,9 @@ impl SettingsSync {
             Applied { source: source.clone(), file, own_board, attempt: request.attempt, removed_keys, document };
         state.accept(settings).map_err(Failure::Refused)?;
         self.managed.merge(&state).map_err(Failure::Refused)?;
+        if let Some(trial) = state.trial.as_mut().filter(|_| *self.membership.borrow() != Membership::Member) {
+            trial.access = self.own_access;
+        }
 
         self.verify_images(state.active()).await.map_err(Failure::Waiting)?;
         if state.needs_restart() {
@@ -209,7 +271,7 @@ impl SettingsSync {
     }
 
     /// Puts an accepted document into force.
-    async fn apply(&self, mut state: State) {
+    async fn apply(&self, mut state: State, channel: &Channel) {
         self.save(&state).await;
         if state.trial.is_none() {
             return self.record_commit(&state).await;
@@ -217,7 +279,7 @@ impl SettingsSync {
 
         // A change of only the keys is usually decided at once, and cannot cut the node off.
         if state.needs_restart() || state.changes_servers() {
-            self.announce_trial(&state).await;
+            self.announce_trial(&state, channel).await;
         }
         if !state.needs_restart() {
             return Box::pin(self.judge(&mut state)).await;
@@ -228,15 +290,15 @@ impl SettingsSync {
         self.restart_with(&state).await;
     }
 
-    async fn announce_trial(&self, state: &State) {
-        self.publish(state, None);
+    async fn announce_trial(&self, state: &State, channel: &Channel) {
+        self.channels.iter().for_each(|channel| channel.publish(state, None));
 
         // A rollout must learn of the trial first, because the new settings may cut the node off.
         let is_reported = |all: &Option<Value>| {
             let report = all.as_ref().and_then(|all| serde_json::from_str::<Value>(all[DEVICE].as_str()?).ok());
             report.is_some_and(|report| report["settings"]["phase"] == "Trial")
         };
-        let mut annotations = self.annotations.clone();
+        let mut annotations = channel.annotations.clone();
         drop(idle(timeout(REPORT_TIMEOUT, annotations.wait_for(is_reported))).await);
     }
 
@@ -302,25 +364,6 @@ impl SettingsSync {
             tracing::warn!(%error, "cannot store the managed settings; retrying");
             idle(sleep(RETRY_DELAY)).await;
         }
-    }
-
-    /// Reports the outcome of the `wanted` document if it is known, and otherwise that of the last one.
-    fn publish(&self, state: &State, wanted: Option<&str>) {
-        let reverted = state.reverted.as_ref().filter(|it| match wanted {
-            Some(wanted) => it.source == wanted,
-            None => it.version > state.committed.document.version,
-        });
-        let version = state.committed.document.version;
-
-        let mut status = match (&state.trial, reverted) {
-            (Some(trial), _) => json!({"source": trial.settings.source, "phase": "Trial"}),
-            (None, Some(it)) => json!({"source": it.source, "phase": "Reverted", "message": it.cause}),
-            (None, None) if version == 0 => json!({}),
-            (None, None) => json!({"source": state.committed.source, "phase": "Committed"}),
-        };
-        status["version"] = version.into();
-        status["attempt"] = state.active().attempt.max(state.reverted.as_ref().map_or(0, |it| it.attempt)).into();
-        self.status.send_if_modified(|known| std::mem::replace(known, status) != *known);
     }
 
     async fn record_commit(&self, state: &State) {

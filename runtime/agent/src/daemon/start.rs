@@ -211,8 +211,12 @@ impl Daemon {
                 own: kubelet.trusted_keys.unwrap_or_default(),
                 data_dir: config.node.data_dir.clone(),
             };
-            let administered =
-                crate::cluster::Administered { keys, managed: settings.managed, restarts: restarts.clone() };
+            let administered = crate::cluster::Administered {
+                keys,
+                managed: settings.managed,
+                restarts: restarts.clone(),
+                is_listening: listeners.secure.is_some(),
+            };
             #[cfg_attr(not(feature = "microcontrollers"), expect(unused_variables))]
             let (report, membership) =
                 cluster.start(&api, &node, config.gates, administered, &mut recovery.leftovers, &mut cluster_tasks);

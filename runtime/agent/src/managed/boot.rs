@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::state::State;
 
 const RECORD: &str = "/run/husk-settings";
+/// The file that exists until the network of a document works as well as the board's network has before.
+pub const NETWORK_UNPROVEN: &str = "/run/husk-network-unproven";
 
 /// The part that a settings document has played in this boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

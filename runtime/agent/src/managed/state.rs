@@ -58,6 +58,19 @@ pub(crate) struct Trial {
     pub(crate) expected: Expected,
     /// The interval of the lease before the restart.
     pub(crate) lease_seconds: Option<u64>,
+    #[serde(default)]
+    pub(crate) access: Access,
+}
+
+/// The way in which the owner administered the node before a trial. The new settings must preserve it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Access {
+    #[default]
+    Cluster,
+    /// The node's own API, over TLS.
+    Api,
+    /// Its socket or a USB drive.
+    OnSite,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,9 +124,13 @@ impl State {
 
     /// Returns whether the settings on trial take effect only when the agent or the board starts.
     pub(crate) fn needs_restart(&self) -> bool {
+        self.active().document.configuration != self.committed.document.configuration || self.changes_board()
+    }
+
+    /// Returns whether the settings on trial have other sections of `board.yaml`.
+    pub(crate) fn changes_board(&self) -> bool {
         let new = self.active();
-        new.document.configuration != self.committed.document.configuration
-            || new.board(&new.own_board) != self.committed.board(&new.own_board)
+        new.board(&new.own_board) != self.committed.board(&new.own_board)
     }
 
     /// Returns whether the settings on trial have other addresses of the API server.
@@ -145,7 +162,13 @@ impl State {
             return Err(format!("the node has already had version {highest}; sign a document with a higher version"));
         }
 
-        self.trial = Some(Trial { settings: new, starts: 0, expected: Expected::default(), lease_seconds: None });
+        self.trial = Some(Trial {
+            settings: new,
+            starts: 0,
+            expected: Expected::default(),
+            lease_seconds: None,
+            access: Access::default(),
+        });
         let is_harmless = !self.needs_restart() && !self.changes_servers() && self.active().removed_keys.is_empty();
         if is_harmless || is_known {
             self.commit();

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
+use husk_agent::internal::{settings_annotations, settings_secret};
 use husk_api::internal::json::text;
-use husk_api::replica::{SETTINGS, SETTINGS_ATTEMPT, SETTINGS_KEY, SETTINGS_NAMESPACE};
+use husk_api::replica::{SETTINGS, SETTINGS_ATTEMPT, SETTINGS_NAMESPACE};
 use husk_cluster::Client;
-use husk_images::internal::{Document, MAX_DOCUMENT_BYTES, digest};
+use husk_images::internal::{Document, MAX_DOCUMENT_BYTES};
 use serde_json::{Value, json};
 
 use super::node::Node;
@@ -41,10 +41,15 @@ impl Configure {
         let file = husk_api::decode_text(&bytes).map_err(|error| anyhow::anyhow!("{path}: the file {error}"))?;
         let document = Document::peek(file.as_bytes()).with_context(|| path.to_string())?;
 
-        // A document may hold passwords, so it is not in an annotation, which every reader of Nodes would see.
-        let content = serde_json::from_str::<Value>(&file)?.to_string();
-        let source = format!("settings-{}-{}", document.version, &digest(content.as_bytes()).hex()[..12]);
-        let secret = json!({"metadata": {"name": source}, "immutable": true, "data": {SETTINGS_KEY: BASE64_STANDARD.encode(content)}});
+        // A cluster gets the namespace from `husk manifests`, together with the role that lets its nodes read it.
+        if Node::standalone(client, "").await.context("cannot list the nodes")?.is_some() {
+            let created = client.create("/api/v1/namespaces", &json!({"metadata": {"name": SETTINGS_NAMESPACE}})).await;
+            if let Some(error) = created.err().filter(|error| !error.is_conflict()) {
+                return Err(error).context("cannot store the document on the node");
+            }
+        }
+
+        let (source, secret) = settings_secret(document.version, &serde_json::from_str(&file)?);
         match client.create(&format!("/api/v1/namespaces/{SETTINGS_NAMESPACE}/secrets"), &secret).await {
             Err(error) if error.is_not_found() => return Err(error).context("apply `husk manifests` first"),
             Err(error) if !error.is_conflict() => {
@@ -86,9 +91,7 @@ impl Change for Published {
     }
 
     fn request(&self, node: &Node) -> Value {
-        // A node may miss a withdrawal, so only a new number makes it repeat a trial.
-        let last = node.report()["settings"]["attempt"].as_u64().unwrap_or(0).max(requested_attempt(node));
-        json!({SETTINGS: self.source, SETTINGS_ATTEMPT: last.saturating_add(1).to_string()})
+        settings_annotations(&node.0, &self.source)
     }
 
     fn withdrawal(&self) -> Value {

@@ -5,7 +5,7 @@ use husk_api::internal::json::{items, text};
 use husk_api::internal::trial::HELD_PODS;
 use husk_api::replica::DEVICE;
 use husk_api::system_update::STATUS;
-use husk_cluster::{Client, Error};
+use husk_cluster::{Client, Error, encode};
 use husk_update::Status;
 use serde_json::Value;
 
@@ -30,13 +30,28 @@ impl Selection {
             .as_deref()
             .filter(|own| !own.is_empty())
             .map_or(RUNTIME.into(), |own| format!("{RUNTIME},{own}"));
-        list(client, "/api/v1/nodes", &selector, |node| Some(Node(node))).await
+        let mut nodes = list(client, "/api/v1/nodes", &selector, |node| Some(Node(node))).await?;
+
+        if nodes.is_empty() {
+            nodes.extend(Node::standalone(client, self.selector.as_deref().unwrap_or_default()).await?);
+        }
+        Ok(nodes)
     }
 }
 
 pub(super) struct Node(pub(super) Value);
 
 impl Node {
+    /// Returns the Node if the client is connected to an agent's own API, where it has a report but not the label.
+    pub(super) async fn standalone(client: &Client, selector: &str) -> Result<Option<Self>, Error> {
+        let page = client.get(&format!("/api/v1/nodes?limit=1&labelSelector={}", encode(selector))).await?;
+        let node = Self(page["items"][0].clone());
+
+        // Only a report to a cluster names the run of the agent.
+        let report = node.report();
+        Ok((report.is_object() && report["run"].is_null()).then_some(node))
+    }
+
     pub(super) fn name(&self) -> &str {
         text(&self.0["metadata"]["name"])
     }

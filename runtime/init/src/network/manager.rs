@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::sync::mpsc::{Receiver, Sender, SyncSender};
 use std::time::{Duration, Instant};
 
+use husk_agent::internal::NETWORK_UNPROVEN;
 use husk_node::host::uplink::{InterfaceStatus, NetworkStatus};
 use husk_util::internal::METERED_FILE;
 
@@ -63,6 +64,8 @@ impl Manager {
     ) -> Self {
         if settings.check.trial_seconds == 0 {
             working.proof = Proof::Local;
+            working.required = Proof::Local;
+            let _ = std::fs::remove_file(NETWORK_UNPROVEN);
         }
         let trial = match &previous {
             Some(_) if settings.check.trial_seconds > 0 => Trial::New(Instant::now() + trial_time(&settings)),
@@ -163,6 +166,10 @@ impl Manager {
     fn confirm(&mut self, proof: Proof) {
         if proof < self.working.proof {
             return;
+        }
+
+        if proof >= self.working.required {
+            let _ = std::fs::remove_file(NETWORK_UNPROVEN);
         }
 
         let is_news = self.trial.confirm() || (self.is_saved && proof > self.working.proof);

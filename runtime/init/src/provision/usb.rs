@@ -1,5 +1,5 @@
-//! Imports bundles, a join file and a system update from the `husk` directory of a USB drive when it is plugged in or
-//! found at boot.
+//! Imports bundles, a join file, a system update and settings from the `husk` directory of a USB drive when it is
+//! plugged in or found at boot.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -12,7 +12,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::journal::log;
 use crate::paths::DATA;
-use crate::provision::join;
+use crate::provision::{document, join};
 use crate::settings::UsbJoin;
 use crate::storage::card::{self, Card};
 use crate::storage::disks;
@@ -81,6 +81,7 @@ fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot
     let mut bundles: Vec<_> = visible.map(|entry| entry.path()).collect();
     // The join file comes first, because the pods of a bundle on the same drive would make the board reject it.
     bundles.sort_by_key(|path| (!is_join_file(path), update::is_update_file(path), path.clone()));
+    let mut documents = Vec::new();
     // Import each bundle in its own process, so that a bad one can neither crash PID 1 nor block the others.
     for bundle in &bundles {
         // Board builds omit the fields from derived `Debug` output, so the numbers are formatted one by one.
@@ -104,11 +105,16 @@ fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot
         match is_join_file(bundle) {
             true => join(bundle),
             false if update::is_update_file(bundle) => update::install_from_drive(bundle),
+            false if document::is_settings_file(bundle) => documents.push(bundle.as_path()),
             false => child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle)),
         }
         let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();
         let _ = spare::update(&seen_path, || fs::write(&seen_path, lines.join("\n")));
         rustix::fs::sync();
+    }
+    // Settings come last, because their trial may reboot the board.
+    if !documents.is_empty() {
+        document::submit_newest(&documents);
     }
     let _ = unmount(MOUNT_POINT, UnmountFlags::DETACH);
     log(format_args!("{}: {} found in directory {BUNDLE_DIR}; safe to unplug", disk.display(), bundles.len()));

@@ -60,19 +60,40 @@ fn is_connected(interface: &uplink::InterfaceStatus) -> bool {
     interface.carrier && ((interface.address.is_some() && !interface.saved_lease) || !interface.ipv6.is_empty())
 }
 
-/// Returns the body of a successful response. With HTTP/1.0, it is not chunked and ends with the connection.
+/// Returns the body of a successful response.
 fn get(socket: &Path, path: &str) -> Option<Vec<u8>> {
     get_with(socket, path, "")
 }
 
 fn get_with(socket: &Path, path: &str, headers: &str) -> Option<Vec<u8>> {
-    let (mut stream, mut response) = (UnixStream::connect(socket).ok()?, Vec::new());
-    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n{headers}\r\n").as_bytes()).ok()?;
+    let (status, body) = exchange(socket, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n{headers}\r\n"))?;
+    (status == 200).then_some(body)
+}
+
+/// Creates an object unless it exists, or applies a merge patch. The error is the agent's message.
+pub(crate) fn send_to_agent(method: &str, path: &str, body: &Value) -> Result<(), String> {
+    let body = body.to_string();
+    let kind = if method == "PATCH" { "merge-patch+json" } else { "json" };
+    let headers = format!("Host: localhost\r\nContent-Type: application/{kind}\r\nContent-Length: {}", body.len());
+
+    let response =
+        exchange(&super::host::agent_socket(), &format!("{method} {path} HTTP/1.0\r\n{headers}\r\n\r\n{body}"));
+    let (status, body) = response.ok_or("the agent does not respond")?;
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+    if status < 300 || body["reason"] == "AlreadyExists" { Ok(()) } else { Err(body["message"].to_string()) }
+}
+
+/// Returns the status and the body of the response. With HTTP/1.0, it is not chunked and ends with the connection.
+fn exchange(socket: &Path, request: &str) -> Option<(u16, Vec<u8>)> {
+    let mut stream = UnixStream::connect(socket).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).and_then(|()| stream.set_write_timeout(Some(TIMEOUT))).ok()?;
+    stream.write_all(request.as_bytes()).ok()?;
+
+    let mut response = Vec::new();
     stream.take(MAX_RESPONSE).read_to_end(&mut response).ok()?;
     let head = response.windows(4).position(|window| window == b"\r\n\r\n")?;
-    let is_ok = response.split(|byte| *byte == b' ').nth(1) == Some(b"200".as_slice());
-    is_ok.then(|| response.split_off(head + 4))
+    let status = str::from_utf8(response.split(|byte| *byte == b' ').nth(1)?).ok()?.parse().ok()?;
+    Some((status, response.split_off(head + 4)))
 }
 
 /// Returns whether a neighbour is reachable. Unlike a ping, ARP is not filtered, and it also proves that an interface

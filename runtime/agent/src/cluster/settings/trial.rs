@@ -1,5 +1,6 @@
 //! Observes a node whose settings are on trial, for the [`Trial`] that all kinds of change share.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::SettingsSync;
+use crate::managed::boot::NETWORK_UNPROVEN;
 use crate::managed::health::{Expected, is_starting};
-use crate::managed::state::State;
+use crate::managed::state::{Access, State};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum delay between two attempts to reach the cluster or a registry.
@@ -88,7 +90,8 @@ impl SettingsSync {
         // A check over the network has to pass only once, so that a poor link does not revert good settings.
         self.probe_until(state, start + limit).await?;
 
-        let old_lease = state.trial.as_ref().and_then(|trial| trial.lease_seconds);
+        let old_lease =
+            state.trial.as_ref().filter(|trial| trial.access == Access::Cluster).and_then(|trial| trial.lease_seconds);
         let has_longer_lease = old_lease.is_some_and(|old| self.lease_seconds > old);
         let ready_since = if has_longer_lease { self.ready_since().await.ok() } else { None };
 
@@ -125,7 +128,12 @@ impl SettingsSync {
     async fn probe_until(&self, state: &State, deadline: Instant) -> Result<(), String> {
         let seconds = state.active().document.trial_seconds;
         let unreached = format!("the node did not reach its cluster or its relay within {seconds} s");
-        let needs_cluster = state.needs_restart() || state.changes_servers();
+        let access = state.trial.as_ref().map_or(Access::Cluster, |trial| trial.access);
+        let needs_cluster = access == Access::Cluster && (state.needs_restart() || state.changes_servers());
+        let needs_network = access != Access::Cluster && state.changes_board();
+        if access == Access::Api && self.own_access != Access::Api {
+            return Err("the API no longer listens; check husk.secureListen and husk.credentialsPath".into());
+        }
 
         let mut cause = unreached.clone();
         let mut fallbacks = 0;
@@ -137,6 +145,8 @@ impl SettingsSync {
                     cause = error;
                 } else if needs_cluster && let Err(error) = self.reach_cluster(state, &mut fallbacks).await {
                     cause = format!("{unreached}: {error}");
+                } else if needs_network && Path::new(NETWORK_UNPROVEN).exists() {
+                    cause = "no uplink works; to give one up on purpose, set network.check.trialSeconds: 0".into();
                 } else {
                     return;
                 }

@@ -8,7 +8,7 @@ use crate::boards::api::{PODS, app};
 use crate::boards::board::{Board, READY};
 use crate::boards::kind::BOARD_SPEC;
 use crate::boards::kit::{VERSIONS, plain_pod};
-use crate::boards::workstation::{Workstation, manifest, script, set_mounts};
+use crate::boards::workstation::{Workstation, manifest, script, set_mounts, stdout_of};
 
 const BOARD_YAML: &str = "watchdog: {timeoutSeconds: 60}\r\n";
 
@@ -63,6 +63,39 @@ fn laptop_provides_settings_and_resets_the_board() {
     board.query_console("get pods", "No resources found");
     board.power_off();
     assert!(!board.card_contains(key) && !listing(&board).contains("factory-reset"));
+}
+
+#[test]
+fn document_on_a_usb_drive_is_tried() {
+    let workstation = Workstation::new();
+    let description = workstation.describe(&[plain_pod("bundled")]);
+    let mut board = Board::from_description(workstation, &description);
+    let dir = board.workstation.path("");
+    fs::create_dir(dir.join("husk")).expect("created");
+    board.add_args("-device qemu-xhci -drive file=stick,format=raw,if=none,id=stick -device usb-storage,drive=stick");
+
+    for (version, subnet, outcome) in
+        [(1, "10.9.9", "version 1: no uplink works"), (2, "10.0.2", "version 2 is in force")]
+    {
+        board.workstation.write("net.yaml", format!("network: {{address: {subnet}.77/24, gateway: {subnet}.2}}"));
+        let settings =
+            json!({"version": version, "trustedKeys": ["key.pub.pem"], "board": "net.yaml", "trialSeconds": 60});
+        board.workstation.write("settings.yaml", settings.to_string());
+
+        let sign = format!("fleet sign settings.yaml --key key.pem -o husk/{version}.json");
+        stdout_of(husk_test_support::husk::command().args(sign.split(' ')).current_dir(&dir));
+        stdout_of(super::program("mformat").args(["-C", "-T", "32768", "-i", "stick", "::"]).current_dir(&dir));
+        stdout_of(super::program("mcopy").args(["-s", "-i", "stick", "husk", "::"]).current_dir(&dir));
+
+        board.power_on();
+        for text in ["submitted settings", &format!("{subnet}.77/24"), outcome] {
+            board.wait_for_console(text);
+        }
+        if version == 1 {
+            board.wait_for_api_after(READY, 3);
+        }
+        board.power_off();
+    }
 }
 
 #[test]
