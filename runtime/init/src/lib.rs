@@ -28,7 +28,7 @@ use self::journal::{log, terminals};
 use self::paths::{CONFIG, DATA};
 use self::provision::setup::Setup;
 use self::provision::{hostname, install, join};
-use self::settings::Board;
+use self::settings::{Board, Working};
 use self::storage::mounts::Mounted;
 pub use self::storage::slots;
 use self::storage::{card, journal_writer, mounts, reset, spares, system_slot, vault};
@@ -65,7 +65,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     let watchdog = Watchdog::start();
     let mut board = Board::read(board_file);
     modules::load(modules::BOOT_ORDER);
-    let (data, setup, declared) = open_card(&board, &watchdog);
+    let (data, mut setup, declared) = open_card(&board, &watchdog);
 
     spares::await_unreadable_settings(Duration::from_secs(board.data.wait_seconds), &watchdog);
     let working = board.override_by_data_partition();
@@ -79,25 +79,12 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     mounts::save_crash_logs();
     // The first DHCP request already carries the name.
     hostname::set(board.hostname.as_deref());
-    network::start(&board, working);
-    journal_writer::start();
 
-    let config = settings::agent_config(&|error| {
-        let text = format!("{error}; falling back to {CONFIG}");
-        log(&text);
-        journal::problem("config", Some(text));
-    });
-    if let Some(mut setup) = setup {
-        install::read_request(&mut setup);
-        setup.finish(&config, &watchdog);
-    }
-    vault::end_provisioning();
-    join::from_data_partition(&config);
-    spares::protect();
-    update::start(board.update.unwrap_or_default(), data);
-
-    let power =
-        if install::is_confirmed() { Power::Off } else { supervise::run(&board, &config, data, &ports, &watchdog) };
+    let power = match (!install::stands_by(&mut setup)).then(|| prepare_node(&board, working, data, setup, &watchdog)) {
+        _ if install::is_confirmed() => Power::Off,
+        Some(config) => supervise::run(&board, &config, data, &ports, &watchdog),
+        None => supervise::stand_by(&board, &watchdog),
+    };
     update::stop();
     journal::write();
     clock::save();
@@ -109,6 +96,27 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
         watchdog.stop();
     }
     power.switch()
+}
+
+/// Starts the network and the updates, and takes the remaining settings. Returns the path of the agent's configuration.
+fn prepare_node(board: &Board, working: Working, data: Mounted, setup: Option<Setup>, watchdog: &Watchdog) -> PathBuf {
+    network::start(board, working);
+    journal_writer::start();
+
+    let config = settings::agent_config(&|error| {
+        let text = format!("{error}; falling back to {CONFIG}");
+        log(&text);
+        journal::problem("config", Some(text));
+    });
+    if let Some(mut setup) = setup {
+        install::read_request(&mut setup);
+        setup.finish(&config, watchdog);
+    }
+    vault::end_provisioning();
+    join::from_data_partition(&config);
+    spares::protect();
+    update::start(board.update.unwrap_or_default(), data);
+    config
 }
 
 /// Mounts the slot and the data, and takes the files of the settings partition. Returns that partition if it is usable,
@@ -135,6 +143,13 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>, Vec
         setup.iter_mut().for_each(Setup::take_reset_request);
         reset::perform_if_requested(watchdog);
     }
+    if data == Mounted::Partition && setup.take_if(|_| install::detect_installer()).is_some() {
+        if settings::is_verified() {
+            // This only locks the TPM. A sealed key would tie the installer to one machine.
+            let _ = vault::open(Mounted::Memory, None);
+        }
+        return (data, None, provision::config::declared_ports());
+    }
     if settings::is_verified() {
         data = open_vault(data, setup.as_mut());
     }
@@ -143,9 +158,11 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>, Vec
     }
     spares::protect();
 
-    match data {
-        Mounted::Partition => setup.iter_mut().for_each(Setup::import_files),
-        _ => setup.take().into_iter().for_each(|setup| setup.refuse(&storage_problem().unwrap_or_default())),
+    if data == Mounted::Partition {
+        setup.iter_mut().for_each(Setup::import_files);
+    } else if let Some(mut setup) = setup.take() {
+        install::withdraw(&mut setup);
+        setup.refuse(&storage_problem().unwrap_or_default());
     }
     (data, setup, declared)
 }

@@ -140,6 +140,25 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, ports: &Ports, wa
     power
 }
 
+/// Serves only the console, on a card without a node to run. Returns whether to power off or reboot.
+pub(crate) fn stand_by(board: &Board, watchdog: &Watchdog) -> Power {
+    let (sender, events) = channel();
+    watch_signals(&sender);
+    watch_buttons(&sender);
+    console::watch(&sender);
+    if board.uses_screen() {
+        overview::start();
+    }
+
+    loop {
+        watchdog.report_progress();
+        if let Ok(Event::Shutdown(power, reason)) = events.recv_timeout(POLL_INTERVAL) {
+            log(format_args!("{reason}: shutting down"));
+            return power;
+        }
+    }
+}
+
 /// The supervised agent, whether running or waiting to be restarted.
 struct Agent<'a> {
     config: &'a Path,
@@ -311,7 +330,7 @@ fn watch_notify_socket(sender: &Sender<Event>) {
                     Some(("READY", "1")) => Event::Ready,
                     Some(("WATCHDOG", "1")) => Event::Heartbeat,
                     _ if line == husk_agent::internal::REBOOT_MESSAGE => {
-                        Event::Shutdown(Power::Reboot, "a request of the cluster")
+                        Event::Shutdown(Power::Reboot, "new settings or a request of the cluster")
                     }
                     Some(("EXTEND_TIMEOUT_USEC", time)) if let Ok(time) = time.parse() => {
                         Event::ExtendTimeout(Duration::from_micros(time))

@@ -85,6 +85,7 @@ fn wrong_description_names_the_field_and_keeps_the_earlier_card() {
     workspace.write("card.yaml", &format!("{START}hostname: earlier"));
     workspace.succeeds("card build card.yaml -o out");
     workspace.succeeds("bundle build web.yaml --image app=app.wat -o unsigned.tar");
+    fs::create_dir_all(workspace.path("fleet/pump-1")).expect("created");
 
     for (line, cause) in [
         ("netwrok: {}", "`network`"),
@@ -96,6 +97,11 @@ fn wrong_description_names_the_field_and_keeps_the_earlier_card() {
         ("join: kubeadm join 10.0.0.1:6443", "token"),
         ("install: mmcblk0", "erase everything"),
         ("install: mmcblk0 erase everything", "only a UEFI card"),
+        ("nodes: fleet\nhostname: a", "all nodes would share `hostname`"),
+        ("nodes: fleet\nconfig: {husk: {nodeName: a}}", "all nodes would share `husk.nodeName`"),
+        ("nodes: fleet/pump-1", "is empty"),
+        ("nodes: out", "not a directory"),
+        ("nodes: fleet", "only a UEFI card"),
         ("console: ttyS0", "Screen"),
         ("version: one", "version"),
         ("pods: [missing.yaml]", "missing.yaml"),

@@ -14,7 +14,7 @@ const MAX_SIZE: u64 = 1 << 20;
 const BOARD_FIELDS: [&str; 9] =
     ["console", "hostname", "keyboard", "network", "time", "update", "usbJoin", "watchdog", "wifi"];
 
-/// A description whose paths have been resolved. docs/reference/card.md explains the fields.
+/// A description whose paths have been resolved. docs/guide/boards.md explains the fields.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Description {
@@ -30,6 +30,7 @@ pub(super) struct Description {
     pub(super) proxy: Option<String>,
     pub(super) no_proxy: Option<String>,
     pub(super) install: Option<String>,
+    pub(super) nodes: Option<PathBuf>,
     pub(super) join: Option<String>,
     pub(super) credentials: Option<PathBuf>,
     pub(super) settings: Option<PathBuf>,
@@ -102,6 +103,7 @@ impl Description {
             &mut self.key,
             &mut self.credentials,
             &mut self.settings,
+            &mut self.nodes,
             &mut kernel.image,
             &mut kernel.modules,
         ];

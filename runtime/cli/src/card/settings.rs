@@ -36,7 +36,10 @@ pub(super) fn gather(description: &Description, kit: &Kit, key: &PrivateKey, pro
         let is_confirmed = request.split_whitespace().skip(1).eq(["erase", "everything"]);
         ensure!(is_confirmed, "install: this erases a disk; confirm it, as in `install: internal erase everything`");
         ensure!(kit.info.loader == Loader::Uefi, "install: only a UEFI card installs itself; remove the setting");
-        crate::out::err("warning: this card erases a disk of the first machine that boots it, without a question");
+        let machines = if description.nodes.is_some() { "every" } else { "the first" };
+        crate::out::err(format_args!(
+            "warning: this card erases a disk of {machines} machine that boots it, without a question"
+        ));
         add(&mut files, "install.txt", format!("{request}\n").into_bytes())?;
     }
     if let Some(command) = &description.join {
@@ -52,6 +55,11 @@ pub(super) fn gather(description: &Description, kit: &Kit, key: &PrivateKey, pro
     if let Some(config) = &config {
         add(&mut files, CONFIG, serde_saphyr::to_string(config)?.into_bytes())?;
         check_config(&files[CONFIG])?;
+    }
+
+    if let Some(dir) = &description.nodes {
+        add_nodes(&mut files, dir, description).context("nodes")?;
+        ensure!(kit.info.loader == Loader::Uefi, "nodes: only a UEFI card installs itself; remove the setting");
     }
 
     let mut trust = Trust::default();
@@ -78,6 +86,39 @@ pub(super) fn gather(description: &Description, kit: &Kit, key: &PrivateKey, pro
     let (system, partition): (Files, Files) = files.into_iter().partition(|(path, _)| is_in_system(path));
     let system = system.into_iter().map(|(path, content)| (format!("{IN_SYSTEM}{path}"), content)).collect();
     Ok(Settings { partition, system })
+}
+
+/// Adds the directory of each machine that the card will install.
+fn add_nodes(files: &mut Files, dir: &Path, description: &Description) -> Result<()> {
+    for (is_set, field) in [
+        (description.board.contains_key("hostname"), "hostname"),
+        (description.config.as_ref().is_some_and(|it| !it["husk"]["nodeName"].is_null()), "husk.nodeName"),
+        (files.contains_key("credentials/tls.key"), "credentials"),
+    ] {
+        ensure!(!is_set, "all nodes would share `{field}`; remove it, and give each node's directory its own");
+    }
+
+    let before = files.len();
+    for entry in dir.read_dir().with_context(|| dir.display().to_string())? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.starts_with('.') {
+            continue;
+        }
+        ensure!(path.is_dir(), "{}: not a directory; move it elsewhere", path.display());
+
+        // This also keeps an empty directory on the card.
+        let named = board(&serde_json::Map::from_iter([("hostname".into(), name.as_ref().into())]))?;
+        let mut own = read_tree(&path)?;
+        own.entry("board.yaml".into()).or_insert(named);
+
+        for (file, content) in own {
+            add(files, &format!("nodes/{name}/{file}"), content)?;
+        }
+    }
+
+    ensure!(files.len() > before, "{} is empty; create a directory in it for each node", dir.display());
+    Ok(())
 }
 
 fn add(files: &mut Files, name: &str, content: Vec<u8>) -> Result<()> {

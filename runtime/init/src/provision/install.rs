@@ -1,15 +1,26 @@
 //! Accepts requests for an installation, from the console and from the settings partition.
+//!
+//! A card either moves its own node to the disk, or is an *installer*, which runs no node and creates one on each disk.
 
+mod nodes;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, io, thread};
 
+use self::nodes::NewNode;
 use crate::journal::stdio::out;
 use crate::journal::{self, log};
-use crate::provision::setup::Setup;
+use crate::paths::{self, DATA};
+use crate::provision::partition;
+use crate::provision::setup::{self, Setup};
+use crate::storage::card::Card;
 use crate::storage::install::target::{Chosen, Target};
-use crate::storage::install::{self, Error};
+use crate::storage::install::{self, Data, Error, Source};
+use crate::storage::{disks, vault};
 use crate::system::event::Event;
 use crate::system::power::Power;
 use crate::system::watchdog::Watchdog;
@@ -24,7 +35,9 @@ const FAILURE: &str = "/data/install-failed";
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Time for which the result stays on the screen.
 const READING_TIME: Duration = Duration::from_secs(10);
+const HAS_MOVED: &str = "this drive's node was installed to another disk, and must not run twice; write a new image";
 
+static IS_INSTALLER: AtomicBool = AtomicBool::new(false);
 static CONFIRMED: Mutex<Option<Target>> = Mutex::new(None);
 
 fn confirmed() -> MutexGuard<'static, Option<Target>> {
@@ -36,16 +49,52 @@ pub(crate) fn is_confirmed() -> bool {
     cfg!(feature = "uefi") && confirmed().is_some()
 }
 
-/// Returns the disk that a request names, and records the request if it has the confirmation.
-fn accept(words: &[&str], chosen: Chosen) -> Result<Target, Error> {
-    let (disk, rest) = words.split_first().unwrap_or((&"", &[]));
-    let target = Target::select(&Target::all(), disk, chosen)?;
-    install::check(&target)?;
+/// Decides whether the card is an installer. Its data and settings partitions must be mounted.
+pub(crate) fn detect_installer() -> bool {
+    // A directory on the settings partition must not take a node out of service.
+    let may_hold_node = || {
+        [paths::agent_data_dir(), Path::new(DATA).join(vault::DIRECTORY)]
+            .iter()
+            .any(|dir| dir.try_exists().unwrap_or(true))
+    };
+    if !cfg!(feature = "uefi") || !partition::path(nodes::DIRECTORY).is_dir() || may_hold_node() {
+        return false;
+    }
 
-    if rest.join(" ") == CONFIRMATION {
+    // An installer imports nothing, but its console and its watchdog follow the shared settings.
+    let _ =
+        fs::write(Path::new(DATA).join(nodes::BOARD), fs::read(partition::path(nodes::BOARD)).unwrap_or("{}".into()));
+    IS_INSTALLER.store(true, Ordering::Relaxed);
+    true
+}
+
+fn is_installer() -> bool {
+    IS_INSTALLER.load(Ordering::Relaxed)
+}
+
+/// Returns the node that an installer creates next. Its settings partition must be mounted.
+fn next_node() -> Result<Option<NewNode>, Error> {
+    is_installer().then(|| NewNode::next(&partition::path(""))).transpose().map_err(Error::Settings)
+}
+
+fn has_confirmation(words: &[&str]) -> bool {
+    words.get(1..).is_some_and(|rest| rest.join(" ") == CONFIRMATION)
+}
+
+/// Checks a request, and records it if it has the confirmation. Returns its disk, and the node if that is a new one.
+fn accept(words: &[&str], chosen: Chosen) -> Result<(Target, Option<NewNode>), Error> {
+    let target = Target::select(&Target::all(), words.first().unwrap_or(&""), chosen)?;
+    // An installer keeps its request, and may be left in the machine.
+    if is_installer() && chosen == Chosen::Earlier && target.is_card() {
+        return Err(Error::Occupied(target.name));
+    }
+    install::check(&target)?;
+    let node = next_node()?;
+
+    if has_confirmation(words) {
         *confirmed() = Some(target.clone());
     }
-    Ok(target)
+    Ok((target, node))
 }
 
 /// Handles the console's command `install`.
@@ -65,10 +114,15 @@ pub(crate) fn command(args: &[&str], sender: &Sender<Event>) {
         });
     }
 
-    match accept(args, Chosen::InThisBoot) {
+    let mounted = is_installer().then(partition::mount).transpose().map_err(Error::from);
+    match mounted.and_then(|_mounted| accept(args, Chosen::InThisBoot)) {
         Ok(_) if is_confirmed() => drop(sender.send(Event::Shutdown(Power::Off, "install requested on the console"))),
-        Ok(target) => {
-            out("this stops the pods, moves this node with its settings and data, and erases");
+        Ok((target, node)) => {
+            match node {
+                Some(node) => out(format_args!("this creates the node {}, and erases", node.name)),
+                None if install::has_moved() => out("this makes a second copy of an installed node, and erases"),
+                None => out("this stops the pods, moves this node with its settings and data, and erases"),
+            }
             target.describe().iter().for_each(out);
             out(format_args!("to do so, type `install {} {CONFIRMATION}`", target.name));
         }
@@ -76,51 +130,122 @@ pub(crate) fn command(args: &[&str], sender: &Sender<Event>) {
     }
 }
 
+/// Returns whether the card has no node to run in this machine. It then handles the settings partition, and closes it.
+pub(crate) fn stands_by(setup: &mut Option<Setup>) -> bool {
+    if !cfg!(feature = "uefi") {
+        return false;
+    }
+
+    let is_elsewhere = || install::has_moved() && install::successor().is_none();
+    if is_elsewhere() {
+        thread::sleep(SETTLE_TIME);
+    }
+
+    if is_installer() {
+        report("this drive installs nodes, and runs none; type `install` to list the disks".into());
+        if let Some(mut setup) = Setup::open() {
+            read_request(&mut setup);
+            setup.close();
+        }
+    } else if is_elsewhere() {
+        report(HAS_MOVED.into());
+        if let Some(mut setup) = setup.take() {
+            withdraw(&mut setup);
+            setup.refuse(HAS_MOVED);
+        }
+    } else {
+        // Within one machine, the drive is the only copy that runs.
+        if let Some(disk) = install::successor() {
+            report(format!("already installed to {}; power off, and remove this drive", disk.display()));
+        }
+        return false;
+    }
+    true
+}
+
+fn report(problem: String) {
+    log(&problem);
+    journal::problem(REQUEST, Some(problem));
+}
+
 /// Reads the request on the settings partition, and reports the result of an earlier installation.
 pub(crate) fn read_request(setup: &mut Setup) {
     let result = match (setup.read(REQUEST), cfg!(feature = "uefi")) {
-        (request, true) => handle_request(setup, request),
+        (request, true) => handle_request(request),
         (Some(_), false) => Err("only a UEFI card installs itself; delete this file".into()),
         (None, false) => Ok(()),
     };
-    if result.is_err() {
-        setup.note(REQUEST, result);
+    if result.is_ok() {
+        return;
+    }
+    setup.note(REQUEST, result);
+
+    // Only an installer on USB is certain to move on to the next machine.
+    if !(is_installer() && Card::find().is_some_and(|card| disks::is_on_usb(&card.path))) {
+        withdraw(setup);
     }
 }
 
-fn handle_request(setup: &mut Setup, request: Option<String>) -> Result<(), String> {
-    // The pods run during this boot, instead of a loop of failures.
+fn handle_request(request: Option<String>) -> Result<(), String> {
+    // Another attempt could become a loop of failures.
     if let Ok(cause) = fs::read_to_string(FAILURE) {
         let _ = fs::remove_file(FAILURE);
         return Err(cause);
     }
+    let Some(request) = request else { return Ok(()) };
 
-    let is_done = || install::awaits_cleanup().map_err(|error| Error::NotStarted(error).to_string());
-    if request.is_some() && !is_done()? {
-        thread::sleep(SETTLE_TIME);
+    thread::sleep(SETTLE_TIME);
+    let words: Vec<&str> = request.split_whitespace().collect();
+    let (target, _) = accept(&words, Chosen::Earlier).map_err(|error| error.to_string())?;
+    if !is_confirmed() {
+        return Err(format!("this would erase {}; to do so, add `{CONFIRMATION}`", target.describe().join(";")));
     }
-    if is_done()? {
-        clean_up(setup)?;
-    } else if let Some(request) = request {
-        let words: Vec<&str> = request.split_whitespace().collect();
-        let target = accept(&words, Chosen::Earlier).map_err(|error| error.to_string())?;
-        if !is_confirmed() {
-            return Err(format!("this would erase {}; to do so, add `{CONFIRMATION}`", target.describe().join(";")));
-        }
-    }
-
-    let remedy = "power off, and remove this drive";
-    let problem = install::successor().map(|disk| format!("already installed to {}; {remedy}", disk.display()));
-    problem.iter().for_each(log);
-    journal::problem(REQUEST, problem);
     Ok(())
 }
 
-/// Removes the request, so that a drive that is left in erases nothing again.
-fn clean_up(setup: &mut Setup) -> Result<(), String> {
-    setup.remove(REQUEST)?;
-    install::record_cleanup();
-    Ok(())
+/// Removes a confirmed request that this boot does not perform. It would erase a disk that is added later.
+pub(crate) fn withdraw(setup: &mut Setup) {
+    let is_armed = |text: String| has_confirmation(&Vec::from_iter(text.split_whitespace()));
+    if cfg!(feature = "uefi") && setup.read(REQUEST).is_some_and(is_armed) {
+        let removed = setup.remove(REQUEST);
+        setup.note(REQUEST, removed.and(Err("the request was removed; to try again, create it again".into())));
+    }
+}
+
+/// The settings partition of the running card, during an installation.
+struct Drive {
+    setup: Option<Setup>,
+    node: Option<NewNode>,
+}
+
+impl Source for Drive {
+    fn data(&self) -> Data {
+        if self.node.is_some() { Data::Empty } else { Data::Moved }
+    }
+
+    fn copy_settings(&self, dir: &Path, advance: &mut dyn FnMut(u64)) -> io::Result<()> {
+        self.setup.iter().try_for_each(|_| nodes::copy(&partition::path(""), self.node.as_ref(), dir, advance))
+    }
+
+    fn consume(&mut self) -> io::Result<()> {
+        let removed = match &self.node {
+            Some(node) => setup::erase(&node.directory()),
+            None => self.setup.iter_mut().try_for_each(|setup| setup.remove(REQUEST)),
+        };
+        removed.map_err(io::Error::other)
+    }
+}
+
+/// Installs, and returns the node if it is a new one.
+fn run(target: &Target, watchdog: &Watchdog) -> Result<Option<NewNode>, Error> {
+    let mut drive = Drive { setup: Setup::open(), node: next_node()? };
+    // A request that cannot be removed must erase nothing.
+    if drive.setup.is_some() {
+        partition::make_writable()?;
+    }
+
+    install::run(target, &mut drive, watchdog)?;
+    Ok(drive.node)
 }
 
 /// Performs the confirmed installation, if there is one, and returns how the board continues.
@@ -129,11 +254,10 @@ pub(crate) fn perform(watchdog: &Watchdog) -> Option<Power> {
     log("install: the board powers off when it has finished; erasing");
     target.describe().iter().for_each(log);
 
-    let power = match install::run(&target, watchdog) {
-        Ok(()) => {
-            // After a failure, the next boot repeats this.
-            let _ = Setup::open().map(|mut setup| clean_up(&mut setup));
-            log(format_args!("install: {} is ready; once the power is off, remove this drive", target.name));
+    let power = match run(&target, watchdog) {
+        Ok(node) => {
+            let name = node.map(|node| format!(" as {}", node.name)).unwrap_or_default();
+            log(format_args!("install: {} is ready{name}; once the power is off, remove this drive", target.name));
             Power::Off
         }
         Err(error) => {

@@ -23,7 +23,7 @@ use crate::storage::{reset, vault};
 use crate::system::child;
 use crate::system::watchdog::Watchdog;
 
-const REPORT: &str = "report.txt";
+pub(super) const REPORT: &str = "report.txt";
 /// The name of a file while it is overwritten. Under its own name, the next boot would import the zeros.
 const ERASING: &str = ".erasing";
 /// The file on the data partition with the digests of the files that were imported and left in place.
@@ -177,7 +177,8 @@ impl Setup {
         }
     }
 
-    fn close(self) {
+    /// Writes the report, and unmounts the partition.
+    pub(super) fn close(self) {
         self.problems.iter().for_each(|problem| log(format_args!("settings partition: {problem}")));
         let report: String = self.problems.iter().map(|problem| format!("{problem}\r\n")).collect();
 
@@ -199,7 +200,7 @@ fn spellings(request: &str) -> [String; 2] {
     [request.into(), format!("{request}.txt")]
 }
 
-fn is_request(name: &str, request: &str) -> bool {
+pub(super) fn is_request(name: &str, request: &str) -> bool {
     matches!(name.strip_prefix(request), Some("" | ".txt"))
 }
 
@@ -211,7 +212,7 @@ fn read_file(name: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the names in a directory, without the hidden ones that macOS adds.
-fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
+pub(super) fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).filter(|name| !name.starts_with('.'))
 }
@@ -221,6 +222,7 @@ fn check_name(name: &str) -> Result<(), String> {
     match name.split_once('/') {
         None if name == "board.yaml" || name == config::FILE => Ok(()),
         Some(("credentials" | "trust.d", _)) => Ok(()),
+        Some(("nodes", _)) => Err("this card holds a node, so it installs no others; add a factory reset".into()),
         _ => Err("the board does not know this name; README.txt lists those that it does".into()),
     }
 }
@@ -307,7 +309,8 @@ fn store(name: &str, content: &[u8]) -> io::Result<()> {
     husk_util::internal::sync_dir(Path::new(paths::DATA))
 }
 
-fn erase(name: &str) -> Result<(), String> {
+/// Overwrites and removes a file or a directory.
+pub(super) fn erase(name: &str) -> Result<(), String> {
     // The copy must be durable first.
     rustix::fs::sync();
     let erased = make_writable().and_then(|()| fs::rename(path(name), path(ERASING))).and_then(|()| finish_erasing());
@@ -316,6 +319,12 @@ fn erase(name: &str) -> Result<(), String> {
 
 fn finish_erasing() -> io::Result<()> {
     rustix::fs::sync();
+    if path(ERASING).is_dir() {
+        reset::overwrite_keys(&path(ERASING), reset::KEY_DEPTH);
+        rustix::fs::sync();
+        return fs::remove_dir_all(path(ERASING));
+    }
+
     reset::overwrite(&path(ERASING))?;
     rustix::fs::sync();
     fs::remove_file(path(ERASING))

@@ -5,16 +5,14 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use husk_slots::internal::DiskId;
+use husk_slots::internal::{DiskId, Partition};
 
 use crate::journal::log;
 use crate::storage::disks;
-use crate::system::efi;
+use crate::system::efi::{self, boot_entry};
 use crate::system::power::Power;
 
 const LOADER_PARTITION: &str = "LoaderDevicePartUUID-4a67b082-0a4c-41cf-b6c7-440b29bb8c4f";
-/// The namespace of the boot entries.
-const GLOBAL: &str = "8be4df61-93ca-11d2-aa0d-00e098032b8c";
 /// Time after which a disk counts as the card although it may be a copy, because no other has appeared.
 const COPY_DELAY: Duration = Duration::from_secs(10);
 /// The same for a disk without the loader's partition. Another boot manager may have set the variable.
@@ -38,10 +36,7 @@ impl BootDisk {
             return Self::default();
         }
 
-        let entry = efi::variable(&format!("BootCurrent-{GLOBAL}")).ok().and_then(|number| {
-            efi::variable(&format!("Boot{:04X}-{GLOBAL}", u16::from_le_bytes(*number.first_chunk()?))).ok()
-        });
-        Self::parse(&efi::variable(LOADER_PARTITION).unwrap_or_default(), &entry.unwrap_or_default())
+        Self::parse(&efi::variable(LOADER_PARTITION).unwrap_or_default(), &boot_entry::current())
     }
 
     /// Parses a GUID in UTF-16, and an `EFI_LOAD_OPTION` (UEFI 2.10, sections 3.1.3 and 10.3).
@@ -96,7 +91,7 @@ impl BootDisk {
     }
 
     /// Gives the card new GUIDs if it has those of its image, or of another disk.
-    pub(super) fn make_unique(&self, card: &Path) {
+    pub(super) fn make_unique(&self, card: &Path, loader: &Partition) {
         let Some(own) = id(card).filter(|own| own.is_replaceable()) else { return };
         let mut twins = disks::all();
         twins.retain(|disk| disk != card && id(disk) == Some(own));
@@ -110,6 +105,14 @@ impl BootDisk {
         });
         if let Err(error) = assigned {
             return log(format_args!("{}: cannot replace the GUIDs: {error}; attach no copy of it", card.display()));
+        }
+
+        // The entry of an installed disk would otherwise start the copy.
+        let sector_size = disks::sector_size(card);
+        if boot_entry::current() == boot_entry::load_option(own, loader, sector_size)
+            && let Some(Err(error)) = id(card).map(|new| boot_entry::register(new, loader, sector_size))
+        {
+            log(format_args!("{}: cannot update the boot entry: {error}; check the boot order", card.display()));
         }
 
         // A worn-out disk may discard writes, and two paths to one disk change together.

@@ -41,7 +41,7 @@ impl Card {
         internal.filter_map(Self::read).find(|card| card.partitions.states.is_none())
     }
 
-    fn read(path: PathBuf) -> Option<Self> {
+    pub(super) fn read(path: PathBuf) -> Option<Self> {
         let size = disks::bytes(&path, "size").filter(|_| disks::parent(&path).is_none())?;
         Some(Self { partitions: Partitions::read(&File::open(&path).ok()?, size)?, path })
     }
@@ -99,15 +99,14 @@ pub(crate) fn discover(timeout: Duration, watchdog: &Watchdog) {
 fn select_uefi_card(waited: Duration) {
     let firmware = BootDisk::read();
     let cards = disks::all().into_iter().filter_map(Card::read);
-    let candidates =
-        cards.filter_map(|card| Some((card.slot_with_this_build()?, firmware.delay(&card.path), card.path)));
+    let candidates = cards.filter_map(|card| Some((card.slot_with_this_build()?, firmware.delay(&card.path), card)));
 
-    if let Some((slot, delay, path)) = candidates.min_by_key(|(_, delay, _)| *delay)
+    if let Some((slot, delay, Card { path, partitions })) = candidates.min_by_key(|(_, delay, _)| *delay)
         && delay <= waited
     {
         let _ = fs::write(RECORD, format!("{slot} {}", path.display()));
         if cfg!(feature = "uefi") {
-            firmware.make_unique(&path);
+            firmware.make_unique(&path, &partitions.loader);
         }
     }
 }

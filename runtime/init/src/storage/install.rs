@@ -1,4 +1,4 @@
-//! Copies the running card to another disk: the system byte by byte, and the data file by file.
+//! Copies the running card to another disk: the system byte by byte, and the settings and the data file by file.
 //!
 //! The disk's partition table is erased first and written last, so an interrupted installation leaves nothing that boots.
 
@@ -6,12 +6,13 @@ mod blocks;
 mod files;
 pub(crate) mod target;
 
+use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_slots::internal::{DiskId, NEW_DATA, Partitions, checksums};
+use husk_slots::internal::{DiskId, NEW_DATA, Partitions, checksums, find_firmware};
 use husk_util::internal::{Durability, FileMode, Replacement};
 use rustix::fs::{ext4_ioc_resize_fs, ioctl_getflags, statvfs, syncfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -24,17 +25,18 @@ use crate::storage::card::Card;
 use crate::storage::loop_device::LoopDevice;
 use crate::storage::probe::BLOCK;
 use crate::storage::{boot_disk, disks, system_slot, vault};
+use crate::system::efi::boot_entry;
 use crate::system::watchdog::Watchdog;
 
 /// The directory of a slot with the blocks of an empty data partition. Each file is named after its offset.
 const EMPTY_DATA: &str = "empty-data";
 const MOUNT_POINT: &str = "/run/install";
-/// The file with the GUID that the target gets. It proves an installation that lost its power before it could clean up.
-const STARTED: &str = "/data/install-started";
-/// The name of that file after the request has been removed.
-const FINISHED: &str = "/data/install-finished";
-/// Entries of the data partition that describe the old file system.
-const NOT_COPIED: [&str; 2] = ["lost+found", "repairs"];
+/// The file on the data partition with the GUID of the disk to which the card's node has moved.
+const MOVED: &str = "moved-to";
+/// The same from earlier versions, which left it on both disks.
+const FINISHED: &str = "install-finished";
+/// Entries of the data partition that describe the old disk.
+const NOT_COPIED: [&str; 4] = ["lost+found", "repairs", MOVED, FINISHED];
 /// `FS_ENCRYPT_FL` of linux/fs.h.
 const ENCRYPTED: u32 = 0x800;
 /// The number of bytes for which the data partition has one inode.
@@ -57,12 +59,38 @@ pub(crate) enum Error {
     TooSmall(String, u64),
     #[error("{0} has sectors of {1} bytes; format it with 512 or 4096")]
     SectorSize(String, u64),
+    #[error("partition {1} of {0} holds the machine's firmware; use another disk, or move the firmware and delete it")]
+    Firmware(String, u64),
+    #[error("{0} already holds Husk; remove this drive, or type `install {0}` on the console to replace it")]
+    Occupied(String),
+    #[error("{0}")]
+    Settings(String),
     #[error("the card's {0} is damaged, so nothing was erased; write the image to another drive")]
     Damaged(String),
     #[error("{0}; nothing was erased. Check both disks, and try again")]
     NotStarted(#[from] io::Error),
     #[error("{0}; the disk is erased and does not boot. Check both disks, and try again")]
     Incomplete(io::Error),
+}
+
+/// The data that the target gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Data {
+    /// That of the card's node, which then belongs to the target.
+    Moved,
+    /// None, so that its first boot creates all keys.
+    Empty,
+}
+
+/// The parts of an installation that depend on the settings partition.
+pub(crate) trait Source {
+    fn data(&self) -> Data;
+
+    /// Fills the target's settings partition, which is mounted at `dir`.
+    fn copy_settings(&self, dir: &Path, advance: &mut dyn FnMut(u64)) -> io::Result<()>;
+
+    /// Keeps the card from installing the same node again. The target becomes bootable only afterwards.
+    fn consume(&mut self) -> io::Result<()>;
 }
 
 /// Returns the running card and the target's future partitions, if an installation is possible.
@@ -77,6 +105,9 @@ pub(crate) fn check(target: &Target) -> Result<(Card, Partitions), Error> {
     if !matches!(target.sector_size, 512 | 4096) {
         return Err(Error::SectorSize(target.name.clone(), target.sector_size));
     }
+    if let Some(number) = find_firmware(&File::open(target.path())?, target.size, target.sector_size)? {
+        return Err(Error::Firmware(target.name.clone(), number));
+    }
 
     let needed = NEW_DATA.end + (1 << 20) + data_usage()?.bytes * 11 / 10;
     let partitions = Partitions::for_gpt(target.size).filter(|_| target.size >= needed);
@@ -84,7 +115,7 @@ pub(crate) fn check(target: &Target) -> Result<(Card, Partitions), Error> {
 }
 
 /// Erases the target and installs. Neither the agent nor an update may run meanwhile.
-pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
+pub(crate) fn run(target: &Target, node: &mut dyn Source, watchdog: &Watchdog) -> Result<(), Error> {
     let (card, partitions) = check(target)?;
     let slot = Path::new(system_slot::RUNNING);
     let list = fs::read_to_string(slot.join(checksums::FILE)).unwrap_or_default();
@@ -99,7 +130,9 @@ pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
     watchdog.report_progress();
 
     // On a drive that never boots again, a key that opens in any state of the firmware would not expire.
-    vault::recovery::end_preparation()?;
+    if node.data() == Data::Moved {
+        vault::recovery::end_preparation()?;
+    }
     rustix::fs::sync();
 
     let source = File::open(&card.path)?;
@@ -109,12 +142,14 @@ pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
         extents.extend(blocks::vendor_loaders(&source)?);
     }
     extents.extend(blocks::empty_data(&slot.join(EMPTY_DATA), partitions.data.range.start)?);
+    let settings = partitions.settings.as_ref().ok_or(Error::NoCard)?;
+    extents.push(blocks::empty_settings(settings)?);
 
     // This fails if a partition of the target is mounted.
     let disk = File::options().read(true).write(true).custom_flags(libc::O_EXCL).open(target.path())?;
     let data = LoopDevice::attach(&disk, partitions.data.range.clone())?;
+    let settings = LoopDevice::attach(&disk, settings.range.clone())?;
     let id = boot_disk::new_id()?;
-    Replacement::new(Path::new(STARTED), FileMode::PRIVATE, Durability::New).write(&id.0.to_be_bytes())?;
 
     let usage = data_usage()?;
     let total = extents.iter().map(|extent| extent.length).sum::<u64>() + usage.bytes;
@@ -130,12 +165,32 @@ pub(crate) fn run(target: &Target, watchdog: &Watchdog) -> Result<(), Error> {
 
     // The first boot grows the file system further.
     let size = NEW_DATA.end - NEW_DATA.start + 2 * usage.bytes.max(usage.files * BYTES_PER_INODE);
-    blocks::write(&source, &disk, &blocks::blank_tables(target.size, target.sector_size), &mut |_| ())
-        .and_then(|()| blocks::write(&source, &disk, &extents, &mut advance))
-        .and_then(|()| copy_data(&data.path, size.min(partitions.data.size()), &mut advance))
-        .and_then(|()| disk.sync_all())
-        .and_then(|()| id.create_table(&disk, target.size, target.sector_size))
-        .map_err(Error::Incomplete)
+    let mut write = || {
+        blocks::write(&source, &disk, &blocks::blank_tables(target.size, target.sector_size), &mut |_| ())?;
+        blocks::write(&source, &disk, &extents, &mut advance)?;
+        fill(&settings, "vfat", c"utf8", &mut |root| node.copy_settings(root, &mut advance))?;
+        if node.data() == Data::Moved {
+            let size = size.min(partitions.data.size());
+            fill(&data, "ext4", c"errors=remount-ro,noinit_itable", &mut |root| copy_data(root, size, &mut advance))?;
+        }
+        disk.sync_all()?;
+
+        // U-Boot usually rejects this, and searches all disks instead.
+        if let Err(error) = boot_entry::register(id, &partitions.loader, target.sector_size) {
+            let remedy = format!("if the disk does not boot, add one for {} in the firmware", boot_entry::LOADER);
+            log(format_args!("install: cannot add a boot entry: {error}; {remedy}"));
+        }
+
+        // In this order, no power cut leaves two disks that run one node.
+        node.consume()?;
+        if node.data() == Data::Moved {
+            Replacement::new(&Path::new(DATA).join(MOVED), FileMode::PRIVATE, Durability::New)
+                .write(&id.0.to_be_bytes())?;
+        }
+        rustix::fs::sync();
+        id.create_table(&disk, target.size, target.sector_size)
+    };
+    write().map_err(Error::Incomplete)
 }
 
 struct Usage {
@@ -148,23 +203,29 @@ fn data_usage() -> io::Result<Usage> {
     Ok(Usage { bytes: (data.f_blocks - data.f_bfree) * data.f_frsize, files: data.f_files - data.f_ffree })
 }
 
-/// Grows the empty file system on `device` to `size` bytes, and fills it.
-fn copy_data(device: &Path, size: u64, advance: &mut dyn FnMut(u64)) -> io::Result<()> {
+/// Mounts a file system of the target while `copy` writes to it.
+fn fill(
+    device: &LoopDevice,
+    kind: &str,
+    options: &CStr,
+    copy: &mut dyn FnMut(&Path) -> io::Result<()>,
+) -> io::Result<()> {
     fs::create_dir_all(MOUNT_POINT)?;
-    mount(device, MOUNT_POINT, "ext4", MountFlags::NOSUID | MountFlags::NODEV, c"errors=remount-ro,noinit_itable")?;
+    mount(&device.path, MOUNT_POINT, kind, MountFlags::NOSUID | MountFlags::NODEV, options)?;
 
-    let root = Path::new(MOUNT_POINT);
-    let copied = File::open(root).and_then(|file_system| {
-        ext4_ioc_resize_fs(&file_system, size / BLOCK as u64)?;
-        let to = if settings::is_verified() {
-            copy_keys(root).and_then(|()| vault::encrypt_copy(root))?
-        } else {
-            root.into()
-        };
-        files::copy_tree(Path::new(DATA), &to, &NOT_COPIED, advance)?;
+    let copied = File::open(MOUNT_POINT).and_then(|file_system| {
+        copy(Path::new(MOUNT_POINT))?;
         Ok(syncfs(&file_system)?)
     });
     copied.and(unmount(MOUNT_POINT, UnmountFlags::empty()).map_err(io::Error::from))
+}
+
+/// Grows the empty file system at `root` to `size` bytes, and copies the data to it.
+fn copy_data(root: &Path, size: u64, advance: &mut dyn FnMut(u64)) -> io::Result<()> {
+    ext4_ioc_resize_fs(File::open(root)?, size / BLOCK as u64)?;
+    let to =
+        if settings::is_verified() { copy_keys(root).and_then(|()| vault::encrypt_copy(root))? } else { root.into() };
+    files::copy_tree(Path::new(DATA), &to, &NOT_COPIED, advance)
 }
 
 /// Copies the files beside the encrypted directory of a verified system, which hold its wrapped keys.
@@ -182,28 +243,16 @@ fn copy_keys(to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the attached disk whose GUID is in the file `record`. The card itself may be that disk.
-fn recorded_disk(record: &str) -> io::Result<Option<PathBuf>> {
-    let id = match fs::read(record) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        content => DiskId(u128::from_be_bytes(content?.try_into().unwrap_or_default())),
-    };
-    Ok(disks::all().into_iter().find(|disk| boot_disk::id(disk) == Some(id)))
-}
-
-/// Returns whether an installation has completed whose request may still exist.
-pub(crate) fn awaits_cleanup() -> io::Result<bool> {
-    Ok(recorded_disk(STARTED)?.is_some())
-}
-
-/// Records that the request for the last installation no longer exists.
-pub(crate) fn record_cleanup() {
-    rustix::fs::sync();
-    let _ = fs::rename(STARTED, FINISHED);
-    rustix::fs::sync();
+/// Returns whether the card's node has moved to another disk.
+pub(crate) fn has_moved() -> bool {
+    Path::new(DATA).join(MOVED).exists()
 }
 
 /// Returns the attached disk to which this card has been installed.
 pub(crate) fn successor() -> Option<PathBuf> {
-    recorded_disk(FINISHED).ok()?.filter(|disk| Card::find().is_some_and(|card| card.path != *disk))
+    let record = [MOVED, FINISHED].iter().find_map(|name| fs::read(Path::new(DATA).join(name)).ok())?;
+    let id = DiskId(u128::from_be_bytes(record.try_into().ok()?));
+
+    let own = Card::find()?.path;
+    disks::all().into_iter().find(|disk| *disk != own && boot_disk::id(disk) == Some(id))
 }

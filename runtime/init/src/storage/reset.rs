@@ -15,7 +15,7 @@ use crate::system::watchdog::Watchdog;
 pub(crate) const REQUEST: &str = "factory-reset";
 /// The size up to which a file is overwritten, and the number of directory levels in which. That covers all keys.
 const MAX_KEY_SIZE: u64 = 64 << 10;
-const KEY_DEPTH: usize = 3;
+pub(crate) const KEY_DEPTH: usize = 3;
 
 /// Makes the next boot erase the data.
 pub(crate) fn request() -> io::Result<()> {
@@ -58,7 +58,8 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-fn overwrite_keys(dir: &Path, depth: usize) {
+/// Overwrites the small files in a directory, down to `depth` levels.
+pub(crate) fn overwrite_keys(dir: &Path, depth: usize) {
     for path in entries(dir) {
         match path.symlink_metadata() {
             Ok(metadata) if metadata.is_dir() && depth > 1 => overwrite_keys(&path, depth - 1),

@@ -23,7 +23,7 @@ use crate::storage::orphans;
 use crate::system::efi;
 use crate::system::tpm::{self, Binding, Tpm};
 
-const DIRECTORY: &str = "encrypted";
+pub(crate) const DIRECTORY: &str = "encrypted";
 /// Two copies of the sealed key. Without it, all data is lost.
 const SEALED_KEYS: [&str; 2] = ["key.sealed", "key.sealed.spare"];
 /// The key of a directory that has disappeared, which a repair may have moved to `lost+found`.

@@ -1,5 +1,7 @@
 //! The variables of UEFI firmware.
 
+pub(crate) mod boot_entry;
+
 use std::path::Path;
 use std::{fs, io};
 
@@ -7,6 +9,9 @@ use husk_update::Slot;
 use rustix::mount::{MountFlags, mount};
 
 const VARIABLES: &str = "/sys/firmware/efi/efivars";
+/// The namespace of the boot entries.
+pub(crate) const GLOBAL: &str = "8be4df61-93ca-11d2-aa0d-00e098032b8c";
+const FLAGS: MountFlags = MountFlags::NOSUID.union(MountFlags::NODEV);
 /// Size of the attributes that precede a value.
 const ATTRIBUTES_SIZE: usize = 4;
 /// The letters of the started and of the selected slot, from `boards/linux/uefi/start.c`.
@@ -14,11 +19,19 @@ const SLOTS: &str = "HuskSlot-6875736b-0000-4000-8000-736c6f740000";
 
 /// Returns the value of the variable `NAME-GUID`.
 pub(crate) fn variable(name: &str) -> io::Result<Vec<u8>> {
+    read(mounted()?, name)
+}
+
+/// Returns the directory of the variables. It is read-only, because some firmware does not survive their removal.
+fn mounted() -> io::Result<&'static Path> {
     if fs::read_dir(VARIABLES)?.next().is_none() {
-        let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
-        let _ = mount("efivarfs", VARIABLES, "efivarfs", flags, None);
+        let _ = mount("efivarfs", VARIABLES, "efivarfs", FLAGS | MountFlags::RDONLY, None);
     }
-    Ok(fs::read(Path::new(VARIABLES).join(name))?.get(ATTRIBUTES_SIZE..).unwrap_or_default().to_vec())
+    Ok(Path::new(VARIABLES))
+}
+
+fn read(dir: &Path, name: &str) -> io::Result<Vec<u8>> {
+    Ok(fs::read(dir.join(name))?.get(ATTRIBUTES_SIZE..).unwrap_or_default().to_vec())
 }
 
 fn slots() -> Option<[u8; 2]> {

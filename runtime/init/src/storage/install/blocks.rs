@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use husk_slots::internal::{IMAGE_TABLES_END, Partition, Partitions, VENDOR_AREA, fat_used_size};
+use husk_slots::internal::{IMAGE_TABLES_END, Partition, Partitions, VENDOR_AREA, fat_image, fat_used_size};
 use husk_update::Slot;
 use rustix::fs::{Advice, fadvise};
 
@@ -42,7 +42,7 @@ pub(super) fn blank_tables(disk_size: u64, sector_size: u64) -> [Extent; 2] {
     [zeros(0, 2 * sector_size + TABLE_ENTRIES), zeros(disk_size - CHUNK, CHUNK)]
 }
 
-/// Returns the used parts of the card's FAT partitions. With both slots and their states, a rollback stays possible.
+/// Returns the used parts of the card's loader, slots and boot states, so that a rollback stays possible.
 pub(super) fn system(card: &File, from: &Partitions, to: &Partitions) -> io::Result<Vec<Extent>> {
     // A mounted partition has a cache of its own.
     fadvise(card, 0, None, Advice::DontNeed)?;
@@ -51,8 +51,6 @@ pub(super) fn system(card: &File, from: &Partitions, to: &Partitions) -> io::Res
         let length = match fat_used_size(card, old.range.start) {
             Ok(used) => used.min(old.size()),
             Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
-            // A laptop may have formatted it as FAT32.
-            Err(_) if Some(old) == from.settings.as_ref() => old.size(),
             // This covers the label of any earlier system in an empty slot.
             Err(_) => CHUNK,
         };
@@ -66,7 +64,13 @@ pub(super) fn system(card: &File, from: &Partitions, to: &Partitions) -> io::Res
 
 fn fat_partitions(all: &Partitions) -> impl Iterator<Item = &Partition> {
     let states = all.states.iter().flatten();
-    [&all.loader, all.slot(Slot::A), all.slot(Slot::B)].into_iter().chain(states).chain(&all.settings)
+    [&all.loader, all.slot(Slot::A), all.slot(Slot::B)].into_iter().chain(states)
+}
+
+/// Returns an empty settings partition. A copy of the card's blocks could include the keys of other nodes.
+pub(super) fn empty_settings(partition: &Partition) -> io::Result<Extent> {
+    let image = fat_image(partition.size(), "HUSK-SETUP", &[])?;
+    Ok(Extent { start: partition.range.start, length: image.len() as u64, content: Content::Bytes(image) })
 }
 
 /// Returns the area before the first partition, if the card has a vendor's loader there.
@@ -149,7 +153,7 @@ fn write_verified(target: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use husk_slots::internal::{CARD_SIZE, Scheme, fat_image, read_fat_file};
+    use husk_slots::internal::{CARD_SIZE, Scheme, read_fat_file};
 
     use super::*;
 

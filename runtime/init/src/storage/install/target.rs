@@ -92,6 +92,11 @@ impl Target {
         Path::new("/dev").join(&self.name)
     }
 
+    /// Returns whether the disk is a card of Husk, and so may hold a node.
+    pub(crate) fn is_card(&self) -> bool {
+        Card::read(self.path()).is_some()
+    }
+
     /// Returns one line that identifies the disk.
     pub(crate) fn summary(&self) -> String {
         let mut line = format!("{}: {} MiB", self.name, self.size >> 20);

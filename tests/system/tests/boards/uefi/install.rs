@@ -1,6 +1,6 @@
 //! Installation from a USB drive, and the choice among disks with the same system.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::Path;
 
 use husk_card::internal::Kit;
@@ -10,7 +10,7 @@ use husk_tests::tutorial::Tutorial;
 use husk_update::{Phase, Slot};
 use serde_json::json;
 
-use super::pc::{self, Bus, Com1, Disk, Pc};
+use super::pc::{self, BootOrder, Bus, Com1, Disk, Pc};
 use super::program;
 use super::verified::{SECRET, assert_has_secret, start_tpm, store_secret, verified_board};
 use crate::boards::board::{Board, READY, until};
@@ -145,8 +145,9 @@ fn disk_with_large_sectors_gets_the_data_and_updates() {
     assert_own_ids([&pc.disks[0], &internal]);
     assert_data_is_clean(&internal);
 
-    // The USB drive stays in.
+    // The USB drive stays in, and was first in the boot order.
     pc.disks.reverse();
+    pc.boot_order = BootOrder::Firmware;
     pc.power_on();
     assert_has_secret(&pc);
     let update = pc.workstation.build_delta(&description, VERSIONS[0], VERSIONS[1]);
@@ -193,6 +194,9 @@ fn setting_installs_once_despite_a_bad_sector_and_a_power_cut() {
     pc.power_off();
     assert!(pc.on_settings_partition("mtype", &["::report.txt"]).contains("the disk is erased and does not boot"));
 
+    assert!(!pc.on_settings_partition("mdir", &["-b"]).contains("install"));
+    pc.workstation.write("install.txt", "internal erase everything");
+    pc.on_settings_partition("mcopy", &["install.txt", "::"]);
     pc.disks.push(internal.clone());
     pc.power_on();
     wait_for_success(&mut pc);
@@ -206,11 +210,109 @@ fn setting_installs_once_despite_a_bad_sector_and_a_power_cut() {
     pc.cut();
     assert_eq!(id(&internal), installed);
 
-    pc.disks.remove(0);
+    pc.disks.pop();
+    pc.power_on();
+    pc.wait_for_console("must not run twice");
+    pc.type_line("poweroff");
+    pc.wait_until_off();
+    assert!(!pc.console().contains(READY));
+
+    pc.disks = vec![internal];
+    pc.boot_order = BootOrder::Firmware;
     pc.power_on();
     pc.wait_until_ready("bundled-husk");
     pc.power_off();
     assert!(!pc.on_settings_partition("mdir", &["-b"]).contains("install"));
+}
+
+#[test]
+fn refused_request_keeps_the_firmware_and_spares_a_later_disk() {
+    if !pc::is_available() {
+        return;
+    }
+    let workstation = Workstation::new();
+    let mut description = workstation.describe(&[plain_pod("bundled")]);
+    description["install"] = json!("internal erase everything");
+    let mut pc = Pc::new(Board::from_description(workstation, &description), Bus::Ahci);
+
+    for (table, is_refused) in [("-n 1 -A 1:set:0", true), ("-n 1", false)] {
+        let other = Disk::blank(Bus::Nvme, &pc.workstation.path("other.img"));
+        stdout_of(program("sgdisk").args(table.split(' ')).arg(&other.image));
+        let before = id(&other);
+
+        pc.disks.push(other);
+        pc.power_on();
+        pc.wait_for_console(READY);
+        assert_eq!(pc.console().contains("holds the machine's firmware"), is_refused);
+        pc.power_off();
+        assert_eq!(id(&pc.disks.remove(1)), before);
+    }
+}
+
+#[test]
+fn one_drive_installs_nodes_with_their_own_names_and_keys() {
+    if !pc::is_available() {
+        return;
+    }
+    let workstation = Workstation::new();
+    let names = ["pump-9", "pump-10"];
+    let keys = names.map(|name| {
+        let dir = workstation.path(&format!("nodes/{name}/credentials"));
+        let mut husk = husk_test_support::husk::command();
+        stdout_of(husk.args(["kubeconfig", "--server", "https://board", "--credentials"]).arg(&dir));
+        fs::read_to_string(dir.join("tls.key")).expect("a key").lines().nth(2).expect("a line").to_owned()
+    });
+
+    let mut description = workstation.describe(&[plain_pod("bundled")]);
+    description["credentials"].take();
+    description["nodes"] = json!("nodes");
+    description["install"] = json!("internal erase everything");
+    let mut pc = Pc::new(Board::from_description(workstation, &description), Bus::Usb);
+    let drive = pc.disks[0].clone();
+
+    for (name, own_key) in names.iter().zip(&keys) {
+        pc.disks = vec![drive.clone(), Disk::blank(Bus::Nvme, &pc.workstation.path("internal.img"))];
+        pc.boot_order = BootOrder::FirstDisk;
+        pc.power_on();
+        wait_for_success(&mut pc);
+        assert!(!pc.card_contains(own_key));
+
+        pc.power_on();
+        pc.wait_for_console("nvme0n1 already holds Husk");
+        pc.type_line("poweroff");
+        pc.wait_until_off();
+
+        pc.disks.remove(0);
+        pc.boot_order = BootOrder::Firmware;
+        pc.power_on();
+        pc.wait_for_console("\"Husk\" from HD(1,GPT,");
+        pc.query_console("get pods", &format!("bundled-{name}"));
+        pc.power_off();
+        assert!(keys.iter().all(|key| pc.card_contains(key) == (key == own_key)));
+
+        fs::remove_file(pc.workstation.path(pc::VARIABLES)).expect("removed");
+    }
+}
+
+#[test]
+fn shell_starts_a_disk_without_a_boot_entry() {
+    if !pc::is_available() {
+        return;
+    }
+    let workstation = Workstation::new();
+    let description = workstation.describe(&[plain_pod("bundled")]);
+    let mut pc = Pc::new(Board::from_description(workstation, &description), Bus::Usb);
+    pc.nic = pc::Nic::Absent;
+    pc.power_on();
+    pc.wait_for_console("Starting C:HUSK-A");
+    pc.cut();
+
+    // The firmware lists a new disk after its shell.
+    pc.disks[0].bus = Bus::Nvme;
+    pc.boot_order = BootOrder::Firmware;
+    pc.power_on();
+    pc.wait_for_console("Interactive Shell");
+    pc.wait_for_console(READY);
 }
 
 #[test]
@@ -229,7 +331,7 @@ fn verified_data_stays_encrypted() {
 
     board.extra_args = without_disk;
     board.card = Some(internal.image);
-    let key = std::fs::read_to_string(board.workstation.path("data/credentials/tls.key")).expect("a key");
+    let key = fs::read_to_string(board.workstation.path("data/credentials/tls.key")).expect("a key");
     // Each line is a pattern.
     assert!(!board.card_contains(&[SECRET, key.lines().nth(1).expect("a line"), "bundled-husk"].join("\n")));
 

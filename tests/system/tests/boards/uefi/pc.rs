@@ -18,6 +18,8 @@ use crate::boards::monitor::Monitor;
 const DISK_SIZE: u64 = 4 << 30;
 /// Offset of the settings partition, with either size of sector.
 const SETTINGS_OFFSET: u64 = 560 << 20;
+/// The file with the flash of the firmware. Without it, the next boot is that of a new PC.
+pub(super) const VARIABLES: &str = "pc-variables.fd";
 
 /// The way in which a disk is attached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +52,15 @@ pub(super) enum Com1 {
     Tcp(u16),
 }
 
+/// The source of the boot order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BootOrder {
+    /// The first disk, as if it were chosen in the boot menu.
+    FirstDisk,
+    /// The variables that the firmware has kept from earlier boots.
+    Firmware,
+}
+
 /// A disk and the file with its content.
 #[derive(Clone, Debug)]
 pub(super) struct Disk {
@@ -72,8 +83,8 @@ impl Disk {
         matches!(self.bus, Bus::Emmc | Bus::Sd)
     }
 
-    /// Adds the disk to the emulator's command line. The firmware boots the disk with the number 0.
-    fn attach(&self, emulator: &mut Command, number: usize) {
+    /// Adds the disk to the emulator's command line.
+    fn attach(&self, emulator: &mut Command, number: usize, order: BootOrder) {
         let id = format!("{:?}{number}", self.bus);
         let nvme = format!("nvme,serial={id}");
         let mut device = match self.bus {
@@ -87,7 +98,7 @@ impl Disk {
 
         if self.is_mmc() {
             File::options().write(true).open(&self.image).and_then(|file| file.set_len(DISK_SIZE)).expect("resized");
-        } else if number == 0 {
+        } else if number == 0 && order == BootOrder::FirstDisk {
             device += ",bootindex=1";
         }
 
@@ -99,8 +110,9 @@ impl Disk {
 /// A PC. Changes to its fields apply when it is next powered on.
 pub(super) struct Pc {
     pub(super) board: Board,
-    /// The disks, of which the firmware boots the first. At most one is an SD card or an eMMC.
+    /// The disks, of which at most one is an SD card or an eMMC.
     pub(super) disks: Vec<Disk>,
+    pub(super) boot_order: BootOrder,
     pub(super) nic: Nic,
     pub(super) com1: Com1,
     /// Whether a screen and a USB keyboard are attached.
@@ -120,7 +132,14 @@ impl Pc {
     /// Creates a PC with the board's card, a network and a serial console.
     pub(super) fn new(board: Board, bus: Bus) -> Self {
         let disks = vec![Disk::new(bus, board.card.as_ref().expect("a card"))];
-        Self { board, disks, nic: Nic::E1000e, com1: Com1::Console, has_screen: false }
+        Self {
+            board,
+            disks,
+            boot_order: BootOrder::FirstDisk,
+            nic: Nic::E1000e,
+            com1: Com1::Console,
+            has_screen: false,
+        }
     }
 
     /// Powers the PC on.
@@ -131,7 +150,7 @@ impl Pc {
         let first = self.disks[0].clone();
         let mut emulator = self.emulator();
         if first.is_mmc() {
-            Disk::new(Bus::Usb, &first.image).attach(&mut emulator, 0);
+            Disk::new(Bus::Usb, &first.image).attach(&mut emulator, 0, self.boot_order);
         }
 
         self.board.card = Some(first.image.clone());
@@ -149,7 +168,16 @@ impl Pc {
         let uefi = BOARD_SPEC.uefi.as_ref().expect("a UEFI board");
         let qemu = uefi.newer_qemu.as_ref().expect("a QEMU with eMMC");
         let mut emulator = Command::new(&qemu[0]);
-        emulator.args(&qemu[1..]).arg("-bios").arg(uefi.firmware["ovmf"].join("usr/share/ovmf/OVMF.fd"));
+        emulator.args(&qemu[1..]);
+
+        let firmware = uefi.firmware["ovmf"].join("usr/share/OVMF");
+        let variables = self.workstation.path(VARIABLES);
+        if !variables.exists() {
+            fs::copy(firmware.join("OVMF_VARS_4M.fd"), &variables).expect("the firmware's variables");
+        }
+        for (file, is_read_only) in [(firmware.join("OVMF_CODE_4M.fd"), "on"), (variables, "off")] {
+            emulator.arg("-drive").arg(format!("if=pflash,format=raw,readonly={is_read_only},file={}", file.display()));
+        }
 
         let mut add = |args: &str| {
             emulator.args(args.split(' '));
@@ -175,7 +203,7 @@ impl Pc {
             add(&format!("-netdev {} -device {model},netdev=net,romfile=", self.network(address)));
         }
 
-        self.disks.iter().enumerate().for_each(|(number, disk)| disk.attach(&mut emulator, number));
+        self.disks.iter().enumerate().for_each(|(number, disk)| disk.attach(&mut emulator, number, self.boot_order));
         emulator.args(&self.extra_args);
         emulator
     }
