@@ -274,6 +274,7 @@ impl Driver {
         let mut readmissions = delayed_ticks(readmission::PERIOD);
         let mut measurements = delayed_ticks(crate::stats::usage::PERIOD);
         let [mut shortages, mut pressure] = [shortage::PERIOD, pressure::PERIOD].map(ticks);
+        let http_port_added = self.network.http_port_added();
         let full = self.engine.arbitrate_memory();
         let mut storage = ticks(disk_usage::PERIOD);
         let mut changes = self.deps.references.changes();
@@ -312,6 +313,7 @@ impl Driver {
                     self.refresh_addresses();
                 }
                 _ = listener_retries.tick(), if self.publisher.has_problems() => self.publisher.reconcile(),
+                () = http_port_added.notified() => self.publisher.reconcile(),
                 () = sleep => self.node.advance(self.now()),
                 _ = collection.tick() => self.collect_images(StaleCode::Orphaned),
                 _ = disk_checks.tick() => self.check_disks(),

@@ -11,12 +11,12 @@ pub(crate) async fn report(mut problems: watch::Receiver<Vec<ServiceProblem>>, o
     let mut reported = Vec::new();
     loop {
         let current = problems.borrow_and_update().clone();
-        for ServiceProblem { namespace, name, uid, message, .. } in
+        for ServiceProblem { namespace, name, uid, message, reason, .. } in
             current.iter().filter(|new| !reported.contains(*new))
         {
             tracing::warn!(service = format!("{namespace}/{name}"), "{message}");
             let service = json!({"metadata": {"namespace": namespace, "name": name, "uid": uid}});
-            if let Err(error) = objects.record_service_warning(&service, &node, ServiceProblem::REASON, message).await {
+            if let Err(error) = objects.record_service_warning(&service, &node, reason, message).await {
                 tracing::warn!(%error, "cannot record an event of a Service");
             }
         }

@@ -91,6 +91,10 @@ pub trait Network: fmt::Debug + Send + Sync {
 
     /// Reports a fault, with the reason and message of a warning event. A guest can cause any number of calls.
     fn warn(&self, reason: &'static str, message: fmt::Arguments<'_>);
+
+    /// Reports that the engine has opened a port for a container's `wasi:http` handler.
+    #[doc(hidden)]
+    fn on_serving_http(&self, _port: u16) {}
 }
 
 /// The next hop of a connection or datagram.

@@ -1,5 +1,6 @@
 //! The main process of a container that exports `wasi:http/incoming-handler`: an HTTP/1.1 server.
 
+mod admission;
 mod connection;
 mod export;
 mod handler;
@@ -7,10 +8,9 @@ mod handler;
 mod p3;
 mod pool;
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -61,6 +61,11 @@ pub(crate) async fn serve(context: Arc<ExecContext>, handler: Handler, parts: Se
                 return Ended::code(1);
             }
         };
+        for port in &instances.context.server.ports {
+            log.write(format!("husk: serving HTTP on port {port}\n").into());
+            instances.context.interface.network.on_serving_http(*port);
+        }
+
         let draining = watch::Sender::new(false);
         tokio::select! {
             () = accept(&instances, listeners, &draining) => {}
@@ -68,7 +73,7 @@ pub(crate) async fn serve(context: Arc<ExecContext>, handler: Handler, parts: Se
         }
         draining.send_replace(true);
         draining.closed().await;
-        instances.wait_until_idle().await;
+        instances.admission.wait_until_idle().await;
         Ended::code(0)
     };
     let ended = context.supervise(start, stop, server).await;
@@ -80,7 +85,7 @@ pub(crate) async fn serve(context: Arc<ExecContext>, handler: Handler, parts: Se
 fn listen(context: &ExecContext) -> Result<Vec<Listener>, String> {
     let (interface, options) = (&context.interface, context.interface.options());
     let listen = |port: u16| -> io::Result<Listener> {
-        let bind = |any: std::net::IpAddr| interface.bind(Protocol::Tcp, (any, port).into(), &options);
+        let bind = |any: IpAddr| interface.bind(Protocol::Tcp, (any, port).into(), &options);
         let bound = bind(std::net::Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into()))?;
         Listener::new(interface, bound, &options)
     };
@@ -116,8 +121,7 @@ async fn accept(instances: &Arc<Instances>, mut listeners: Vec<Listener>, draini
             tokio::time::sleep(ERROR_DELAY).await;
             continue;
         };
-        let reserve = if accepted.is_from_node() { RESERVED_CONNECTIONS } else { 0 };
-        match admit(context, &mut handles, (draining.receiver_count() + 1).saturating_sub(reserve)) {
+        match admit(instances, &mut handles, &accepted, draining.receiver_count()) {
             Ok(charge) => {
                 instances.spawn(Box::pin(serve_connection(instances.clone(), accepted, draining.subscribe(), charge)));
             }
@@ -127,9 +131,12 @@ async fn accept(instances: &Arc<Instances>, mut listeners: Vec<Listener>, draini
     }
 }
 
-/// Charges a new connection if `connections` fit. They may use a third of the memory limit. The error is a cause with
-/// its remedy.
-fn admit(context: &ExecContext, handles: &mut Lease, connections: usize) -> Result<Charge, &'static str> {
+/// Charges a new connection if it fits beside the `open` ones. They may use a third of the memory limit. The error is a
+/// cause with its remedy.
+fn admit(instances: &Instances, handles: &mut Lease, accepted: &Accepted, open: usize) -> Result<Charge, &'static str> {
+    let context = &instances.context;
+    let is_from_node = accepted.is_from_node();
+    let connections = (open + 1).saturating_sub(if is_from_node { RESERVED_CONNECTIONS } else { 0 });
     if !handles.resize(connections) {
         return Err(crate::host::buffers::OUT_OF_HANDLES);
     }
@@ -138,7 +145,8 @@ fn admit(context: &ExecContext, handles: &mut Lease, connections: usize) -> Resu
     let bytes = 2 * context.interface.socket_buffer + CONNECTION_BUFFER;
     let mut charge = Charge::new(context.memory.clone());
     let is_within_share = bytes.saturating_mul(connections as u64) <= context.memory.effective_limit() / 3;
-    if is_within_share && charge.set(bytes).is_ok() { Ok(charge) } else { Err(crate::host::buffers::OUT_OF_MEMORY) }
+    let fits = is_within_share && (is_from_node || instances.admission.has_room_for_connection(bytes));
+    if fits && charge.set(bytes).is_ok() { Ok(charge) } else { Err(crate::host::buffers::OUT_OF_MEMORY) }
 }
 
 async fn serve_connection(
@@ -147,8 +155,14 @@ async fn serve_connection(
     draining: watch::Receiver<bool>,
     charge: Charge,
 ) {
-    let mut handlers = Handlers::default();
-    exchange(instances, accepted, draining, &mut handlers).await;
+    let is_from_node = accepted.is_from_node();
+    let Accepted { stream, peer, .. } = accepted;
+    // Without it, the longer timeout of ordinary sockets applies.
+    let _ = set_peer_timeout(&stream, STALL_TIMEOUT);
+
+    let stream = Metered::new(stream, peer, instances.context.interface.clone());
+    let (mut handlers, stream) = Handlers::new(stream, is_from_node);
+    exchange(&instances, stream, peer.ip(), draining, &mut handlers).await;
 
     drop(charge);
     handlers.finish().await;
@@ -156,26 +170,18 @@ async fn serve_connection(
 
 /// Reads requests and writes responses until the connection ends.
 async fn exchange(
-    instances: Arc<Instances>,
-    accepted: Accepted,
+    instances: &Arc<Instances>,
+    stream: Gated,
+    peer: IpAddr,
     mut draining: watch::Receiver<bool>,
     handlers: &mut Handlers,
 ) {
-    let is_from_node = accepted.is_from_node();
-    let Accepted { stream, peer, .. } = accepted;
-    // Without it, the longer timeout of ordinary sockets applies.
-    let _ = set_peer_timeout(&stream, STALL_TIMEOUT);
-    let interface = instances.context.interface.clone();
-    let task = handlers.shared.clone();
-    let service = service_fn(move |request| {
-        let response = instances.clone().respond(request, is_from_node, task.clone());
-        async { Ok::<_, Infallible>(response.await) }
-    });
+    let shared = handlers.shared.clone();
+    let service = service_fn(move |request| instances.clone().respond(request, &shared));
     let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD);
-    let stream =
-        TokioIo::new(Gated { stream: Metered::new(stream, peer, interface.clone()), shared: handlers.shared.clone() });
-    let mut connection = pin!(builder.serve_connection(stream, service));
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD).half_close(true);
+
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
         biased;
         result = handlers.drive(connection.as_mut()) => result,
@@ -186,10 +192,9 @@ async fn exchange(
     };
     if result.is_err_and(|error| error.is_parse_too_large()) {
         let message = format_args!(
-            "rejected a request from {}: its request line and headers exceed {} KiB or 100 fields; send less",
-            peer.ip(),
+            "rejected a request from {peer}: its request line and headers exceed {} KiB or 100 fields; send less",
             MAX_HEAD >> 10
         );
-        interface.network.warn("RequestTooLarge", message);
+        instances.context.interface.network.warn("RequestTooLarge", message);
     }
 }

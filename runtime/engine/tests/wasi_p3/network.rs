@@ -115,7 +115,7 @@ async fn handler_serves_a_p3_client() {
     assert!(answer.starts_with("HTTP/1.1 200"));
     assert_eq!(answer.matches('~').count(), 300_000);
     server.signal("SIGTERM").expect("a signal");
-    assert_eq!((server.wait().await, lines(&server)), (Outcome::Code(0), vec![]));
+    assert_eq!((server.wait().await, lines(&server)), (Outcome::Code(0), vec!["husk: serving HTTP on port 8080".into()]));
 }
 
 #[tokio::test]
@@ -133,8 +133,9 @@ async fn failed_request_does_not_end_the_server() {
 async fn kill_ends_a_spinning_handler() {
     let server = server(pod(12)).await;
     let request = tokio::spawn(post(pod(12), "/spin", ""));
-    until_true("the handler starts", async || !lines(&server).is_empty() || request.is_finished()).await;
+    until_true("the handler starts", async || lines(&server).len() > 1 || request.is_finished()).await;
     server.kill();
     assert_eq!((server.wait().await, server.memory().used), (Outcome::Signal(9), 0));
-    assert_eq!(lines(&server)[0], "spinning");
+    assert_eq!(lines(&server)[1], "spinning");
+    assert!(lines(&server)[2].starts_with("husk: POST /spin failed: "), "{:?}", lines(&server));
 }

@@ -15,7 +15,7 @@ use husk_engine::internal::LinkAddress;
 use husk_engine::net::{HttpClient, Network as _, Protocol};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::config::NetworkConfig;
 use super::dns::PodDns;
@@ -47,9 +47,11 @@ pub(super) struct Shared {
     /// The addresses of the interfaces, for broadcast and multicast.
     pub(super) links: watch::Sender<Vec<LinkAddress>>,
     pub(super) problems: watch::Sender<Vec<ServiceProblem>>,
+    /// Notified when a pod starts to serve a `wasi:http` handler.
+    http_port_added: Arc<Notify>,
 }
 
-/// A port of a Service on which the node cannot listen.
+/// A port of a Service on which the node cannot listen, or whose pods serve another port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceProblem {
@@ -61,10 +63,12 @@ pub struct ServiceProblem {
     pub uid: String,
     /// The message of a warning event, with the port, the cause and the remedy.
     pub message: String,
+    /// The reason of the event.
+    pub reason: &'static str,
 }
 
 impl ServiceProblem {
-    /// The reason of the event.
+    /// The reason of the event for a port on which the node cannot listen.
     pub const REASON: &str = "FailedToListen";
 }
 
@@ -93,6 +97,7 @@ impl NodeNetwork {
             addresses: watch::Sender::new(addresses.clone()),
             links: watch::Sender::default(),
             problems: watch::Sender::default(),
+            http_port_added: Arc::default(),
             table: RwLock::new(Table::new(config, addresses)),
         }))
     }
@@ -102,7 +107,7 @@ impl NodeNetwork {
         self.0.addresses.subscribe()
     }
 
-    /// Returns a receiver for the Service ports on which the node currently cannot listen.
+    /// Returns a receiver for the current problems of Service ports.
     pub fn service_problems(&self) -> watch::Receiver<Vec<ServiceProblem>> {
         self.0.problems.subscribe()
     }
@@ -174,6 +179,21 @@ impl NodeNetwork {
     /// Updates a pod's labels and state. Returns `false` if nothing changed.
     pub(crate) fn update_pod(&self, pod: PodInfo) -> bool {
         self.table_mut().set_pod(pod)
+    }
+
+    /// Records a port on which a pod serves a `wasi:http` handler.
+    pub(super) fn add_http_port(&self, ip: Ipv4Addr, port: u16) {
+        let address = SocketAddrV4::new(ip, port);
+        let mut table = self.table_mut();
+        if table.pods.contains_key(&ip) && !table.http_ports.contains(&address) {
+            table.http_ports.push(address);
+            self.0.http_port_added.notify_one();
+        }
+    }
+
+    /// Returns the signal that a pod has started to serve a `wasi:http` handler.
+    pub(crate) fn http_port_added(&self) -> Arc<Notify> {
+        self.0.http_port_added.clone()
     }
 
     pub(crate) fn remove_pod(&self, pod: &PodNetwork) {

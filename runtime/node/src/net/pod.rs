@@ -156,6 +156,10 @@ impl Network for PodNetwork {
         &self.traffic
     }
 
+    fn on_serving_http(&self, port: u16) {
+        self.node.add_http_port(self.ip, port);
+    }
+
     fn warn(&self, reason: &'static str, message: fmt::Arguments<'_>) {
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(event) = warnings.record(&self.uid, self.node.0.clock.now(), reason, message) {

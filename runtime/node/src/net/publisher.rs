@@ -39,19 +39,19 @@ impl Publisher {
                 .collect()
         };
         self.listeners.retain(|exposure, _| wanted.contains_key(exposure));
-        let mut problems = Vec::new();
+        let mut problems = super::server::unserved_targets(&self.network);
         for (exposure, (namespace, name, uid)) in wanted {
             if !self.listeners.contains_key(&exposure) {
                 match listen(&self.network, &exposure) {
                     Ok(listener) => drop(self.listeners.insert(exposure, listener)),
-                    Err(message) => problems.push(ServiceProblem { namespace, name, uid, message }),
+                    Err(message) => problems.push(ServiceProblem { namespace, name, uid, message, reason: ServiceProblem::REASON }),
                 }
             }
         }
         self.network.0.problems.send_if_modified(|known| std::mem::replace(known, problems.clone()) != problems);
     }
 
-    /// Returns whether a listener could not be opened, so that a retry is needed.
+    /// Returns whether a Service has a problem, which must be checked again.
     pub(crate) fn has_problems(&self) -> bool {
         !self.network.0.problems.borrow().is_empty()
     }

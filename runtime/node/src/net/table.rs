@@ -19,6 +19,8 @@ pub(super) struct Table {
     pub(super) config: NetworkConfig,
     pub(super) node: NodeAddresses,
     pub(super) pods: HashMap<Ipv4Addr, PodInfo>,
+    /// The ports on which pods serve `wasi:http` handlers.
+    pub(super) http_ports: Vec<SocketAddrV4>,
     pub(super) services: BTreeMap<ServiceKey, Service>,
     /// The Services by address and origin. The node and a cluster allocate their addresses independently.
     cluster_ips: HashMap<(IpAddr, bool), ServiceKey>,
@@ -55,7 +57,7 @@ impl Exposure {
 impl Table {
     pub(super) fn new(config: NetworkConfig, node: NodeAddresses) -> Self {
         let (pods, services, cluster_ips, policies, remote_services) = Default::default();
-        Self { config, node, pods, services, cluster_ips, policies, remote_services }
+        Self { config, node, pods, http_ports: Vec::new(), services, cluster_ips, policies, remote_services }
     }
 
     /// Adds or updates a pod. Returns `false` if nothing changed.
@@ -70,6 +72,7 @@ impl Table {
 
     pub(super) fn remove_pod(&mut self, ip: Ipv4Addr) {
         self.pods.remove(&ip);
+        self.http_ports.retain(|address| *address.ip() != ip);
         for service in self.services.values_mut() {
             service.members.remove(&ip);
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use rustix::event::{PollFd, PollFlags, Timespec};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
@@ -28,6 +29,12 @@ pub(crate) struct Metered {
 impl Metered {
     pub(crate) fn new(stream: TcpStream, peer: SocketAddr, interface: Arc<Interface>) -> Self {
         Self { stream, peer, interface, tuner: Tuner::default() }
+    }
+
+    /// Returns whether the peer has closed its side or reset the connection, even if its data has not been read yet.
+    pub(crate) fn has_peer_closed(&self) -> bool {
+        let mut sockets = [PollFd::new(&self.stream, PollFlags::RDHUP)];
+        rustix::event::poll(&mut sockets, Some(&Timespec::default())) == Ok(1)
     }
 
     fn sent(&self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {

@@ -1,8 +1,9 @@
 //! Runs the instances that handle a server container's requests.
 
+use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -11,12 +12,13 @@ use http_body_util::{BodyExt as _, Full};
 use husk_core::io::{Outcome, Trap};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
-use hyper::{Request, Response, StatusCode};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use hyper::{Method, Request, Response, StatusCode, Uri};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 use wasmtime::Store;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 
+use super::admission::{Admission, Origin, Permit, QUEUE_TIMEOUT};
 use super::connection::Shared;
 use super::export::{Exports, Handler};
 use super::pool::PooledHandler;
@@ -26,11 +28,9 @@ use crate::host::stdio::{Sink as _, Stdio};
 use crate::instance::context::{ExecContext, GuestParts, ServerParts};
 use crate::instance::outcome::Ended;
 
-/// Maximum time that a request waits for a free instance.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time that a client may stall while it sends or receives a body.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum time that an instance may run after its response has ended.
+/// Maximum time that an instance may run after its response has ended or its client has gone.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of characters of a request's path in a log line or an event.
 const MAX_SHOWN_PATH: usize = 128;
@@ -41,21 +41,14 @@ pub(super) struct Instances {
     handler: Handler,
     pooled: OnceLock<Arc<PooledHandler>>,
     parts: ServerParts,
-    /// One permit per request that may run concurrently.
-    slots: Arc<Semaphore>,
-    /// An additional slot for probes, so that slow clients cannot get the container restarted.
-    probe_slot: Arc<Semaphore>,
-    /// Recent peak memory of one instance, in bytes.
-    footprint: AtomicU64,
-    /// Instances that may handle another request.
-    idle: Mutex<Vec<Instance>>,
+    pub(super) admission: Admission<Box<Instance>>,
     /// Closes when the server's main future ends, which cancels all its tasks.
     running: watch::Receiver<()>,
     /// Closes when the last task has released its resources. Must be the last field.
     _alive: mpsc::Sender<()>,
 }
 
-struct Instance {
+pub(super) struct Instance {
     store: Store<Guest>,
     exports: Exports,
     /// Number of requests that the instance has handled.
@@ -64,7 +57,27 @@ struct Instance {
     _slot: Option<OwnedSemaphorePermit>,
 }
 
-type ResponseSender = oneshot::Sender<Result<Response<WasiBody>, String>>;
+/// Passes the response to the connection. If it is dropped, the client gets the status 500.
+type ResponseSender = oneshot::Sender<Response<WasiBody>>;
+
+/// The state of a request that its handler and its response share.
+#[derive(Default)]
+struct Exchange {
+    /// Set when the guest responds, or reports an error code in place of a response.
+    verdict: OnceLock<Result<(), String>>,
+    has_failed: AtomicBool,
+    /// Notified when the response has ended, or the connection has.
+    ended: Notify,
+}
+
+/// Reports the failure of a request. It does so on drop, so that a request that is killed with its container counts too.
+struct Report<'a> {
+    instances: &'a Instances,
+    exchange: &'a Exchange,
+    method: Method,
+    uri: Uri,
+    result: Option<Result<(), String>>,
+}
 
 impl Instances {
     pub(super) fn new(
@@ -74,32 +87,20 @@ impl Instances {
         running: watch::Receiver<()>,
         alive: mpsc::Sender<()>,
     ) -> Self {
-        let slots = Arc::new(Semaphore::new((context.server.concurrency.get() as usize).min(Semaphore::MAX_PERMITS)));
-        Self {
-            context,
-            handler,
-            pooled: OnceLock::new(),
-            parts,
-            slots,
-            probe_slot: Arc::new(Semaphore::new(1)),
-            footprint: 0.into(),
-            idle: Mutex::default(),
-            running,
-            _alive: alive,
-        }
+        let admission = Admission::new(context.memory.clone(), context.server.concurrency.get() as usize);
+        Self { context, handler, pooled: OnceLock::new(), parts, admission, running, _alive: alive }
     }
 
     /// Creates the first instance, so that a component that cannot be instantiated fails like any other container.
     pub(super) async fn warm_up(&self) -> Result<(), Ended> {
         let instance = self.instantiate().await?;
-        self.record_footprint(&instance);
-        self.idle().push(instance);
-        // Instances that are reused would occupy their slots while they are idle.
-        if self.context.server.requests_per_instance.get() == 1 {
-            let (handler, engine) = (self.handler.clone(), self.context.engine.clone());
-            if let Some(pooled) = self.context.engine.blocking(move || handler.pooled(&engine.pools)).await {
-                self.pooled.get_or_init(|| pooled);
-            }
+        let size = instance.size();
+        self.admission.add_first(instance, size);
+
+        let handler = self.handler.clone();
+        let engine = self.context.engine.clone();
+        if let Some(pooled) = self.context.engine.blocking(move || handler.pooled(&engine.pools)).await {
+            self.pooled.get_or_init(|| pooled);
         }
         Ok(())
     }
@@ -117,161 +118,120 @@ impl Instances {
         });
     }
 
-    /// Waits until no request is being handled.
-    pub(super) async fn wait_until_idle(&self) {
-        // The semaphore is never closed.
-        let _ = self.slots.acquire_many(self.context.server.concurrency.get()).await;
-    }
-
-    /// Handles a request. Dropping the future, as happens when the client disconnects, terminates its instance.
-    /// `is_from_node` specifies that the request can be a probe.
-    pub(super) async fn respond(
+    /// Adds a request's handler to the task of its connection, and returns the response. The handler continues if the
+    /// future is dropped.
+    pub(super) fn respond(
         self: Arc<Self>,
-        mut request: Request<Incoming>,
-        is_from_node: bool,
-        task: Arc<Shared>,
-    ) -> Response<WasiBody> {
-        if request.uri().authority().is_none() {
-            match request.headers().get(HOST).map(HeaderValue::to_str) {
-                Some(Ok(_)) => {}
-                // HTTP/1.0 has no `Host` header, but `wasi:http` requires an authority.
-                None if request.version() == hyper::Version::HTTP_10 => {
-                    request.headers_mut().insert(HOST, HeaderValue::from_static("localhost"));
-                }
-                _ => return plain(StatusCode::BAD_REQUEST, "the Host header is missing or invalid\n"),
-            }
-        }
-        let agent = request.headers().get(USER_AGENT).map(HeaderValue::as_bytes);
-        let is_probe = is_from_node && agent.is_some_and(|agent| agent.starts_with(b"kube-"));
-        let slot = tokio::select! {
-            biased;
-            slot = self.acquire_slot() => slot,
-            slot = self.probe_slot.clone().acquire_owned(), if is_probe => slot.ok(),
-        };
-        let Some(slot) = slot else {
-            let message = format_args!(
-                "responding 503 to requests that waited {QUEUE_TIMEOUT:?} for a free instance; raise the container's \
-                 CPU or memory limit, or the annotation husk.dev/http-concurrency"
-            );
-            self.context.interface.network.warn("NetworkOverloaded", message);
-            let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, "the server is overloaded\n");
-            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-            return response;
-        };
-        let ((sender, response), (completion, completed)) = (oneshot::channel(), oneshot::channel());
-        let has_failed = Arc::new(AtomicBool::new(false));
-        let (this, failure_flag) = (self.clone(), has_failed.clone());
-        task.start(Box::pin(async move {
-            this.handle(request, sender, completed, &failure_flag).await;
-            drop(slot);
-        }));
-        match response.await {
-            Ok(Ok(response)) => {
-                response.map(|body| ResponseBody { body, has_failed, completion: Some(completion) }.boxed_unsync())
-            }
-            Ok(Err(_)) | Err(_) => {
-                // Let the instance finish, so that it logs the cause.
-                let _ = completion.send(());
-                plain(StatusCode::INTERNAL_SERVER_ERROR, "the handler failed; see the container's log\n")
-            }
-        }
-    }
-
-    /// Waits for the right to run an instance. Instances share half of the memory limit, so a large one occupies
-    /// several slots. The other half is for connections and for growth.
-    async fn acquire_slot(&self) -> Option<OwnedSemaphorePermit> {
-        let slots = self.context.server.concurrency.get();
-        let fitting = self.context.memory.effective_limit() / 2 / self.footprint.load(Ordering::Relaxed).max(1);
-        let weight = slots.div_ceil(u32::try_from(fitting).unwrap_or(u32::MAX).max(1));
-        match self.slots.clone().try_acquire_many_owned(weight) {
-            Ok(slot) => Some(slot),
-            Err(_) => {
-                tokio::time::timeout(QUEUE_TIMEOUT, self.slots.clone().acquire_many_owned(weight)).await.ok()?.ok()
-            }
-        }
-    }
-
-    /// Runs the handler for one request. `completed` receives a value when the response has ended, and closes without
-    /// one if the client has gone.
-    async fn handle(
-        &self,
         request: Request<Incoming>,
+        connection: &Arc<Shared>,
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + use<> {
+        let (sender, response) = oneshot::channel();
+        let exchange = Arc::new(Exchange::default());
+        let end = ResponseEnd(exchange.clone());
+        connection.start(Box::pin(self.handle(Box::new(request), sender, exchange, connection.clone())));
+
+        async move {
+            let failure = |_| plain(StatusCode::INTERNAL_SERVER_ERROR, "the handler failed; see the container's log\n");
+            Ok(response.await.unwrap_or_else(failure).map(|body| ResponseBody { body, end }))
+        }
+    }
+
+    async fn handle(
+        self: Arc<Self>,
+        mut request: Box<Request<Incoming>>,
         response: ResponseSender,
-        completed: oneshot::Receiver<()>,
-        has_failed: &AtomicBool,
+        exchange: Arc<Exchange>,
+        connection: Arc<Shared>,
     ) {
-        let (method, uri) = (request.method().clone(), request.uri().clone());
-        let report = |cause: &str| {
-            let path: String = uri.path().chars().take(MAX_SHOWN_PATH).collect();
-            let method: String = method.as_str().chars().take(MAX_SHOWN_PATH).collect();
-            self.parts.stderr.write(format!("husk: {method} {path} failed: {cause}\n").into());
-            let cause = cause.lines().next().unwrap_or_default();
-            let message = format_args!("{method} {path} failed: {cause}; see the container's log");
-            self.context.interface.network.warn("RequestFailed", message);
+        if !ensure_authority(&mut request) {
+            let _ = response.send(plain(StatusCode::BAD_REQUEST, "the Host header is missing or invalid\n"));
+            return;
+        }
+
+        let agent = request.headers().get(USER_AGENT).map(HeaderValue::as_bytes);
+        let is_probe = connection.is_from_node && agent.is_some_and(|agent| agent.starts_with(b"kube-"));
+        let Some(mut permit) = self.admission.admit(if is_probe { Origin::Probe } else { Origin::Client }).await else {
+            let _ = response.send(self.overloaded());
+            return;
         };
-        let reused = self.idle().pop();
-        let mut instance = match reused {
-            Some(instance) => instance,
-            None => match self.instantiate().await {
-                Ok(instance) => instance,
-                Err(ended) => return report(&describe(&ended)),
-            },
-        };
-        // The guest's verdict: `None` until it sets the response, then the error code if it reports one.
-        let verdict = Arc::new(Mutex::new(None));
-        let call = call(&mut instance, request, response, verdict.clone());
+
+        let method = request.method().clone();
+        let uri = request.uri().clone();
+        let mut report = Report { instances: &self, exchange: &exchange, method, uri, result: None };
         let result = tokio::select! {
             biased;
-            result = call => result,
-            is_overdue = wait_for_cancellation(completed) => {
-                if is_overdue {
-                    report(&format!("the handler was still running {LINGER_TIMEOUT:?} after its response"));
-                }
-                return;
-            }
+            result = self.run(&mut permit, request, response, &exchange) => result,
+            // Most requests end within their first poll, and never create this future.
+            since = async { Box::pin(wait_for_deadline(&exchange, &connection)).await } => Err(format!(
+                "killed the handler, which was still running {LINGER_TIMEOUT:?} after {since}; move long work to a \
+                 Job or another container"
+            )),
         };
-        let result = match result {
-            Ok(()) => Ok(()),
-            Err(error) => Err(self.ended(error).await),
-        };
-        let verdict = verdict.lock().unwrap_or_else(PoisonError::into_inner).take();
-        match (result, verdict) {
-            (Ok(()), Some(None)) => {
-                self.record_footprint(&instance);
-                instance.requests += 1;
-                if instance.requests < self.context.server.requests_per_instance.get() {
-                    self.idle().push(instance);
-                }
-            }
-            (Ok(()), Some(Some(code))) => report(&format!("the handler reported {code}")),
-            (Ok(()), None) => report("the handler returned without a response"),
-            (Err(ended), Some(None)) if ended.outcome == Outcome::Code(0) => {}
-            (Err(ended), _) => {
-                // This precedes the drop of the instance, which ends the body.
-                has_failed.store(true, Ordering::Release);
-                if ended.outcome == Outcome::Trap(Trap::OutOfMemory) {
-                    self.record_footprint(&instance);
-                    self.idle().clear();
-                }
-                report(&describe(&ended));
-            }
-        }
+        report.finish(result);
     }
 
-    async fn instantiate(&self) -> Result<Instance, Ended> {
+    /// Runs the guest for one request. The error is the cause for the container's log.
+    async fn run(
+        &self,
+        permit: &mut Permit<'_, Box<Instance>>,
+        request: Box<Request<Incoming>>,
+        response: ResponseSender,
+        exchange: &Arc<Exchange>,
+    ) -> Result<(), String> {
+        let mut instance = match permit.instance.take() {
+            Some(instance) => instance,
+            None => Box::pin(self.instantiate()).await.map_err(|ended| describe(&ended))?,
+        };
+
+        let result = instance.call(request, response, exchange.clone()).await;
+        permit.size = instance.size();
+
+        if let Err(error) = result {
+            let ended = self.ended(error).await;
+            if ended.outcome == Outcome::Trap(Trap::OutOfMemory) {
+                self.admission.drop_idle();
+            }
+            let is_success = ended.outcome == Outcome::Code(0) && exchange.has_responded();
+            return if is_success { Ok(()) } else { Err(describe(&ended)) };
+        }
+
+        let verdict = exchange.verdict.get().ok_or("the handler returned without a response")?;
+        verdict.as_ref().map_err(|code| format!("the handler reported {code}"))?;
+
+        instance.requests += 1;
+        if instance.requests < self.context.server.requests_per_instance.get() {
+            permit.instance = Some(instance);
+        }
+        Ok(())
+    }
+
+    /// Reports a request that was not admitted, and returns its response.
+    fn overloaded(&self) -> Response<WasiBody> {
+        let message = format_args!(
+            "responding 503 to requests that waited {QUEUE_TIMEOUT:?} for a free instance; raise the container's \
+             CPU or memory limit, or the annotation husk.dev/http-concurrency"
+        );
+        self.context.interface.network.warn("NetworkOverloaded", message);
+
+        let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, "the server is overloaded\n");
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        response
+    }
+
+    async fn instantiate(&self) -> Result<Box<Instance>, Ended> {
         let ServerParts { argv, stdout, stderr, ready, stop, directories, .. } = &self.parts;
         let (stdout, stderr) = (stdout.clone(), stderr.clone());
         let stdio = Stdio { stdin: None, stdout, stderr, is_terminal: self.context.config.tty };
         let guest =
             self.context.guest(GuestParts { argv, stdio, signals: Arc::default(), ready: ready.clone(), directories });
         let instantiate = async {
-            let (handler, slot) = match self.pooled.get().map(|pooled| (pooled, pooled.reserve())) {
+            let (handler, slot) = match self.pooled.get().map(|pooled| (pooled, pooled.reserve(&self.context.server))) {
                 Some((pooled, Some(slot))) => (&pooled.exports, Some(slot)),
                 _ => (&self.handler.exports, None),
             };
             let mut store = self.context.store(handler.engine(), guest?, stop.clone())?;
             let exports = handler.instantiate(&mut store).await?;
-            Ok(Instance { store, exports, requests: 0, _slot: slot })
+            Ok(Box::new(Instance { store, exports, requests: 0, _slot: slot }))
         };
         match instantiate.await {
             Ok(instance) => Ok(instance),
@@ -280,56 +240,99 @@ impl Instances {
     }
 
     async fn ended(&self, error: wasmtime::Error) -> Ended {
-        Ended::from_error(error, &self.context.engine, &self.parts.debug_info).await
-    }
-
-    /// Updates the footprint, which follows an increase at once and a decrease slowly.
-    fn record_footprint(&self, instance: &Instance) {
-        let previous = self.footprint.load(Ordering::Relaxed);
-        self.footprint.store(
-            instance.store.data().state().meter.charged_bytes().max(previous - previous / 16),
-            Ordering::Relaxed,
-        );
-    }
-
-    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Instance>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        Box::pin(Ended::from_error(error, &self.context.engine, &self.parts.debug_info)).await
     }
 }
 
-async fn call(
-    Instance { store, exports, .. }: &mut Instance,
-    request: Request<Incoming>,
-    response: ResponseSender,
-    verdict: Arc<Mutex<Option<Option<String>>>>,
-) -> wasmtime::Result<()> {
-    let request = request.map(|body| IdleTimeout::new(body, STALL_TIMEOUT));
-    let respond = move |result: Result<Response<WasiBody>, String>| {
-        *verdict.lock().unwrap_or_else(PoisonError::into_inner) = Some(result.as_ref().err().cloned());
-        // The client may have gone.
-        let _ = response.send(result);
-    };
-    match exports {
-        Exports::P2(proxy) => {
-            let mut http = store.data_mut().http();
-            let request = http.new_incoming_request(Scheme::Http, request)?;
-            let outparam = http
-                .new_response_outparam_from_callback(move |result| respond(result.map_err(|code| code.to_string())))?;
-            proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
+impl Instance {
+    /// Returns the size of the instance's memories and tables, in bytes.
+    fn size(&self) -> u64 {
+        self.store.data().state().meter.charged_bytes()
+    }
+
+    async fn call(
+        &mut self,
+        request: Box<Request<Incoming>>,
+        sender: ResponseSender,
+        exchange: Arc<Exchange>,
+    ) -> wasmtime::Result<()> {
+        let Self { store, exports, .. } = self;
+        let request = request.map(|body| IdleTimeout::new(body, STALL_TIMEOUT));
+        let respond = move |result: Result<Response<WasiBody>, String>| {
+            // The client may have gone.
+            exchange.verdict.get_or_init(|| result.map(|response| drop(sender.send(response))));
+        };
+
+        match exports {
+            Exports::P2(proxy) => {
+                let mut http = store.data_mut().http();
+                let request = http.new_incoming_request(Scheme::Http, request)?;
+                let outparam = http
+                    .new_response_outparam_from_callback(move |result| respond(result.map_err(|code| code.to_string())))?;
+                proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
+            }
+            #[cfg(feature = "wasi-p3")]
+            Exports::P3(service) => {
+                Box::pin(super::p3::call(service, store, request.map(|body| body.boxed_unsync()), respond)).await
+            }
         }
-        #[cfg(feature = "wasi-p3")]
-        Exports::P3(service) => super::p3::call(service, store, request.map(|body| body.boxed_unsync()), respond).await,
     }
 }
 
-/// Waits until an instance must be terminated. Returns `true` if it outlived its response by too long, and `false` if
-/// the client has gone before the response began.
-async fn wait_for_cancellation(completed: oneshot::Receiver<()>) -> bool {
-    let has_responded = completed.await.is_ok();
-    if has_responded {
-        tokio::time::sleep(LINGER_TIMEOUT).await;
+impl Exchange {
+    fn has_responded(&self) -> bool {
+        self.verdict.get().is_some_and(Result::is_ok)
     }
-    has_responded
+}
+
+impl Report<'_> {
+    fn finish(&mut self, result: Result<(), String>) {
+        self.result = Some(result);
+    }
+}
+
+impl Drop for Report<'_> {
+    fn drop(&mut self) {
+        let cause = match &self.result {
+            Some(Ok(())) => return,
+            Some(Err(cause)) => cause.as_str(),
+            None => "killed the handler with its container",
+        };
+        // The connection runs in the same task, so it has not seen the end of the guest's body yet.
+        self.exchange.has_failed.store(self.exchange.has_responded(), Ordering::Relaxed);
+
+        let path: String = self.uri.path().chars().take(MAX_SHOWN_PATH).collect();
+        let method: String = self.method.as_str().chars().take(MAX_SHOWN_PATH).collect();
+        self.instances.parts.stderr.write(format!("husk: {method} {path} failed: {cause}\n").into());
+
+        let cause = cause.lines().next().unwrap_or_default();
+        let message = format_args!("{method} {path} failed: {cause}; see the container's log");
+        self.instances.context.interface.network.warn("RequestFailed", message);
+    }
+}
+
+/// Returns whether a request has the authority that `wasi:http` requires. HTTP/1.0 needs none, and gets a default.
+fn ensure_authority(request: &mut Request<Incoming>) -> bool {
+    if request.uri().authority().is_some() {
+        return true;
+    }
+
+    if request.version() == hyper::Version::HTTP_10 && !request.headers().contains_key(HOST) {
+        request.headers_mut().insert(HOST, HeaderValue::from_static("localhost"));
+    }
+    request.headers().get(HOST).is_some_and(|host| host.to_str().is_ok())
+}
+
+/// Waits until an instance must be killed, and returns the event at which its time began to run.
+async fn wait_for_deadline(exchange: &Exchange, connection: &Shared) -> &'static str {
+    tokio::select! {
+        biased;
+        () = exchange.ended.notified() => {}
+        () = connection.wait_until_abandoned(LINGER_TIMEOUT) => return "its client closed the connection",
+    }
+
+    tokio::time::sleep(LINGER_TIMEOUT).await;
+    "its response ended"
 }
 
 fn describe(ended: &Ended) -> String {
@@ -345,11 +348,13 @@ fn plain(status: StatusCode, text: &'static str) -> Response<WasiBody> {
 }
 
 /// A guest's response body. It fails if the instance does, so that a truncated body does not appear complete.
-struct ResponseBody {
+pub(super) struct ResponseBody {
     body: WasiBody,
-    has_failed: Arc<AtomicBool>,
-    completion: Option<oneshot::Sender<()>>,
+    end: ResponseEnd,
 }
+
+/// Reports the end of a response when it is dropped.
+struct ResponseEnd(Arc<Exchange>);
 
 impl Body for ResponseBody {
     type Data = Bytes;
@@ -357,7 +362,7 @@ impl Body for ResponseBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        let failure = || self.has_failed.load(Ordering::Acquire).then_some(Err(Error::HttpResponseIncomplete));
+        let failure = || self.end.0.has_failed.load(Ordering::Relaxed).then_some(Err(Error::HttpResponseIncomplete));
         Poll::Ready(frame.or_else(failure))
     }
 
@@ -370,9 +375,8 @@ impl Body for ResponseBody {
     }
 }
 
-impl Drop for ResponseBody {
+impl Drop for ResponseEnd {
     fn drop(&mut self) {
-        // The instance may have finished.
-        let _ = self.completion.take().map(|completion| completion.send(()));
+        self.0.ended.notify_one();
     }
 }

@@ -16,6 +16,7 @@ use wasmtime_wasi_http::p2::bindings::ProxyPre;
 use super::export::ExportsPre;
 use crate::host::guest::Guest;
 use crate::host::linker::component_linker;
+use crate::host::net::ServerConfig;
 use crate::limits::memory::{MAX_ELEMENTS, MAX_PARTS};
 
 /// Maximum number of pooled instances on the node.
@@ -84,7 +85,11 @@ impl Pools {
 
 impl PooledHandler {
     /// Reserves a slot, if one is free. The permit must outlive the instance's store.
-    pub(super) fn reserve(&self) -> Option<OwnedSemaphorePermit> {
+    pub(super) fn reserve(&self, server: &ServerConfig) -> Option<OwnedSemaphorePermit> {
+        // Instances that are reused keep their slots while they are idle, so they leave half of the pool to others.
+        if server.requests_per_instance.get() > 1 && self.pool.slots.available_permits() <= slots() as usize / 2 {
+            return None;
+        }
         self.pool.slots.clone().try_acquire_owned().ok()
     }
 }
