@@ -16,6 +16,14 @@ rumqttc = { version = "0.25.1", default-features = false }
 tokio = { version = "1.55", features = ["macros", "net", "rt", "time"] }
 "#;
 
+const SERVICE_DEPENDENCIES: &str = r#"# The node accepts the connections, so axum needs neither tokio nor hyper.
+axum = { version = "0.8", default-features = false, features = ["json", "query"] }
+serde = { version = "1", features = ["derive"] }
+serde_json = "1"
+wstd = "0.6.8"
+wstd-axum = "0.6.8"
+"#;
+
 const SDK_DEPENDENCY: &str = "husk-guest = { path = \"husk-guest\" }\n";
 
 const SENSOR_DEPENDENCIES: &str = r#"lm75 = "1"
@@ -50,7 +58,7 @@ pub(super) enum Template {
     RustMqtt,
     /// Python with pymodbus and paho-mqtt: polls a Modbus TCP device and publishes its readings
     PythonMqtt,
-    /// Rust without dependencies: an HTTP server with a Deployment, a Service, probes and a graceful stop
+    /// Rust with axum: a JSON service with a Deployment, a Service, probes and a claim
     Service,
     /// YAML alone: polls a Modbus TCP device, and forwards its readings to an MQTT broker
     Gateway,
@@ -126,13 +134,9 @@ fn hello(main: &str, dependencies: &str) -> Project {
 fn service() -> Project {
     let files = vec![
         (".gitignore", "/target\n".into()),
-        ("Cargo.toml", cargo_manifest("")),
-        ("build.rs", include_str!("service/build.rs").into()),
+        ("Cargo.toml", cargo_manifest(SERVICE_DEPENDENCIES)),
         (Template::Service.manifest(), include_str!("service/service.yaml.in").into()),
-        ("signals.wit", include_str!("service/signals.wit").into()),
-        ("src/http.rs", include_str!("service/http.rs").into()),
         ("src/main.rs", include_str!("service/main.rs").into()),
-        ("src/signals.rs", include_str!("service/signals.rs").into()),
     ];
 
     let summary = "Cargo.toml, src/main.rs and service.yaml.\nIt serves port 8080 on all addresses of the node.";

@@ -1,43 +1,46 @@
-//! An HTTP service with probes and a graceful stop.
+//! An HTTP service that stores notes. Each request runs in a new instance, so all state is in the claim at `/data`.
 
-mod http;
-mod signals;
+use std::{env, fs, io, io::Write};
 
-use std::time::Duration;
-use std::{env, io};
+use axum::routing::{get, put};
+use axum::{Json, Router, extract::Path, http::StatusCode};
+use serde::{Deserialize, Serialize};
 
-use http::{Request, Response, Server};
-
-/// A Service cannot reach a server that listens on 127.0.0.1.
-const ADDRESS: &str = "0.0.0.0:8080";
-/// Maximum time between two checks for the stop signal, which does not interrupt a wait.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-fn handle(request: &Request) -> Response {
-    match (request.method, request.path) {
-        ("GET" | "HEAD", "/") => {
-            let pod = env::var("HOSTNAME").unwrap_or_default();
-            Response::new(200, format!("Hello from {pod}\n"))
-        }
-        ("POST", "/echo") => Response::new(200, request.body),
-        // A failure here restarts the container.
-        ("GET", "/healthz") => Response::new(200, "ok\n"),
-        // Return 503 here while the pod should get no requests.
-        ("GET", "/readyz") => Response::new(200, "ok\n"),
-        _ => Response::new(404, "not found\n"),
-    }
+#[derive(Deserialize, Serialize)]
+struct Note {
+    text: String,
 }
 
-fn main() -> io::Result<()> {
-    let mut server = Server::bind(ADDRESS)?;
-    println!("listening on {ADDRESS}");
+#[wstd_axum::http_server]
+fn main() -> Router {
+    Router::new()
+        .route("/", get(async || format!("Hello from {}\n", env::var("HOSTNAME").unwrap_or_default())))
+        .route("/healthz", get("ok\n"))
+        .route("/notes/{id}", get(async |Path(id)| load(id).map(Json).map_err(to_response)))
+        .route("/notes/{id}", put(async |Path(id), Json(note)| save(id, &note).map_err(to_response)))
+}
 
-    while !signals::stop_requested() {
-        server.poll(POLL_INTERVAL, handle);
+fn load(id: u32) -> io::Result<Note> {
+    Ok(serde_json::from_slice(&fs::read(format!("/data/{id}.json"))?)?)
+}
+
+/// Replaces a note in one step, so that neither a concurrent request nor a power cut finds half of it.
+fn save(id: u32, note: &Note) -> io::Result<()> {
+    let mut random = [0; 8];
+    wstd::rand::get_random_bytes(&mut random);
+    let temporary = format!("/data/{:x}.tmp", u64::from_le_bytes(random));
+
+    let mut file = fs::File::create_new(&temporary)?;
+    file.write_all(&serde_json::to_vec(note)?)
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&temporary, format!("/data/{id}.json")))
+        .inspect_err(|_| _ = fs::remove_file(&temporary))?;
+    fs::File::open("/data")?.sync_all()
+}
+
+fn to_response(error: io::Error) -> (StatusCode, String) {
+    match error.kind() {
+        io::ErrorKind::NotFound => (StatusCode::NOT_FOUND, "not found\n".into()),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
     }
-
-    println!("finishing the open requests");
-    server.finish(handle);
-    println!("stopped");
-    Ok(())
 }
