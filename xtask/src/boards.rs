@@ -58,7 +58,7 @@ pub(crate) const TASK: Task = Task {
     help: "\
 Usage: cargo xtask boards list
        cargo xtask boards build BOARD [--run-only] [--data DIR | --pods FILE...] [--version VERSION]
-                                [--wifi] [--key FILE] [--delta-from FILE]... [--bundle FILE]...
+                                [--wifi] [--wasi-p3] [--key FILE] [--delta-from FILE]... [--bundle FILE]...
        cargo xtask boards run BOARD [--run-only] [--data DIR | --pods FILE...] [--version VERSION]
                               [--memory SIZE] [--u-boot]
        cargo xtask boards test BOARD [NAME...]
@@ -93,6 +93,7 @@ supported checks the device trees of all kits against their kernels, without com
 --compiler   include it, which is the default
 --quick      omit link-time optimisation and the size budgets, which saves most of the time
 --wifi       add wpa_supplicant and the radio's driver and firmware to the image
+--wasi-p3    add WASI 0.3, which needs more RAM than the size budgets allow
 --data       contents of the data partition: bundles/, trust.d/, credentials/, board.yaml, config.yaml
 --pods       fill the data partition with a signed bundle of these manifests, and with credentials
              for kubectl; the keys are generated locally, for testing only
@@ -154,6 +155,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         return mcu::run_subcommand(&subcommand, &mcus, arguments);
     }
     let mut board = Board { with_wifi: arguments.contains("--wifi"), ..Board::find(&name)? };
+    board.with_p3 = arguments.contains("--wasi-p3");
     if arguments.contains("--quick") {
         board.set_optimization(Optimization::Quick);
     }

@@ -10,6 +10,26 @@ pub fn is_component(binary: &[u8]) -> bool {
     binary.get(6) == Some(&1)
 }
 
+/// Returns whether a binary is a component that imports or exports an interface of WASI 0.3.
+#[doc(hidden)]
+pub fn uses_p3(binary: &[u8]) -> bool {
+    const IMPORTS: u8 = 10;
+    const EXPORTS: u8 = 11;
+
+    is_component(binary)
+        && [IMPORTS, EXPORTS].into_iter().any(|id| names_in(binary, id, "wasi:").any(|name| name.contains("@0.3.")))
+}
+
+/// Returns the names with a prefix in the import or export sections with this ID. Names of 128 bytes or more are omitted.
+#[doc(hidden)]
+pub fn names_in<'a>(binary: &'a [u8], id: u8, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    sections(binary).filter(move |section| section.0 == id).flat_map(move |(_, content)| {
+        // A name follows its length. The other bytes of these sections are small numbers, which do not spell a prefix.
+        let starts = (1..content.len()).filter(move |start| content[*start..].starts_with(prefix.as_bytes()));
+        starts.filter_map(move |start| str::from_utf8(content[start..].get(..content[start - 1].into())?).ok())
+    })
+}
+
 /// Returns the core modules of a component, including those of nested components, or a core module itself.
 pub fn core_modules(binary: &[u8]) -> Vec<&[u8]> {
     const CORE_MODULE: u8 = 1;

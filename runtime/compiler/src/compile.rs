@@ -15,7 +15,7 @@ use crate::{features, split, udp_poll};
 /// counter instead.
 pub fn compile_for_this_node(code: CodeConfig, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     #[cfg_attr(not(feature = "source-lines"), expect(unused_mut))]
-    let mut config = for_this_node(code.to_wasmtime(), binary);
+    let mut config = code.to_wasmtime();
     #[cfg(feature = "source-lines")]
     config.generate_address_map(crate::binary::has_line_numbers(binary));
 
@@ -27,9 +27,9 @@ pub fn compile_for_this_node(code: CodeConfig, binary: &[u8]) -> wasmtime::Resul
 }
 
 /// Returns the configuration with which this build runs a binary, given that of its ordinary engine.
-#[cfg_attr(not(feature = "wasi-p3"), expect(unused_variables))]
+#[cfg_attr(not(feature = "wasi-p3-runtime"), expect(unused_variables))]
 pub fn for_this_node(config: wasmtime::Config, binary: &[u8]) -> wasmtime::Config {
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     if crate::p3::is_needed(binary) {
         return crate::p3::with_async(config);
     }
@@ -60,7 +60,7 @@ fn report_interval(target: Target) -> u32 {
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
 fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let binary = &*crate::lower_atomics(binary)?;
-    let engine = features::engine_for(config, binary)?;
+    let engine = features::engine_for(for_this_node(config, binary), binary)?;
     let precompile = |binary: &[u8]| match is_component(binary) {
         true => engine.precompile_component(binary),
         false => engine.precompile_module(binary),

@@ -4,7 +4,10 @@
 //! module is therefore compiled without the garbage collector and small pages unless it needs them. Its code then also
 //! loads into the instance pool, and on nodes that run an older version of Husk.
 
-use wasmparser::{Parser, Payload, Validator, WasmFeatures};
+use wasmparser::{Validator, WasmFeatures};
+
+use crate::P3_REMEDY;
+use crate::binary::uses_p3;
 
 /// The features that allocate from a garbage-collected heap.
 const COLLECTOR: WasmFeatures = WasmFeatures::GC_TYPES.union(WasmFeatures::EXCEPTIONS);
@@ -13,8 +16,6 @@ const COLLECTOR: WasmFeatures = WasmFeatures::GC_TYPES.union(WasmFeatures::EXCEP
 const TURN_OFF: &str = "build it without this proposal";
 
 const ASYNC: &str = "WASI 0.3 or the component model's async features";
-const ASYNC_REMEDY: &str =
-    "build it for WASI 0.2; it cannot be precompiled, and runs only on a node with the feature wasi-p3";
 
 /// The name and the remedy of each proposal that an engine can lack.
 const PROPOSALS: &[(WasmFeatures, &str, &str)] = &[
@@ -28,7 +29,7 @@ const PROPOSALS: &[(WasmFeatures, &str, &str)] = &[
         "legacy exception handling",
         "build it with `-mllvm -wasm-use-legacy-eh=false`, or convert it with `wasm-opt --translate-to-exnref`",
     ),
-    (WasmFeatures::CM_ASYNC, ASYNC, ASYNC_REMEDY),
+    (WasmFeatures::CM_ASYNC, ASYNC, P3_REMEDY),
     (WasmFeatures::SIMD, "SIMD instructions, for which this target has no vector unit", "build it without simd128"),
     (WasmFeatures::SHARED_EVERYTHING_THREADS, "shared-everything threads", TURN_OFF),
     (WasmFeatures::STACK_SWITCHING, "stack switching", TURN_OFF),
@@ -55,8 +56,8 @@ pub struct UnsupportedFeature {
 pub fn engine_for(mut config: wasmtime::Config, binary: &[u8]) -> wasmtime::Result<wasmtime::Engine> {
     let engine = wasmtime::Engine::new(&config)?;
     let supported = engine.get_wasm_features();
-    if !supported.cm_async() && imports_p3(binary) {
-        return Err(UnsupportedFeature { name: ASYNC.into(), remedy: ASYNC_REMEDY }.into());
+    if !supported.cm_async() && uses_p3(binary) {
+        return Err(UnsupportedFeature { name: ASYNC.into(), remedy: P3_REMEDY }.into());
     }
 
     let small_pages = WasmFeatures::CUSTOM_PAGE_SIZES;
@@ -80,17 +81,6 @@ fn unsupported_feature(binary: &[u8], supported: WasmFeatures) -> Option<Unsuppo
     let known = PROPOSALS.iter().find(|(feature, ..)| is_cause(*feature));
     let (name, remedy) = known.map_or((&*error.1, TURN_OFF), |(_, name, remedy)| (*name, *remedy));
     Some(UnsupportedFeature { name: name.to_owned(), remedy })
-}
-
-/// Returns whether a component imports an interface of WASI 0.3. Some of them have no asynchronous function.
-pub(crate) fn imports_p3(binary: &[u8]) -> bool {
-    Parser::new(0).parse_all(binary).map_while(Result::ok).any(|payload| match payload {
-        Payload::ComponentImportSection(imports) => imports
-            .into_iter()
-            .map_while(Result::ok)
-            .any(|import| import.name.name.starts_with("wasi:") && import.name.name.contains("@0.3.")),
-        _ => false,
-    })
 }
 
 /// Validates a module or component, and returns the offset and the message of the first error.

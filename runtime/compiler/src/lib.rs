@@ -26,7 +26,7 @@ mod compile;
 pub mod features;
 pub mod job;
 pub mod names;
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 pub mod p3;
 pub mod preopens;
 mod settings;
@@ -51,6 +51,10 @@ pub use settings::{CodeConfig, DEFAULT_STACK, MAX_FRAMES, Preemption};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};
 #[cfg(feature = "compile")]
 pub use worker::run_compile_worker;
+
+/// The remedy for a component that needs WASI 0.3 on a node that lacks it.
+#[doc(hidden)]
+pub const P3_REMEDY: &str = "build the component for WASI 0.2, the board's image with --wasi-p3, or husk with the feature wasi-p3";
 
 /// Name of the added function in which an atomic instruction with a misaligned address traps.
 #[doc(hidden)]

@@ -17,7 +17,7 @@ pub(crate) mod linker;
 mod logging;
 pub(crate) mod mailbox;
 pub mod net;
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 pub(crate) mod p3;
 pub(crate) mod peripherals;
 mod preview1;

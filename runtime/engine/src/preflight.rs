@@ -54,6 +54,8 @@ fn check_module(module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
 
 /// Returns an engine with the features that a module needs.
 fn engine_for(module: &ModuleFile, lowered: &[u8]) -> Result<wasmtime::Engine, ImageError> {
+    module.check_interfaces()?;
+
     let config = for_this_node(CONFIG.to_wasmtime(), lowered);
     features::engine_for(config, lowered).map_err(|error| compile_error(module, &error))
 }

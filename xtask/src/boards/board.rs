@@ -30,6 +30,9 @@ pub(super) struct Board {
     /// Whether the image includes Wi-Fi support, as requested with `--wifi`.
     #[serde(skip)]
     pub(super) with_wifi: bool,
+    /// Whether the programs support WASI 0.3, as requested with `--wasi-p3`.
+    #[serde(skip)]
+    pub(super) with_p3: bool,
     /// The agent's `husk.devices` setting.
     pub(super) devices: Option<serde_json::Value>,
     #[serde(skip)]

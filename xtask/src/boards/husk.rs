@@ -47,17 +47,19 @@ impl Program {
         }
     }
 
-    fn features(self) -> &'static str {
+    fn features(self, board: &Board) -> &'static str {
         match self {
             // `terse` compiles out log messages below `info`, to save space.
+            Self::Husk if board.with_p3 => "terse,cluster,controllers,microcontrollers,network,pull,wasi-p3-runtime",
             Self::Husk => "terse,cluster,controllers,microcontrollers,network,pull",
+            Self::Compiler if board.with_p3 => "wasi-p3",
             Self::Compiler => "compile",
         }
     }
 
     /// Returns the package and the features, for the SBOM.
-    pub(super) fn for_sbom(self) -> sbom::Program<'static> {
-        sbom::Program { package: self.name(), features: Features::Only(self.features()) }
+    pub(super) fn for_sbom(self, board: &Board) -> sbom::Program<'static> {
+        sbom::Program { package: self.name(), features: Features::Only(self.features(board)) }
     }
 
     /// Returns the path of the built program.
@@ -65,7 +67,7 @@ impl Program {
         board.output().join(self.name())
     }
 
-    /// Builds the program, and checks a fully optimised one against its size budget.
+    /// Builds the program, and checks a fully optimised one without options against its size budget.
     pub(super) fn build(self, board: &Board) -> Result<()> {
         let path = self.path(board);
         let binary = strip(board, &self.link(board).with_context(|| format!("{} for {}", self.name(), board.target))?)?;
@@ -76,7 +78,7 @@ impl Program {
             Self::Compiler => board.budget.compiler,
         };
         ensure!(
-            binary.len() as u64 <= budget || board.optimization == Optimization::Quick,
+            binary.len() as u64 <= budget || board.with_p3 || board.optimization == Optimization::Quick,
             "{}: {} bytes, but the budget.toml of {} allows only {budget}",
             path.display(),
             binary.len(),
@@ -108,7 +110,7 @@ impl Program {
         cargo.env("TARGET_CC", cross.gcc);
         cargo.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
         cargo.args(["--package", self.name(), "--bin", self.name(), "--no-default-features"]);
-        cargo.args(["--features", self.features(), "--profile", profile, "--target-dir"]).arg(&build_dir);
+        cargo.args(["--features", self.features(board), "--profile", profile, "--target-dir"]).arg(&build_dir);
         if self == Self::Husk && board.uefi().is_some() {
             cargo.args(["--features", "uefi"]);
         }

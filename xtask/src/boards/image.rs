@@ -81,7 +81,7 @@ fn build_with_date(board: &Board, flavour: Flavour, version: Version, date: u64)
     flavour.programs().iter().try_for_each(|program| program.build(board))?;
     let image = Image::new(board, flavour, version);
     fs::write(&image.kernel, kernel_image(board, &kernel)?).with_context(|| format!("{}", image.kernel.display()))?;
-    let programs: Vec<_> = flavour.programs().iter().map(|program| program.for_sbom()).collect();
+    let programs: Vec<_> = flavour.programs().iter().map(|program| program.for_sbom(board)).collect();
     super::contents::write_for_image(board, &image.release.version, &programs, &boot)?;
 
     // In a slot, husk and its configuration are not compressed, so that a small change makes a small delta.

@@ -97,7 +97,8 @@ pub(super) fn write_files(dir: &Path, files: &Files) -> Result<()> {
 pub(super) fn pack(board: &Board, out: &Path) -> Result<PathBuf> {
     let kit = Kit::open(&directory(board))?;
     let wifi = if board.with_wifi { "-wifi" } else { "" };
-    let path = out.join(format!("husk-kit-{}-{}{wifi}.tar.gz", kit.info.release.version, board.name));
+    let p3 = if board.with_p3 { "-wasi-p3" } else { "" };
+    let path = out.join(format!("husk-kit-{}-{}{wifi}{p3}.tar.gz", kit.info.release.version, board.name));
     kit.write(&path)?;
     Ok(path)
 }

@@ -42,7 +42,7 @@ pub(crate) fn check() -> Result<()> {
     let file = boards_dir().join(BOARD).join("measured.toml");
     let measured: Measured = read(&file)?;
 
-    let crates = linked_crates(&board.target, &Program::Husk.for_sbom())?;
+    let crates = linked_crates(&board.target, &Program::Husk.for_sbom(&board))?;
     let dependencies = crates.values().filter(|dir| dir.is_none()).count();
     let source = crates.values().flatten().map(|dir| source_bytes(&dir.join("src"))).sum::<Result<u64>>()?;
     eprintln!("size: source = {source}, dependencies = {dependencies}");

@@ -146,7 +146,11 @@ impl Build {
             warnings.extend(read.all_warnings());
             classes.add(&read, &path.display().to_string());
             #[cfg(feature = "compile")]
-            errors.extend(check::modules::unsupported(&read, path, &images));
+            {
+let findings = check::modules::unsupported(&read, path, &images);
+warnings.extend(findings.warnings);
+errors.extend(findings.errors);
+}
             errors.extend(read.errors);
         }
         classes.remove_warnings(&mut warnings);

@@ -42,7 +42,11 @@ pub(crate) fn check(manifest: &Manifest, path: &Path) -> Findings {
             }
         }
 
-        match Image::open(&file).and_then(|opened| check_runnable(&opened)).err()? {
+        let error = match Image::open(&file).and_then(|opened| check_runnable(&opened).map(|()| opened)) {
+            Ok(opened) => return p3_warning(image, &opened),
+            Err(error) => error,
+        };
+        match error {
             ImageError::NotFound { .. } if image.starts_with('/') => Some(Finding::Warning(format!(
                 "{image} does not exist on this machine; correct the path, unless the node has the file"
             ))),
@@ -63,13 +67,17 @@ pub(crate) fn check(manifest: &Manifest, path: &Path) -> Findings {
 /// Returns an error for each container whose module needs a feature or an import that Husk lacks, or is a library.
 ///
 /// An image that cannot be opened is skipped, because the bundle's builder reports it.
-pub(crate) fn unsupported(manifest: &Manifest, path: &Path, images: &ImageTable) -> Vec<Problem> {
-    let findings = for_each_image(manifest, path, &|image, base| {
+pub(crate) fn unsupported(manifest: &Manifest, path: &Path, images: &ImageTable) -> Findings {
+    for_each_image(manifest, path, &|image, base| {
         let opened = Image::open(images.resolve(image, base).ok()?).ok()?;
-        let error = check_support(&opened).err()?;
+        let Err(error) = check_support(&opened) else { return p3_warning(image, &opened) };
         error.is_unsupported().then(|| Finding::Error(error.to_string()))
-    });
-    findings.errors
+    })
+}
+
+fn p3_warning(name: &str, image: &Image) -> Option<Finding> {
+    let message = "uses WASI 0.3; to run it on a board, build the board's image with --wasi-p3";
+    image.uses_p3().then(|| Finding::Warning(format!("{name} {message}")))
 }
 
 /// Calls `check` once with each image and the manifest's directory, and reports the result for each of its containers.

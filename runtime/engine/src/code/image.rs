@@ -137,6 +137,10 @@ pub(crate) struct ModuleFile {
     pub(crate) code: Arc<[PrecompiledCode]>,
     /// SHA-256 of the preferred code, if that has been translated from bytecode.
     pub(crate) translation: Option<[u8; 32]>,
+    /// Whether it imports or exports an interface of WASI 0.3.
+    uses_p3: bool,
+    /// The export that only Spin can call, if that is its entry point.
+    spin_trigger: Option<Arc<str>>,
 }
 
 impl Image {
@@ -230,6 +234,18 @@ impl Image {
         &self.0.id
     }
 
+    /// Returns whether a module of the image imports or exports an interface of WASI 0.3.
+    #[doc(hidden)]
+    pub fn uses_p3(&self) -> bool {
+        self.modules().any(|module| module.uses_p3)
+    }
+
+    /// Returns the cause and the remedy if the entry module needs an option that this build lacks.
+    #[doc(hidden)]
+    pub fn missing_option(&self) -> Option<String> {
+        missing_p3().filter(|_| self.0.entry.module.uses_p3)
+    }
+
     /// Returns the name of the entry module, without `.wasm`.
     pub fn entry_name(&self) -> &str {
         &self.0.entry.module.name
@@ -294,7 +310,16 @@ impl ModuleFile {
             |path: &Path| path.is_file() && fs::File::open(path).and_then(is_translated_code).unwrap_or(false);
         let translation = code.first().filter(|code| is_translated(&code.path)).map(|code| code.digest);
 
-        Ok(Self { path: path.to_path_buf(), name, digest, key: digest, commands, code, translation })
+        let uses_p3 = husk_compiler::binary::uses_p3(&bytes);
+        let spin_trigger = imports::spin_trigger(&bytes).map(Arc::from);
+        Ok(Self { path: path.to_path_buf(), name, digest, key: digest, commands, code, translation, uses_p3, spin_trigger })
+    }
+
+    /// Fails if the names of the module's interfaces show that this build cannot run it.
+    pub(crate) fn check_interfaces(&self) -> Result<(), ImageError> {
+        let for_spin = self.spin_trigger.as_ref().map(|name| format!("its entry point is `{name}`; {}", imports::SPIN));
+        let problem = for_spin.or_else(|| missing_p3().filter(|_| self.uses_p3));
+        problem.map_or(Ok(()), |detail| Err(ImageError::Unsupported { path: self.path.clone(), detail }))
     }
 
     /// Applies `search` to the module, or returns `None` if it cannot be read. This blocks.
@@ -323,6 +348,12 @@ impl ModuleFile {
         }
         Ok(bytes)
     }
+}
+
+/// Returns the message for a component that needs WASI 0.3, unless this build has it.
+pub(crate) fn missing_p3() -> Option<String> {
+    let message = || format!("needs WASI 0.3, which this build of husk lacks; {}", husk_compiler::P3_REMEDY);
+    cfg!(not(feature = "wasi-p3-runtime")).then(message)
 }
 
 /// Finds the modules of a directory image. Symlinks are followed if they stay inside the image.

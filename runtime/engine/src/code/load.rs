@@ -7,7 +7,7 @@ use wasmtime::component::Component;
 use wasmtime::{Module, Precompiled};
 
 use super::cache::{Cache, check_precompiled};
-use super::image::{ImageError, ModuleFile, PrecompiledCode};
+use super::image::{ImageError, ModuleFile, PrecompiledCode, missing_p3};
 use super::runtimes::{Runtime, Runtimes};
 use super::translated::is_translated_code;
 
@@ -70,10 +70,14 @@ impl Code {
                 tracing::warn!("{}: precompiled code is unusable ({error:#}); compiling the module", path.display());
                 None
             }
-            Err(error) => Some(
-                Self::from_other_counter(runtimes, file)
-                    .ok_or_else(|| ImageError::OtherCode { path, detail: error.root_cause().to_string() }),
-            ),
+            Err(error) => Some(Self::from_other_counter(runtimes, file).ok_or_else(|| {
+                // A component can make asynchronous calls without naming an interface of WASI 0.3.
+                let detail = error.root_cause().to_string();
+                match missing_p3().filter(|_| detail.contains("concurrency support")) {
+                    Some(detail) => ImageError::Unsupported { path, detail },
+                    None => ImageError::OtherCode { path, detail },
+                }
+            })),
         }
     }
 

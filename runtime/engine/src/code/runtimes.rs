@@ -40,11 +40,12 @@ impl<G> Runtimes<G> {
     /// that was precompiled for wasmtime's default memory reservation.
     pub(crate) fn new(code: CodeConfig, accepts_default_reservation: bool, compilation: Compilation) -> Self {
         let variants = |code: CodeConfig| {
-            let mut configs = vec![code.to_wasmtime()];
-            #[cfg(feature = "wasi-p3")]
-            configs.push(husk_compiler::p3::with_async(code.to_wasmtime()));
-            if accepts_default_reservation {
-                configs.push(CodeConfig { memory_reservation: None, ..code }.to_wasmtime());
+            let default_reservation = CodeConfig { memory_reservation: None, ..code };
+            let mut configs = Vec::new();
+            for code in [code].into_iter().chain(accepts_default_reservation.then_some(default_reservation)) {
+                configs.push(code.to_wasmtime());
+                #[cfg(feature = "wasi-p3-runtime")]
+                configs.push(husk_compiler::p3::with_async(code.to_wasmtime()));
             }
             configs.into_iter().map(Runtime::new)
         };

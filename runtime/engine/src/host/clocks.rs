@@ -77,7 +77,7 @@ fn pollable<G: ClocksView>(guest: &mut G, nanoseconds: u64) -> wasmtime::Result<
 }
 
 /// Overrides the timers of WASI 0.3.
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 pub(crate) fn add_to_p3<G: ClocksView>(linker: &mut component::Linker<G>) -> wasmtime::Result<()> {
     async fn wait<G: ClocksView>(store: &component::Accessor<G>, nanoseconds: u64) -> wasmtime::Result<()> {
         let timers = store.with(|mut store| store.data_mut().wasi_and_timers().1.clone());

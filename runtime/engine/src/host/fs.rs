@@ -31,7 +31,7 @@ mod namespace;
 mod open;
 mod operations;
 mod overlay;
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 pub(crate) mod p3;
 mod permissions;
 mod positions;

@@ -63,7 +63,7 @@ pub(crate) struct State {
     /// The state that only a guest for microcontrollers has.
     pub(crate) portable: Option<Box<Portable>>,
     /// The instance's WASI 0.3 state.
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     pub(crate) p3: crate::host::p3::State,
 }
 
@@ -145,7 +145,7 @@ impl FsView for Guest {
             devices: &state.devices,
             signals: &state.signals,
             tasks: &state.threads,
-            #[cfg(feature = "wasi-p3")]
+            #[cfg(feature = "wasi-p3-runtime")]
             p3: &mut state.p3,
         }
     }
@@ -187,13 +187,13 @@ impl SocketsView for Guest {
             buffers: &mut state.buffers,
             handles: &mut state.handles,
             threads: &state.threads,
-            #[cfg(feature = "wasi-p3")]
+            #[cfg(feature = "wasi-p3-runtime")]
             p3: &mut state.p3,
         }
     }
 }
 
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 impl super::p3::P3View for Guest {
     fn p3(&mut self) -> (&mut super::p3::State, &mut wasmtime::component::ResourceTable) {
         let (wasi, state) = self.parts();

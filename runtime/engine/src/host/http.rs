@@ -1,6 +1,6 @@
 //! `wasi:http`: its types, and outgoing requests.
 
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 pub(crate) mod body_result;
 mod client;
 mod connect;
@@ -51,7 +51,7 @@ impl State {
 /// Returns the host memory behind an entry of a resource table, or 0 if it does not belong to `wasi:http`.
 pub(crate) fn held_bytes(resource: &mut dyn Any) -> u64 {
     let body = |has_body: bool| if has_body { 2 * BODY_CHUNK } else { 0 };
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     if let Some(request) = resource.downcast_ref::<wasmtime_wasi_http::p3::Request>() {
         let texts = [
             Some(request.method.as_str()),

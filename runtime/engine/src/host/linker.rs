@@ -23,7 +23,7 @@ pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<co
     logging::add_to_components(&mut linker)?;
     lifecycle::add_to_components(&mut linker)?;
     peripherals::add_to_components(&mut linker)?;
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     if engine.get_concurrency_support() {
         add_p3(&mut linker)?;
     }
@@ -50,7 +50,7 @@ pub(crate) fn core_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtim
 }
 
 /// Adds WASI 0.3 to a linker that has the imports of ordinary components.
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 fn add_p3(linker: &mut component::Linker<Guest>) -> wasmtime::Result<()> {
     bindings::add_p3(linker)?;
     super::http::body_result::add_to_linker(linker)?;
@@ -67,8 +67,8 @@ pub(crate) fn is_provided(import: &str) -> bool {
         return true;
     }
 
-    let Some((name, version)) = import.split_once('@') else { return false };
-    let is_p3 = cfg!(feature = "wasi-p3") && version.starts_with("0.3.") && !version.contains('-');
+    let Some((name, version)) = import.split_once('@').filter(|(_, version)| !version.contains('-')) else { return false };
+    let is_p3 = cfg!(feature = "wasi-p3-runtime") && version.starts_with("0.3.");
     match name.split_once('/').map(|(package, _)| package).and_then(|package| package.split_once(':')) {
         Some(("wasi", "http")) => cfg!(feature = "network") && (version.starts_with("0.2.") || is_p3),
         Some(("wasi", package)) => PACKAGES.contains(&package) && (version.starts_with("0.2.") || is_p3),

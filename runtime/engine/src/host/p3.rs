@@ -1,4 +1,4 @@
-//! WASI 0.3 and the component model's asynchronous calls. wasmtime considers both experimental.
+//! WASI 0.3 and the component model's asynchronous calls.
 //!
 //! Support for concurrent calls slows every host call and changes the format of compiled code, so components that need
 //! it run on a second wasmtime engine. The file system and the sockets of WASI 0.3 are adapters over this crate's 0.2

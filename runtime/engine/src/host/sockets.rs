@@ -6,7 +6,7 @@
 
 mod handshake;
 mod lookup;
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 pub(crate) mod p3;
 mod streams;
 mod tcp;
@@ -35,7 +35,7 @@ pub(crate) struct Sockets<'a> {
     pub(crate) buffers: &'a mut Buffers,
     pub(crate) handles: &'a mut Lease,
     pub(crate) threads: &'a tokio::runtime::Handle,
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     pub(crate) p3: &'a mut crate::host::p3::State,
 }
 

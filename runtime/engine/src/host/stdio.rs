@@ -3,7 +3,7 @@
 
 pub(crate) mod log;
 pub(crate) mod output;
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 pub(crate) mod p3;
 pub(crate) mod pipe;
 pub(crate) mod terminal;

@@ -56,7 +56,7 @@ impl CallHookHandler<Guest> for HostCallHook {
             sampler.on_call(&store, hook);
         }
 
-        #[cfg(feature = "wasi-p3")]
+        #[cfg(feature = "wasi-p3-runtime")]
         if store.engine().get_concurrency_support()
             && let Err(error) = crate::host::p3::on_call(&mut store, hook)
         {

@@ -240,7 +240,7 @@ impl ExecContext {
             files,
             quotas: Quotas::new(&self.quotas),
             portable: None,
-            #[cfg(feature = "wasi-p3")]
+            #[cfg(feature = "wasi-p3-runtime")]
             p3: crate::host::p3::State::new(&self.memory),
         });
         Ok(Guest { wasi, host })
@@ -309,7 +309,7 @@ impl ExecContext {
         let hook = HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed, sampler };
         store.call_hook_async(hook.noting_earlier_end());
         self.configure_metering(&mut store, fuel)?;
-        #[cfg(feature = "wasi-p3")]
+        #[cfg(feature = "wasi-p3-runtime")]
         crate::host::p3::limit_store(&mut store, self.engine.bounds.handles);
         Ok(store)
     }

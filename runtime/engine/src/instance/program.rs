@@ -51,7 +51,7 @@ enum Entry {
     /// A component with `wasi:cli/run`.
     Component(CommandPre<Guest>),
     /// A component with `wasi:cli/run` of WASI 0.3.
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     P3(wasmtime_wasi::p3::bindings::CommandPre<Guest>),
 }
 
@@ -149,7 +149,7 @@ impl Program {
                 let result = command.wasi_cli_run().call_run(store).await?;
                 Ok(i32::from(result.is_err()))
             }
-            #[cfg(feature = "wasi-p3")]
+            #[cfg(feature = "wasi-p3-runtime")]
             Entry::P3(pre) => {
                 let command = Box::pin(pre.instantiate_async(&mut *store)).await?;
                 let running = store.run_concurrent(async |accessor| command.wasi_cli_run().call_run(accessor).await);
@@ -198,7 +198,7 @@ impl Program {
                     linker.instantiate_pre(&component).map_err(|error| component_import_error(&error, &names, file))?;
                 let (handler, entry) =
                     (Handler::new(&pre, mapped), CommandPre::new(pre.clone()).ok().map(Entry::Component));
-                #[cfg(feature = "wasi-p3")]
+                #[cfg(feature = "wasi-p3-runtime")]
                 let entry = wasmtime_wasi::p3::bindings::CommandPre::new(pre).ok().map(Entry::P3).or(entry);
                 if handler.is_none() && entry.is_none() {
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted: NO_RUN });

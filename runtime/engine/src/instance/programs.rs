@@ -109,6 +109,8 @@ impl EngineState {
     }
 
     async fn build(self: &Arc<Self>, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
+        module.check_interfaces()?;
+
         let (inner, file) = (self.clone(), module.clone());
         let load = move || Program::load(&inner.runtimes, inner.cache.as_deref(), &file);
         if let Some(loaded) = self.blocking(load).await {

@@ -4,7 +4,7 @@ mod admission;
 mod connection;
 mod export;
 mod handler;
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 mod p3;
 mod pool;
 

@@ -120,6 +120,9 @@ fn import_once(
         staged.signers = trust.signers(&bundle);
         staged.index_names = image.name.image_ids(&image.indexes);
         // Reject an image that cannot run here, because it would replace one that does.
+        if let Some(detail) = &staged.missing_option {
+            return Err(BundleError::refused(path, format!("image {} {detail}", image.name.tagged())));
+        }
         match node.has_compiler || staged.has_code(node.metering) {
             true => Ok(staged),
             false => {

@@ -55,6 +55,8 @@ pub(crate) struct Staged {
     /// All trusted keys that have signed the image, if there may be several.
     pub(crate) signers: Vec<Digest>,
     notes: Vec<String>,
+    /// The cause and the remedy, if the image needs an option that this build lacks.
+    pub(crate) missing_option: Option<String>,
 }
 
 /// A source that can be imported as one image.
@@ -193,7 +195,9 @@ impl ImageStore {
         let image = Image::open_with(image_path, config).map_err(|error| invalid_image_error(from, &staging, error))?;
         let code =
             CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
-        let notes = code.notes(&image);
+        let missing_option = image.missing_option();
+        let mut notes = code.notes(&image);
+        notes.extend(missing_option.iter().map(|detail| format!("the image {detail}")));
         let modules = image.module_files().map(|(_, module)| module.into()).collect();
         let (names, index_names) = (names.to_vec(), Vec::new());
         Ok(Staged {
@@ -207,6 +211,7 @@ impl ImageStore {
             signed_by,
             signers: Vec::new(),
             notes,
+            missing_option,
         })
     }
 

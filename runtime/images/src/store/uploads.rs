@@ -102,6 +102,9 @@ impl ImageStore {
             UploadFormat::Directory => stage_dir_manifest(&staging, digest, size)?,
         };
         let staged = self.validate(staging, manifest, name, &[upload_name(name, digest)], None)?;
+        if let Some(detail) = &staged.missing_option {
+            return Err(StoreError::refused(name, detail.clone()));
+        }
         self.commit_one(staged)
     }
 

@@ -124,7 +124,7 @@ pub enum ImageError {
         "{path}: imports `{import}`, which this node does not provide (it has WASI preview 1, WASI 0.2{http}{p3}, wasi:config, wasi:logging, husk:files, husk:lifecycle and husk:devices); {remedy}",
         remedy = imports::remedy(import),
         http = if cfg!(feature = "network") { " with wasi:http" } else { " without wasi:http" },
-        p3 = if cfg!(feature = "wasi-p3") { ", WASI 0.3" } else { "" }
+        p3 = if cfg!(feature = "wasi-p3-runtime") { ", WASI 0.3" } else { "" }
     )]
     UnknownImport {
         /// The file.

@@ -7,7 +7,7 @@ use wasmtime_wasi::p1::WasiP1Ctx;
 use super::Files;
 use crate::host::abi::WasiState;
 use crate::host::buffers::Buffers;
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 use crate::host::p3;
 use crate::host::peripherals::Claims;
 use crate::host::signal::Pending;
@@ -26,7 +26,7 @@ pub(crate) struct FsState<'a> {
     pub(crate) signals: &'a Arc<Pending>,
     /// The engine's runtime, for the tasks that outlive the instance.
     pub(crate) tasks: &'a tokio::runtime::Handle,
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     pub(crate) p3: &'a mut p3::State,
 }
 
@@ -51,7 +51,7 @@ impl WithGuest for FsState<'_> {
     }
 }
 
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 impl p3::P3View for FsState<'_> {
     fn p3(&mut self) -> (&mut p3::State, &mut wasmtime::component::ResourceTable) {
         (self.p3, wasmtime_wasi::WasiView::ctx(self.wasi).table)

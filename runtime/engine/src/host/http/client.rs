@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use wasmtime_wasi::runtime::AbortOnDropJoinHandle;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode as P3ErrorCode;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
@@ -164,12 +164,12 @@ impl WasiHttpHooks for Outbound {
         BODY_CHUNK
     }
 
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     fn p3_outgoing_body_chunk_size(&mut self) -> usize {
         BODY_CHUNK
     }
 
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     fn p3_error_from_hyper(&mut self, error: &hyper::Error) -> P3ErrorCode {
         match self.p2_error_from_hyper(error) {
             ErrorCode::HttpResponseHeaderSectionSize(size) => P3ErrorCode::HttpResponseHeaderSectionSize(size),

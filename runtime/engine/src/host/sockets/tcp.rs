@@ -128,7 +128,7 @@ impl Sockets<'_> {
     }
 }
 
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 impl Sockets<'_> {
     /// Like [`Pollable::ready`], for callers that cannot borrow the socket while they wait.
     pub(super) fn poll_tcp(&mut self, this: Resource<TcpSocket>, context: &mut Context<'_>) -> Poll<SocketResult<()>> {

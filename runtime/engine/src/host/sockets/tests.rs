@@ -36,7 +36,7 @@ struct Pod {
     buffers: Buffers,
     handles: Lease,
     threads: tokio::runtime::Handle,
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     p3: crate::host::p3::State,
 }
 
@@ -64,7 +64,7 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Pod {
         interface,
         handles: Lease::new(Arc::new(HandlePool::new(100, 1000))),
         threads: tokio::runtime::Handle::current(),
-        #[cfg(feature = "wasi-p3")]
+        #[cfg(feature = "wasi-p3-runtime")]
         p3: crate::host::p3::State::new(&account),
     }
 }
@@ -76,7 +76,7 @@ fn sockets(pod: &mut Pod) -> Sockets<'_> {
         buffers: &mut pod.buffers,
         handles: &mut pod.handles,
         threads: &pod.threads,
-        #[cfg(feature = "wasi-p3")]
+        #[cfg(feature = "wasi-p3-runtime")]
         p3: &mut pod.p3,
     }
 }

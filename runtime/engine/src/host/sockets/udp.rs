@@ -122,7 +122,7 @@ impl Sockets<'_> {
     }
 
     /// Calls `work` with a bound socket.
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     pub(super) fn with_datagram_socket<R>(
         &mut self,
         this: Resource<UdpSocket>,

@@ -7,7 +7,7 @@ use husk_compiler::Preemption;
 use wasmtime::Store;
 use wasmtime::component::InstancePre;
 use wasmtime_wasi_http::p2::bindings::{Proxy, ProxyPre};
-#[cfg(feature = "wasi-p3")]
+#[cfg(feature = "wasi-p3-runtime")]
 use wasmtime_wasi_http::p3::bindings::{Service, ServicePre};
 
 use super::pool::{PooledHandler, Pools};
@@ -26,14 +26,14 @@ pub(crate) struct Handler {
 #[derive(Clone)]
 pub(super) enum ExportsPre {
     P2(ProxyPre<Guest>),
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     P3(ServicePre<Guest>),
 }
 
 /// The handler of an instance.
 pub(super) enum Exports {
     P2(Proxy),
-    #[cfg(feature = "wasi-p3")]
+    #[cfg(feature = "wasi-p3-runtime")]
     P3(Service),
 }
 
@@ -41,7 +41,7 @@ impl ExportsPre {
     pub(super) fn engine(&self) -> &wasmtime::Engine {
         match self {
             Self::P2(pre) => pre.engine(),
-            #[cfg(feature = "wasi-p3")]
+            #[cfg(feature = "wasi-p3-runtime")]
             Self::P3(pre) => pre.engine(),
         }
     }
@@ -49,7 +49,7 @@ impl ExportsPre {
     pub(super) async fn instantiate(&self, store: &mut Store<Guest>) -> wasmtime::Result<Exports> {
         match self {
             Self::P2(pre) => pre.instantiate_async(store).await.map(Exports::P2),
-            #[cfg(feature = "wasi-p3")]
+            #[cfg(feature = "wasi-p3-runtime")]
             Self::P3(pre) => pre.instantiate_async(store).await.map(Exports::P3),
         }
     }
@@ -59,7 +59,7 @@ impl Handler {
     /// Returns the component's handler, if it exports one.
     pub(crate) fn new(component: &InstancePre<Guest>, mapped: Option<PathBuf>) -> Option<Self> {
         let exports = ProxyPre::new(component.clone()).map(ExportsPre::P2);
-        #[cfg(feature = "wasi-p3")]
+        #[cfg(feature = "wasi-p3-runtime")]
         let exports = exports.or_else(|_| ServicePre::new(component.clone()).map(ExportsPre::P3));
         Some(Self { exports: exports.ok()?, mapped, pooled: Arc::default() })
     }

@@ -271,7 +271,7 @@ impl Instance {
                     .new_response_outparam_from_callback(move |result| respond(result.map_err(|code| code.to_string())))?;
                 proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
             }
-            #[cfg(feature = "wasi-p3")]
+            #[cfg(feature = "wasi-p3-runtime")]
             Exports::P3(service) => {
                 Box::pin(super::p3::call(service, store, request.map(|body| body.boxed_unsync()), respond)).await
             }
