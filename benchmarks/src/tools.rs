@@ -3,32 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde_json::json;
-use xtask::run::{cargo, run, target_dir, which};
-
-/// The features of the wasmtime CLI that the benchmarks use. The others would only lengthen its build.
-const WASMTIME_FEATURES: &str =
-    "run,serve,cache,cranelift,component-model-async,parallel-compilation,pooling-allocator";
-
-/// Returns the wasmtime CLI from the `PATH`, or else installs the major version that Husk uses from crates.io.
-pub(super) fn wasmtime() -> Result<PathBuf> {
-    if installed_wasmtime().is_none() {
-        let mut install = cargo();
-        install.args(["install", "wasmtime-cli", "--version", "^48", "--locked", "--root"]).arg(tools_dir());
-        run(install.args(["--no-default-features", "--features", WASMTIME_FEATURES]))?;
-    }
-    installed_wasmtime().context("`cargo install` has not installed wasmtime")
-}
-
-/// Returns the wasmtime CLI from the `PATH` or from an earlier run.
-pub(super) fn installed_wasmtime() -> Option<PathBuf> {
-    which("wasmtime").or_else(|| Some(tools_dir().join("bin").join("wasmtime")).filter(|program| program.is_file()))
-}
-
-fn tools_dir() -> PathBuf {
-    target_dir().join("bench").join("tools")
-}
+pub(super) use xtask::setup::wasmtime::{installed_wasmtime, wasmtime};
 
 /// Creates an OCI runtime bundle that bind-mounts the host's system directories and runs one of its commands.
 pub(super) fn oci_bundle(dir: &Path, command: &[&str]) -> Result<PathBuf> {

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod card;
+pub mod http_cases;
 pub mod neighbours;
 pub mod tutorial;
 pub mod vectors;

@@ -26,6 +26,8 @@ enum Kind {
     HungVolume,
     Disk,
     Descriptors,
+    /// Hoards tasks, streams and sockets of WASI 0.3. It is never drawn, because not every node has WASI 0.3.
+    P3,
 }
 
 const KINDS: [Kind; 11] = [
@@ -94,12 +96,17 @@ impl Mix {
         let (agent, list) = text.strip_prefix("idle,").map_or((Agent::Fresh, text), |list| (Agent::Idle, list));
         let neighbours = list.split(',').map(|word| {
             let (name, limits) = word.strip_suffix("+limits").map_or((word, Limits::Unset), |name| (name, Limits::Set));
-            let Some(kind) = KINDS.into_iter().find(|kind| kind.name() == name) else {
+            let Some(kind) = KINDS.into_iter().chain([Kind::P3]).find(|kind| kind.name() == name) else {
                 panic!("{name:?} is not a kind of neighbour; use one of {:?}", KINDS.map(Kind::name));
             };
             Neighbour { kind, limits }
         });
         Self { agent, neighbours: neighbours.collect() }
+    }
+
+    /// Returns whether the node must have the image `p3-tool`.
+    pub fn needs_p3(&self) -> bool {
+        self.neighbours.iter().any(|neighbour| neighbour.kind == Kind::P3)
     }
 
     fn draw(seed: usize) -> Self {

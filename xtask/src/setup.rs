@@ -2,6 +2,7 @@
 
 mod conda;
 pub(crate) mod languages;
+pub mod wasmtime;
 
 use std::env;
 use std::fs;

@@ -59,6 +59,7 @@ checkout. docs/dev/building.md describes them. The steps:
                installs unless they are on the PATH, and with Buildah, Skopeo and the Python client
   browser      (--all) test the status page in Chromium
   languages    (--all) lint, build and run the guests in other languages, and the templates
+  wasmtime     (--all) run the cases of the HTTP server against `wasmtime serve`
   compat       (--all) compile the released examples, guests and board crates
   semver       (--all) compare the public signatures with those of release 2 and later
   sdk          (--all) package husk-guest

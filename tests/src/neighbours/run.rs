@@ -98,7 +98,7 @@ impl<N: Node> Run<'_, N> {
 
         match neighbour.kind {
             // These may leave no room for another pod.
-            Kind::Leak | Kind::StuckCronJobs | Kind::Replicas | Kind::Disk | Kind::Descriptors | Kind::HungFiles => {
+            Kind::Leak | Kind::StuckCronJobs | Kind::Replicas | Kind::Disk | Kind::Descriptors | Kind::HungFiles | Kind::P3 => {
                 Ok(())
             }
             Kind::FinishedJobs | Kind::Logs | Kind::Tmpfs | Kind::Users | Kind::HungVolume => {
@@ -127,7 +127,7 @@ impl<N: Node> Run<'_, N> {
 
         self.pass(match (neighbour.kind, neighbour.limits) {
             (Kind::HungFiles | Kind::StuckCronJobs, Limits::Unset) => PILE_UP_TICKS,
-            (Kind::Leak | Kind::Replicas | Kind::Disk | Kind::Descriptors, _) => 4 * PROBE_TICKS,
+            (Kind::Leak | Kind::Replicas | Kind::Disk | Kind::Descriptors | Kind::P3, _) => 4 * PROBE_TICKS,
             _ => PROBE_TICKS,
         })?;
 
@@ -156,6 +156,7 @@ impl<N: Node> Run<'_, N> {
                 let deployments = self.list("Deployment", &selector)?;
                 Ok(deployments.iter().any(|deployment| deployment["status"]["readyReplicas"].as_u64() >= Some(10)))
             }
+            Kind::P3 => Ok(pods()?.iter().any(|pod| restarts(pod) > 0)),
             Kind::Users => Ok(self.count_done(&pods()?)? == USERS.len()),
             _ => {
                 let pods = pods()?;

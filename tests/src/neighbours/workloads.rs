@@ -59,6 +59,13 @@ impl Neighbour {
             Kind::Descriptors => [(1, 350), (24, 44), (1, 8000)]
                 .map(|(replicas, files)| self.deployment(files, replicas, once(&open_files(files))))
                 .into(),
+            Kind::P3 => (0..)
+                .zip(["yield", "memory", "streams", "timers", "readers", "sockets", "requests"])
+                .map(|(number, excess)| {
+                    let container = json!({"name": "app", "image": "p3-tool", "args": [format!("hostile {excess}")]});
+                    self.deployment(number, 2, json!({"containers": [container]}))
+                })
+                .collect(),
             Kind::Logs => {
                 let script =
                     format!("while sleep 0.5; do for _ in {{1..64}}; do printf '%4000s\\n' {DONE}; done; done");

@@ -16,6 +16,11 @@ pub const NODE_V6: &str = "2001:db8:1::10";
 /// Every address in 192.0.2.0/24 and 2001:db8:2::/64 is delivered locally but belongs to no interface, so a server that
 /// the test binds there is another machine as far as the agent can tell. Other addresses have no route.
 pub fn is_isolated() -> bool {
+    is_isolated_after(|| {})
+}
+
+/// Like [`is_isolated`], and first calls `prepare` outside the namespace.
+pub fn is_isolated_after(prepare: impl FnOnce()) -> bool {
     const ISOLATED: &str = "HUSK_TEST_ISOLATED";
     if env::var_os(ISOLATED).is_some() {
         return true;
@@ -33,6 +38,7 @@ pub fn is_isolated() -> bool {
     if NETWORK_NAMESPACE.check(in_namespace("true".as_ref()).status().is_ok_and(|status| status.success())) {
         // Any build has to happen here, because Cargo cannot download crates inside the namespace.
         crate::husk::command();
+        prepare();
 
         let mut rerun = in_namespace(env::current_exe().expect("tests have a path").as_os_str());
         rerun.args([&test_name(), "--exact"]).env(ISOLATED, "1");

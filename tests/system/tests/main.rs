@@ -7,6 +7,7 @@
 //! | `clients` | Helm and k9s, which Debian does not package |
 //! | `install` | The time to compile the product with `cargo install` and `cargo xtask dist` |
 //! | `languages` | The guests that `cargo xtask languages` builds |
+//! | `wasmtime` | The wasmtime CLI, which `cargo xtask test wasmtime` compiles unless it is on the `PATH` |
 
 mod boards;
 mod browser;
@@ -14,3 +15,4 @@ mod clients;
 mod install;
 mod languages;
 mod mcu;
+mod wasmtime;

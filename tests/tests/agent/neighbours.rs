@@ -2,11 +2,13 @@
 
 use std::path::Path;
 use std::sync::Mutex;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use husk_prerequisites::MOUNTS;
 use husk_test_support::client::{Response, send_request};
+use husk_test_support::husk::command;
+use husk_test_support::site::pod;
 use husk_test_support::small_machine::SmallMachine;
 use husk_test_support::wait;
 use husk_test_support::world::{World, compiled_shell};
@@ -28,11 +30,12 @@ struct SmallNode {
 }
 
 impl SmallNode {
-    fn start() -> Option<Self> {
+    fn start(mix: &Mix) -> Option<Self> {
         // The machine has too little memory for the compiler.
         compiled_shell();
 
         let mut world = World::without_agent(&[]);
+        let code = mix.needs_p3().then(|| compile_p3_tool(&world));
         let machine = MOUNTS.check_some(SmallMachine::enter(&world.data, DISK_MIB))?;
         let share = FUSE.check(Path::new(fuse::DEVICE).exists()).then(|| Share::mount(&world.path("share")))?;
 
@@ -40,9 +43,22 @@ impl SmallNode {
         world.configure(&format!("{}\n{SETTINGS}\nresolvConf: ''", SmallMachine::reservation()));
         world.start();
         world.seed_code_cache();
+        if let Some(code) = code {
+            fs::copy(code.path(), world.data.join("modules").join(code.file_name())).expect("copied");
+        }
         machine.charge(world.pid());
         Some(Self { share, _machine: machine, world })
     }
+}
+
+/// Compiles the guest for WASI 0.3, and returns its file in a code cache.
+fn compile_p3_tool(world: &World) -> fs::DirEntry {
+    let manifest = world.path("p3.yaml");
+    fs::write(&manifest, pod("p3", "p3", "restartPolicy: Never", "image: p3-tool")).expect("written");
+
+    let output = command().arg("run").arg(manifest).env("HUSK_CACHE", world.path("p3")).output().expect("husk starts");
+    assert!(output.status.success(), "{output:?}");
+    world.path("p3").read_dir().expect("a directory").flatten().next().expect("code")
 }
 
 impl Node for SmallNode {
@@ -67,6 +83,11 @@ fn service_survives_four_neighbours() {
 }
 
 #[test]
+fn service_survives_p3_neighbours() {
+    assert!(["p3", "p3+limits,leak"].into_iter().all(|mix| passes(&Mix::parse(mix))));
+}
+
+#[test]
 fn service_survives_drawn_neighbours() {
     let remaining = Mutex::new(Mix::selected(EACH_KIND_FIRST).into_iter());
     let next = || remaining.lock().expect("no panic").next();
@@ -80,7 +101,7 @@ fn service_survives_drawn_neighbours() {
 /// Runs a mix on a thread of its own, which takes the machine's namespaces with it when it ends.
 fn passes(mix: &Mix) -> bool {
     let run = || {
-        let Some(node) = SmallNode::start() else { return };
+        let Some(node) = SmallNode::start(mix) else { return };
 
         match neighbours::run(mix, &node) {
             Ok(warnings) => println!("{mix} passed\n{warnings}"),

@@ -4,7 +4,7 @@ use std::fs;
 
 use husk_prerequisites::{kubectl, registry};
 use husk_test_support::husk::{command, share_code_cache};
-use husk_test_support::namespace::is_isolated;
+use husk_test_support::namespace::{is_isolated, is_isolated_after};
 use husk_tests::tutorial::Tutorial;
 
 #[test]
@@ -39,11 +39,21 @@ fn replace_device() {
     tutorial.finish();
 }
 
+/// Downloads the dependencies of a template.
+fn fetch_crates(template: &str) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let created = command().current_dir(&dir).args(["new", "app", "--template", template]).output();
+    assert!(created.expect("husk starts").status.success());
+
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    assert!(cargo.current_dir(dir.path().join("app")).args(["fetch", "-q"]).status().expect("cargo starts").success());
+}
+
 #[test]
 fn own_service() {
     let Some(kubectl) = kubectl::newest() else { return };
     // The page uses a fixed port.
-    if !is_isolated() {
+    if !is_isolated_after(|| fetch_crates("service")) {
         return;
     }
 
@@ -51,11 +61,8 @@ fn own_service() {
     tutorial.provide("kubectl", &kubectl);
     tutorial.show_on_failure("empty/web/run.log");
     tutorial.show_on_failure("empty/web/agent.log");
-    tutorial.execute("mkdir empty && cd empty && export RUSTFLAGS='-D warnings'");
+    tutorial.execute("mkdir empty && cd empty && export CARGO_NET_OFFLINE=true RUSTFLAGS='-D warnings'");
 
-    let excerpt = tutorial.skip("startupProbe");
-    let manifest = fs::read_to_string(tutorial.path("empty/web/service.yaml")).expect("the page has created it");
-    assert!(excerpt.lines().all(|line| manifest.contains(line)), "{excerpt}");
     tutorial.finish();
 }
 

@@ -1,12 +1,13 @@
 //! Containers that export `wasi:http/incoming-handler`.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::thread;
 
 use husk_test_support::peers::{connect, curl, has_curl, read_head};
 use husk_test_support::site::{Site, pod};
 use husk_test_support::world::restarts;
+use husk_tests::http_cases::{GUESTS, Runtime, Server};
 use serde_json::Value;
 
 /// Starts the test handler behind the host port 8001, with pod annotations and a memory limit.
@@ -33,6 +34,101 @@ fn begin(path: &str) -> TcpStream {
     let mut stream = connect("127.0.0.1:8001");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: web\r\n\r\n").expect("sent");
     stream
+}
+
+/// Starts a handler behind the host port 8001, with a directory at `/data`.
+fn serve_with_data(guest: &str) -> Option<(Site, tempfile::TempDir)> {
+    let mut site = Site::start("")?;
+    let data = tempfile::tempdir().expect("a directory");
+    let volumes = format!("volumes: [{{name: data, hostPath: {{path: {}}}}}]", data.path().display());
+    let container = format!(
+        "image: {guest}, ports: [{{containerPort: 80, hostPort: 8001}}], resources: {{limits: {{memory: 16Mi}}}}, \
+         volumeMounts: [{{name: data, mountPath: /data}}]"
+    );
+
+    site.run("web", &pod("web", "web", &volumes, &container));
+    site.until_logged("web", "husk: serving HTTP on port 80\n");
+    Some((site, data))
+}
+
+fn check_cases(guest: &str) {
+    let Some((_site, data)) = serve_with_data(guest) else { return };
+    Server { runtime: Runtime::Husk, guest, address: "127.0.0.1:8001", data: data.path() }.check();
+}
+
+#[test]
+fn p2_handler_behaves_as_in_wasmtime() {
+    check_cases(GUESTS[0]);
+}
+
+#[test]
+fn p3_handler_behaves_as_in_wasmtime() {
+    check_cases(GUESTS[1]);
+}
+
+#[test]
+fn queued_requests_outlive_their_clients() {
+    let Some(mut site) = serve("husk.dev/http-concurrency: '1'", "32Mi") else { return };
+    let mut blocking = begin("/flood");
+    read_head(&mut blocking);
+
+    (0..5).for_each(|number| drop(begin(&format!("/log?text=request-{number}"))));
+    drop(blocking);
+    for number in 0..5 {
+        site.until_logged("web", &format!("request-{number}"));
+    }
+}
+
+#[test]
+fn only_abandoned_handlers_are_killed() {
+    let Some((mut site, data)) = serve_with_data("http-probe") else { return };
+    let mut patient = begin("/work?patient");
+    let mut half_closed = begin("/ticks");
+    read_head(&mut half_closed);
+    half_closed.shutdown(Shutdown::Write).expect("connected");
+
+    drop(begin("/sleep?ms=3600000"));
+    read_head(&mut begin("/ticks"));
+    for (path, since) in [("/sleep", "its client closed the connection"), ("/ticks", "its response ended")] {
+        let line = format!("husk: GET {path} failed: killed the handler, which was still running 30s after {since}");
+        site.until_logged("web", &line);
+    }
+
+    half_closed.read_exact(&mut [0; 40 * "5\r\ntick\n\r\n".len()]).expect("the stream outlasts the deadline");
+    std::fs::remove_file(data.path().join("patient.begun")).expect("the handler has created it");
+    assert!(read_head(&mut patient).starts_with("HTTP/1.1 200"));
+}
+
+#[test]
+fn large_request_does_not_block_others_beside_a_stream() {
+    let Some(_site) = serve("", "32Mi") else { return };
+    let mut stream = begin("/ticks");
+    read_head(&mut stream);
+
+    for (mib, status) in [(8, "200"), (64, "500")] {
+        assert!(get(&format!("/grow?mib={mib}")).is_ok_and(|response| response.ends_with(status)), "{mib}");
+        assert_eq!(get("/").as_deref(), Ok("hello\n200"));
+    }
+}
+
+#[test]
+fn service_for_another_port_gets_an_event() {
+    let Some(mut site) = Site::start("") else { return };
+    let service = |name: &str, target: &str| {
+        format!(
+            "---\n{{apiVersion: v1, kind: Service, metadata: {{name: {name}}}, \
+             spec: {{selector: {{app: web}}, ports: [{{port: 80, targetPort: {target}}}]}}}}\n"
+        )
+    };
+
+    site.apply(&(service("correct", "8080") + &service("earlier", "80")));
+    site.run("web", &pod("web", "web", "", "image: hello-http"));
+    site.event("earlier", "TargetPortNotServed", "serves HTTP on port 8080");
+
+    site.apply(&service("later", "http"));
+    site.event("later", "TargetPortNotServed", "targetPort http is not");
+    let events = site.object("/api/v1/namespaces/default/events?fieldSelector=reason%3DTargetPortNotServed");
+    assert_eq!(events["items"].as_array().map(Vec::len), Some(2), "{events}");
 }
 
 #[test]
@@ -85,13 +181,13 @@ fn bodies_stream_and_oversized_heads_are_rejected() {
 #[test]
 fn concurrency_is_limited_and_a_disconnect_frees_its_slot() {
     let Some(mut site) = serve("husk.dev/http-concurrency: '2'", "64Mi") else { return };
-    let (spinning, mut unread) = (begin("/spin"), begin("/flood"));
+    let (_spinning, mut unread) = (begin("/spin"), begin("/flood"));
     assert!(read_head(&mut unread).starts_with("HTTP/1.1 200"));
     site.until("both slots are taken", |_| get("/").ok().filter(|response| response.ends_with("503")));
     site.event("web", "NetworkOverloaded", "husk.dev/http-concurrency");
     let ip = site.pod("web").expect("it exists")["status"]["podIP"].as_str().map(str::to_owned).expect("an address");
     assert_eq!(curl(&["-A", "kube-probe/1.36", &format!("http://{ip}/")]).as_deref(), Ok("hello"));
-    drop(spinning);
+    drop(unread);
     assert_eq!(get("/").as_deref(), Ok("hello\n200"));
 }
 

@@ -24,6 +24,7 @@ const SHARDS: &[(&str, &[&str])] = &[
     ("fuzz", &["fuzz", "sim"]),
     ("clients", &["setup", "guests", "husk", "clients", "browser"]),
     ("languages", &["setup", "guests", "husk", "languages"]),
+    ("wasmtime", &["setup", "guests", "husk", "wasmtime"]),
     ("install", &["setup", "guests", "install"]),
 ];
 

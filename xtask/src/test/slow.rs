@@ -69,7 +69,7 @@ const SLOW: &[Tests] = &[
             "many_crashes::",
             "many_pods::",
             "memory::",
-            "neighbours::service_survives_drawn_",
+            "neighbours::service_survives_(drawn|p3)_",
             "read_only::",
             "shortages::",
             "shutdown::clean_restart_resumes_a_thousand",
@@ -87,7 +87,7 @@ const SLOW: &[Tests] = &[
     ("husk-tests", "hostile", &["buffers::", "devices::", "files::file_system_abuse_", "modules::"]),
     ("husk-tests", "init", &["dhcp::slow_server_", "power_cuts::"]),
     ("husk-tests", "modbus", &["polling::readings_are_buffered_"]),
-    ("husk-tests", "network", &["dns_faults::broken_search_domain_", "long_link::"]),
+    ("husk-tests", "network", &["dns_faults::broken_search_domain_", "http_server::only_abandoned_", "long_link::"]),
     ("husk-tests", "soak", &["nodes_recover_"]),
     ("husk-tests", "workloads", &["seeds::grpc_liveness_", "seeds::restart_policies_"]),
 ];

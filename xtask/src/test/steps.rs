@@ -66,6 +66,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("clients", |run| setup::clients().and_then(|()| run.suite(&Suite::target("clients")))),
     Step::new("browser", |run| run.suite(&Suite::target("browser").with_path(browser::install()?))),
     Step::new("languages", |run| run.language_tests()),
+    Step::new("wasmtime", |run| run.suite(&Suite::target("wasmtime").with_path(Some(setup::wasmtime::search_path()?)))),
     Step::new("compat", |_| compat::check()),
     Step::new("semver", |_| crate::semver::check()),
     Step::new("sdk", |_| crate::sdk::check()),

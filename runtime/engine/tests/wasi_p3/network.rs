@@ -124,7 +124,7 @@ async fn failed_request_does_not_end_the_server() {
     for path in ["/error", "/trap"] {
         assert!(post(pod(11), path, "").await.starts_with("HTTP/1.1 500"), "{path}");
     }
-    assert!(!post(pod(11), "/trap-in-body", "").await.ends_with("0\r\n\r\n"), "the body appears complete");
+    assert!(!post(pod(11), "/late-trap", "").await.ends_with("0\r\n\r\n"), "the body appears complete");
     assert!(post(pod(11), "/", "").await.contains("hello pod/"));
     assert!(lines(&server).iter().any(|line| line.contains("ConfigurationError")), "{:?}", lines(&server));
 }

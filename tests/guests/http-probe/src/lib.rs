@@ -8,7 +8,9 @@
 //! | `/late-trap` | Sends `partial`, then traps |
 //! | `/sleep?ms=N` | Sleeps, then responds with `slept` |
 //! | `/grow?mib=N` | Allocates and writes memory, then responds with `grown` |
-//! | `/flood` | Sends an endless body until a write fails |
+//! | `/flood?NAME` | Sends an endless body until a write fails, then writes `/data/NAME` |
+//! | `/ticks` | Sends a line every second, even if writes fail |
+//! | `/work?NAME` | Creates `/data/NAME.begun`, waits until that is gone, then writes the body's length to `/data/NAME` |
 //! | `/log?text=T` | Prints `T` to standard output and responds with `logged` |
 //! | `/echo`, `/length` | Responds with the request body, or with its length |
 //! | `/fetch?url=U` | Responds with the status and body from `U`, or with 502 and the error code |
@@ -19,6 +21,7 @@
 
 #![forbid(unsafe_code)]
 
+use std::fs;
 use std::hint::black_box;
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -73,8 +76,28 @@ impl Guest for Probe {
             "/flood" => {
                 return respond(out, 200, |output| {
                     while output.write_all(&[b'x'; 16 * 1024]).is_ok() {}
+                    let _ = fs::write(format!("/data/{query}"), "ended");
                     false
                 });
+            }
+            "/ticks" => {
+                return respond(out, 200, |output| {
+                    loop {
+                        let _ = output.blocking_write_and_flush(b"tick\n");
+                        std::thread::sleep(Duration::from_secs(1));
+                    }
+                });
+            }
+            "/work" => {
+                let marker = format!("/data/{query}.begun");
+                fs::write(&marker, "").expect("a volume");
+                while fs::metadata(&marker).is_ok() {
+                    std::thread::sleep(Duration::from_millis(20));
+                }
+
+                let result = copy(&body(), &mut std::io::sink()).map_or("incomplete".into(), |bytes| bytes.to_string());
+                fs::write(format!("/data/{query}"), &result).expect("a volume");
+                (200, result)
             }
             "/log" => {
                 println!("{}", rest("text="));
