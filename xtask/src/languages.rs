@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn docs_give_the_tested_build_commands() {
-        let docs = fs::read_to_string(root().join("docs/guide/languages.md")).expect("the page exists");
+        let docs = fs::read_to_string(root().join("docs/guide/guests.md")).expect("the page exists");
         for language in LANGUAGES {
             let command = build_command(&sources(language)).expect("a command");
             assert!(docs.lines().any(|line| line == command), "{command}");

@@ -5,6 +5,7 @@ use std::fs;
 use husk_prerequisites::{kubectl, registry};
 use husk_test_support::husk::{command, share_code_cache};
 use husk_test_support::namespace::{is_isolated, is_isolated_after};
+use husk_test_support::peers::has_curl;
 use husk_tests::tutorial::Tutorial;
 
 #[test]
@@ -51,7 +52,7 @@ fn fetch_crates(template: &str) {
 
 #[test]
 fn own_service() {
-    let Some(kubectl) = kubectl::newest() else { return };
+    let Some(kubectl) = kubectl::newest().filter(|_| has_curl()) else { return };
     // The page uses a fixed port.
     if !is_isolated_after(|| fetch_crates("service")) {
         return;
@@ -59,7 +60,6 @@ fn own_service() {
 
     let mut tutorial = Tutorial::open("docs/tutorials/own-service.md", &command());
     tutorial.provide("kubectl", &kubectl);
-    tutorial.show_on_failure("empty/web/run.log");
     tutorial.show_on_failure("empty/web/agent.log");
     tutorial.execute("mkdir empty && cd empty && export CARGO_NET_OFFLINE=true RUSTFLAGS='-D warnings'");
 
