@@ -35,10 +35,12 @@ const CASES: &[Case] = &[
     ("trap in the body", trap_in_body, "broken"),
 ];
 
-/// The cases in which Husk differs on purpose, with the guests concerned and the outcome under `wasmtime serve`.
-const DIFFERENCES: &[(&str, &[&str], &str)] = &[
+/// The cases in which Husk differs on purpose, with their outcomes under `wasmtime serve`.
+const DIFFERENCES: &[(&str, &str)] = &[
     // A client such as `nc` still waits for its response.
-    ("half-close", &GUESTS, "4, broken"),
+    ("half-close", "4, broken"),
+    // A client must not mistake half of a body for all of it.
+    ("trap in the body", "200"),
 ];
 
 /// The program that serves a guest.
@@ -67,8 +69,8 @@ impl Server<'_> {
     pub fn check(&self) {
         let mut wrong = Vec::new();
         for (name, client, common) in CASES {
-            let difference = DIFFERENCES.iter().find(|(case, guests, _)| case == name && guests.contains(&self.guest));
-            let expected = difference.filter(|_| self.runtime == Runtime::Wasmtime).map_or(*common, |entry| entry.2);
+            let difference = DIFFERENCES.iter().find(|(case, _)| case == name);
+            let expected = difference.filter(|_| self.runtime == Runtime::Wasmtime).map_or(*common, |entry| entry.1);
 
             let outcome = client(self);
             if outcome != expected {
@@ -193,7 +195,7 @@ fn trap(server: &Server<'_>) -> String {
 }
 
 fn trap_in_body(server: &Server<'_>) -> String {
-    response(&mut server.send(&post("/late-trap", "")))
+    response(&mut server.send(&post("/late-trap", ""))).split(' ').take(1).collect()
 }
 
 fn post(path: &str, body: &str) -> String {
@@ -205,7 +207,9 @@ fn response(stream: &mut impl Read) -> String {
     let head = read_head(stream);
     let body = match head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()) {
         Some(length) => read_text(stream, length),
-        None => std::iter::repeat_with(|| read_chunk(stream)).take_while(|chunk| chunk.as_deref() != Some("")).collect(),
+        None => {
+            std::iter::repeat_with(|| read_chunk(stream)).take_while(|chunk| chunk.as_deref() != Some("")).collect()
+        }
     };
     head.split(' ').nth(1).zip(body).map_or("broken".into(), |(status, body)| format!("{status} {}", body.trim_end()))
 }

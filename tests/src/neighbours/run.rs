@@ -98,9 +98,13 @@ impl<N: Node> Run<'_, N> {
 
         match neighbour.kind {
             // These may leave no room for another pod.
-            Kind::Leak | Kind::StuckCronJobs | Kind::Replicas | Kind::Disk | Kind::Descriptors | Kind::HungFiles | Kind::P3 => {
-                Ok(())
-            }
+            Kind::Leak
+            | Kind::StuckCronJobs
+            | Kind::Replicas
+            | Kind::Disk
+            | Kind::Descriptors
+            | Kind::HungFiles
+            | Kind::P3 => Ok(()),
             Kind::FinishedJobs | Kind::Logs | Kind::Tmpfs | Kind::Users | Kind::HungVolume => {
                 self.run_newcomer("beside")
             }

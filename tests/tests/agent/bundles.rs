@@ -84,11 +84,20 @@ fn bundle_is_imported_at_startup_with_native_code() {
 #[test]
 fn p3_component_runs_from_precompiled_code() {
     let mut world = world_with_trusted_key("");
-    let manifest = husk_test_support::site::pod("web", "web", "", "image: p3-http, readinessProbe: {httpGet: {port: 8080}}");
+    let manifest =
+        husk_test_support::site::pod("web", "web", "", "image: p3-http, readinessProbe: {httpGet: {port: 8080}}");
     fs::write(world.path("web.yaml"), manifest).expect("written");
 
     let mut build = command();
-    build.current_dir(world.path(".")).args(["bundle", "build", "web.yaml", "-o", "edge.tar", "--fuel-counter", "husk"]);
+    build.current_dir(world.path(".")).args([
+        "bundle",
+        "build",
+        "web.yaml",
+        "-o",
+        "edge.tar",
+        "--fuel-counter",
+        "husk",
+    ]);
     build.arg(format!("--image=p3-http={}", husk_prerequisites::built::guest("p3-http.wasm").display()));
     let output = build.args(["--target", std::env::consts::ARCH]).output().expect("husk starts");
     assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains("--wasi-p3"), "{output:?}");

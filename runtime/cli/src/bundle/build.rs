@@ -147,10 +147,10 @@ impl Build {
             classes.add(&read, &path.display().to_string());
             #[cfg(feature = "compile")]
             {
-let findings = check::modules::unsupported(&read, path, &images);
-warnings.extend(findings.warnings);
-errors.extend(findings.errors);
-}
+                let findings = check::modules::unsupported(&read, path, &images);
+                warnings.extend(findings.warnings);
+                errors.extend(findings.errors);
+            }
             errors.extend(read.errors);
         }
         classes.remove_warnings(&mut warnings);

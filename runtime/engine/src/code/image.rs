@@ -312,7 +312,17 @@ impl ModuleFile {
 
         let uses_p3 = husk_compiler::binary::uses_p3(&bytes);
         let spin_trigger = imports::spin_trigger(&bytes).map(Arc::from);
-        Ok(Self { path: path.to_path_buf(), name, digest, key: digest, commands, code, translation, uses_p3, spin_trigger })
+        Ok(Self {
+            path: path.to_path_buf(),
+            name,
+            digest,
+            key: digest,
+            commands,
+            code,
+            translation,
+            uses_p3,
+            spin_trigger,
+        })
     }
 
     /// Fails if the names of the module's interfaces show that this build cannot run it.

@@ -67,7 +67,9 @@ pub(crate) fn is_provided(import: &str) -> bool {
         return true;
     }
 
-    let Some((name, version)) = import.split_once('@').filter(|(_, version)| !version.contains('-')) else { return false };
+    let Some((name, version)) = import.split_once('@').filter(|(_, version)| !version.contains('-')) else {
+        return false;
+    };
     let is_p3 = cfg!(feature = "wasi-p3-runtime") && version.starts_with("0.3.");
     match name.split_once('/').map(|(package, _)| package).and_then(|package| package.split_once(':')) {
         Some(("wasi", "http")) => cfg!(feature = "network") && (version.starts_with("0.2.") || is_p3),

@@ -115,7 +115,10 @@ async fn handler_serves_a_p3_client() {
     assert!(answer.starts_with("HTTP/1.1 200"));
     assert_eq!(answer.matches('~').count(), 300_000);
     server.signal("SIGTERM").expect("a signal");
-    assert_eq!((server.wait().await, lines(&server)), (Outcome::Code(0), vec!["husk: serving HTTP on port 8080".into()]));
+    assert_eq!(
+        (server.wait().await, lines(&server)),
+        (Outcome::Code(0), vec!["husk: serving HTTP on port 8080".into()])
+    );
 }
 
 #[tokio::test]

@@ -44,7 +44,9 @@ impl Publisher {
             if !self.listeners.contains_key(&exposure) {
                 match listen(&self.network, &exposure) {
                     Ok(listener) => drop(self.listeners.insert(exposure, listener)),
-                    Err(message) => problems.push(ServiceProblem { namespace, name, uid, message, reason: ServiceProblem::REASON }),
+                    Err(message) => {
+                        problems.push(ServiceProblem { namespace, name, uid, message, reason: ServiceProblem::REASON })
+                    }
                 }
             }
         }

@@ -1,11 +1,11 @@
-//! Admits requests in the order of their arrival, as far as the container's concurrency and free memory allow.
+//! Admits requests as far as the container's concurrency and free memory allow, and queues the others.
 //!
 //! The memory that a request will use is unknown, and a request that exceeds the limit is killed. Each request is
 //! therefore expected to grow as large as recent ones did, but only for [`GROWTH_PERIOD`]. After that, it counts with the
 //! memory that it has, so a stream or a long poll does not block the server.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -38,8 +38,9 @@ pub(super) struct Admission<I> {
     memory: Arc<Account>,
     concurrency: usize,
     state: Mutex<State<I>>,
-    /// Number of requests in the queue.
-    waiting: AtomicUsize,
+    /// Whether the first request in the queue waits for room. New requests join the queue only then, because under a
+    /// steady load it would otherwise never empty.
+    is_full: AtomicBool,
     /// Held by the first request in the queue.
     queue: tokio::sync::Mutex<()>,
     /// Held by the probe that has skipped the queue.
@@ -70,8 +71,8 @@ pub(super) struct Permit<'a, I> {
     bypass: Option<tokio::sync::MutexGuard<'a, ()>>,
 }
 
-/// Counts a request as waiting until it is dropped.
-struct Waiting<'a>(&'a AtomicUsize);
+/// Clears [`Admission::is_full`] when it is dropped.
+struct Waiting<'a>(&'a AtomicBool);
 
 impl<I> Admission<I> {
     pub(super) fn new(memory: Arc<Account>, concurrency: usize) -> Self {
@@ -80,7 +81,7 @@ impl<I> Admission<I> {
             memory,
             concurrency,
             state: Mutex::new(state),
-            waiting: AtomicUsize::new(0),
+            is_full: AtomicBool::new(false),
             queue: tokio::sync::Mutex::default(),
             bypass: tokio::sync::Mutex::default(),
             finished: Notify::new(),
@@ -96,7 +97,7 @@ impl<I> Admission<I> {
 
     /// Waits until a request may run. Returns `None` after [`QUEUE_TIMEOUT`].
     pub(super) async fn admit(&self, origin: Origin) -> Option<Permit<'_, I>> {
-        if self.waiting.load(Ordering::SeqCst) == 0
+        if !self.is_full.load(Ordering::SeqCst)
             && let Some(permit) = self.try_admit()
         {
             return Some(permit);
@@ -135,9 +136,9 @@ impl<I> Admission<I> {
 
     /// Waits for the front of the queue, and stays there until `attempt` succeeds.
     async fn wait_in_queue<T>(&self, attempt: impl Fn() -> Option<T>) -> T {
-        self.waiting.fetch_add(1, Ordering::SeqCst);
-        let _waiting = Waiting(&self.waiting);
         let _front = self.queue.lock().await;
+        self.is_full.store(true, Ordering::SeqCst);
+        let _waiting = Waiting(&self.is_full);
 
         loop {
             if let Some(result) = attempt() {
@@ -209,7 +210,7 @@ impl<I> Drop for Permit<'_, I> {
         state.idle.extend(self.instance.take().map(|instance| (instance, self.size)));
         drop(state);
 
-        if self.admission.waiting.load(Ordering::SeqCst) > 0 {
+        if self.admission.is_full.load(Ordering::SeqCst) {
             self.admission.finished.notify_one();
         }
     }
@@ -217,7 +218,7 @@ impl<I> Drop for Permit<'_, I> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+        self.0.store(false, Ordering::SeqCst);
     }
 }
 

@@ -267,8 +267,9 @@ impl Instance {
             Exports::P2(proxy) => {
                 let mut http = store.data_mut().http();
                 let request = http.new_incoming_request(Scheme::Http, request)?;
-                let outparam = http
-                    .new_response_outparam_from_callback(move |result| respond(result.map_err(|code| code.to_string())))?;
+                let outparam = http.new_response_outparam_from_callback(move |result| {
+                    respond(result.map_err(|code| code.to_string()))
+                })?;
                 proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
             }
             #[cfg(feature = "wasi-p3-runtime")]
