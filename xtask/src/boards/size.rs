@@ -38,7 +38,8 @@ impl Measured {
 /// Fails if the board may have outgrown its budget since it was measured.
 pub(crate) fn check() -> Result<()> {
     let board = Board::find(BOARD)?;
-    let budget = board.budget.running.as_ref().and_then(|running| running.footprint).context("budget.toml has no footprint")?;
+    let budget =
+        board.budget.running.as_ref().and_then(|running| running.footprint).context("budget.toml has no footprint")?;
     let file = boards_dir().join(BOARD).join("measured.toml");
     let measured: Measured = read(&file)?;
 

@@ -3,21 +3,32 @@
 use std::{env, fs, io, io::Write};
 
 use axum::routing::{get, put};
-use axum::{Json, Router, extract::Path, http::StatusCode};
+use axum::{Json, Router, extract::Path};
 use serde::{Deserialize, Serialize};
+use wstd::http::{Body, Error, Request, Response, StatusCode};
 
 #[derive(Deserialize, Serialize)]
 struct Note {
     text: String,
 }
 
-#[wstd_axum::http_server]
-fn main() -> Router {
+fn routes() -> Router {
     Router::new()
         .route("/", get(async || format!("Hello from {}\n", env::var("HOSTNAME").unwrap_or_default())))
         .route("/healthz", get("ok\n"))
         .route("/notes/{id}", get(async |Path(id)| load(id).map(Json).map_err(to_response)))
         .route("/notes/{id}", put(async |Path(id), Json(note)| save(id, &note).map_err(to_response)))
+}
+
+#[wstd::http_server]
+async fn main(request: Request<Body>) -> Result<Response<Body>, Error> {
+    let is_head = request.method() == "HEAD";
+    let mut response = wstd_axum::serve(request, routes()).await?;
+    if is_head {
+        // wstd panics on a length without a body.
+        response.headers_mut().remove("content-length");
+    }
+    Ok(response)
 }
 
 fn load(id: u32) -> io::Result<Note> {
