@@ -16,6 +16,11 @@ pub(crate) struct Credential {
 }
 
 impl Credential {
+    /// Returns whether the file has another value than at the last reload.
+    pub(crate) fn has_changed(&self) -> bool {
+        self.file.as_deref().and_then(|path| read(path).ok()).is_some_and(|value| Some(value) != self.value)
+    }
+
     /// Returns the current value, or the previous one while the file is unreadable.
     pub(crate) fn reload(&mut self) -> Option<String> {
         if let Some(path) = &self.file {

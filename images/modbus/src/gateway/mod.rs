@@ -3,6 +3,7 @@
 mod alarms;
 #[cfg(test)]
 mod simulation;
+mod work;
 
 use std::error::Error;
 use std::hash::{BuildHasher as _, RandomState};
@@ -11,6 +12,7 @@ use std::net::TcpListener;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use guest_support::alarm::Work;
 use guest_support::server::Server;
 use guest_support::{net, node};
 use husk_guest::{info, signals, warn};
@@ -63,6 +65,7 @@ pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
     let mut last_reload = Instant::now();
     while signals::stop_requested().is_none() {
         gateway.step((RELOAD_INTERVAL + RELOAD_SLACK).saturating_sub(last_reload.elapsed()))?;
+        gateway.report_work(gateway.host.uptime());
 
         if last_reload.elapsed() + RELOAD_SLACK >= RELOAD_INTERVAL {
             last_reload = Instant::now();
@@ -88,6 +91,9 @@ struct Gateway {
     commands: Commands,
     server: Option<Server>,
     alarms: Alarms,
+    work: Work,
+    /// The time at which the registers of the present map were last counted for `work`.
+    counted_at: Option<Duration>,
     totals: Totals,
 }
 
@@ -106,6 +112,8 @@ impl Gateway {
             commands: Commands::new(max_write_age),
             server: None,
             alarms: Alarms::default(),
+            work: Work::default(),
+            counted_at: None,
             totals: Totals::default(),
             host,
         }
@@ -130,6 +138,7 @@ impl Gateway {
         self.buses.configure(&map);
         self.streams.configure(&map);
         self.map = map;
+        self.counted_at = None;
     }
 
     /// Advances every part, and waits until one of them can continue or `timeout` expires.

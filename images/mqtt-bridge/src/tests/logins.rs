@@ -55,6 +55,17 @@ fn password_is_read_for_each_connection() {
 }
 
 #[test]
+fn changed_password_is_tried_at_once() {
+    let secret = Secret::new();
+    let mut rig = Rig::new(&[("MQTT_USERNAME", "a"), ("MQTT_PASSWORD_FILE", &secret.set("token", "old"))]);
+    for next in ["old", "new", ""] {
+        secret.set("token", next);
+        rig.run(200);
+    }
+    assert_eq!(Vec::from_iter(rig.connects.into_iter().filter_map(|connect| connect.password)), ["old", "new"]);
+}
+
+#[test]
 fn login_needs_the_current_password() {
     let secret = Secret::new();
     secret.set("scada", "old\n");

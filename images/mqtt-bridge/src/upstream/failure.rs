@@ -11,6 +11,7 @@ use crate::wire::DecodeError;
 pub(crate) enum Failure {
     Network(net::Error),
     Closed,
+    LoginChanged,
     Silent,
     /// The broker responds to pings, but acknowledges no message.
     Unacknowledged,
@@ -31,6 +32,7 @@ impl fmt::Display for Failure {
             Self::Closed => {
                 "connection closed; if this repeats, check the broker's log and that MQTT_CLIENT_ID is unique"
             }
+            Self::LoginChanged => "reconnecting with the changed user name or password",
             Self::Silent => "no response; on a slow link, increase MQTT_KEEP_ALIVE",
             Self::Unacknowledged => "a message was not acknowledged; check the broker's log",
             Self::Rejected(BadUserNameOrPassword | NotAuthorized) => {

@@ -36,6 +36,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 const MIN_LINK_SPEED: u64 = 20;
 /// Time without a response from which the broker counts as failing.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(40);
+/// Minimum interval between two checks for a changed user name or password.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -60,6 +62,9 @@ pub(crate) struct Upstream {
     retry_at: Duration,
     /// The latest failure of the current outage, which is not logged again.
     last_failure: String,
+    /// Whether the broker has rejected the latest attempt.
+    pub(crate) is_rejected: bool,
+    check_login_at: Duration,
     rng: fastrand::Rng,
     pub(crate) counters: Counters,
 }
@@ -80,6 +85,8 @@ impl Upstream {
             backoff: Duration::ZERO,
             retry_at: Duration::ZERO,
             last_failure: String::new(),
+            is_rejected: false,
+            check_login_at: Duration::ZERO,
             rng: fastrand::Rng::with_seed(seed),
             counters: Counters::default(),
         }
@@ -127,13 +134,18 @@ impl Upstream {
         self.connection.as_ref().is_some_and(|connection| connection.phase == Phase::Established)
     }
 
+    /// Returns whether the broker is connected and acknowledges messages.
+    pub(crate) fn is_delivering(&self, now: Duration) -> bool {
+        self.is_connected() && self.outbox.waiting_since().is_none_or(|since| now - since < UNRESPONSIVE_AFTER)
+    }
+
     /// Returns the current failure of the broker, with its remedy.
     pub(crate) fn problem(&self, now: Duration) -> Option<&str> {
         if !self.last_failure.is_empty() {
             Some(&self.last_failure)
         } else if !self.is_connected() {
             Some("no response; check MQTT_URL and the link")
-        } else if self.outbox.waiting_since().is_some_and(|since| now - since >= UNRESPONSIVE_AFTER) {
+        } else if !self.is_delivering(now) {
             Some("messages are not acknowledged; check the link, and the broker's log and limits")
         } else if self.subscriptions.is_denied {
             Some("a subscription is denied; allow it there, or remove it from MQTT_SUBSCRIBE")
@@ -201,6 +213,14 @@ impl Upstream {
         connection.check_liveness(interval, timeout, now)?;
         connection.send_acks();
 
+        // A wrong login must show during the trial of its edit, and not at the next outage.
+        if is_established && now >= self.check_login_at {
+            self.check_login_at = now + LOGIN_INTERVAL;
+            if self.username.has_changed() || self.password.has_changed() {
+                return Err(Failure::LoginChanged);
+            }
+        }
+
         if is_established {
             self.subscriptions.poll(connection, local, now);
             self.presence.poll(connection, now);
@@ -215,7 +235,8 @@ impl Upstream {
         self.counters.failures += 1;
         let text = failure.to_string();
         let message = format_args!("broker {}:{}: {text}", self.settings.host, self.settings.port);
-        let is_raised = matches!(failure, Failure::Rejected(_)) && self.rejection.raise(now, message);
+        self.is_rejected = matches!(failure, Failure::Rejected(_));
+        let is_raised = self.is_rejected && self.rejection.raise(now, message);
         if !is_raised && text != self.last_failure {
             warn!("{message}");
         }
@@ -242,7 +263,7 @@ impl Upstream {
             self.keep_alive = self.settings.keep_alive;
         }
 
-        if let Failure::Unacknowledged = failure {
+        if let Failure::Unacknowledged | Failure::LoginChanged = failure {
             return;
         }
 
@@ -313,6 +334,7 @@ impl Upstream {
                 if phase == Phase::AwaitingPing {
                     info!("connected to the broker {}:{}", self.settings.host, self.settings.port);
                     self.last_failure.clear();
+                    self.is_rejected = false;
                 }
                 connection.phase = Phase::Established;
                 connection.ping_responses += 1;

@@ -7,6 +7,7 @@ pub(crate) mod output;
 pub(crate) mod p3;
 pub(crate) mod pipe;
 pub(crate) mod terminal;
+pub(crate) mod work_report;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

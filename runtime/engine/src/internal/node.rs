@@ -18,6 +18,7 @@ pub use crate::host::peripherals::{Drain, can_driver as can, serial_with_hang_up
 use crate::host::stdio::log::{Line, Log};
 pub use crate::host::stdio::log::{RawLine, next_raw_line, raw_lines};
 pub use crate::host::stdio::pipe::PipeReader;
+pub use crate::host::stdio::work_report::WorkReport;
 pub use crate::host::wall_clock::report_clock_with;
 use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;

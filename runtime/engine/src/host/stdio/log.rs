@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::pipe::Pipe;
+use super::work_report::WorkReport;
 
 /// Burst allowance of the rate limit, as a duration at the configured rate.
 const BURST: Duration = Duration::from_secs(1);
@@ -108,6 +109,8 @@ struct Shared {
     ring: Mutex<Ring>,
     /// Wakes the followers when a line is added or the log is closed.
     grown: Notify,
+    /// Wakes the reader of work reports.
+    reported: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +125,8 @@ struct Ring {
     /// The unterminated line of each stream.
     pending: [PendingLine; 2],
     closed: bool,
+    /// The latest work report and the sequence number of its line, until it is read.
+    report: Option<Box<(u64, WorkReport)>>,
     /// The destination of a copy of each line.
     pipe: Option<Arc<Pipe>>,
 }
@@ -144,7 +149,7 @@ impl Log {
     /// Creates an empty log.
     pub fn new(config: LogConfig) -> Self {
         let config = LogConfig { max_lines: config.max_lines.max(1), max_line: config.max_line.max(4), ..config };
-        Self(Arc::new(Shared { config, ring: Mutex::default(), grown: Notify::new() }))
+        Self(Arc::new(Shared { config, ring: Mutex::default(), grown: Notify::new(), reported: Notify::new() }))
     }
 
     /// Appends output without blocking. If the log is full, the oldest lines are dropped.
@@ -162,9 +167,25 @@ impl Log {
             }
         }
         let next = ring.next;
+        let has_report = ring.report.is_some();
         drop(ring);
+        if has_report {
+            self.0.reported.notify_waiters();
+        }
         if next != before {
             self.0.grown.notify_waiters();
+        }
+    }
+
+    /// Waits for an unread work report from the line `first` on, and returns the latest one.
+    #[doc(hidden)]
+    pub async fn next_work_report(&self, first: u64) -> WorkReport {
+        loop {
+            let reported = self.0.reported.notified();
+            if let Some(report) = self.ring().report.take().filter(|report| report.0 >= first) {
+                return report.1;
+            }
+            reported.await;
         }
     }
 
@@ -291,6 +312,10 @@ impl Ring {
         let text: Arc<[u8]> = pending.bytes.into();
         self.bytes[stream as usize] += text.len();
         let time = pending.since.unwrap_or_else(SystemTime::now);
+        if let Some(report) = WorkReport::parse(&text) {
+            self.report = Some(Box::new((self.next, report)));
+        }
+
         let line = RawLine { seq: self.next, stream, time, text, partial };
         if let Some(pipe) = &self.pipe {
             pipe.push(&line);
