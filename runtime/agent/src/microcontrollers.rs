@@ -170,6 +170,7 @@ impl Gateway {
 
         tasks.spawn(named("the pods", BoardNode::run(settings, handle.clone(), objects.clone(), remote)));
         tasks.spawn(named("the unreadable state", crate::state::salvage::run(store.clone(), None)));
+        let changes = husk_node::References::changes(&*references);
         tasks.spawn(named("the references", references.follow(objects.clone())));
         tasks.spawn(named("the controllers", husk_apiserver::controllers::run(registry.clone())));
         let updates = firmware::run(handle.clone(), objects, entry.name.clone(), dir.clone(), self.uplink.clone());
@@ -180,7 +181,12 @@ impl Gateway {
         }
 
         let mut firmware = handle.firmware();
-        let workloads = crate::controllers::run(registry, store.clone(), wear, entry.name.clone());
+        let prepare = move |pod, _| -> husk_apiserver::BoxFuture<_> {
+            let handle = handle.clone();
+            Box::pin(async move { handle.prepare_and_hold(pod).await })
+        };
+        let preparer = crate::trials::Preparer::new(Arc::new(prepare), dir, changes);
+        let workloads = crate::controllers::run(registry, store.clone(), wear, entry.name.clone(), preparer);
         tasks.spawn(named("the workload controllers", async move {
             // A finished pod without a status would count as active.
             drop(firmware.wait_for(Option::is_some).await);

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::age::age;
+use crate::internal::trial::{CONDITION, REVERTED};
 
 /// Placeholder for an empty cell.
 const NONE: &str = "<none>";
@@ -91,6 +92,11 @@ impl ContainerSummary {
         let initializing = all.read_init(spec, status);
         if !initializing || has_true(status, "Initialized") {
             all.read_apps(status);
+        }
+
+        let is_reverted = |it: &k8s::PodCondition| it.type_ == CONDITION && it.reason.as_deref() == Some(REVERTED);
+        if all.status == "Running" && status.conditions.iter().flatten().any(is_reverted) {
+            all.status = REVERTED.into();
         }
         all
     }

@@ -147,11 +147,14 @@ fn status(kind: Kind, set: &Value, pods: &[&PodInfo], failure: Option<String>, n
     let counts = PodCounts::new(set, pods, now);
     let labels = spec(set).template().meta().labels();
     let is_fully_labeled = |pod: &PodInfo| labels.iter().all(|(key, value)| pod.label(key) == Some(value));
+    // Helm takes the ready pods of the newest set as the success of a release.
+    let own = Vec::from_iter(pods.iter().copied().filter(|pod| !pod.is_restored()));
+    let own = PodCounts::new(set, &own, now);
     let mut status = json!({"replicas": counts.active});
     let counters = [
         ("fullyLabeledReplicas", pods.iter().map(|pod| i64::from(pod.is_active() && is_fully_labeled(pod))).sum()),
-        ("readyReplicas", counts.ready),
-        ("availableReplicas", counts.available),
+        ("readyReplicas", own.ready),
+        ("availableReplicas", own.available),
         ("observedGeneration", view::meta(set).generation().unwrap_or(0)),
     ];
     json::set_counters(&mut status, &counters);

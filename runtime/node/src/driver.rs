@@ -50,6 +50,7 @@ use crate::container::histories::Histories;
 use crate::container::instance;
 use crate::container::log_store::LogStore;
 use crate::container::logs::Logs;
+use crate::findings::Findings;
 use crate::hooks::HookWarning;
 use crate::host::clock::Clock;
 use crate::net::NodeNetwork;
@@ -193,6 +194,7 @@ pub(crate) struct Driver {
     pub(crate) metrics: Metrics,
     pub(crate) measures: UsageSampler,
     pub(crate) histories: Histories,
+    pub(crate) findings: Findings,
 }
 
 impl Driver {
@@ -260,6 +262,7 @@ impl Driver {
             metrics,
             measures,
             histories: Histories::new(clock, log_store),
+            findings: Findings::default(),
         };
         if let Some(state) = restored {
             driver.restore(state);
@@ -334,6 +337,7 @@ impl Driver {
     fn handle_input(&mut self, input: Input) {
         let now = self.now();
         self.histories.input(now, &input);
+        self.findings.observe(&input);
         self.node.handle(now, input);
     }
 
@@ -547,6 +551,7 @@ impl Driver {
                 self.declare(&pod);
                 self.deps.images.release(&pod);
                 self.logs.forget(&pod);
+                self.findings.forget(&pod);
                 self.delete_saved_logs(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });
             }

@@ -23,6 +23,7 @@ use crate::config::{KubeletConfig, KubeletOptions, KubeletSettings};
 use crate::container::histories::Histories;
 use crate::container::logs::Logs;
 use crate::driver::{Command, Driver};
+use crate::findings::{Finding, Findings};
 use crate::host::machine::ThisMachine;
 use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Addresses;
@@ -71,6 +72,7 @@ pub struct Kubelet {
     measures: UsageSampler,
     pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
     histories: Histories,
+    findings: Findings,
     engine: Engine,
     network: NodeNetwork,
     pub(crate) deps: NodeDeps,
@@ -164,6 +166,7 @@ impl Kubelet {
             measures: driver.measures.clone(),
             pressure_conditions: driver.pressure_conditions.clone(),
             histories: driver.histories.clone(),
+            findings: driver.findings.clone(),
             engine: driver.engine.clone(),
             network: driver.network.clone(),
             deps,
@@ -227,6 +230,12 @@ impl Kubelet {
     /// Returns the recorded timelines of current and recently deleted pods.
     pub fn histories(&self) -> &Histories {
         &self.histories
+    }
+
+    /// Returns a receiver for the facts about pods that their statuses do not contain.
+    #[doc(hidden)]
+    pub fn findings(&self) -> watch::Receiver<Vec<Finding>> {
+        self.findings.0.subscribe()
     }
 
     /// Creates or updates a pod. The pod must be defaulted and valid, and have a UID. `base` is the directory against

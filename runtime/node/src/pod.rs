@@ -29,6 +29,7 @@ use husk_images::ResolvedImage;
 use husk_images::internal::{MODULES_ANNOTATION, ModulePin};
 use husk_util::internal::{Interner, SmallMap};
 use k8s_openapi::api::core::v1::{Container, HostIP, LifecycleHandler, LinuxContainerUser, Pod, PodIP, PodSpec, Probe};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::Notify;
 
 use crate::ephemeral::ephemeral_containers;
@@ -193,18 +194,6 @@ impl LocalPod {
         all.filter_map(|container| container.image.clone()).chain(mounted)
     }
 
-    /// Returns the copy that `husk apply` has stored for an image that is a path.
-    pub(crate) fn module_pin(&self, image: &str) -> Option<ModulePin> {
-        let annotations = self.pod.metadata.annotations.as_ref()?;
-        let digests: serde_json::Value =
-            serde_json::from_slice(annotations.get(MODULES_ANNOTATION)?.as_bytes()).ok()?;
-        let digest = digests[image].as_str()?.parse().ok()?;
-
-        let restart = annotations.get("kubectl.kubernetes.io/restartedAt");
-        let restarted_at = restart.and_then(|time| time.parse().ok()).map(jiff::Timestamp::as_second);
-        Some(ModulePin { digest, restarted_at })
-    }
-
     /// Returns the pod and its sandbox if it has volumes that must be kept up to date.
     pub(crate) fn refresh_target(&self) -> Option<RefreshTarget> {
         let sandbox = self.sandbox.as_ref()?;
@@ -265,4 +254,15 @@ impl LocalPod {
             attempt: instance.attempt,
         })
     }
+}
+
+/// Returns the copy that `husk apply` has stored for an image that is a path.
+pub(crate) fn module_pin(metadata: &ObjectMeta, image: &str) -> Option<ModulePin> {
+    let annotations = metadata.annotations.as_ref()?;
+    let digests: serde_json::Value = serde_json::from_slice(annotations.get(MODULES_ANNOTATION)?.as_bytes()).ok()?;
+    let digest = digests[image].as_str()?.parse().ok()?;
+
+    let restart = annotations.get("kubectl.kubernetes.io/restartedAt");
+    let restarted_at = restart.and_then(|time| time.parse().ok()).map(jiff::Timestamp::as_second);
+    Some(ModulePin { digest, restarted_at })
 }

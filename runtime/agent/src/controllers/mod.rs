@@ -1,6 +1,7 @@
 //! Runs the workload controllers and the garbage collector of `husk_controllers`. The objects of a joined cluster are
 //! left out, because their owners and controllers are in the cluster.
 
+mod hand_over;
 mod kinds;
 mod migration;
 mod pass;
@@ -23,8 +24,10 @@ use serde_json::{Value, json};
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
+use self::hand_over::HandOvers;
 use self::pass::Pass;
 use crate::state::wear::Wear;
+use crate::trials::Preparer;
 
 /// Maximum number of decoded inputs that a pass keeps. It covers a Deployment with the default history.
 const MAX_DECODED: usize = 16;
@@ -36,6 +39,7 @@ struct Workloads {
     node_name: String,
     manager: Manager,
     pass: Pass,
+    hand_overs: HandOvers,
     /// The latest inputs of this pass, each with its revision.
     decoded: VecDeque<(Target, u64, Shared)>,
     started: Instant,
@@ -43,8 +47,18 @@ struct Workloads {
 
 /// Runs the controllers until the future is dropped. The statuses of restored pods must have been published, because a
 /// finished pod without a status would count as active.
-pub(crate) fn run(registry: Registry, store: Arc<Store>, wear: Wear, node_name: String) -> impl Future<Output = ()> {
-    run_controller("workloads", registry.objects().clone(), Box::new(Workloads::new(registry, store, wear, node_name)))
+pub(crate) fn run(
+    registry: Registry,
+    store: Arc<Store>,
+    wear: Wear,
+    node_name: String,
+    preparer: Preparer,
+) -> impl Future<Output = ()> {
+    run_controller(
+        "workloads",
+        registry.objects().clone(),
+        Box::new(Workloads::new(registry, store, wear, node_name, preparer)),
+    )
 }
 
 #[async_trait]
@@ -52,6 +66,7 @@ impl Controller for Workloads {
     async fn start(&mut self, watches: &mut Watches) -> Result<(), StorageError> {
         let objects = self.registry.objects();
         migration::complete(objects, &kinds::served(objects)).await?;
+        self.hand_overs.clear();
 
         for (resource, kind) in Vec::from_iter(kinds::watched()) {
             let mut listed = BTreeSet::new();
@@ -74,6 +89,7 @@ impl Controller for Workloads {
         let before = update.before.as_ref().map(Object::uid);
         if let Some(before) = before.filter(|_| before != update.after.as_ref().map(Object::uid)) {
             self.manager.forget(before);
+            self.hand_overs.forget(before);
         }
 
         if let Some(object) = &update.after
@@ -103,10 +119,19 @@ impl Controller for Workloads {
 }
 
 impl Workloads {
-    fn new(registry: Registry, store: Arc<Store>, wear: Wear, node_name: String) -> Self {
+    fn new(registry: Registry, store: Arc<Store>, wear: Wear, node_name: String, preparer: Preparer) -> Self {
         let manager = Manager::new(kinds::served(registry.objects()));
         let pass = Pass::new(store.clone(), wear);
-        Self { registry, store, node_name, manager, pass, decoded: VecDeque::new(), started: Instant::now() }
+        Self {
+            registry,
+            store,
+            node_name,
+            manager,
+            pass,
+            hand_overs: HandOvers::new(preparer),
+            decoded: VecDeque::new(),
+            started: Instant::now(),
+        }
     }
 
     fn now(&self) -> Now {
@@ -216,6 +241,9 @@ impl Workloads {
         if unknown_time::needs_time(&task.target, &loaded) && husk_node::host::time::status().is_awaited() {
             return Ok(unknown_time::waiting_plan(self.now().wall));
         }
-        Ok(self.manager.plan(task, &loaded, self.now()))
+
+        let mut plan = self.manager.plan(task, &loaded, self.now());
+        self.hand_overs.postpone(self.registry.objects(), task, &mut plan).await?;
+        Ok(plan)
     }
 }

@@ -39,7 +39,10 @@ impl Fixture {
         let registry = Registry::new(objects.clone(), info);
         registry.create_default_namespaces().await.unwrap();
 
-        let mut workloads = Workloads::new(registry, store.clone(), wear, "node".into());
+        let changes = tokio::sync::watch::channel(0).1;
+        let preparer =
+            crate::trials::Preparer::new(Arc::new(|_, _| unreachable!("no hand-over")), Default::default(), changes);
+        let mut workloads = Workloads::new(registry, store.clone(), wear, "node".into(), preparer);
         let mut watches = Watches::new(objects.clone());
         workloads.start(&mut watches).await.unwrap();
         Self { workloads, watches, objects, store, _dir: dir }

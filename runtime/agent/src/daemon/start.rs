@@ -49,7 +49,7 @@ use crate::status::state_loss::LossMonitor;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events, stalls};
 use crate::tasks::{Tasks, named, restartable};
-use crate::trials::{Substitutes, Trials};
+use crate::trials::{Preparer, Substitutes, Trials};
 use crate::uploads::NodeUploads;
 use crate::uploads::retention::Retention;
 
@@ -158,10 +158,18 @@ impl Daemon {
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         tasks.spawn(named("the access controller", api.clone().run_access_controller()));
+        let changes = husk_node::References::changes(&*state.references);
+        let preparer = Preparer::for_kubelet(&node, config.node.data_dir.clone(), changes);
         #[cfg(feature = "controllers")]
         {
             let wear = state.records.wear.clone();
-            let workloads = crate::controllers::run(api.registry().clone(), state.store.clone(), wear, name.to_owned());
+            let workloads = crate::controllers::run(
+                api.registry().clone(),
+                state.store.clone(),
+                wear,
+                name.to_owned(),
+                preparer.clone(),
+            );
             tasks.spawn(named("the workload controllers", workloads));
         }
         tasks.spawn(named("the pods", pod_sync.run()));
@@ -230,7 +238,7 @@ impl Daemon {
 
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         crate::state::labels::finish_start(&config.node.data_dir);
-        let substitutes = start_trials(&config, &state, api.registry(), &node, &mut tasks);
+        let substitutes = start_trials(&config, &state, api.registry(), &node, preparer, &mut tasks);
         let static_pods = start_static_pods(&config, api.registry(), &node, recovery, substitutes, &mut tasks);
 
         let State { store, records, clock, health, .. } = state;
@@ -452,11 +460,18 @@ fn start_trials(
     state: &State,
     registry: &Registry,
     node: &Arc<LocalNode>,
+    preparer: Preparer,
     tasks: &mut Tasks,
 ) -> Substitutes {
     let changes = husk_node::References::changes(&*state.references);
-    let trials =
-        Trials::new(registry.clone(), state.store.clone(), node.clone(), changes, config.node.data_dir.clone());
+    let trials = Trials::new(
+        registry.clone(),
+        state.store.clone(),
+        node.clone(),
+        changes,
+        config.node.data_dir.clone(),
+        preparer,
+    );
 
     let substitutes = trials.substitutes();
     tasks.spawn(named("the trials", trials.run()));

@@ -49,7 +49,8 @@ pub(crate) async fn note_refusal(objects: &Objects, pod: &Value, cause: &str) ->
         return Ok(());
     }
 
-    let ids = Live::read(objects, pod).await?.ids();
+    let stored = objects.read(&key).await?.map(|it| it.to_value()).unwrap_or_default();
+    let ids = Live::read(objects, pod, &stored).await?.ids();
     let mut count = |record: &mut Value| {
         let meta = view::meta(pod);
         let version = trial::version(meta);

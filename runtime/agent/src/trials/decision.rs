@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use husk_api::internal::trial::{self, Policy};
+use husk_api::internal::trial::{self, Policy, WAITING};
 use husk_api::internal::view;
 use husk_apiserver::internal::Object;
 use husk_core::internal::{Health, Starts, Trial, Verdict};
 use serde_json::{Value, json};
 
-use super::observation::{Activity, Observation};
+use super::baseline::Baseline;
+use super::observation::{Activity, ContainerState, IDLE, Observation, level};
 use super::record;
 
 /// Number of restarts of one container that a trial tolerates.
 const MAX_RESTARTS: u64 = 2;
-/// Number of restarts of a restored pod that show that its configuration was not the cause. They take minutes.
-const MAX_RESTORED_RESTARTS: u64 = 5;
+/// Number of deadlines for which a version waits for an outage to end. Only its predecessor can show that it has.
+pub(super) const WAIT_DEADLINES: u64 = 5;
 /// Time for which a pod may be unable to start. Its ConfigMap or its claim may be applied just after it.
 const MAX_BLOCKED_MS: u64 = 20_000;
 /// Maximum number of runs of the agent in one trial, in case the new version crashes the node.
@@ -24,6 +25,8 @@ pub(super) const MAX_STARTS: u32 = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     OnTrial,
+    /// It does not work, but neither did its predecessor. Holds the message.
+    Waiting(String),
     Committed,
     /// It has failed for this reason, and the record demands the last good version.
     Reverted(String),
@@ -31,14 +34,28 @@ pub(super) enum Outcome {
     Failed(String),
 }
 
+/// A pod at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct Sample<'a> {
+    pub(super) pod: &'a Value,
+    pub(super) seen: &'a Observation,
+    /// The configuration with which the pod would start now.
+    pub(super) live: &'a Value,
+    /// The objects whose changes reach the running pod, as `RESOURCE/NAME`.
+    pub(super) mounted: &'a [&'a str],
+}
+
 /// The part of a workload's state that is not stored.
 #[derive(Clone, Default)]
 pub(super) struct Progress {
     uid: String,
     restarts: u64,
-    /// The images and objects with which the pod has last started.
+    /// The images and objects that the pod has.
     pub(super) kept: Value,
+    /// The objects with which it has last started.
+    started: Value,
     attempt: Option<Attempt>,
+    baseline: Baseline,
     /// Whether the record counts this run of the agent.
     is_counted: bool,
 }
@@ -46,9 +63,17 @@ pub(super) struct Progress {
 #[derive(Clone)]
 struct Attempt {
     trial: Trial,
+    policy: Policy,
+    began: u64,
+    /// The time by which the pod must work.
+    deadline: u64,
     /// The highest restart count at the start of the trial.
     restarts: u64,
     blocked_until: Option<u64>,
+    wake: u64,
+    /// Whether the startup probes still postpone the deadline.
+    is_starting_up: bool,
+    /// The first cause of a failure. It stays, because each change of it would be sent to the cluster.
     failure: Option<String>,
 }
 
@@ -77,111 +102,182 @@ impl Progress {
     /// Discards the trial in progress. The next observation starts another.
     pub(super) fn pause(&mut self) {
         self.attempt = None;
+        self.baseline.wake = None;
     }
 
     /// Returns the time at which the pod must be observed again, even if it has not changed.
     pub(super) fn next_wake_ms(&self) -> Option<u64> {
-        let attempt = self.attempt.as_ref()?;
-        Some(attempt.trial.next_wake_ms().min(attempt.blocked_until.unwrap_or(u64::MAX)))
+        self.attempt.iter().map(|attempt| attempt.wake).chain(self.baseline.wake).min()
     }
 
-    /// Evaluates a pod and updates its record. `live` is the configuration with which the pod would start now.
-    pub(super) fn observe(
-        &mut self,
-        record: &mut Value,
-        pod: &Value,
-        live: &Value,
-        policy: Policy,
-        now: u64,
-    ) -> Outcome {
+    /// Evaluates a pod and updates its record. One with only a hand-over is never reverted, but its record has the
+    /// configuration that it needs while it is held.
+    pub(super) fn observe(&mut self, record: &mut Value, sample: Sample<'_>, now: u64) -> Outcome {
+        let Sample { pod, seen, .. } = sample;
         let meta = view::meta(pod);
-        let seen = Observation::new(view::Pod::new(pod).status());
-        self.follow_starts(meta.uid(), &seen, live);
-
-        // Without a predecessor, any version that works is better than none.
-        if seen.activity == Activity::Ready && !trial::has_fallback(record) && !self.is_good(record, meta) {
-            record::set_good(record, pod, &self.kept);
-        }
-        let is_good = self.is_good(record, meta);
-        if is_good && record["good"]["proven"] == true {
-            self.pause();
-            record::remove(record, &["candidate"]);
-            return Outcome::Committed;
-        }
-
-        let can_revert = trial::has_fallback(record) && !is_good;
-        // Unchanged code that is unready after a reboot probably waits for its network.
-        let needs_readiness = record["good"]["version"] != trial::version(meta) || !can_revert;
-        let is_exhausted = !self.count_start(record, meta) && can_revert && needs_readiness;
-
-        let attempt = self.attempt.get_or_insert_with(|| Attempt::new(policy, &seen, now));
-        let cause = match attempt.observe(&seen, now) {
-            _ if is_exhausted => format!("the node restarted {MAX_STARTS} times during the trial"),
-            Verdict::Commit => {
-                record::set_good(record, pod, &self.kept);
-                record["good"]["proven"] = true.into();
-                record::remove(record, &["candidate", "failed", "refused"]);
-                self.pause();
-                return Outcome::Committed;
-            }
-            Verdict::Revert if needs_readiness || !matches!(seen.activity, Activity::Ready | Activity::Unready) => {
-                seen.cause.clone()
-            }
-            Verdict::Revert => {
-                *attempt = Attempt::new(policy, &seen, now);
-                return Outcome::OnTrial;
-            }
-            Verdict::Unproven | Verdict::Settling => {
-                return attempt.failure.clone().map_or(Outcome::OnTrial, Outcome::Failed);
-            }
-        };
-
-        if !can_revert {
-            // The first cause stays, because each change of it would be sent to the cluster.
-            let cause = attempt.failure.take().unwrap_or(cause);
-            *attempt = Attempt { failure: Some(cause.clone()), ..Attempt::new(policy, &seen, now) };
-            attempt.observe(&seen, now);
-            if is_good {
-                record["good"]["broken"] = true.into();
-            }
-            return Outcome::Failed(cause);
-        }
-
-        record::set_failed(record, pod, &self.kept["objects"], &cause);
-        if !is_exhausted && matches!(seen.activity, Activity::Starting | Activity::PullFailed) {
-            record["failed"]["unprepared"] = true.into();
-        }
-        *self = Self::default();
-        Outcome::Reverted(cause)
-    }
-
-    /// Records a pod that has a hand-over without a trial. It needs its configuration while it is held.
-    pub(super) fn accept(&mut self, record: &mut Value, pod: &Value, live: &Value) -> Outcome {
-        let meta = view::meta(pod);
-        let seen = Observation::new(view::Pod::new(pod).status());
-        self.follow_starts(meta.uid(), &seen, live);
-        self.pause();
+        self.follow_configuration(sample);
+        self.baseline.wake = None;
 
         if seen.activity == Activity::Ready && !self.is_good(record, meta) {
-            record::set_good(record, pod, &self.kept);
-            record::remove(record, &["candidate", "failed"]);
-        } else if seen.activity == Activity::Unready && !self.is_good(record, meta) {
-            self.count_start(record, meta);
+            if trial::policy(meta).is_none() && self.started == self.kept["objects"] {
+                self.commit(record, sample);
+            } else if !trial::has_fallback(record) {
+                // Without a predecessor, any version that is ready is better than none.
+                record::set_good(record, pod, &self.kept);
+            }
+        }
+
+        if self.is_good(record, meta) {
+            self.observe_good(record, pod, seen, now);
+            if record["good"]["proven"] == true {
+                record::remove(record, &["candidate"]);
+                return self.confirm_edit(record, sample, now);
+            }
+        }
+        self.judge(record, sample, now)
+    }
+
+    /// Notes the state of a pod of the last good version, which may request another trial of the failed one.
+    pub(super) fn observe_good(&mut self, record: &mut Value, pod: &Value, seen: &Observation, now: u64) {
+        let meta = view::meta(pod);
+        let policy = trial::policy(meta).or(trial::policy(view::meta(&record["failed"]["pod"]))).unwrap_or_default();
+        self.baseline.observe(record, meta.uid(), seen, policy, now);
+
+        // The edit may have been meant for the next version, and this one has never read it.
+        if self.baseline.is_down() && record::pinned(meta).is_some() && record["good"]["started"].is_object() {
+            record::swap_started(record);
+            self.baseline = Baseline::default();
+        }
+    }
+
+    fn judge(&mut self, record: &mut Value, sample: Sample<'_>, now: u64) -> Outcome {
+        let Sample { pod, seen, .. } = sample;
+        let meta = view::meta(pod);
+        let policy = trial::policy(meta);
+        let is_good = self.is_good(record, meta);
+        let can_revert = policy.is_some() && trial::has_fallback(record) && !is_good;
+        let is_new_code = record["good"]["version"] != trial::version(meta);
+
+        if !self.count_start(record, meta) && can_revert && is_new_code {
+            return self.revert(record, pod, format!("the node restarted {MAX_STARTS} times during the trial"));
+        }
+
+        // A container may fail as many duties as its predecessor did when that last fulfilled any.
+        let before = &record["candidate"]["before"];
+        let tolerated = |name: &str| match before[name].as_u64() {
+            _ if !can_revert => IDLE - 1,
+            Some(level @ ..IDLE) => level,
+            _ => level(&record["good"]["reports"], name),
+        };
+        let failing = Vec::from_iter(seen.containers.iter().filter(|it| it.level > tolerated(&it.name)));
+        let worse = Vec::from_iter(failing.iter().copied().filter(|it| it.level > level(before, &it.name)));
+        let is_excused = can_revert && has_had_its_chance(seen) && !failing.is_empty() && worse.is_empty();
+        let cause = explain(seen, if worse.is_empty() { &failing } else { &worse });
+
+        let attempt = self.attempt.get_or_insert_with(|| Attempt::new(policy.unwrap_or_default(), seen, now));
+        let may_wait = is_excused && now < attempt.began + WAIT_DEADLINES * millis(attempt.policy.deadline);
+        match attempt.observe(seen, &failing, now) {
+            Verdict::Commit => return self.commit(record, sample),
+            Verdict::Revert if can_revert && !may_wait => {
+                let outcome = self.revert(record, pod, cause);
+                describe_failure(&mut record["failed"], seen, &failing);
+                record["failed"]["waiting"] = is_excused.into();
+                return outcome;
+            }
+            Verdict::Revert => {
+                attempt.extend(seen, &failing, now);
+                attempt.failure.get_or_insert_with(|| cause.clone());
+                if is_good && policy.is_some() {
+                    record["good"]["broken"] = true.into();
+                }
+            }
+            Verdict::Unproven | Verdict::Settling => {}
+        }
+
+        match attempt.failure.clone() {
+            first if is_excused => Outcome::Waiting(format!("{WAITING}{}", first.unwrap_or(cause))),
+            Some(first) if !can_revert => Outcome::Failed(first),
+            _ => Outcome::OnTrial,
+        }
+    }
+
+    /// Reverts a committed edit that fails when the guest first reads it. For a ConfigMap, that is at the next start at
+    /// the latest. A Secret may be read for any later connection.
+    fn confirm_edit(&mut self, record: &mut Value, sample: Sample<'_>, now: u64) -> Outcome {
+        let Sample { pod, seen, .. } = sample;
+        let is_open = record["good"]["started"].is_object() && (self.started == self.kept["objects"] || !seen.works());
+        let Some(policy) = trial::policy(view::meta(pod)).filter(|_| is_open) else {
+            self.attempt = None;
+            return Outcome::Committed;
+        };
+
+        let failing = Vec::from_iter(seen.containers.iter().filter(|it| it.level >= IDLE));
+        let attempt = self.attempt.get_or_insert_with(|| Attempt::new(policy, seen, now));
+        match attempt.observe(seen, &failing, now) {
+            Verdict::Commit => {
+                record::remove(&mut record["good"], &["started"]);
+                self.attempt = None;
+            }
+            Verdict::Revert => {
+                let suspects =
+                    if matches!(seen.activity, Activity::Exited | Activity::Blocked) { "" } else { "secrets/" };
+                if has_had_its_chance(seen) && record::return_to_started(record, suspects) {
+                    let outcome = self.revert(record, pod, explain(seen, &failing));
+                    describe_failure(&mut record["failed"], seen, &failing);
+                    return outcome;
+                }
+                attempt.extend(seen, &failing, now);
+            }
+            Verdict::Unproven | Verdict::Settling => {}
         }
         Outcome::Committed
     }
 
-    /// Notes the configuration whenever a container starts or tries to.
-    fn follow_starts(&mut self, uid: &str, seen: &Observation, live: &Value) {
+    fn commit(&mut self, record: &mut Value, sample: Sample<'_>) -> Outcome {
+        let before = record["good"].clone();
+        record::set_good(record, sample.pod, &self.kept);
+        record::remove(record, &["candidate", "failed", "refused"]);
+
+        let good = &mut record["good"];
+        good["proven"] = true.into();
+        for container in &sample.seen.containers {
+            if let Some(level) = container.reported.filter(|level| *level < IDLE) {
+                good["reports"][&container.name] = level.into();
+            }
+        }
+        if before["version"] == good["version"] && self.started != self.kept["objects"] {
+            good["started"] = before.get("started").unwrap_or(&before["kept"]).clone();
+        }
+
+        self.pause();
+        Outcome::Committed
+    }
+
+    fn revert(&mut self, record: &mut Value, pod: &Value, cause: String) -> Outcome {
+        record::set_failed(record, pod, &self.kept["objects"], &cause);
+        *self = Self::default();
+        Outcome::Reverted(cause)
+    }
+
+    /// Notes all objects whenever a container starts or tries to, and the mounted ones at once. A change begins a trial.
+    fn follow_configuration(&mut self, Sample { pod, seen, live, mounted }: Sample<'_>) {
+        let uid = view::meta(pod).uid();
         let is_other = self.uid != uid;
         let is_starting = matches!(seen.activity, Activity::Starting | Activity::PullFailed | Activity::Blocked);
+        let before = self.kept["objects"].clone();
 
         if is_other || is_starting || self.restarts != seen.restarts {
-            if is_other || self.kept["objects"] != live["objects"] {
-                self.pause();
-            }
             self.kept = live.clone();
+            self.started = live["objects"].clone();
         }
+        // A volume keeps the files of a deleted object.
+        for path in mounted.iter().copied().filter(|path| live["objects"][*path] != "") {
+            self.kept["objects"][path] = live["objects"][path].clone();
+        }
+        if is_other || self.kept["objects"] != before {
+            self.pause();
+        }
+
         for (name, id) in live["images"].as_object().into_iter().flatten() {
             if self.kept["images"][name].is_null() {
                 self.kept["images"][name] = id.clone();
@@ -209,19 +305,48 @@ impl Progress {
         self.is_counted = true;
 
         let count = starts.map_or(MAX_STARTS, |starts| starts.0);
-        record["candidate"] =
-            json!({"version": trial::version(meta), "uid": meta.uid(), "kept": self.kept, "starts": count});
+        let before = match &self.baseline.levels {
+            _ if self.is_good(record, meta) => &Value::Null,
+            Value::Null => &record["candidate"]["before"],
+            levels => levels,
+        };
+        record["candidate"] = json!({
+            "version": trial::version(meta), "uid": meta.uid(), "kept": self.kept, "starts": count, "before": before,
+        });
         starts.is_some()
     }
 }
 
 impl Attempt {
     fn new(policy: Policy, seen: &Observation, now: u64) -> Self {
-        let trial = Trial::new(now + millis(policy.deadline), millis(policy.settle));
-        Self { trial, restarts: seen.max_restarts, blocked_until: None, failure: None }
+        let deadline = now + millis(policy.deadline);
+        Self {
+            trial: Trial::new(deadline, millis(policy.settle)),
+            policy,
+            began: now,
+            deadline,
+            restarts: seen.max_restarts,
+            blocked_until: None,
+            wake: deadline,
+            is_starting_up: false,
+            failure: None,
+        }
     }
 
-    fn observe(&mut self, seen: &Observation, now: u64) -> Verdict {
+    /// Grants another deadline after a failure that has no consequence.
+    fn extend(&mut self, seen: &Observation, failing: &[&ContainerState], now: u64) {
+        *self = Self { began: self.began, failure: self.failure.take(), ..Self::new(self.policy, seen, now) };
+        self.observe(seen, failing, now);
+    }
+
+    fn observe(&mut self, seen: &Observation, failing: &[&ContainerState], now: u64) -> Verdict {
+        let settle = millis(self.policy.settle);
+        let restarts = seen.max_restarts.saturating_sub(self.restarts);
+        if std::mem::replace(&mut self.is_starting_up, seen.is_starting_up) {
+            self.deadline = self.deadline.max(now.min(self.began + seen.startup_ms) + millis(self.policy.deadline));
+            self.trial = Trial::new(self.deadline, settle);
+        }
+
         self.blocked_until = match seen.activity {
             Activity::PullFailed | Activity::Blocked => self.blocked_until.or(Some(now + MAX_BLOCKED_MS)),
             // The pod passes through this state with each attempt to start it.
@@ -230,29 +355,54 @@ impl Attempt {
         };
 
         let health = match seen.activity {
-            Activity::Ready => Health::Healthy { restarts: seen.restarts },
+            Activity::Ready if failing.is_empty() => Health::Healthy { restarts: seen.restarts },
             Activity::Failed => Health::Failed,
-            Activity::Exited if seen.max_restarts.saturating_sub(self.restarts) >= MAX_RESTARTS => Health::Failed,
+            Activity::Exited if restarts >= MAX_RESTARTS => Health::Failed,
             _ if self.blocked_until.is_some_and(|until| until <= now) => Health::Failed,
             _ => Health::Unhealthy,
         };
-        match self.trial.observe(now, health) {
+        let verdict = match self.trial.observe(now, health) {
             // The observation that reveals a restart does not start the next healthy period.
             Verdict::Unproven => self.trial.observe(now, health),
             verdict => verdict,
+        };
+        self.wake = self.trial.next_wake_ms().min(self.blocked_until.unwrap_or(u64::MAX));
+
+        // The probe either passes, or reaches its threshold and thereby ends the healthy period.
+        if verdict == Verdict::Commit && (seen.is_unprobed || seen.failing_probe.is_some()) {
+            self.wake = now + millis(self.policy.deadline);
+            return Verdict::Settling;
         }
+        verdict
     }
 }
 
-/// Returns whether unchanged code also crashes with its earlier configuration, which may hold revoked credentials.
-pub(super) fn has_reverted_in_vain(record: &Value, pods: &[Object]) -> bool {
-    let crashes = |pod: &Object| {
-        let seen = Observation::new(pod.pod_status());
-        seen.activity == Activity::Exited && seen.max_restarts >= MAX_RESTORED_RESTARTS
-    };
+/// Returns whether the node has admitted a pod and has its images, so that it can be compared with another.
+fn has_had_its_chance(seen: &Observation) -> bool {
+    !matches!(seen.activity, Activity::Starting | Activity::PullFailed | Activity::Failed)
+}
 
-    record["failed"]["version"] == record["good"]["version"]
-        && pods.iter().any(|pod| trial::is_restored(pod.meta()) && !pod.is_terminating() && crashes(pod))
+/// Returns the cause of a pod's failure.
+fn explain(seen: &Observation, failing: &[&ContainerState]) -> String {
+    let reported = failing.iter().find_map(|container| container.cause.clone());
+    match (reported, &seen.failing_probe) {
+        (Some(cause), _) if seen.activity <= Activity::Unready => cause,
+        (_, Some(probe)) if matches!(seen.activity, Activity::Ready | Activity::Exited) => {
+            format!("{}; {probe}", seen.cause)
+        }
+        _ => seen.cause.clone(),
+    }
+}
+
+/// Adds the facts that decide whether a failed version is tried again.
+fn describe_failure(failed: &mut Value, seen: &Observation, failing: &[&ContainerState]) {
+    if has_had_its_chance(seen) {
+        failing.iter().for_each(|container| failed["levels"][&container.name] = container.level.into());
+        failed["repeat"] =
+            (!failing.is_empty() && seen.activity != Activity::Exited && failed["repeated"] != true).into();
+    } else if seen.activity != Activity::Failed {
+        failed["unprepared"] = true.into();
+    }
 }
 
 pub(super) fn is_unfinished(pod: &Object) -> bool {

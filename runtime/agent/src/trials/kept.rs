@@ -1,9 +1,9 @@
-//! Keeps the versions of ConfigMaps and Secrets with which pods have started.
+//! Keeps the versions of ConfigMaps and Secrets that pods have had.
 //!
 //! A kept version never changes, and is named after its uid and revision. It is stored before a record refers to it,
 //! and removed when nothing does, so a power cut leaves no record incomplete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use husk_api::internal::json::{items, text};
 use husk_api::internal::trial::{self, KEPT_OBJECTS, Usage};
@@ -17,11 +17,6 @@ use serde_json::{Value, json};
 
 use super::record;
 
-/// Time after which a mounted Secret counts as in use by a pod that is ready. Old credentials expire.
-const SECRET_ADOPTION_MS: u64 = 600_000;
-/// The same for a ConfigMap. It is longer than a rollout, whose ConfigMap the old code may be unable to start with.
-const CONFIG_MAP_ADOPTION_MS: u64 = 86_400_000;
-
 /// The present versions of the objects that a pod refers to, by `RESOURCE/NAME`.
 pub(super) struct Live(Vec<Source>);
 
@@ -33,16 +28,15 @@ struct Source {
     key: Key,
 }
 
-/// The times at which mounted versions are adopted, by their names.
-pub(super) type Adoptions = BTreeMap<String, u64>;
-
 impl Live {
-    pub(super) async fn read(objects: &Objects, pod: &Value) -> Result<Self, StorageError> {
+    /// Reads the versions. One with the same data as in the last good version of `record` gets the same name.
+    pub(super) async fn read(objects: &Objects, pod: &Value, record: &Value) -> Result<Self, StorageError> {
         let mut sources: Vec<Source> = Vec::new();
         trial::visit_configuration(view::Pod::new(pod).spec(), &mut |resource, name, usage| {
             let path = format!("{resource}/{name}");
-            // The CA is not part of a release, and must follow a rotation.
-            if path != "configmaps/kube-root-ca.crt" && sources.iter().all(|known| known.path != path) {
+            // Volumes are visited last. The CA is not part of a release, and must follow a rotation.
+            sources.retain(|known| known.path != path);
+            if path != "configmaps/kube-root-ca.crt" {
                 let key = Key::new(resource, view::meta(pod).namespace(), name);
                 sources.push(Source { path, usage, id: String::new(), key });
             }
@@ -57,6 +51,14 @@ impl Live {
                     source.id = id(&found);
                     source.key = key;
                 }
+            }
+
+            let good = text(&record["good"]["kept"]["objects"][&source.path]);
+            if ![good, ""].contains(&source.id.as_str())
+                && let Ok(Some(old)) = objects.read(&source.kept_key(good)).await
+                && objects.read(&source.key).await?.is_some_and(|new| has_same_data(&new, &old))
+            {
+                good.clone_into(&mut source.id);
             }
         }
         Ok(Self(sources))
@@ -90,32 +92,9 @@ impl Live {
         Ok(())
     }
 
-    /// Updates `kept` with the mounted objects that a ready pod has had for long enough. Returns those that are not due.
-    pub(super) async fn adopt(
-        &self,
-        objects: &Objects,
-        kept: &mut Value,
-        before: &Adoptions,
-        now: u64,
-    ) -> Result<Adoptions, StorageError> {
-        let mut pending = Adoptions::new();
-        for source in &self.0 {
-            let old = source.kept_key(text(&kept["objects"][&source.path]));
-            if source.usage != Usage::Volume || source.id == old.name {
-                continue;
-            }
-            let Some(new) = objects.read(&source.key).await?.filter(|new| id(new) == source.id) else { continue };
-            if objects.read(&old).await?.is_some_and(|old| lacks_key(&new, &old)) {
-                continue;
-            }
-
-            let delay = if source.path.starts_with("secrets/") { SECRET_ADOPTION_MS } else { CONFIG_MAP_ADOPTION_MS };
-            match before.get(&source.id).copied().unwrap_or(now + delay) {
-                due if due <= now => kept["objects"][&source.path] = source.id.as_str().into(),
-                due => pending.extend([(source.id.clone(), due)]),
-            }
-        }
-        Ok(pending)
+    /// Returns the paths of the objects whose changes reach a running pod.
+    pub(super) fn mounted(&self) -> Vec<&str> {
+        self.0.iter().filter(|source| source.usage == Usage::Volume).map(|source| source.path.as_str()).collect()
     }
 }
 
@@ -129,9 +108,8 @@ fn id(object: &Object) -> String {
     format!("{}.{}", object.uid(), object.revision())
 }
 
-fn lacks_key(new: &Object, old: &Object) -> bool {
-    let lacks = |field: &str| old.field(field).entries().keys().any(|key| !new.field(field).get(key).is_set());
-    lacks("data") || lacks("binaryData")
+fn has_same_data(new: &Object, old: &Object) -> bool {
+    ["data", "binaryData"].into_iter().all(|field| new.field(field).to_value() == old.field(field).to_value())
 }
 
 /// Returns the IDs of those images of a pod that are in the store, by their names. A later release may move their tags.

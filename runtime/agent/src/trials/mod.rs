@@ -9,11 +9,14 @@
 //! | The node's controllers | The failed pods are deleted, and `creation` substitutes their replacements. |
 //! | A manifest or a bundle | The source of static pods substitutes the pod from [`Substitutes`]. |
 
+mod baseline;
 #[cfg(feature = "controllers")]
 pub(crate) mod creation;
 mod decision;
+mod evidence;
 mod kept;
 mod observation;
+mod preparation;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -27,8 +30,9 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use husk_api::internal::json::text;
 use husk_api::internal::trial::{self, RECORDS, STATIC_HASH};
+use husk_api::internal::view;
 use husk_apiserver::internal::{Object, Update};
-use husk_apiserver::{Key, PODS, Registry, Scope, StorageError};
+use husk_apiserver::{Key, Objects, PODS, Registry, Scope, StorageError};
 use husk_images::ImageStore;
 use husk_store::Store;
 use husk_store::internal::is_incomplete;
@@ -38,6 +42,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::decision::millis;
+pub(crate) use self::preparation::{Preparation, Preparer, Stage};
+pub(crate) use self::record::key as record_key;
 use self::workload::{FORGET_AFTER_MS, Services, Workload, takes_part};
 use crate::node::LocalNode;
 
@@ -47,8 +53,12 @@ const MAX_STOPPED: usize = 16;
 const MAX_BATCH: usize = 1024;
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
-/// A JSON object with the pods that run in place of failed static pods, by the content digests of those.
-pub(crate) type Substitutes = watch::Receiver<Value>;
+/// The part of the trials that the source of static pods carries out.
+pub(crate) struct Substitutes {
+    /// A JSON object with the pods that run in place of failed static pods, by the content digests of those.
+    pub(crate) pods: watch::Receiver<Value>,
+    pub(crate) preparer: Preparer,
+}
 
 /// The loop that runs all trials.
 pub(crate) struct Trials {
@@ -60,6 +70,9 @@ pub(crate) struct Trials {
     workloads: Vec<Workload>,
     /// Pods that were ready until the given time. The rollout that first asks for a trial returns to one of them.
     stopped: VecDeque<(u64, Object)>,
+    data_dir: PathBuf,
+    /// The saved list of reverted bundles, if it is known.
+    reverted_bundles: Option<String>,
     started: Instant,
     backoff: Backoff,
 }
@@ -71,9 +84,13 @@ impl Trials {
         node: Arc<LocalNode>,
         references: watch::Receiver<u64>,
         data_dir: PathBuf,
+        preparer: Preparer,
     ) -> Self {
+        let findings = node.findings();
         let trials = Self {
-            services: Services { registry, node, images: ImageStore::of(&data_dir), data_dir },
+            services: Services { registry, node, images: ImageStore::of(&data_dir), preparer, findings },
+            data_dir,
+            reverted_bundles: None,
             store,
             references,
             substitutes: watch::Sender::default(),
@@ -89,7 +106,7 @@ impl Trials {
     }
 
     pub(crate) fn substitutes(&self) -> Substitutes {
-        self.substitutes.subscribe()
+        Substitutes { pods: self.substitutes.subscribe(), preparer: self.services.preparer.clone() }
     }
 
     /// Runs for the lifetime of the agent.
@@ -112,6 +129,7 @@ impl Trials {
         let objects = self.services.registry.objects().clone();
         let mut pods = objects.watch_from_now(PODS.scope(None))?;
         let mut records = objects.watch_from_now(records())?;
+        let mut preparations = self.services.preparer.entries.subscribe();
 
         loop {
             let wake = Box::pin(self.pass()).await?.map(|wake| self.started + Duration::from_millis(wake));
@@ -125,6 +143,8 @@ impl Trials {
                     change = idle(pods.next_update()) => self.observe(&change?),
                     change = records.next_key() => change.map(|_| true)?,
                     Ok(()) = self.references.changed(), if is_active => true,
+                    Ok(()) = self.services.findings.changed(), if is_active => true,
+                    Ok(()) = preparations.changed() => true,
                     () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => true,
                 };
             }
@@ -158,7 +178,10 @@ impl Trials {
         let objects = self.services.registry.objects().clone();
         let now = millis(self.started.elapsed());
         self.stopped.retain(|(since, _)| now < since + FORGET_AFTER_MS);
-        let mut used = self.assign(&objects.read_all(&records()).await?, objects.read_all(&PODS.scope(None)).await?);
+
+        let pods = objects.read_all(&PODS.scope(None)).await?;
+        let reverted = evidence::reverted_bundles(&objects, &pods).await?;
+        let mut used = self.assign(&objects.read_all(&records()).await?, pods);
 
         // Unreadable pods and records may still need what seems unused.
         let is_complete = !is_incomplete(&self.store);
@@ -172,12 +195,21 @@ impl Trials {
             }
 
             match workload.reconcile(&self.services, stopped, now).await {
-                Ok(record) => ["good", "candidate"].iter().for_each(|it| kept::mark(&record[*it]["kept"], &mut used)),
+                Ok(record) => {
+                    for kept in [&record["good"]["kept"], &record["good"]["started"], &record["candidate"]["kept"]] {
+                        kept::mark(kept, &mut used);
+                    }
+                }
                 Err(error) => result = Err(error),
             }
         }
         self.publish_substitutes();
         result?;
+
+        if self.reverted_bundles.as_ref() != Some(&reverted) {
+            self.reverted_bundles =
+                evidence::save_reverted_bundles(&self.data_dir, reverted.clone()).await.then_some(reverted);
+        }
 
         self.workloads.retain(|workload| workload.forget_at.is_none_or(|due| now < due));
         if is_complete {
@@ -190,7 +222,8 @@ impl Trials {
     fn assign(&mut self, records: &[Object], pods: Vec<Object>) -> BTreeSet<String> {
         let stored = records.iter().map(|record| Key::new(RECORDS, record.namespace(), record.name()));
         let wanted = pods.iter().filter(|pod| takes_part(pod)).filter_map(|it| record::key(it.meta(), it.pod_spec()));
-        for key in stored.chain(wanted) {
+        let prepared = Vec::from_iter(self.services.preparer.entries.borrow().iter().map(|entry| entry.key.clone()));
+        for key in stored.chain(wanted).chain(prepared) {
             if self.workloads.iter().all(|workload| workload.key != key) {
                 self.workloads.push(Workload::new(key));
             }
@@ -224,13 +257,19 @@ impl Trials {
     }
 }
 
+/// Returns the object that holds a pod's template, if it is a workload of the group `apps`.
+pub(crate) async fn read_owner(objects: &Objects, pod: view::ObjectMeta<'_>) -> Result<Option<Object>, StorageError> {
+    let Some([kind, name]) = trial::owner(pod) else { return Ok(None) };
+    objects.read(&Key::new(format!("{}s.apps", kind.to_ascii_lowercase()), pod.namespace(), name)).await
+}
+
 fn records() -> Scope {
     Scope { resource: RECORDS.into(), namespace: None }
 }
 
 /// Returns the pods to which a trial in progress would return, or has returned.
 #[cfg(feature = "cluster")]
-pub(crate) async fn last_good_pods(objects: &husk_apiserver::Objects) -> Result<Vec<Value>, StorageError> {
+pub(crate) async fn last_good_pods(objects: &Objects) -> Result<Vec<Value>, StorageError> {
     let mut all = Vec::from_iter(objects.read_all(&records()).await?.iter().map(Object::to_value));
     all.retain(|it| trial::has_fallback(it) && (it["candidate"].is_object() || it["failed"].is_object()));
 

@@ -6,13 +6,15 @@ use husk_api::internal::view;
 use husk_apiserver::{Key, STATIC_POD_UID};
 use serde_json::{Value, json};
 
+use super::observation::{IDLE, entries};
+
 /// Maximum number of failed pods that a record names.
 const MAX_UIDS: usize = 128;
-/// Maximum number of times that a failed version is tried again because its configuration has changed.
+/// Maximum number of times that a failed version is tried again in place of a working one.
 const MAX_RETRIES: u64 = 3;
 
 /// Returns the key of a pod's record.
-pub(super) fn key(meta: view::ObjectMeta<'_>, spec: view::PodSpec<'_>) -> Option<Key> {
+pub(crate) fn key(meta: view::ObjectMeta<'_>, spec: view::PodSpec<'_>) -> Option<Key> {
     Some(Key::new(RECORDS, meta.namespace(), &trial::record_name(meta, spec)?))
 }
 
@@ -55,7 +57,11 @@ pub(super) fn set_failed(record: &mut Value, pod: &Value, objects: &Value, cause
     let mut uids = vec![Value::from(uid(pod))];
     if before["version"] == failed["version"] {
         uids.extend(items(&before["uids"]).iter().take(MAX_UIDS - 1).cloned());
-        failed["retries"] = before["retries"].clone();
+
+        // Each edit is a change of its own.
+        if before["objects"] == *objects || failed["version"] != record["good"]["version"] {
+            ["retries", "turns", "repeated"].into_iter().for_each(|field| failed[field] = before[field].clone());
+        }
     }
     failed["uids"] = uids.into();
     failed["objects"] = objects.clone();
@@ -73,12 +79,15 @@ pub(super) fn is_reverted(record: &Value) -> bool {
     record["failed"].is_object() && record["failed"]["retry"] != true
 }
 
-/// Gives the failed version another trial. Each one interrupts the service, so their number is limited, unless only
-/// the configuration had changed.
+/// Returns whether the failed version differs from the good one only in its configuration.
+pub(super) fn is_failed_edit(record: &Value) -> bool {
+    record["failed"]["version"] == record["good"]["version"]
+}
+
+/// Gives the failed version another trial. Each one interrupts the service, so their number is limited.
 pub(super) fn retry(record: &mut Value) -> bool {
     let retries = record["failed"]["retries"].as_u64().unwrap_or(0);
-    let is_permitted = retries < MAX_RETRIES || record["failed"]["version"] == record["good"]["version"];
-    if !is_reverted(record) || !is_permitted {
+    if !is_reverted(record) || retries >= MAX_RETRIES {
         return false;
     }
 
@@ -87,15 +96,51 @@ pub(super) fn retry(record: &mut Value) -> bool {
     true
 }
 
+/// Exchanges the good configuration for the one with which the good version has last started.
+pub(super) fn swap_started(record: &mut Value) {
+    let good = &mut record["good"];
+    let started = good["started"].take();
+    good["started"] = std::mem::replace(&mut good["kept"], started);
+
+    // A static pod cannot be updated, only replaced.
+    if let Some(failed) = record.get_mut("failed") {
+        failed["restoredUid"] = uuid::Uuid::new_v4().to_string().into();
+    }
+}
+
+/// Withdraws the commits of the edited objects whose paths start with `prefix`. Returns whether there were any.
+pub(super) fn return_to_started(record: &mut Value, prefix: &str) -> bool {
+    let before = record["good"].clone();
+    let good = &mut record["good"];
+    for (path, id) in before["started"]["objects"].as_object().into_iter().flatten() {
+        if path.starts_with(prefix) {
+            good["kept"]["objects"][path] = id.clone();
+        }
+    }
+
+    if good["kept"] == good["started"] {
+        remove(good, &["started"]);
+    }
+    good["kept"] != before["kept"]
+}
+
 /// Returns the pinned configuration of a held or restored pod.
 pub(super) fn pinned(meta: view::ObjectMeta<'_>) -> Option<Value> {
     serde_json::from_slice(meta.annotations().get(KEPT)?.as_bytes()).ok().filter(Value::is_object)
 }
 
-/// Returns the configuration with which a pod has last started.
-pub(super) fn started_with(record: &Value, meta: view::ObjectMeta<'_>) -> Option<Value> {
-    let entry = ["candidate", "good"].into_iter().find(|entry| record[*entry]["version"] == trial::version(meta));
-    pinned(meta).or_else(|| Some(record[entry?]["kept"].clone()))
+/// Returns the configuration to which a held or restored pod should be pinned.
+pub(super) fn pin_for(record: &Value, meta: view::ObjectMeta<'_>) -> Option<Value> {
+    let good = &record["good"];
+    if let Some(pin) = pinned(meta) {
+        return Some(if pin == good["started"] { good["kept"].clone() } else { pin });
+    }
+
+    // An edit that is still on trial probably belongs to the successor, unless it may be a repair.
+    let is_repair = entries(&record["candidate"]["before"]).any(|(_, level)| level >= IDLE);
+    let order = if is_repair { ["candidate", "good"] } else { ["good", "candidate"] };
+    let entry = order.into_iter().find(|entry| record[*entry]["version"] == trial::version(meta))?;
+    Some(record[entry]["kept"].clone())
 }
 
 /// Returns a new pod of the last good version, which is pinned to its images and configuration.

@@ -1,37 +1,38 @@
 //! Stores the decisions about one workload, and makes its pods follow them.
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use husk_api::internal::json::{items, text, uid};
 use husk_api::internal::trial::{self, CONDITION, KEPT, RESTORED, REVERTED};
 use husk_apiserver::internal::Object;
-use husk_apiserver::{
-    BoxFuture, DeleteOptions, Expected, Involved, Key, ObjectRef, Objects, PODS, Preconditions, Registry, StorageError,
-};
-use husk_core::event::EventKind;
+use husk_apiserver::{DeleteOptions, Expected, Key, ObjectRef, Objects, PODS, Preconditions, Registry, StorageError};
 use husk_images::ImageStore;
-use husk_util::internal::Backoff;
+use husk_node::internal::Finding;
 use serde_json::{Value, json};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 
-use super::decision::{Outcome, Progress, has_reverted_in_vain, is_unfinished};
-use super::kept::{self, Adoptions, Live};
-use super::record;
+use super::decision::{Outcome, Progress, Sample, is_unfinished};
+use super::kept::{self, Live};
+use super::observation::Observation;
+use super::preparation::{Preparation, Preparer, Stage};
+use super::{evidence, record};
 use crate::node::LocalNode;
+use crate::status::pod_object::node_uid;
 
 /// Time without a pod after which a workload counts as deleted, and its last good version is removed.
 pub(super) const FORGET_AFTER_MS: u64 = 300_000;
-const PULL_DELAYS: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(300));
+/// Time after the return of the good objects within which a rollback also restores the template.
+const ROLLBACK_MS: u64 = 20_000;
+/// The fields of a failure that can lead to another trial.
+const RETRY_GROUNDS: &[&str] = &["unprepared", "levels", "waiting", "repeat"];
 
 /// The parts of the agent that trials use.
-#[derive(Clone)]
 pub(super) struct Services {
     pub(super) registry: Registry,
     pub(super) node: Arc<LocalNode>,
     pub(super) images: ImageStore,
-    pub(super) data_dir: PathBuf,
+    pub(super) preparer: Preparer,
+    pub(super) findings: watch::Receiver<Vec<Finding>>,
 }
 
 /// A workload that has a record, or a pod that needs one.
@@ -41,26 +42,27 @@ pub(super) struct Workload {
     pub(super) pods: Vec<Object>,
     pub(super) forget_at: Option<u64>,
     progress: Progress,
-    adoptions: Adoptions,
-    /// The task that fetches the images of the failed version, and the `restoredUid` of that failure.
-    download: Option<(Value, JoinSet<()>)>,
+    /// The time at which the failed version is tried with the good objects.
+    retry_at: Option<u64>,
+    /// The preparation of a failed version that has never had its images.
+    download: Option<Preparation>,
 }
 
 /// Returns whether a pod needs a record.
 pub(super) fn takes_part(pod: &Object) -> bool {
     let meta = pod.meta();
     let has_hand_over = pod.is_replica() && meta.annotations().contains_key(husk_api::replica::HAND_OVER);
-    trial::policy(meta).is_some() || has_hand_over || trial::is_held(meta) || trial::is_restored(meta)
+    trial::policy(meta).is_some() || has_hand_over || trial::is_held(meta) || meta.annotations().contains_key(RESTORED)
 }
 
 impl Workload {
     pub(super) fn new(key: Key) -> Self {
         let progress = Progress::default();
-        Self { key, pods: Vec::new(), forget_at: None, progress, adoptions: Adoptions::new(), download: None }
+        Self { key, pods: Vec::new(), forget_at: None, progress, retry_at: None, download: None }
     }
 
     pub(super) fn next_wake_ms(&self) -> Option<u64> {
-        self.adoptions.values().copied().chain(self.progress.next_wake_ms()).chain(self.forget_at).min()
+        self.retry_at.into_iter().chain(self.progress.next_wake_ms()).chain(self.forget_at).min()
     }
 
     /// Updates the record, and then the pods. Returns the record. `stopped` is a recent pod that had no trial.
@@ -74,7 +76,9 @@ impl Workload {
         let pods = std::mem::take(&mut self.pods);
         let stored = objects.read(&self.key).await?;
 
-        self.forget_at = self.forget_at.or(Some(now + FORGET_AFTER_MS)).filter(|_| !pods.iter().any(takes_part));
+        let stage = services.preparer.entries.borrow().iter().rfind(|it| it.key == self.key).map(|it| it.stage.clone());
+        let is_needed = pods.iter().any(takes_part) || (stage.is_some() && self.download.is_none());
+        self.forget_at = self.forget_at.or(Some(now + FORGET_AFTER_MS)).filter(|_| !is_needed);
         if self.forget_at.is_some_and(|due| due <= now) {
             objects.remove(&self.key, stored.as_ref().map_or("", Object::uid)).await?;
             return Ok(Value::Null);
@@ -82,20 +86,36 @@ impl Workload {
 
         let before = stored.as_ref().map_or_else(|| record::new(&self.key), Object::to_value);
         let mut record = before.clone();
-        prepare_record(services, &mut record, &pods, stopped).await?;
+        accept_predecessor(services, &mut record, &pods, stopped).await?;
+        self.reconsider(services, &mut record, now).await?;
+
+        // Without this, a restart between two pods would leave the successor unschedulable.
+        if pods.is_empty()
+            && let Ok(pod) = husk_api::from_json(&record["good"]["pod"])
+        {
+            services.node.peripherals().declare(&pod);
+        }
 
         // A verdict that cannot be stored must be reached again, so it changes the progress only after the write.
         let mut progress = self.progress.clone();
         let subject = progress.subject(&record, &pods).filter(|pod| takes_part(pod) && !waits_for_room(pod, &pods));
         let mut outcome = None;
         if let Some(pod) = subject {
-            outcome = Some(self.evaluate(services, &mut progress, &mut record, pod, now).await?);
+            outcome = Some(Self::evaluate(services, &mut progress, &mut record, pod, now).await?);
         } else {
             progress.pause();
-            self.adoptions.clear();
+            let is_good = |pod: &&Object| {
+                trial::is_restored(pod.meta())
+                    || (!takes_part(pod) && record["good"]["version"] == trial::version(pod.meta()))
+            };
+            if let Some(object) = pods.iter().filter(|pod| is_unfinished(pod) && !pod.is_terminating()).find(is_good) {
+                let pod = object.without_managed_fields();
+                let seen = observation(services, object, &pod, &record);
+                progress.observe_good(&mut record, &pod, &seen, now);
+            }
         }
 
-        if outcome == Some(Outcome::OnTrial) {
+        if matches!(outcome, Some(Outcome::OnTrial | Outcome::Waiting(_))) {
             self.progress = progress.clone();
         }
         if record != before {
@@ -103,20 +123,24 @@ impl Workload {
             objects.storage(&self.key.resource).write(&self.key, expected, record.clone()).await?;
         }
         self.progress = progress;
-        self.update_download(services, &record);
 
         if let (Some(pod), Some(Outcome::Reverted(cause))) = (subject, &outcome) {
-            announce(services, pod, cause).await;
+            evidence::announce(services, pod, cause).await;
         }
         for pod in &pods {
             let is_peer = subject.is_some_and(|subject| trial::version(subject.meta()) == trial::version(pod.meta()));
-            enforce(services, &record, pod, outcome.as_ref().filter(|_| is_peer)).await?;
+            let obstacle = match &stage {
+                Some(Stage::Failed(cause)) if pod.phase() == "Running" && self.download.is_none() => {
+                    Some(cause.as_str())
+                }
+                _ => None,
+            };
+            enforce(services, &record, pod, outcome.as_ref().filter(|_| is_peer), obstacle).await?;
         }
         Ok(record)
     }
 
     async fn evaluate(
-        &mut self,
         services: &Services,
         progress: &mut Progress,
         record: &mut Value,
@@ -125,25 +149,22 @@ impl Workload {
     ) -> Result<Outcome, StorageError> {
         let objects = services.registry.objects();
         let pod = subject.without_managed_fields();
-        let (live, current) = configuration(services, &pod).await?;
+        let (live, current) = configuration(services, &pod, record).await?;
         let is_held = trial::is_held(subject.meta());
-        let current = record::started_with(record, subject.meta()).filter(|_| is_held).unwrap_or(current);
+        let current = record::pin_for(record, subject.meta()).filter(|_| is_held).unwrap_or(current);
 
-        let outcome = match trial::policy(subject.meta()) {
-            Some(policy) => progress.observe(record, &pod, &current, policy, now),
-            None => progress.accept(record, &pod, &current),
-        };
+        let seen = observation(services, subject, &pod, record);
+        let sample = Sample { pod: &pod, seen: &seen, live: &current, mounted: &live.mounted() };
+        let outcome = progress.observe(record, sample, now);
 
-        let adoptions = std::mem::take(&mut self.adoptions);
-        if outcome == Outcome::Committed && !is_held && trial::is_ready(subject.pod_status()) {
-            self.adoptions = live.adopt(objects, &mut progress.kept, &adoptions, now).await?;
-            record["good"]["kept"]["objects"] = progress.kept["objects"].clone();
-
+        if let Outcome::Reverted(_) = outcome {
+            record["failed"]["logs"] = evidence::logs(services, subject);
+        } else if outcome == Outcome::Committed && !is_held && trial::is_ready(subject.pod_status()) {
             // A later pod of the good version means that the rollout was undone.
             let is_undone = text(&pod["metadata"]["creationTimestamp"]) >= text(&record["failed"]["at"]);
             match record.get_mut("failed").filter(|_| is_undone) {
                 // The cluster may still have the failed pods.
-                Some(failed) if subject.is_replica() => record::remove(failed, &["unprepared"]),
+                Some(failed) if subject.is_replica() => record::remove(failed, RETRY_GROUNDS),
                 Some(_) => record::remove(record, &["failed"]),
                 None => {}
             }
@@ -155,32 +176,62 @@ impl Workload {
         }
     }
 
-    /// Continues to fetch the images of a version that has never started, because a slow link does not make it bad.
-    fn update_download(&mut self, services: &Services, record: &Value) {
-        let failed = &record["failed"];
-        let is_wanted = record::is_reverted(record) && failed["unprepared"] == true && failed["retries"].is_null();
-        self.download.take_if(|(failure, _)| !is_wanted || *failure != failed["restoredUid"]);
-
-        if is_wanted && self.download.is_none() {
-            let work: BoxFuture<()> = Box::pin(download(services.clone(), self.key.clone(), failed.clone()));
-            let mut task = JoinSet::new();
-            task.spawn(work);
-            self.download = Some((failed["restoredUid"].clone(), task));
+    /// Gives a failed version another trial if its images have arrived, or its objects have changed.
+    async fn reconsider(&mut self, services: &Services, record: &mut Value, now: u64) -> Result<(), StorageError> {
+        let download = self.download.take();
+        let retry_at = self.retry_at.take();
+        if !record::is_reverted(record) {
+            return Ok(());
         }
+
+        let failed = &record["failed"];
+        if failed["unprepared"] == true && failed["retries"].is_null() {
+            // A slow link does not make a version bad.
+            let start = || services.preparer.start(self.key.clone(), failed["pod"].clone(), None);
+            self.download = Some(download.filter(|it| it.pod == failed["pod"]).unwrap_or_else(start));
+        }
+        let has_images = self.download.as_ref().is_some_and(|download| download.stage() == Stage::Ready);
+
+        // The removal of an object repairs nothing.
+        let ids = Live::read(services.registry.objects(), &failed["pod"], record).await?.ids();
+        let changed =
+            || ids.as_object().into_iter().flatten().filter(|(path, id)| *id != "" && failed["objects"][*path] != **id);
+        let is_changed = changed().next().is_some();
+
+        if is_changed && record::is_failed_edit(record) {
+            record["failed"]["retry"] = true.into();
+        } else if has_images || changed().any(|(path, id)| record["good"]["kept"]["objects"][path] != *id) {
+            record::retry(record);
+        } else if is_changed && husk_api::replica::is_replica(&failed["pod"]) {
+            // The release was rolled back. Under `OnDelete`, its pod stays in the cluster nevertheless.
+            record::remove(&mut record["failed"], RETRY_GROUNDS);
+        } else if is_changed {
+            self.retry_at = retry_at.or(Some(now + ROLLBACK_MS)).filter(|due| now < *due);
+            if self.retry_at.is_none() && !record::retry(record) {
+                record["failed"]["objects"] = ids;
+            }
+        }
+        Ok(())
     }
 }
 
+fn observation(services: &Services, object: &Object, pod: &Value, record: &Value) -> Observation {
+    let uid = node_uid(object);
+    let findings = Vec::from_iter(services.findings.borrow().iter().filter(|it| it.pod == uid).cloned());
+    Observation::new(pod, &findings, record)
+}
+
 /// Returns the configuration with which a pod would start now.
-async fn configuration(services: &Services, pod: &Value) -> Result<(Live, Value), StorageError> {
-    let live = Live::read(services.registry.objects(), pod).await?;
+async fn configuration(services: &Services, pod: &Value, record: &Value) -> Result<(Live, Value), StorageError> {
+    let live = Live::read(services.registry.objects(), pod, record).await?;
     let images = kept::images(&services.images, pod).await;
 
     let current = json!({"objects": live.ids(), "images": images});
     Ok((live, current))
 }
 
-/// Accepts a predecessor that had no trial as the good version, and reconsiders a failure whose inputs have changed.
-async fn prepare_record(
+/// Accepts a predecessor that had no trial as the good version.
+async fn accept_predecessor(
     services: &Services,
     record: &mut Value,
     pods: &[Object],
@@ -192,22 +243,13 @@ async fn prepare_record(
     if record["good"].is_null()
         && let Some(pod) = pods.iter().find(works).or(stopped)
     {
-        let known = record::started_with(record, pod.meta());
+        let known = record::pin_for(record, pod.meta());
         let pod = pod.without_managed_fields();
-        let (live, current) = configuration(services, &pod).await?;
+        let (live, current) = configuration(services, &pod, record).await?;
         let current = known.unwrap_or(current);
 
         live.store(objects, &current).await?;
         record::set_good(record, &pod, &current);
-    }
-
-    if record::is_reverted(record) {
-        let ids = Live::read(objects, &record["failed"]["pod"]).await?.ids();
-        // The removal of an object repairs nothing.
-        let is_new = |(path, id): (&String, &Value)| id != "" && record["failed"]["objects"][path] != *id;
-        if ids.as_object().into_iter().flatten().any(is_new) || has_reverted_in_vain(record, pods) {
-            record::retry(record);
-        }
     }
     Ok(())
 }
@@ -218,23 +260,14 @@ fn waits_for_room(pod: &Object, pods: &[Object]) -> bool {
     is_unfinished(pod) && !is_admitted(pod) && pods.iter().any(|other| is_admitted(other) && is_unfinished(other))
 }
 
-async fn announce(services: &Services, pod: &Object, cause: &str) {
-    let message = format!("Returning to the last good version: {cause}");
-    tracing::warn!(namespace = pod.namespace(), pod = pod.name(), "{message}");
-
-    let pod = pod.to_value();
-    let objects = services.registry.objects();
-    let node = services.node.node_name();
-    // The log has the message.
-    let _ = objects.record_occurrence(Involved::Pod(&pod), node, EventKind::Warning, REVERTED, &message).await;
-}
-
-/// Replaces, pins or annotates one pod as its record demands. `outcome` is that of its version.
+/// Replaces, pins or annotates one pod as its record demands. `outcome` is that of its version, and `obstacle` the
+/// reason why its successor cannot be prepared.
 async fn enforce(
     services: &Services,
     record: &Value,
     pod: &Object,
     outcome: Option<&Outcome>,
+    obstacle: Option<&str>,
 ) -> Result<(), StorageError> {
     let objects = services.registry.objects();
     let is_rejected = trial::is_rejected(record, pod.meta());
@@ -254,15 +287,26 @@ async fn enforce(
         return delete(&services.registry, pod).await;
     }
 
-    let needs_pin = trial::is_held(pod.meta()) && !pod.meta().annotations().contains_key(KEPT);
-    let pin = record::started_with(record, pod.meta()).filter(|_| needs_pin);
-    mark(objects, pod, pin, condition(pod, outcome)).await
+    let is_pinned = trial::is_held(pod.meta()) || (trial::is_restored(pod.meta()) && !is_static);
+    let pin =
+        record::pin_for(record, pod.meta()).filter(|pin| is_pinned && record::pinned(pod.meta()).as_ref() != Some(pin));
+
+    let mut annotations = Vec::from_iter(pin.map(|pin| (KEPT, Some(pin.to_string()))));
+    if !trial::is_restored(pod.meta()) && !is_static && pod.meta().annotations().get(RESTORED) != obstacle {
+        annotations.push((RESTORED, obstacle.map(str::to_owned)));
+    }
+    mark(objects, pod, &annotations, condition(record, pod, outcome, obstacle)).await
 }
 
-/// Returns the condition that a pod should have, if it is known.
-fn condition(pod: &Object, outcome: Option<&Outcome>) -> Option<Value> {
+/// Returns the condition that a pod should have, if it is known. Null stands for none.
+fn condition(record: &Value, pod: &Object, outcome: Option<&Outcome>, obstacle: Option<&str>) -> Option<Value> {
+    let restored = pod.meta().annotations().get(RESTORED).filter(|_| trial::is_restored(pod.meta()));
+    let restored =
+        restored.map(|cause| if record["failed"]["cause"] == cause { trial::cause(record) } else { cause.into() });
     let outcome = outcome.filter(|_| trial::policy(pod.meta()).is_some() && is_unfinished(pod));
-    let (reason, message) = match (pod.meta().annotations().get(RESTORED), outcome) {
+    let present = pod.pod_status().condition(CONDITION);
+
+    let (reason, message) = match (obstacle.or(restored.as_deref()), outcome) {
         (Some(cause), _) => (REVERTED, cause),
         (None, Some(Outcome::Committed)) if trial::is_ready(pod.pod_status()) => {
             return Some(json!({"type": CONDITION, "status": "True"}));
@@ -270,8 +314,9 @@ fn condition(pod: &Object, outcome: Option<&Outcome>) -> Option<Value> {
         (None, Some(Outcome::OnTrial)) => {
             return Some(json!({"type": CONDITION, "status": "False", "reason": "OnTrial"}));
         }
+        (None, Some(Outcome::Waiting(message))) => ("OnTrial", message.as_str()),
         (None, Some(Outcome::Failed(cause))) => ("Failed", cause.as_str()),
-        (None, _) => return None,
+        (None, _) => return present.filter(|it| it.reason() == REVERTED).map(|_| Value::Null),
     };
     Some(json!({"type": CONDITION, "status": "False", "reason": reason, "message": message}))
 }
@@ -279,22 +324,25 @@ fn condition(pod: &Object, outcome: Option<&Outcome>) -> Option<Value> {
 async fn mark(
     objects: &Objects,
     pod: &Object,
-    pin: Option<Value>,
+    annotations: &[(&str, Option<String>)],
     condition: Option<Value>,
 ) -> Result<(), StorageError> {
     let condition =
         condition.filter(|new| pod.pod_status().condition(CONDITION).is_none_or(|old| old.to_value() != *new));
-    if pin.is_none() && condition.is_none() {
+    if annotations.is_empty() && condition.is_none() {
         return Ok(());
     }
 
     let mut change = |stored: &mut Value| {
-        if let Some(pin) = &pin {
-            stored["metadata"]["annotations"][KEPT] = pin.to_string().into();
+        for (key, value) in annotations {
+            match value {
+                Some(value) => stored["metadata"]["annotations"][*key] = value.as_str().into(),
+                None => record::remove(&mut stored["metadata"]["annotations"], &[key]),
+            }
         }
         if let Some(condition) = &condition {
             let others = items(&stored["status"]["conditions"]).iter().filter(|other| other["type"] != CONDITION);
-            let all: Value = others.chain([condition]).cloned().collect();
+            let all: Value = others.chain([condition]).filter(|it| !it.is_null()).cloned().collect();
             stored["status"]["conditions"] = all;
         }
         uid(stored) == pod.uid()
@@ -309,22 +357,5 @@ async fn delete(registry: &Registry, pod: &Object) -> Result<(), StorageError> {
     match registry.delete(ObjectRef::new(&PODS, pod.namespace(), pod.name()), &options).await {
         Err(error) if !matches!(error.code, 404 | 409) => Err(StorageError::Failed(error.message)),
         _ => Ok(()),
-    }
-}
-
-/// Prepares a failed pod until that succeeds, and then requests another trial.
-async fn download(services: Services, key: Key, failed: Value) {
-    let mut backoff = PULL_DELAYS;
-    let mut retry =
-        |record: &mut Value| record["failed"]["restoredUid"] == failed["restoredUid"] && record::retry(record);
-
-    loop {
-        tokio::time::sleep(backoff.next_delay()).await;
-        let Ok(pod) = husk_api::from_json(&failed["pod"]) else { return };
-
-        let prepared = husk_node::internal::prepare(&services.node, pod, services.data_dir.clone()).await;
-        if prepared.is_ok() && services.registry.objects().modify(&key, &mut retry).await.is_ok() {
-            return;
-        }
     }
 }

@@ -7,6 +7,19 @@
 //! | `good` | The `version` to return to, its `pod`, and its configuration as `kept`. See [`KEPT`]. |
 //! | `candidate` | The `version` on trial, the `uid` of its pod, its `kept` configuration and the agent's `starts` |
 //! | `failed` | The `version` that was reverted last, its `pod`, the `uids` of its pods and the `cause` |
+//!
+//! The following fields are optional. A *level* is the number of a container's failing duties, 2^32 if it is unready or
+//! fulfils none, and one more if it does not run.
+//!
+//! | Field | Contents |
+//! |---|---|
+//! | `good.reports` | The levels that its guests reported at the commit |
+//! | `good.started` | Its configuration before the edits with which it has not started yet |
+//! | `candidate.before` | The levels of the good version just before the change |
+//! | `failed.levels`, `failed.logs` | The levels that failed the trial, and the end of each container's log |
+//! | `failed.waiting`, `failed.blamed` | Whether the good version fails too, or has worked since the revert |
+//! | `failed.repeat`, `failed.repeated` | Whether the trial is to be repeated although it is blamed, or has been |
+//! | `failed.retries`, `failed.turns` | The number of further trials in place of a working, and of a failing, version |
 
 use std::time::Duration;
 
@@ -14,7 +27,7 @@ use husk_core::reasons;
 use serde_json::Value;
 
 use crate::duration::parse_signed;
-use crate::replica::{CONFIG_SOURCE, HELD, has_replica_mark};
+use crate::replica::{CONFIG_SOURCE, HAND_OVER, HELD, has_replica_mark};
 use crate::untyped::items;
 use crate::view;
 
@@ -34,6 +47,10 @@ pub const KEPT: &str = "husk.dev/kept";
 pub const CONDITION: &str = "husk.dev/Committed";
 /// The reason of that condition, and of the cluster's pod, after a return to the last good version.
 pub const REVERTED: &str = "Reverted";
+/// The start of that condition's message while a version is not blamed, because its predecessor fails too.
+pub const WAITING: &str = "waiting: ";
+/// The file in the data directory with a line for each pod that runs in place of a bundle's version.
+pub const REVERTED_BUNDLES: &str = "reverted-bundles";
 /// The annotation in which a Node lists its held and restored pods, in JSON.
 pub const HELD_PODS: &str = "husk.dev/held-pods";
 /// The annotation with the digest of a static pod's manifest.
@@ -57,6 +74,26 @@ pub struct Policy {
     pub settle: Duration,
     /// The time within which it must become ready.
     pub deadline: Duration,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self { settle: DEFAULT_SETTLE, deadline: DEFAULT_DEADLINE }
+    }
+}
+
+/// Returns whether a pod keeps running until its successor is prepared. The new template decides if the pod does not.
+pub fn has_hand_over(old: view::ObjectMeta<'_>, new: view::ObjectMeta<'_>) -> bool {
+    let setting = |meta: view::ObjectMeta<'_>| {
+        meta.annotations().get(HAND_OVER).map(|value| !is_off(value)).or(policy(meta).map(|_| true))
+    };
+    setting(old).or(setting(new)).unwrap_or(false)
+}
+
+/// Returns the message about the failed version of a record.
+pub fn cause(record: &Value) -> String {
+    let prefix = if record["failed"]["waiting"] == true { WAITING } else { "" };
+    format!("{prefix}{}", record["failed"]["cause"].as_str().unwrap_or_default())
 }
 
 /// Returns the terms for a pod or a template. A mistyped value counts as the default, which is safer than

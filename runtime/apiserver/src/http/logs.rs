@@ -1,5 +1,6 @@
 //! The `log` subresource.
 
+pub(crate) mod reverted;
 mod websocket;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -81,7 +82,12 @@ pub(crate) async fn serve(
     query: &Query,
     request: &mut Request<Incoming>,
 ) -> Result<Response, ApiError> {
-    let pod = container::pod(api, location).await?;
+    let pod = match container::pod(api, location).await {
+        Err(error) if error.code == 404 => {
+            reverted::pod(api, location.namespace(), location.name.as_deref().unwrap_or_default()).await.ok_or(error)?
+        }
+        found => found?,
+    };
     let name = container::resolve_name(&pod, query.get("container"))?;
     start(api, Target { pod: &pod, container: &name }, query, request).await
 }
@@ -95,10 +101,17 @@ pub(crate) async fn start(
 ) -> Result<Response, ApiError> {
     let options = LogOptions::from_query(query)?;
     let previous = query.flag("previous");
-    container::check_has_log(target.pod, target.container, previous)?;
+    let saved = reverted::log(api, target, previous).await;
+    if saved.is_none() {
+        container::check_has_log(target.pod, target.container, previous)?;
+    }
+
     let handshake = upgrade::is_websocket(request).then(|| Handshake::websocket(request, &websocket::PROTOCOLS));
     let handshake = handshake.transpose()?;
-    let source = api.backend().logs(target, previous, query.flag("follow")).await?;
+    let source = match saved {
+        Some(saved) => saved,
+        None => api.backend().logs(target, previous, query.flag("follow")).await?,
+    };
     let (chunks, receiver) = mpsc::channel(QUEUE_LENGTH);
     api.spawn(Box::pin(async move {
         // An error means only that the client disconnected or the byte limit was reached.

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use husk_api::internal::trial::REVERTED_BUNDLES;
 use husk_images::bundle::{TakenBundle, installed, installed_versions, remove, take};
 use jiff::Timestamp;
 
@@ -73,6 +74,9 @@ impl Ls {
             [bundle.name, bundle.digest.hex()[..12].to_owned(), bundle.images.to_string(), key, imported_at, version]
         }));
         out(crate::cells::columns(&rows));
+
+        let reverted = std::fs::read_to_string(data_dir.join(REVERTED_BUNDLES)).unwrap_or_default();
+        reverted.lines().for_each(|line| err(format_args!("{}: {line}", style::yellow("warning"))));
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -77,7 +77,15 @@ impl Rollout<'_> {
                 Some(new) => self.scale(new, self.replicas),
                 None => self.create_set(self.replicas),
             }
+        } else if self.new.is_none() && self.old_sets().any(|set| self.is_handing_over(set)) {
+            // The old pods stay for as long as the new version cannot start, and `rollout undo` needs its revision.
+            self.create_set(0);
         }
+    }
+
+    fn is_handing_over(&self, set: &Set<'_>) -> bool {
+        let old = husk_api::internal::view::meta(&set.object["spec"]["template"]);
+        set.counts.active > 0 && husk_api::internal::trial::has_hand_over(old, self.spec.template().meta())
     }
 
     fn active_indexes(&self) -> Vec<usize> {

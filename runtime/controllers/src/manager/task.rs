@@ -27,6 +27,12 @@ pub struct Failure {
 }
 
 impl Task {
+    /// Returns whether the step is one of the garbage collector.
+    #[doc(hidden)]
+    pub fn is_collection(&self) -> bool {
+        self.item.0 == Role::Collect
+    }
+
     /// Returns the event that reports a write, given the written object or the failure.
     pub fn event(&self, write: &Write, result: Result<&Value, &Failure>) -> Option<Event> {
         self.event_for_name(write, result.map(json::name))

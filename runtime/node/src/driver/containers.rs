@@ -23,10 +23,11 @@ use tokio::task::AbortHandle;
 use super::{Driver, Slot, TaskResult};
 use crate::container::instance::{self, MessagePolicy};
 use crate::container::toolbox::Toolbox;
+use crate::findings::FindingKind;
 use crate::pod::directory::pod_dir;
 use crate::pod::start::{self, Prepared};
 use crate::pod::target_view::TargetView;
-use crate::pod::{LocalPod, hung};
+use crate::pod::{LocalPod, hung, module_pin};
 use crate::probes::{self, Target};
 use crate::{hooks, shares};
 
@@ -68,7 +69,7 @@ impl Driver {
             PullPolicy::Always if self.deps.prepared.contains(&instance.pod) => PullPolicy::IfNotPresent,
             policy => policy,
         };
-        let pin = local.module_pin(&image);
+        let pin = module_pin(&local.pod.metadata, &image);
         let pull_context = self.pull_context(&instance, &image, local);
         let programs = local.container(&instance.container).map(exec_programs).unwrap_or_default();
         let (key, toolbox) = (instance.clone(), self.toolbox());
@@ -300,6 +301,10 @@ impl Driver {
         let checkpoint = Box::pin(self.checkpoint_before_start(&instance));
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
         let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
+        let findings = self.findings.clone();
+        findings.reset(&instance, definition.and_then(|it| it.liveness_probe.as_ref()).map(|_| FindingKind::Unprobed));
+
+        let log = self.logs.output(&instance.pod, &instance.container).unwrap_or_default().log;
         let sender = self.result_sender.clone();
         husk_engine::task::spawn(async move {
             tokio::select! {
@@ -310,7 +315,10 @@ impl Driver {
                 let event = Input::Remark { instance: instance.clone(), reason: reason.into(), message };
                 let _ = sender.send(TaskResult::Input(event));
             };
-            let outcome = instance::wait_with_warnings(&container, report).await;
+            let outcome = tokio::select! {
+                outcome = instance::wait_with_warnings(&container, report) => outcome,
+                never = findings.follow_reports(&instance, &log, container.first_line()) => match never {},
+            };
             let message = instance::exit_message(&container, outcome, policy);
             let _ = sender.send(TaskResult::Input(Input::Exited { instance, outcome, message }));
         });

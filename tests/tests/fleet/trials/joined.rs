@@ -157,3 +157,16 @@ fn pod_that_the_cluster_has_lost_is_held() {
     apply(&plant, &[next]);
     ends(&mut device.world, "app", &old);
 }
+
+#[test]
+fn edits_and_outages_are_judged_by_the_guests_work() {
+    let Some((plant, mut device)) = start() else { return };
+    super::play_edits_and_outages(
+        &mut device.world,
+        &|_, object| apply(&plant, std::slice::from_ref(object)),
+        &|_, pod| {
+            reported(&plant, "app", "2", |pod| state(pod) == "Reverted" && pod.to_string().contains("waiting: "));
+            plant.fleet.kubectl().ok(&["logs", pod])
+        },
+    );
+}

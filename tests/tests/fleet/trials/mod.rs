@@ -128,3 +128,84 @@ fn ends(world: &mut World, name: &str, pod: &Value) {
         local_pods(world, name).iter().all(is_other).then_some(())
     });
 }
+
+/// Returns a ConfigMap with the unit of a meter.
+fn map(unit: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "map"}, "data": {"unit": unit}})
+}
+
+/// Returns a guest that is always ready, and works while its map has the unit in the file `site/unit`.
+fn poller(site: &Path, release: &str) -> Value {
+    let script = r#"while :; do
+        if [ "$(cat /map/unit)" = "$(cat /site/unit)" ]; then echo "husk.dev/working: 1/1"
+        else echo "husk.dev/working: 0/1 unit $(cat /map/unit) is silent"; fi
+        sleep 1
+    done"#;
+    let changes = json!({
+        "volumes": [{"name": "map", "configMap": {"name": "map"}}, {"name": "site", "hostPath": {"path": site}}],
+        "container": {
+            "image": "busybox", "command": ["sh", "-c", script],
+            "volumeMounts": [{"name": "map", "mountPath": "/map"}, {"name": "site", "mountPath": "/site"}],
+        },
+    });
+
+    let mut set = workload("DaemonSet", "app", release, &changes);
+    let annotations = &mut set["spec"]["template"]["metadata"]["annotations"];
+    annotations["husk.dev/trial"] = "8s".into();
+    annotations["husk.dev/trial-deadline"] = "15s".into();
+    set
+}
+
+/// Waits until a release has a condition with this reason, whose message starts with `waiting`.
+fn waits(world: &mut World, release: &str, reason: &str) {
+    world.until(&format!("release {release} to wait in the state {reason}"), |world| {
+        local_pods(world, "app").into_iter().find(|pod| {
+            let is_waiting = pod["status"]["conditions"].to_string().contains("waiting: container app reports 0/1");
+            is_waiting && pod["metadata"]["annotations"]["release"] == release && state(pod) == reason
+        })
+    });
+}
+
+/// Takes a node through a good and a wrong edit, and through a release during an outage. `logs` reads a pod's log.
+fn play_edits_and_outages(world: &mut World, apply: &dyn Fn(&World, &Value), logs: &dyn Fn(&World, &str) -> String) {
+    let site = world.path("site");
+    fs::create_dir(&site).expect("created");
+    let set_meter = |unit: &str| fs::write(site.join("unit"), unit).expect("written");
+    let name = |pod: &Value| pod["metadata"]["name"].as_str().expect("a name").to_owned();
+
+    set_meter("1");
+    apply(world, &map("1"));
+    apply(world, &poller(&site, "1"));
+    let first = runs(world, "app", "1", "True");
+
+    apply(world, &map("2"));
+    runs(world, "app", "1", "OnTrial");
+    set_meter("2");
+    assert_eq!(runs(world, "app", "1", "True")["metadata"]["uid"], first["metadata"]["uid"]);
+
+    apply(world, &map("3"));
+    let restored = name(&runs(world, "app", "1", "Reverted"));
+    world.until("the committed edit", |world| world.container_log(&restored, "app").filter(|log| log.contains("1/1")));
+    assert!(world.husk_stdout(&["logs", "-p", &restored]).contains("husk.dev/working: 0/1 unit 3"));
+    assert!(world.husk_stdout(&["get", "pods"]).contains("Reverted"));
+
+    apply(world, &map("2"));
+    runs(world, "app", "1", "True");
+
+    // The outage begins during the trial.
+    apply(world, &poller(&site, "2"));
+    let failed = name(&runs(world, "app", "2", "OnTrial"));
+    set_meter("off");
+    waits(world, "1", "Reverted");
+    assert!(logs(world, &failed).contains("husk.dev/working: 0/1 unit 2"));
+    set_meter("2");
+    let second = name(&runs(world, "app", "2", "True"));
+
+    // It begins before the trial.
+    set_meter("off");
+    world.until("the outage", |world| world.container_log(&second, "app").filter(|log| log.matches("0/1").count() > 2));
+    apply(world, &poller(&site, "3"));
+    waits(world, "3", "OnTrial");
+    set_meter("2");
+    runs(world, "app", "3", "True");
+}

@@ -107,6 +107,85 @@ fn first_trial_reverts_and_a_late_secret_repeats_it() {
     runs(&mut world, "app", "2", "True");
 }
 
+#[test]
+fn edits_and_outages_are_judged_by_the_guests_work() {
+    super::play_edits_and_outages(&mut start(), &apply, &|world, pod| world.husk_stdout(&["logs", pod]));
+}
+
+#[test]
+fn old_pod_runs_until_its_successor_is_prepared() {
+    const KINDS: [(&str, &str); 4] = [("DaemonSet", "a"), ("Deployment", "b"), ("StatefulSet", "c"), ("Pod", "d")];
+    let mut world = start();
+    let release = |world: &World, release: &str, changes: &Value| {
+        let mut all = KINDS.map(|(kind, name)| workload(kind, name, release, changes));
+        all[1]["spec"]["strategy"] = json!({"type": "Recreate"});
+        all[..3].iter().for_each(|object| apply(world, object));
+
+        let mut pod = all[3]["spec"]["template"].take();
+        pod["apiVersion"] = "v1".into();
+        pod["kind"] = "Pod".into();
+        pod["metadata"]["name"] = "d".into();
+        fs::write(world.path("manifests/d.json"), pod.to_string()).expect("written");
+    };
+    let uids = |world: &mut World, release: &str, state: &str| {
+        KINDS.map(|(_, name)| runs(world, name, release, state)["metadata"]["uid"].take())
+    };
+
+    release(&world, "1", &json!({}));
+    let first = uids(&mut world, "1", "True");
+    release(&world, "2", &reading("pass", "pause"));
+    assert_eq!(uids(&mut world, "1", "Reverted"), first);
+
+    // `rollout undo` needs both revisions.
+    let sets = world.get("/apis/apps/v1/replicasets").expect("a response").ok();
+    assert_eq!(sets["items"].as_array().map(Vec::len), Some(2));
+    release(&world, "1", &json!({}));
+    assert_eq!(uids(&mut world, "1", "True"), first);
+
+    release(&world, "3", &reading("pass", "pause"));
+    uids(&mut world, "1", "Reverted");
+    cut_power(&mut world);
+    assert_eq!(uids(&mut world, "1", "Reverted")[..3], first[..3]);
+    apply(&world, &secret("pass"));
+    uids(&mut world, "3", "True");
+
+    // A workload that is scaled down has no successor to wait for.
+    for (kind, name) in &KINDS[..3] {
+        let pod = runs(&mut world, name, "3", "True");
+        let mut none = workload(kind, name, "4", &reading("typo", "pause"));
+        match *kind {
+            "DaemonSet" => none["spec"]["template"]["spec"]["nodeSelector"] = json!({"site": "other"}),
+            _ => none["spec"]["replicas"] = 0.into(),
+        }
+        apply(&world, &none);
+        ends(&mut world, name, &pod);
+    }
+}
+
+#[test]
+fn rollback_does_not_start_the_rejected_version() {
+    let mut world = start();
+    apply(&world, &secret("pass"));
+    apply(&world, &workload("Deployment", "app", "1", &reading("pass", "pause")));
+    runs(&mut world, "app", "1", "True");
+
+    world.send("PUT", &format!("{SECRETS}/broker"), &secret("password")).ok();
+    let mut bad = workload("Deployment", "app", "2", &reading("password", "trap"));
+    bad["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}});
+    apply(&world, &bad);
+    let restored = runs(&mut world, "app", "1", "Reverted");
+
+    // The trial of another workload shows that the node has seen the Secret.
+    world.send("PUT", &format!("{SECRETS}/broker"), &secret("pass")).ok();
+    apply(&world, &workload("DaemonSet", "other", "1", &json!({})));
+    runs(&mut world, "other", "1", "OnTrial");
+    assert_eq!(runs(&mut world, "app", "1", "Reverted")["metadata"]["uid"], restored["metadata"]["uid"]);
+
+    // Helm waits for the ready pods of the newest set.
+    let sets = world.get("/apis/apps/v1/replicasets").expect("a response").ok();
+    assert!(sets["items"].as_array().expect("a list").iter().all(|set| set["status"]["readyReplicas"] != 1), "{sets}");
+}
+
 /// Imports a bundle with a Secret, a static pod and a DaemonSet. Each release has its own key, and the same tag.
 fn import(world: &World, release: &str, module: &str) {
     let changes = reading(release, "registry.invalid/app:1");
@@ -144,6 +223,11 @@ fn bundle_returns_to_its_image_after_garbage_collection() {
         world.start();
         assert_eq!(NAMES.map(|name| image(&runs(&mut world, name, "1", "Reverted"))), good.each_ref().map(image));
     }
+
+    world.until("the warnings of `bundle ls`", |world| {
+        let output = command().args(["bundle", "ls", "--data-dir"]).arg(&world.data).output().ok()?;
+        (String::from_utf8_lossy(&output.stderr).matches("is reverted").count() == NAMES.len()).then_some(())
+    });
 
     import(&world, "3", &sleeper("3"));
     let last = NAMES.map(|name| runs(&mut world, name, "3", "True"));

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use husk_api::Gates;
+use husk_api::internal::{trial, view};
 use husk_api::k8s::Pod;
 use husk_api::static_pod::{BUNDLE_PREFIX, Identity, StaticPod};
 use husk_core::io::PodUid;
@@ -40,7 +41,7 @@ use self::spares::Spares;
 use crate::node::LocalNode;
 use crate::sources::dir_watcher::DirWatcher;
 use crate::sources::objects::Publisher;
-use crate::trials::Substitutes;
+use crate::trials::{Preparation, Preparer, Stage, Substitutes, record_key};
 
 pub use self::problem::ManifestProblem;
 pub use self::scan::check_pod_file;
@@ -119,7 +120,9 @@ impl StaticPods {
     /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
     /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
     pub fn restore(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
-        Self::restore_with(config, node, pods, leftovers, None, None, watch::Sender::default().subscribe())
+        let preparer = Preparer::for_kubelet(&node, PathBuf::new(), watch::Sender::default().subscribe());
+        let substitutes = Substitutes { pods: watch::Sender::default().subscribe(), preparer };
+        Self::restore_with(config, node, pods, leftovers, None, None, substitutes)
     }
 
     /// Like `restore`. If there is a publisher for `objects`, the files may also define objects of other kinds.
@@ -149,6 +152,7 @@ impl StaticPods {
             objects,
             dirs: Some(dirs),
             substitutes,
+            successors: Vec::new(),
             running,
             has_scanned: false,
             terminating: HashSet::new(),
@@ -190,6 +194,8 @@ struct StaticPodReconciler {
     /// Receives the objects other than Pods.
     objects: Option<Publisher>,
     substitutes: Substitutes,
+    /// The preparations for which changed pods keep running.
+    successors: Vec<Preparation>,
     /// The scan state. It is `None` while a scan is running.
     dirs: Option<ManifestDirs>,
     running: BTreeMap<Identity, StaticPod>,
@@ -204,6 +210,7 @@ struct StaticPodReconciler {
 impl StaticPodReconciler {
     async fn run(mut self) {
         let mut updates = self.node.watch();
+        let mut preparations = self.substitutes.preparer.entries.subscribe();
         // Scan immediately, because there is no notification after a restart. Files that are still being written are
         // debounced as usual.
         let mut next_scan = self.scan().await;
@@ -214,7 +221,8 @@ impl StaticPodReconciler {
                     next_scan = self.scan().await;
                 }
                 () = idle(sleep_until(next_scan)) => next_scan = self.scan().await,
-                Ok(()) = self.substitutes.changed() => self.reconcile(),
+                Ok(()) = self.substitutes.pods.changed() => self.reconcile(),
+                Ok(()) = preparations.changed(), if !self.successors.is_empty() => self.reconcile(),
                 update = updates.recv() => match update {
                     Ok(NodeUpdate::Forgotten { pod, .. }) => self.handle_forgotten(&pod),
                     Ok(_) => {}
@@ -296,12 +304,21 @@ impl StaticPodReconciler {
     /// Reconciles the running pods with the manifests.
     fn reconcile(&mut self) {
         let Some(dirs) = self.dirs.as_ref().filter(|_| self.has_scanned) else { return };
-        let substitutes = self.substitutes.borrow().clone();
+        let substitutes = self.substitutes.pods.borrow().clone();
+        let mut successors = std::mem::take(&mut self.successors);
         let mut wanted = Cow::Borrowed(dirs.desired_pods());
         for (identity, pod) in dirs.desired_pods() {
             let restored = substitutes.get(&pod.content).and_then(|restored| husk_api::from_json(restored).ok());
             if let Some(restored) = restored.and_then(StaticPod::from_mirror) {
                 wanted.to_mut().insert(identity.clone(), restored.moved(pod));
+            } else if let Some(old) = self.running.get(identity)
+                && old.content != pod.content
+                && substitutes.get(&old.content).is_none()
+                && let Some(successor) = self.prepare(old, pod, dirs.base_of(pod), &mut successors)
+                && successor.stage() != Stage::Ready
+            {
+                self.successors.push(successor);
+                wanted.to_mut().insert(identity.clone(), old.clone());
             }
         }
 
@@ -329,6 +346,26 @@ impl StaticPodReconciler {
                 self.running.insert(identity.clone(), pod);
             }
         }
+    }
+
+    /// Returns the preparation of a pod's successor, if it needs one. It is taken from `known`, or else started.
+    fn prepare(
+        &self,
+        old: &StaticPod,
+        new: &StaticPod,
+        base: PathBuf,
+        known: &mut Vec<Preparation>,
+    ) -> Option<Preparation> {
+        let old = serde_json::to_value(&old.pod).ok()?;
+        let old = view::Pod::new(&old);
+        let new = serde_json::to_value(&new.pod).ok()?;
+        let key = record_key(old.meta(), old.spec()).filter(|_| trial::has_hand_over(old.meta(), view::meta(&new)))?;
+
+        let is_same = |it: &Preparation| trial::version(view::meta(&it.pod)) == trial::version(view::meta(&new));
+        Some(match known.iter().position(is_same) {
+            Some(position) => known.swap_remove(position),
+            None => self.substitutes.preparer.start(key, new, Some(base)),
+        })
     }
 
     /// Handles the complete removal of a pod. It can then be created again, even if something else requested its

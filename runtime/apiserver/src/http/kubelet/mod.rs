@@ -76,7 +76,10 @@ impl Kubelet<'_> {
         }
         match (root, rest.as_slice()) {
             ("containerLogs", [namespace, name, container]) => {
-                let pod = self.pod(namespace, name, None).await?;
+                let pod = match self.pod(namespace, name, None).await? {
+                    None => logs::reverted::pod(api, namespace, name).await.filter(|pod| self.access.is_visible(pod)),
+                    found => found,
+                };
                 let pod = pod.ok_or_else(|| not_found(format!("pod {name:?} does not exist")))?;
                 if !container::exists(&pod, container) {
                     return Err(not_found(format!("container {container:?} not found in pod {name:?}")));

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::Error;
 use crate::context::{Context, store_error};
-use crate::json::{items, text};
+use crate::json::items;
 use crate::report::status::Refusal;
 
 pub(in crate::replica) fn scope() -> Scope {
@@ -38,7 +38,7 @@ pub(super) fn is_on_trial(record: &Value, replica: &Value) -> bool {
 /// Returns the status of a pod that has failed its trial. It stays pending, because its controller would replace a
 /// failed pod at once.
 pub(super) fn reverted_status(record: &Value, remote: &Value) -> Value {
-    let cause = text(&record["failed"]["cause"]);
+    let cause = trial::cause(record);
     let message = format!("{cause}; the node has returned to the last good version");
     let mut status = Refusal::pending(REVERTED, message).status(&remote["status"]);
 

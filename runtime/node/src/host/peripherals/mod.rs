@@ -185,7 +185,8 @@ impl Peripherals {
 
     /// Keeps the optional peripherals of a pod allocatable. That outlasts the pod, so that a cluster's scheduler, which
     /// ignores the annotation, can place its successor.
-    pub(crate) fn declare(&self, pod: &Pod) {
+    #[doc(hidden)]
+    pub fn declare(&self, pod: &Pod) {
         let Some(spec) = pod.spec.as_ref().filter(|_| are_optional(pod) == Ok(true)) else { return };
 
         for name in spec.init_containers.iter().flatten().chain(&spec.containers).flat_map(claims) {

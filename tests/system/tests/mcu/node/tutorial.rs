@@ -53,6 +53,17 @@ fn own_sensor() {
     // The board's sensor cools from 20 degrees, and the program's own simulation reports more.
     assert!(reading["celsius"].as_f64().is_some_and(|celsius| celsius <= 20.0), "{reading}");
 
+    // An unsigned image leaves the working pod in place.
+    tutorial.execute(
+        "before=$(kubectl --context chip get pods -o name)
+         husk image import target/wasm32v1-none/release/sensor.wasm --name sensor:2
+         kubectl --context chip set image deployment/sensor sensor=sensor:2
+         until kubectl --context chip get events | grep PreparationFailed; do sleep 1; done
+         kubectl --context chip rollout undo deployment/sensor
+         kubectl --context chip rollout status deployment/sensor
+         test $before = $(kubectl --context chip get pods -o name)",
+    );
+
     tutorial.finish();
 }
 

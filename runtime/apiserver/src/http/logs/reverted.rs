@@ -1,0 +1,38 @@
+//! Serves the end of the log of a pod that has failed its trial. The pod is gone, and its workload's record has the log.
+
+use husk_api::internal::json::{name, text, uid};
+use husk_api::internal::trial::{self, RECORDS};
+use husk_api::internal::view;
+use serde_json::Value;
+
+use crate::backend::{LogLine, LogSource, Target};
+use crate::http::api::Api;
+use crate::storage::{Key, Scope, Shared};
+
+/// Returns the reverted pod with this name. It has no status.
+pub(crate) async fn pod(api: &Api, namespace: &str, wanted: &str) -> Option<Shared> {
+    let records = api.objects().read_all(&Scope { resource: RECORDS.into(), namespace: Some(namespace.into()) }).await;
+    let mut pods = records.ok()?.into_iter().map(|record| record.field("failed").get("pod").to_value());
+    pods.find(|pod| name(pod) == wanted).map(Shared::new)
+}
+
+/// Returns the log of such a pod. It is also the previous log of the pod that works in its place, and may have its name.
+pub(super) async fn log(api: &Api, target: Target<'_>, previous: bool) -> Option<LogSource> {
+    let pod = view::Pod::new(target.pod);
+    let is_stand_in = previous && trial::is_restored(pod.meta()) && trial::is_ready(pod.status());
+    if !is_stand_in && !target.pod["status"].is_null() {
+        return None;
+    }
+
+    let key = Key::new(RECORDS, pod.meta().namespace(), &trial::record_name(pod.meta(), pod.spec())?);
+    let failed: Value = api.objects().read(&key).await.ok()??.field("failed").to_value();
+    let log =
+        failed["logs"][target.container].as_str().filter(|_| is_stand_in || uid(&failed["pod"]) == uid(target.pod))?;
+
+    let note =
+        format!("husk: this is the log of the reverted pod {}: {}", name(&failed["pod"]), text(&failed["cause"]));
+    let time = text(&failed["at"]).parse().unwrap_or_default();
+    let lines =
+        log.lines().chain([note.as_str()]).map(|line| LogLine { time, text: line.to_owned().into(), partial: false });
+    Some(LogSource { lines: lines.collect(), more: None })
+}

@@ -1,0 +1,108 @@
+//! The facts about pods that a trial needs, and for which a pod's status has no field.
+
+use std::time::Duration;
+
+use husk_core::Input;
+use husk_core::io::{InstanceRef, PodUid, ProbeOutcome};
+use husk_core::spec::ProbeKind;
+use husk_engine::Log;
+use husk_engine::internal::WorkReport;
+use tokio::sync::watch;
+
+/// Minimum interval at which the reports of one guest are published.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A fact about a pod, or about the latest instance of one of its containers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// The pod's UID.
+    pub pod: PodUid,
+    /// The container's name, which is empty for the sandbox.
+    pub container: String,
+    /// The fact.
+    pub kind: FindingKind,
+}
+
+/// The content of a [`Finding`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FindingKind {
+    /// The latest setup of the volumes or the ports has failed with this message.
+    SandboxFailed(String),
+    /// The liveness probe has no result yet.
+    Unprobed,
+    /// The latest run of this probe has failed, which may be less than its threshold.
+    ProbeFailed(ProbeKind),
+    /// The guest's latest report.
+    Report(WorkReport),
+}
+
+/// The findings about all pods. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Findings(pub(crate) watch::Sender<Vec<Finding>>);
+
+impl Findings {
+    /// Notes the result of a setup or a probe.
+    pub(crate) fn observe(&self, input: &Input) {
+        match input {
+            Input::SandboxReady { pod, .. } => self.replace(pod, "", &|_| true, None),
+            Input::SandboxFailed { pod, message, .. } => {
+                self.replace(pod, "", &|_| true, Some(FindingKind::SandboxFailed(message.clone())));
+            }
+            Input::ProbeResult { instance, kind, result, .. } => {
+                let failure = FindingKind::ProbeFailed(*kind);
+                let is_old = |old: &FindingKind| {
+                    *old == failure || (*old == FindingKind::Unprobed && *kind == ProbeKind::Liveness)
+                };
+
+                let has_failed = !matches!(result, ProbeOutcome::Success | ProbeOutcome::Warning);
+                self.replace(&instance.pod, &instance.container, &is_old, has_failed.then(|| failure.clone()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Replaces the findings about a container's previous instance.
+    pub(crate) fn reset(&self, instance: &InstanceRef, first: Option<FindingKind>) {
+        self.replace(&instance.pod, &instance.container, &|_| true, first);
+    }
+
+    /// Publishes the reports that an instance logs from the line `first` on. Never returns.
+    pub(crate) async fn follow_reports(
+        &self,
+        instance: &InstanceRef,
+        log: &Log,
+        first: u64,
+    ) -> std::convert::Infallible {
+        loop {
+            let report = FindingKind::Report(log.next_work_report(first).await);
+            self.replace(
+                &instance.pod,
+                &instance.container,
+                &|old| matches!(old, FindingKind::Report(_)),
+                Some(report),
+            );
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    /// Removes the findings about a pod that is gone.
+    pub(crate) fn forget(&self, pod: &PodUid) {
+        self.0.send_if_modified(|all| {
+            all.retain(|finding| finding.pod != *pod);
+            false
+        });
+    }
+
+    fn replace(&self, pod: &PodUid, container: &str, is_old: &dyn Fn(&FindingKind) -> bool, new: Option<FindingKind>) {
+        let is_old = |it: &Finding| it.pod == *pod && it.container == container && is_old(&it.kind);
+        self.0.send_if_modified(|all| {
+            if all.iter().filter(|it| is_old(it)).map(|it| &it.kind).eq(&new) {
+                return false;
+            }
+
+            all.retain(|it| !is_old(it));
+            all.extend(new.map(|kind| Finding { pod: pod.clone(), container: container.into(), kind }));
+            true
+        });
+    }
+}
