@@ -116,7 +116,10 @@ impl Board {
                     None => write(&output, &file)?,
                 }
                 out(format_args!("{}: {step}", output.display()));
-                id.iter().for_each(|id| out(format_args!("it holds the secret of one device, whose id is {id}")));
+                if let Some(id) = id {
+                    out(format_args!("to change this board's pins later, add --identity {}", output.display()));
+                    out(format_args!("it holds the secret of one device, whose id is {id}"));
+                }
             }
             BoardCommand::Sign(sign) => sign.run()?,
             BoardCommand::Firmware(firmware) => firmware.run()?,

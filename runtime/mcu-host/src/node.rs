@@ -24,9 +24,11 @@ pub struct Provision<'a> {
     pub gateway_key: [u8; 32],
     /// See [`Identity::gateway_address`].
     pub gateway_address: Option<([u8; 4], u16)>,
+    /// An earlier flash image of the same device, whose ID and secret are kept.
+    pub earlier: Option<&'a [u8]>,
 }
 
-/// Returns a flash image with a new identity, and the ID of that.
+/// Returns a flash image with an identity, and the ID of that.
 pub fn node_image(provision: &Provision<'_>) -> Result<(Vec<u8>, [u8; 16])> {
     let Provision { board, firmware, key, gateway_key, gateway_address, .. } = *provision;
     ensure!(node::has_room(board), "{} has too little flash to take pods from a gateway: use a bundle", board.name);
@@ -40,7 +42,12 @@ pub fn node_image(provision: &Provision<'_>) -> Result<(Vec<u8>, [u8; 16])> {
     ensure!(firmware.len() <= Identity::range(board).start, "the firmware is too big for the board");
     let mut flash = assemble(board, firmware, key, bundle.unwrap_or_default())?;
 
-    let secret = husk_images::internal::key_seed(&PrivateKey::generate()?);
+    let secret = match provision.earlier.map(|flash| flash.get(Identity::range(board)).and_then(Identity::read)) {
+        Some(earlier) => {
+            earlier.context("--identity: the file is not an image for this type of board with an identity")?.secret
+        }
+        None => husk_images::internal::key_seed(&PrivateKey::generate()?),
+    };
     let identity = Identity { id: channel::device_id(&secret), secret, gateway_key, gateway_address };
     flash[Identity::range(board)].copy_from_slice(&identity.to_bytes());
     flash.resize(node::flash_size(board), 0xff);

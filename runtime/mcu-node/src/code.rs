@@ -149,7 +149,14 @@ pub fn name_functions(message: &str, binary: &[u8]) -> String {
                 Some(name) => text += name,
             }
         }
-        Some(text + ")")
+        let may_be_stack = text.contains("out of bounds memory access");
+        Some(
+            text + if may_be_stack {
+                "): a wrong pointer, or a stack overflow that a larger -z stack-size prevents"
+            } else {
+                ")"
+            },
+        )
     };
     named().unwrap_or_else(|| message.to_owned())
 }

@@ -4,6 +4,7 @@
 mod bundle_pods;
 mod clock;
 mod document;
+mod hand_over;
 mod identity;
 mod line;
 mod listener;

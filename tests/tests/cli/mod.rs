@@ -2,6 +2,7 @@
 //! `kubectl`.
 
 pub(crate) mod agent;
+mod board_images;
 mod build_script;
 mod builtin;
 mod bundles;

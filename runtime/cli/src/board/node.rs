@@ -20,9 +20,12 @@ use crate::out::out;
 #[derive(Args)]
 #[command(next_help_heading = "Node")]
 pub(super) struct Provisioning {
-    /// Public key of the gateway that may add and remove pods; it gives the image an identity, so flash it only once
+    /// Public key of the gateway that may add and remove pods; it gives the image an identity, so flash it to only one board
     #[arg(long, value_name = "FILE")]
     gateway_key: Option<PathBuf>,
+    /// Earlier image of the same board, whose identity is kept, so that its gateway accepts it (default: a new identity)
+    #[arg(long, value_name = "FILE", requires = "gateway_key")]
+    identity: Option<PathBuf>,
     /// Type of board, if there is no bundle
     #[arg(long, value_name = "NAME", value_parser = parse_board, requires = "gateway_key")]
     board: Option<&'static Board>,
@@ -50,7 +53,9 @@ impl Provisioning {
             return Ok((husk_mcu_host::flash_image(firmware, key, bundle.unwrap_or_default())?, None));
         };
 
+        let earlier = self.identity.as_deref().map(read).transpose()?.map(super::uf2::decode);
         let (flash, id) = node_image(&Provision {
+            earlier: earlier.as_deref(),
             board: self.board(bundle)?,
             firmware,
             key,

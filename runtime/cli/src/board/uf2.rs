@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use husk_mcu_wire::{Board, RP2350};
 
 const BLOCK_BYTES: usize = 512;
+const HEADER_BYTES: usize = 32;
 /// Number of bytes of the image in each block. The boot ROM accepts only whole pages of the flash.
 const PAGE_BYTES: usize = 256;
 
@@ -22,6 +23,14 @@ pub(super) fn encode(board: &Board, flash: &[u8]) -> Result<Vec<u8>> {
     let pages = flash.chunks(PAGE_BYTES);
     let count = pages.len();
     Ok(pages.enumerate().flat_map(|(index, page)| block(index, count, page)).collect())
+}
+
+/// Returns the flash image in a file from [`encode`]. Any other file is returned unchanged.
+pub(super) fn decode(file: Vec<u8>) -> Vec<u8> {
+    if !file.starts_with(&START_MAGIC[0].to_le_bytes()) {
+        return file;
+    }
+    file.as_chunks::<BLOCK_BYTES>().0.iter().flat_map(|block| &block[HEADER_BYTES..][..PAGE_BYTES]).copied().collect()
 }
 
 fn block(index: usize, count: usize, page: &[u8]) -> Vec<u8> {
@@ -56,6 +65,7 @@ mod tests {
 
         let contents: Vec<u8> = blocks.iter().flat_map(|block| &block[32..288]).copied().collect();
         assert_eq!(contents, [flash, vec![0xff; 253]].concat());
+        assert_eq!(decode(file), contents);
     }
 
     #[test]

@@ -31,6 +31,9 @@ use crate::messages::{self, meta};
 const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
+/// The code in the bundle of a pod starts at a multiple of this number of bytes.
+const CODE_ALIGNMENT: usize = 1024;
+
 /// The reason of an [`Obstacle`] that is no failure.
 pub(super) const CREATING: &str = "ContainerCreating";
 
@@ -242,13 +245,25 @@ fn write(target: Target, pod: &k8s::Pod, label: &str, mut source: SignedCode<'_>
         Firmware::Version2 => (SECTOR, "make its modules smaller, or update the firmware"),
         Firmware::Version3 => (node::places(board) * SECTOR, "make its modules smaller"),
     };
-    match bundle::write(&manifest, &code) {
+    match write_padded(manifest, &code) {
         bytes if bytes.len() <= limit => Ok(bytes.into()),
         bytes => {
             let message = format!("the pod takes {} bytes of flash, and may take {limit}: {remedy}", bytes.len());
             Err(Obstacle::new("OutOfflash", message))
         }
     }
+}
+
+/// Writes a bundle whose code keeps its offset when the spec changes a little, so that an upload can skip it. The unused
+/// name is the padding, which never costs a further sector.
+fn write_padded(manifest: Manifest<'_>, code: &[u8]) -> Vec<u8> {
+    let plain = bundle::write(&manifest, code);
+    let head = plain.len() - code.len();
+
+    // From 128 bytes on, the length of a name takes a second byte.
+    let name = " ".repeat((head + 129).next_multiple_of(CODE_ALIGNMENT) - head - 1);
+    let padded = bundle::write(&Manifest { name: &name, ..manifest }, code);
+    if padded.len().div_ceil(SECTOR) == plain.len().div_ceil(SECTOR) { padded } else { plain }
 }
 
 /// The signed code in the modules of a pod's images.

@@ -6,6 +6,7 @@ use anyhow::Result;
 use husk_apiserver::Shared;
 use husk_mcu_wire::SECTOR;
 use husk_mcu_wire::bundle::{BundleError, DIGEST};
+use husk_mcu_wire::node::v3::MAX_CHECKED;
 use husk_mcu_wire::node::{self, Area, Change, FIRST_PLACE, Refusal, Resident, State};
 
 use super::document::{CREATING, Obstacle, label};
@@ -48,7 +49,7 @@ impl Session<'_> {
             }
             Some(upload) if upload.bundle == bundle && free.run_from(upload.place) >= size => upload,
             _ => {
-                let place = self.preferred_place(free, &bundle).await?.unwrap_or(best);
+                let place = self.preferred_place(pod, free, &bundle).await?.unwrap_or(best);
                 let upload = Upload { label: label(pod), place, bundle, progress: Ok(Position::default()) };
                 self.node.handle.live().upload = Some(upload.clone());
                 self.node.handle.0.upload_started.notify_one();
@@ -66,8 +67,9 @@ impl Session<'_> {
         }
     }
 
-    /// Returns the place of an interrupted upload of this bundle, or else the best one that has not just failed.
-    async fn preferred_place(&self, free: FreePlaces, bundle: &[u8]) -> Result<Option<u8>> {
+    /// Returns the place of an interrupted upload of this bundle, or one that has its code, or else the best one that has
+    /// not just failed.
+    async fn preferred_place(&self, pod: &Shared, free: FreePlaces, bundle: &[u8]) -> Result<Option<u8>> {
         let free = free.without(self.node.failed_places.clone());
         let size = places_for(bundle);
 
@@ -78,14 +80,16 @@ impl Session<'_> {
             return Ok((start..count).chain(0..start).find(|place| free.run_from(*place) > 0));
         }
 
-        for place in 0..count {
-            if free.run_from(place) < size {
-                continue;
-            }
-            match upload::has_content(self.line, Area::Place(place), 0, &bundle[..DIGEST.end]).await {
-                Ok(true) => return Ok(Some(place)),
-                Err(error) if !error.is::<Refusal>() => return Err(error),
-                _ => {}
+        // The second block is code. Pods that run to completion come often, and would wear out one place.
+        let code =
+            bundle.chunks_exact(MAX_CHECKED as usize).nth(1).filter(|_| pod["spec"]["restartPolicy"] == "Always");
+        for (offset, sample) in [(0, &bundle[..DIGEST.end])].into_iter().chain(code.map(|code| (MAX_CHECKED, code))) {
+            for place in (0..count).filter(|place| free.run_from(*place) >= size) {
+                match upload::has_content(self.line, Area::Place(place), offset, sample).await {
+                    Ok(true) => return Ok(Some(place)),
+                    Err(error) if !error.is::<Refusal>() => return Err(error),
+                    _ => {}
+                }
             }
         }
         Ok(free.best_fit(size, self.turn()))

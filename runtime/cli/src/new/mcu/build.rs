@@ -2,6 +2,6 @@
 
 fn main() {
     println!("cargo::rustc-link-arg=--page-size=1");
-    // This stack holds buffers and other large variables. Its overflow traps with "out of bounds memory access".
-    println!("cargo::rustc-link-arg=-zstack-size=4096");
+    // This stack holds buffers and other large variables. `sort` alone takes 4 KiB of it.
+    println!("cargo::rustc-link-arg=-zstack-size=8192");
 }

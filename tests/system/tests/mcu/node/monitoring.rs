@@ -78,3 +78,18 @@ fn another_board_gets_no_pods_until_it_is_accepted() {
     rig.send("PATCH", NODE, &json!({"metadata": {"annotations": {"husk.dev/board-id": null}}}));
     rig.wait_for_pod("web", is_ready);
 }
+
+#[test]
+fn board_that_keeps_its_identity_gets_its_pods_back() {
+    let Some(mut rig) = Rig::start() else { return };
+    rig.run("web", &actor("wait"));
+    rig.board.cut_power();
+
+    let flags = "--key key.pub.pem --gateway-key gateway.pub.pem --identity flash.bin -o flash.bin";
+    rig.board
+        .husk(&format!("board image --board {} --firmware firmware.bin {flags}", board_type().name))
+        .expect("an image");
+    rig.board.switch_on(Sleep::Real);
+    rig.run("later", &actor("wait"));
+    rig.wait_for_pod("web", is_ready);
+}

@@ -162,3 +162,48 @@ fn kubectl_has_a_context_for_the_board() {
     kubectl("delete deployment web");
     until(|| kubectl("get pods -o name"), String::is_empty);
 }
+
+#[test]
+fn hand_over_keeps_the_old_pod_until_an_image_is_usable() {
+    const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+    let Some(mut rig) = Rig::start() else { return };
+    let unsigned = husk_prerequisites::built::guest("mcu-actor.wasm");
+    let import =
+        format!("image import {} --name unsigned:1 --data-dir {}", unsigned.display(), rig.gateway.data.display());
+    rig.board.husk(&import).expect("imported");
+
+    let labels = json!({"app": "sensor"});
+    let template =
+        json!({"metadata": {"labels": labels, "annotations": {"husk.dev/hand-over": "true"}}, "spec": actor("wait")});
+    let deployment =
+        json!({"strategy": {"type": "Recreate"}, "selector": {"matchLabels": labels}, "template": template});
+    rig.send("POST", DEPLOYMENTS, &json!({"metadata": {"name": "sensor"}, "spec": deployment}));
+
+    let path = format!("{DEPLOYMENTS}/sensor");
+    let pod = |rig: &Rig| rig.get(PODS)["items"][0].clone();
+    let set_image =
+        |rig: &Rig, image| rig.send("PATCH", &path, &json!({"spec": {"template": {"spec": spec(image, "wait")}}}));
+    let assert_held = |rig: &Rig, old: &Value, cause: &str| {
+        until(
+            || rig.get("/api/v1/events").to_string(),
+            |events| events.contains("keeps running") && events.contains(cause),
+        );
+        assert_eq!(instance(&pod(rig)), instance(old));
+    };
+
+    let old = until(|| pod(&rig), is_ready);
+    set_image(&rig, "unsigned:1");
+    assert_held(&rig, &old, "has no code for boards");
+    rig.gateway.kill();
+    rig.start_gateway();
+    assert_held(&rig, &old, "has no code for boards");
+
+    rig.import("mcu-actor", "actor:2", "key");
+    set_image(&rig, "actor:2");
+    let new = until(|| pod(&rig), |pod| is_ready(pod) && app(pod)["image"] == "actor:2");
+    set_image(&rig, "missing:1");
+    assert_held(&rig, &new, "missing:1");
+
+    rig.send("DELETE", &path, &json!({}));
+    until(|| pod(&rig), Value::is_null);
+}

@@ -4,7 +4,7 @@ use std::io::{Write as _, stderr};
 use std::time::{Duration, Instant};
 
 use husk_test_support::world::is_ready;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::cable::Cable;
 use super::rig::{Rig, actor, condition, spec};
@@ -68,6 +68,24 @@ fn upload_blocks_no_deletion_and_can_be_abandoned() {
     rig.delete("large");
     cable.state().write_delay = Duration::ZERO;
     rig.wait_for_pod("next", is_ready);
+}
+
+#[test]
+fn changed_variable_does_not_send_the_code_again() {
+    let cable = Cable::default();
+    let Some(rig) = cable.connect() else { return };
+    rig.run("sensor", &actor("wait"));
+    assert!(cable.state().writes.iter().any(|offset| *offset >= 8192));
+
+    for length in [1, 100] {
+        rig.delete("sensor");
+        cable.state().writes.clear();
+
+        let mut changed = actor("wait");
+        changed["containers"][0]["env"] = json!([{"name": "TOPIC", "value": "x".repeat(length)}]);
+        rig.run("sensor", &changed);
+        assert!(cable.state().writes.iter().all(|offset| *offset < 4096));
+    }
 }
 
 #[test]
