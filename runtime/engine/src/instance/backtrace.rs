@@ -14,6 +14,9 @@ pub(crate) use self::source::DebugInfo;
 const MAX_SHOWN_FRAMES: usize = 64;
 /// Maximum size of the frames' text, in bytes.
 const MAX_BYTES: usize = 16 << 10;
+/// Prefixes of the functions that a Rust program calls to panic.
+const PANIC_FUNCTIONS: [&str; 4] =
+    ["core::panicking::", "core::option::unwrap_failed", "core::option::expect_failed", "core::result::unwrap_failed"];
 
 /// The source code that a frame was executing.
 #[derive(Debug, Default)]
@@ -36,6 +39,11 @@ pub(crate) fn format(frames: &[FrameInfo], sources: &[FrameSource]) -> String {
             && (first.func_index(), first.module_offset()) == (second.func_index(), second.module_offset())
     };
 
+    let is_truncated = frames.len() >= husk_compiler::MAX_FRAMES.get();
+    let skipped = panic_frames(frames);
+    let frames = &frames[skipped..];
+    let sources = sources.get(skipped..).unwrap_or_default();
+
     let mut text = String::from("backtrace:");
     let mut number = 0;
     for repeated in frames.chunk_by(is_same).take(MAX_SHOWN_FRAMES) {
@@ -51,10 +59,21 @@ pub(crate) fn format(frames: &[FrameInfo], sources: &[FrameSource]) -> String {
         number += repeated.len();
     }
 
-    if number < frames.len() || frames.len() >= husk_compiler::MAX_FRAMES.get() {
+    if number < frames.len() || is_truncated {
         text.push_str("\n      (further frames omitted)");
     }
     text
+}
+
+/// Returns the number of innermost frames with which Rust's standard library handles a panic.
+fn panic_frames(frames: &[FrameInfo]) -> usize {
+    let starts_panic = |frame: &FrameInfo| {
+        let name = function_name(frame);
+        PANIC_FUNCTIONS.iter().any(|prefix| name.starts_with(prefix))
+    };
+
+    let first = frames.iter().position(starts_panic);
+    first.and_then(|first| (first..frames.len()).find(|index| !starts_panic(&frames[*index]))).unwrap_or(0)
 }
 
 fn format_frame(number: usize, frame: &FrameInfo, source: &FrameSource) -> String {

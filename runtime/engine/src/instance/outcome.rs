@@ -12,6 +12,9 @@ use crate::instance::backtrace::{self, DebugInfo};
 use crate::instance::engine_state::EngineState;
 use crate::limits::account::OutOfMemory;
 
+/// Size of the largest stack frame whose overflow is recognized.
+const MAX_FRAME_BYTES: u64 = 64 << 20;
+
 /// How an instance exited, with a description if it trapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ended {
@@ -88,11 +91,35 @@ fn describe(error: &wasmtime::Error) -> String {
     }
     if is_unaligned_atomic(error) {
         causes = vec![wasmtime::Trap::HeapMisaligned.to_string()];
+    } else {
+        causes.extend(stack_overflow(error, &causes).map(String::from));
     }
     if causes.iter().any(|cause| cause.starts_with("mmap failed to reserve")) {
         causes.push("the agent is out of address space; run fewer containers, or see docs/reference/limits.md".into());
     }
     causes.join(": ")
+}
+
+/// Returns the explanation of a trap that the overflow of one of a guest's two stacks has caused, or may have.
+///
+/// The stack in linear memory grows down from the start of the data, so its pointer wraps around to just below 4 GiB.
+/// wasmtime reports an address only as text, and only if the hardware has detected the fault.
+fn stack_overflow(error: &wasmtime::Error, causes: &[String]) -> Option<&'static str> {
+    let address = causes.iter().find_map(|cause| {
+        let (digits, _) = cause.strip_prefix("memory fault at wasm address 0x")?.split_once(' ')?;
+        u64::from_str_radix(digits, 16).ok()
+    });
+
+    match (error.downcast_ref()?, address) {
+        (wasmtime::Trap::StackOverflow, _) => Some("stack overflow; reduce the depth of recursion"),
+        (wasmtime::Trap::MemoryOutOfBounds, Some(address)) if address.abs_diff(1 << 32) <= MAX_FRAME_BYTES => {
+            Some("probably a stack overflow; reduce recursion, or raise the linker's -z stack-size")
+        }
+        (wasmtime::Trap::MemoryOutOfBounds, None) => {
+            Some("a wrong pointer, or a stack overflow that a larger -z stack-size prevents")
+        }
+        _ => None,
+    }
 }
 
 /// Returns whether an error is the access out of bounds with which a lowered atomic instruction rejects its address.

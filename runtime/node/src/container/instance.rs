@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
-use husk_core::io::Outcome;
+use husk_core::io::{Outcome, Trap};
 use husk_core::termination_message;
-use husk_engine::Container;
 use husk_engine::internal::{self, Warning};
+use husk_engine::{Container, Line, Stream};
 use k8s_openapi::api::core::v1::Container as Definition;
 
 /// Maximum number of bytes of an exec's output that are included in a message.
 const MAX_OUTPUT: usize = 10 * 1024;
+/// Exit code of a Go program that panics.
+const GO_PANIC: i32 = 2;
 /// The command that succeeds while the container reports that it is ready.
 const READY_FLAG_COMMAND: [&str; 2] = ["husk", "ready"];
 /// Maximum delay of a stop signal. It is half of the shortest time before a container is killed.
@@ -79,7 +81,27 @@ pub(crate) fn exit_message(container: &Container, outcome: Outcome, policy: Mess
             lines.iter().map(|line| [&*line.text, if line.partial { "" } else { "\n" }].concat()).collect();
         message = termination_message::from_log(lines.iter().map(String::as_str));
     }
+    if message.is_empty() && matches!(outcome, Outcome::Trap(Trap::Unreachable) | Outcome::Code(GO_PANIC)) {
+        message = panic_message(internal::guest_lines(container));
+    }
     termination_message::join(&reason(container.detail()), &message)
+}
+
+/// Returns the last panic that Rust, Go, Zig or C's `assert` has printed, or an empty string. Other output stays out of
+/// the status, which more users can read.
+fn panic_message(mut lines: Vec<Line>) -> String {
+    lines.retain(|line| line.stream == Stream::Stderr);
+    let starts_panic = |line: &Line| {
+        line.text.contains("panicked at ") || ["panic: ", "Assertion failed"].iter().any(|it| line.text.starts_with(it))
+    };
+    let Some(first) = lines.iter().rposition(starts_panic) else { return String::new() };
+
+    let is_message =
+        |text: &&str| !text.is_empty() && !text.starts_with("note: run with") && *text != "stack backtrace:";
+    let mut message =
+        lines[first..].iter().map(|line| &*line.text).take_while(is_message).collect::<Vec<_>>().join("\n");
+    message.truncate(message.floor_char_boundary(termination_message::MAX_LOG_BYTES));
+    message
 }
 
 /// A container's `terminationMessagePolicy`.

@@ -210,3 +210,33 @@ fn exec_prints_the_backtrace_on_its_own_stderr() {
     assert!(output.err.contains(&DEMANGLED[1..].join("\n")), "{output:?}");
     assert_eq!(agent.husk(&["logs", "app"]).ok(), "up\n");
 }
+
+#[test]
+fn panic_is_in_the_status_and_starts_the_backtrace() {
+    let project = Project::new();
+    project.write("main.rs", r#"fn main() { eprintln!("private"); std::env::var("METER").expect("no meter"); }"#);
+    project.rustc("wasm32-wasip1", &["-Copt-level=s", "-Cstrip=debuginfo"]);
+
+    let ended = run(&project.path("app.wasm"), &[]);
+    let message = ended.terminated("app")["message"].as_str().expect("a message");
+    assert!(message.contains("panicked at main.rs:1:") && message.ends_with("no meter: NotPresent"), "{message}");
+    assert!(!message.contains("private"), "{message}");
+    assert!(ended.log("app").contains(&"   0: main::main"), "{:#?}", ended.log("app"));
+}
+
+#[test]
+fn stack_overflows_are_named() {
+    let store = |address: i32| format!("(i32.store (i32.const {address}) (i32.const 0))");
+    let small_pages =
+        format!(r#"(module (memory (export "memory") 64 (pagesize 1)) (func (export "_start") {}))"#, store(-16));
+
+    for (module, is_named) in [
+        (module("", "(call $deeper)", "(func $deeper (call $deeper))"), true),
+        (module("", &store(-16), ""), true),
+        (wat::parse_str(small_pages).expect("a module"), true),
+        (module("", &store(70_000), ""), false),
+    ] {
+        let message = run_module(&module).terminated("app")["message"].to_string();
+        assert_eq!(message.contains("stack overflow"), is_named, "{message}");
+    }
+}
