@@ -1,5 +1,7 @@
 //! `husk check`: reports all problems in manifests without running anything.
 
+#[cfg(target_os = "linux")]
+mod configuration;
 mod forecast;
 #[cfg(feature = "compile")]
 mod maps;
@@ -13,16 +15,18 @@ use clap::Args;
 use husk_api::Problem;
 use husk_api::manifest::{Audience, Classes};
 
-use crate::manifest;
+use crate::manifest::{self, Depth, Inputs};
 use crate::out::{err, out};
 use crate::{BAD_INPUT, style};
 
 /// Arguments of `husk check`.
 #[derive(Args)]
 pub(crate) struct Check {
-    /// Manifests in YAML or JSON, or register maps of `modbus`; a file may contain several objects; `-` reads standard input
+    /// Manifests, directories of them, modules, an agent's configuration, or register maps of `modbus`; `-` reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
+    #[command(flatten)]
+    depth: Depth,
     /// Print only warnings and errors
     #[arg(short, long)]
     quiet: bool,
@@ -31,14 +35,16 @@ pub(crate) struct Check {
 impl Check {
     /// Prints all problems that an agent would report. The exit code indicates whether any of them is an error.
     pub(crate) fn run(&self) -> ExitCode {
-        let (mut warnings, mut errors, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        let Inputs { files, mut errors, .. } = Inputs::find(&self.files, self.depth);
+        let mut warnings = Vec::new();
+        let mut names = Vec::new();
         let mut classes = Classes::default();
         #[cfg(feature = "compile")]
         let mut objects = Vec::new();
         #[cfg(feature = "compile")]
         let mut register_maps = Vec::new();
 
-        for path in &self.files {
+        for path in &files {
             #[cfg(feature = "compile")]
             if let Some(map) = maps::from_file(path) {
                 register_maps.push(map);
@@ -46,7 +52,18 @@ impl Check {
                 continue;
             }
 
-            let read = manifest::read_file(path, Audience::Agent);
+            let Ok(text) = manifest::read_text(path).map_err(|error| errors.push(error)) else { continue };
+            #[cfg(target_os = "linux")]
+            if configuration::is_meant(&text) {
+                match configuration::check(&text, path) {
+                    Ok(found) => warnings.extend(found),
+                    Err(error) => errors.push(error),
+                }
+                names.push(path.display().to_string());
+                continue;
+            }
+
+            let read = manifest::reader(Audience::Agent).read(&text, &path.display().to_string());
             warnings.extend(read.all_warnings());
             warnings.extend(husk_api::internal::warnings::for_manifest(&read, &path.display().to_string()));
             warnings.extend(forecast::warnings(&read, path));

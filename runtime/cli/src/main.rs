@@ -22,6 +22,8 @@ mod compile;
 #[cfg(all(feature = "cluster", feature = "tools"))]
 mod fleet;
 #[cfg(feature = "tools")]
+mod help;
+#[cfg(feature = "tools")]
 mod image;
 mod listen_address;
 mod manifest;
@@ -94,11 +96,11 @@ Getting started:
 
 #[derive(Subcommand)]
 enum Subcommands {
-    /// Run pods locally, in the foreground
+    /// Run pods or a module locally, in the foreground
     #[command(after_help = RUN_HELP)]
     #[cfg(all(target_os = "linux", feature = "tools"))]
     Run(run::Run),
-    /// Create a project in a new directory: a guest, an HTTP service or a gateway
+    /// Create a project: a guest, an HTTP service or a gateway
     #[command(after_help = new::HELP)]
     #[cfg(feature = "tools")]
     New(new::New),
@@ -114,7 +116,7 @@ enum Subcommands {
     #[command(after_help = fleet::HELP)]
     #[cfg(all(feature = "cluster", feature = "tools"))]
     Fleet(fleet::Fleet),
-    /// Print the RuntimeClasses and roles that a cluster needs for Husk nodes
+    /// Print the RuntimeClasses and roles that a cluster needs
     #[command(after_help = cluster_manifests::HELP)]
     #[cfg(feature = "tools")]
     Manifests(cluster_manifests::ClusterManifests),
@@ -122,35 +124,35 @@ enum Subcommands {
     #[command(after_help = join::HELP)]
     #[cfg(all(target_os = "linux", feature = "cluster"))]
     Join(join::Join),
-    /// Leave the cluster: stop its pods and remove the node's credentials
+    /// Leave the cluster: stop its pods and remove its credentials
     #[cfg(all(target_os = "linux", feature = "cluster"))]
     Leave(join::Leave),
-    /// Write a systemd unit that starts the agent at boot and supervises it
+    /// Write a systemd unit that starts and supervises the agent
     #[cfg(all(target_os = "linux", feature = "tools"))]
     Install(install::Install),
-    /// Connect kubectl to the local agent, or create a token and a kubeconfig for remote access
+    /// Connect kubectl to the agent, locally or from another machine
     #[command(after_help = kubeconfig::HELP)]
     #[cfg(all(target_os = "linux", feature = "tools"))]
     Kubeconfig(kubeconfig::Kubeconfig),
-    /// Run as PID 1 of a board: mount disks, load modules, set up the network and supervise the agent
+    /// Run as PID 1 of a board: set it up and supervise the agent
     #[cfg(target_os = "linux")]
     Init(init::Init),
-    /// Validate manifests and report all problems
+    /// Validate manifests, modules and an agent's configuration
     #[command(after_help = CHECK_HELP)]
     #[cfg(feature = "tools")]
     Check(check::Check),
-    /// Simulate a pod's lifecycle in virtual time, as a table or a diagram
+    /// Simulate a pod's lifecycle in virtual time
     #[command(after_help = SIMULATE_HELP)]
     #[cfg(feature = "tools")]
     Simulate(simulate::Simulate),
-    /// Pack pods and their images into one file for offline nodes: build, sign, verify, import
+    /// Pack pods and their images into one signed file for offline nodes
     #[command(after_help = BUNDLE_HELP)]
     Bundle(bundle::Bundle),
-    /// Build a card image and a signed update for a Linux board from its kit
+    /// Build a card image and a signed update for a Linux board
     #[command(after_help = card::HELP)]
     #[cfg(feature = "tools")]
     Card(card::Card),
-    /// Manage microcontrollers: create a flash image, deploy a bundle, show status, reset
+    /// Manage microcontrollers: flash images, signed code and status
     #[command(after_help = board::HELP)]
     #[cfg(feature = "mcu")]
     Board(board::Board),
@@ -158,7 +160,7 @@ enum Subcommands {
     #[command(after_help = IMAGE_HELP)]
     #[cfg(feature = "tools")]
     Image(image::Image),
-    /// Check that a module compiles for another target, and show the size of its code
+    /// Check that a module compiles for another target
     #[cfg(feature = "cross")]
     #[command(after_help = COMPILE_HELP)]
     Compile(compile::Compile),
@@ -202,9 +204,10 @@ Exit code: 0 all pods Succeeded, 1 one Failed, 2 bad input (nothing was started)
 
 Examples:
   husk run pod.yaml
+  husk run app.wasm -- --verbose
   husk run job.yaml --timeout 10m
   husk run web.yaml --image nginx=./my-server.wasm
-  husk run pod.yaml -o json | jq -r 'select(.type == \"log\").text'";
+  husk run pod.yaml -o raw > output.txt";
 
 const AGENT_HELP: &str = "\
 The agent serves the Kubernetes API on a Unix socket that only you can use, and with --listen to every local user.
@@ -225,7 +228,7 @@ Husk does not support yet. Local modules are validated too. The exit code is 2 i
 
 Examples:
   husk check pod.yaml
-  husk check examples/pods/*.yaml
+  husk check manifests/ /etc/husk/config.yaml
   kubectl get pod web -o yaml | husk check -";
 
 const SIMULATE_HELP: &str = "\
@@ -276,7 +279,7 @@ Examples:
 
 const BUNDLE_HELP: &str = "\
 Examples:
-  husk bundle build pods/*.yaml --image sensor=./sensor.wasm -o edge.tar
+  husk bundle build pods/ -o edge.tar
   husk bundle keygen release                                    once: release.pem, release.pub.pem
   husk bundle sign --key release.pem edge.tar
   husk bundle verify --key release.pub.pem edge.tar
@@ -318,7 +321,11 @@ fn main() -> ExitCode {
 fn parse_args() -> Cli {
     Cli::try_parse().unwrap_or_else(|error| {
         #[cfg(feature = "tools")]
-        let error = usage::with_tip(error, &<Cli as clap::CommandFactory>::command());
+        let error = {
+            // A valid command line does not pay for the layout.
+            let husk = help::lay_out(<Cli as clap::CommandFactory>::command());
+            usage::with_tip(husk.clone().try_get_matches().err().unwrap_or(error), &husk)
+        };
         error.exit()
     })
 }

@@ -1,18 +1,19 @@
 //! Reads manifest files into runnable pods, and collects their errors and warnings.
 
+mod inputs;
 mod replicas;
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use husk_api::k8s::{ConfigMap, Pod, Secret};
-use husk_api::manifest::{Audience, Entry, Manifest, Reader, template_path};
+use husk_api::manifest::{Audience, Entry, Reader, template_path};
 pub(crate) use husk_api::static_pod::problem as file_problem;
 use husk_api::{Gates, NetworkObjects, Object, Problem, Written};
 use husk_apiserver::ManifestKinds;
 use serde_json::Value;
+
+pub(crate) use self::inputs::{Depth, Inputs, is_module, label, read_text};
 
 /// The result of reading manifest files.
 #[derive(Default)]
@@ -86,23 +87,11 @@ pub(crate) fn reader(audience: Audience) -> Reader<'static> {
     Reader::new(Some(&ManifestKinds), audience, gates)
 }
 
-/// Reads and validates one file; `-` is standard input.
-pub(crate) fn read_file(path: &Path, audience: Audience) -> Manifest {
-    match read_text(path) {
-        Ok(text) => reader(audience).read(&text, &path.display().to_string()),
-        Err(message) => {
-            let mut manifest = Manifest::default();
-            manifest.errors.push(file_problem(path, message));
-            manifest
-        }
-    }
-}
-
 /// Reads the files for `husk run`, with one pod per replica. There may be no pod if there are other objects.
-pub(crate) fn read_for_run(files: &[PathBuf]) -> Manifests {
-    let mut manifests = read_all(files, true);
+pub(crate) fn read_for_run(inputs: &Inputs) -> Manifests {
+    let mut manifests = read_all(inputs, true);
     if manifests.objects == 0 {
-        manifests.require_pod(files);
+        manifests.require_pod(&inputs.files);
     }
     manifests
 }
@@ -110,15 +99,16 @@ pub(crate) fn read_for_run(files: &[PathBuf]) -> Manifests {
 /// Reads the files with one pod per workload. There must be at least one pod.
 #[cfg(feature = "tools")]
 pub(crate) fn read(files: &[PathBuf]) -> Manifests {
-    let mut manifests = read_all(files, false);
+    let mut manifests = read_all(&Inputs::find(files, Depth::default()), false);
     manifests.require_pod(files);
     manifests
 }
 
-fn read_all(files: &[PathBuf], with_replicas: bool) -> Manifests {
-    let mut manifests = Manifests::default();
-    for path in files {
-        let read = read_file(path, Audience::Standalone);
+fn read_all(inputs: &Inputs, with_replicas: bool) -> Manifests {
+    let mut manifests = Manifests { errors: inputs.errors.clone(), ..Manifests::default() };
+    for path in &inputs.files {
+        let Ok(text) = read_text(path).map_err(|error| manifests.errors.push(error)) else { continue };
+        let read = reader(Audience::Standalone).read(&text, &path.display().to_string());
         let first_warning = manifests.warnings.len();
         manifests.objects += read.entries.len() + read.skipped.len();
         manifests.warnings.extend(read.all_warnings());
@@ -131,25 +121,6 @@ fn read_all(files: &[PathBuf], with_replicas: bool) -> Manifests {
         manifests.warnings[first_warning..].sort_by_key(|warning| warning.line);
     }
     manifests
-}
-
-/// Reads a manifest file as text in any supported encoding, enforcing the size limit.
-pub(crate) fn read_text(path: &Path) -> Result<String, String> {
-    let limit = u64::try_from(husk_api::MAX_BYTES).unwrap_or(u64::MAX);
-    let mut bytes = Vec::new();
-    let read = match path.to_str() {
-        Some("-") => io::stdin().lock().take(limit + 1).read_to_end(&mut bytes),
-        _ => File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes)),
-    };
-    read.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => "no such file: pass an existing YAML or JSON manifest".to_owned(),
-        io::ErrorKind::IsADirectory => "is a directory: pass the manifests in it".to_owned(),
-        _ => format!("cannot be read: {error}"),
-    })?;
-    if bytes.len() > husk_api::MAX_BYTES {
-        return Err(format!("is longer than {limit} bytes: split it into several files"));
-    }
-    husk_api::decode_text(&bytes).map(String::from).map_err(|error| error.to_string())
 }
 
 impl Manifests {

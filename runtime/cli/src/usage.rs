@@ -12,6 +12,14 @@ const CONNECT: &str = "`husk kubeconfig --local` connects kubectl to the agent";
 
 /// Replaces clap's suggestions in an error about this process's arguments, if there is a better one.
 pub(crate) fn with_tip(mut error: Error, husk: &Command) -> Error {
+    if let Some(ContextValue::Strings(mut names)) = error.get(ContextKind::SuggestedSubcommand).cloned() {
+        names.retain(|name| !husk.find_subcommand(name).is_some_and(Command::is_hide_set));
+        match names.is_empty() {
+            true => error.remove(ContextKind::SuggestedSubcommand),
+            false => error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names)),
+        };
+    }
+
     let subcommand = std::env::args_os().skip(1).find_map(|arg| husk.find_subcommand(arg));
     let Some(tip) = tip(&error, subcommand.map(Command::get_name)) else { return error };
 
@@ -25,6 +33,10 @@ fn tip(error: &Error, subcommand: Option<&str>) -> Option<String> {
     if error.kind() == ErrorKind::InvalidSubcommand {
         let word = error.get(ContextKind::InvalidSubcommand)?.to_string();
         let is_first = std::env::args_os().nth(1).is_some_and(|first| first == *word);
+        if is_first && matches!(&*word, "ps" | "ls" | "list") {
+            return Some("use `husk get pods`".into());
+        }
+
         let is_kubectls = is_first && KUBECTL_SUBCOMMANDS.split(' ').any(|known| known == word);
         return is_kubectls.then(|| format!("use `kubectl {word}`; {CONNECT}"));
     }

@@ -7,7 +7,7 @@ mod backup_sectors;
 mod backups;
 mod bad_pods;
 mod bad_requests;
-mod bundles;
+pub(crate) mod bundles;
 mod can;
 mod claims;
 mod clocks;

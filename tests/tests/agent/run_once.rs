@@ -67,3 +67,26 @@ fn static_pod_without_a_mirror_is_not_rerun_after_crash() {
     world.start();
     assert_failed_after_one_run(&mut world, "job-edge-7", "job");
 }
+
+// spec: TERM-10, TERM-11
+#[test]
+fn interrupted_job_runs_again_without_a_failure() {
+    const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
+    let mut world = World::new(&[]);
+    let script = "test -e /shared/job && exit; trap 'exit 0' TERM; echo ran > /shared/job; while :; do sleep 1; done";
+    let mut pod = migration(&world, "job");
+    pod["containers"] = shell(script)["containers"].take();
+    pod["containers"][0]["volumeMounts"] = json!([{"name": "shared", "mountPath": "/shared"}]);
+    pod["terminationGracePeriodSeconds"] = 60.into();
+
+    let rule = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
+    let spec = json!({"backoffLimit": 0, "podFailurePolicy": {"rules": [rule]}, "template": {"spec": pod}});
+    world.send("POST", JOBS, &json!({"metadata": {"name": "upload"}, "spec": spec})).ok();
+    world.until("the container has run", |world| (run_count(world, "job") > 0).then_some(()));
+    world.terminate();
+    world.start();
+
+    world.husk_stdout(&["wait", "job/upload", "--for=condition=Complete", "--timeout=180s"]);
+    let pods = world.husk_stdout(&["get", "pods"]);
+    assert!(pods.contains(" Terminated ") && pods.contains(" Completed "), "{pods}");
+}

@@ -185,7 +185,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 #[test]
 fn errors_name_the_file_and_field() {
     let workspace = Workspace::new();
-    workspace.write("path.yaml", &POD.replace("'registry.example/app:1'", "./app.wat"));
+    workspace.write("path.yaml", &POD.replace("'registry.example/app:1'", "./gone.wat"));
     workspace.write("job.yaml", "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec: {template: {spec: {restartPolicy: Never, containers: [{name: a, image: other}]}}}\n");
     workspace.write("wrong.yaml", &POD.replace("name: web", "name: Web"));
     workspace.write("text.txt", "no module");
@@ -194,7 +194,7 @@ fn errors_name_the_file_and_field() {
             "web.yaml -o x.tar",
             "web.yaml:6: error: spec.containers[0].image: no image `registry.example/app:1`: map it to a file with --image app=PATH",
         ),
-        ("path.yaml -o x.tar", "path.yaml:6: error: spec.containers[0].image: a path cannot be resolved"),
+        ("path.yaml -o x.tar", "path.yaml:6: error: spec.containers[0].image: no image `./gone.wat`"),
         ("job.yaml -o x.tar", "job.yaml:4: error: spec.template.spec.containers[0].image: no image `other`"),
         ("wrong.yaml --image app=app.wat -o x.tar", "wrong.yaml:3: error: metadata.name: Invalid value"),
         ("gone.yaml -o x.tar", "gone.yaml: error: no such file"),

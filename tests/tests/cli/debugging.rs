@@ -2,6 +2,7 @@
 
 mod apply;
 mod backtraces;
+mod inputs;
 mod profile;
 mod undo;
 mod watch;

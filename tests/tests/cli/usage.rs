@@ -25,6 +25,7 @@ fn mistakes_name_their_remedy() {
         ("rollout undo deployment/web", "`kubectl rollout`"),
         ("scale --replicas 2", "`husk kubeconfig --local`"),
         ("port-forward web 80", "`kubectl port-forward`"),
+        ("ps", "`husk get pods`"),
         ("aply", "'apply'"),
         ("agent --listen 8001", "such as 127.0.0.1:8001"),
     ] {
@@ -54,4 +55,29 @@ fn every_manifest_of_deploy_is_printed() {
         texts.push(text);
     }
     assert_eq!(husk("manifests").ok(), texts.join("---\n"));
+}
+
+#[test]
+fn internal_subcommands_are_not_suggested() {
+    for line in ["pull", "compiler", "updat"] {
+        let output = husk(line);
+        assert!(
+            output.code == BAD_INPUT && !output.err.contains("-worker") && !output.err.contains("-as-told"),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn help_is_grouped_and_wrapped_once() {
+    let help = husk("--help").ok();
+    let (_, others) = help.split_once(" Other:\n").expect("a group");
+    let others: Vec<_> = others.lines().map_while(|line| line.split_whitespace().next()).collect();
+    assert_eq!(others, ["version", "completions"]);
+    assert!(help.contains(" Develop:\n  new "), "{help}");
+
+    let help = husk("run --help").ok();
+    let paragraph = help.split("\n\n").find(|text| text.starts_with("An image is")).expect("a paragraph");
+    let lengths: Vec<_> = paragraph.lines().map(str::len).collect();
+    assert!(lengths.iter().rev().skip(1).all(|length| length.abs_diff(lengths[0]) < 20), "{paragraph}");
 }

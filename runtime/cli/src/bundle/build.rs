@@ -14,17 +14,21 @@ use husk_images::bundle::{self, BuildOptions, BundleError, Plan, PodFile, Trust,
 use husk_util::internal::parent_dir;
 
 use super::cross::{compile, compile_with_husk_fuel};
+use super::paths::{PathImages, file_name};
 use super::text;
 use crate::compile::{Counter, Meter};
+use crate::manifest::{Depth, Inputs};
 use crate::out::{err, out};
 use crate::{BAD_INPUT, check, manifest};
 
 /// Arguments of `husk bundle build`.
 #[derive(Args)]
 pub(crate) struct Build {
-    /// Manifests in YAML or JSON with pods, workloads and any other served kinds
+    /// Manifests, directories of them, or modules; `-` reads standard input
     #[arg(required_unless_present = "added", value_name = "FILE")]
     files: Vec<PathBuf>,
+    #[command(flatten)]
+    depth: Depth,
     /// Include an image that no manifest uses, such as one for the pods of a cluster
     #[arg(long = "add", value_name = "NAME")]
     added: Vec<String>,
@@ -85,6 +89,7 @@ impl Build {
         let target = Vec::from_iter(cfg!(feature = "cross").then(|| target.to_owned()));
         Self {
             files,
+            depth: Depth::default(),
             added,
             output,
             images,
@@ -119,19 +124,13 @@ impl Build {
             cfg!(feature = "cross") || self.native.is_none(),
             "--native: this build of husk cannot cross-compile"
         );
-        let (pods, problems) = self.read_pod_files();
-        let paths: HashMap<String, &PathBuf> =
-            pods.iter().zip(&self.files).map(|((file, _), path)| (file.name.clone(), path)).collect();
+        let (files, problems) = self.read_files();
         if !problems.is_empty() {
             return Ok(report_problems(&problems));
         }
         #[cfg(feature = "mcu")]
         if let Some(board) = self.target.iter().find_map(|target| target.strip_prefix("mcu:")) {
-            let files = pods
-                .into_iter()
-                .zip(&self.files)
-                .map(|((file, _), path)| PodFile { name: path.display().to_string(), ..file });
-            return self.build_for_mcu(board, &name, &files.collect::<Vec<_>>());
+            return self.build_for_mcu(board, &name, &files);
         }
         #[cfg(feature = "mcu")]
         anyhow::ensure!(self.devices.is_none(), "--devices is only for microcontrollers; add --target mcu:BOARD");
@@ -141,13 +140,13 @@ impl Build {
         let (mut warnings, mut errors) = (Vec::new(), Vec::new());
         let mut classes = Classes::with_static_pods();
         let (images, metering) = (ImageTable::new(self.images.clone()), Metering::from(self.metering));
-        for ((file, _), path) in pods.iter().zip(&self.files) {
-            let read = manifest::reader(Audience::Agent).read(&file.text, &path.display().to_string());
+        for file in &files {
+            let read = manifest::reader(Audience::Agent).read(&file.text, &file.name);
             warnings.extend(read.all_warnings());
-            classes.add(&read, &path.display().to_string());
+            classes.add(&read, &file.name);
             #[cfg(feature = "compile")]
             {
-                let findings = check::modules::unsupported(&read, path, &images);
+                let findings = check::modules::unsupported(&read, Path::new(&file.name), &images);
                 warnings.extend(findings.warnings);
                 errors.extend(findings.errors);
             }
@@ -157,6 +156,20 @@ impl Build {
         if !errors.is_empty() {
             return Ok(report_problems(&errors));
         }
+
+        let mut path_images = PathImages::new(&name, &images);
+        let mut paths = HashMap::<String, &Path>::new();
+        let mut pods = Vec::new();
+        for file in &files {
+            let path = Path::new(&file.name);
+            let name = file_name(path, |name| paths.contains_key(name));
+            paths.insert(name.clone(), path);
+            pods.push((PodFile { name, text: path_images.rewrite(&file.text, path) }, parent_dir(path).to_owned()));
+        }
+        if !path_images.errors.is_empty() {
+            return Ok(report_problems(&path_images.errors));
+        }
+        let images = ImageTable::new(self.images.iter().cloned().chain(path_images.named));
 
         #[cfg(feature = "cross")]
         let native = self.native(&images)?;
@@ -193,7 +206,8 @@ impl Build {
 
     #[cfg(feature = "cross")]
     fn native(&self, images: &ImageTable) -> Result<super::native::Native> {
-        let base = self.files.first().map_or(Path::new("."), |file| parent_dir(file));
+        let base =
+            self.files.first().map_or(Path::new("."), |path| if path.is_dir() { path } else { parent_dir(path) });
         super::native::Native::new(self.native.as_deref(), &self.target, images, base)
     }
 
@@ -234,23 +248,21 @@ impl Build {
         Ok(Some(husk_mcu_host::describe(&built.bundle)?.0))
     }
 
-    /// Reads the manifests. Returns each file with its directory, and a problem for each file that cannot be read.
-    fn read_pod_files(&self) -> (Vec<(PodFile, PathBuf)>, Vec<Problem>) {
-        let (mut pods, mut problems) = (Vec::new(), Vec::new());
-        for path in &self.files {
-            let read = match path.file_name().map(|name| name.to_string_lossy().into_owned()) {
-                Some(name) if name != "-" => manifest::read_text(path).map(|text| PodFile { name, text }),
-                _ => Err("a manifest in a bundle needs a file name; pass a file".to_owned()),
-            };
-            match read {
-                Ok(file) => pods.push((file, parent_dir(path).to_owned())),
-                Err(message) => {
-                    let file = path.display().to_string();
-                    problems.push(Problem { file, document: 1, line: None, path: String::new(), message });
-                }
-            }
+    /// Returns the manifests, named by their paths, and a problem for each that cannot be read.
+    fn read_files(&self) -> (Vec<PodFile>, Vec<Problem>) {
+        let Inputs { files, mut errors, .. } = Inputs::find(&self.files, self.depth);
+        let mut manifests = Vec::new();
+        for path in files {
+            let Ok(text) = manifest::read_text(&path).map_err(|error| errors.push(error)) else { continue };
+            manifests.push(PodFile { name: path.display().to_string(), text });
         }
-        (pods, problems)
+
+        // An empty file is an error only if no other has an object.
+        let has_content = |file: &PodFile| !husk_api::written(&file.text, "").is_ok_and(|objects| objects.is_empty());
+        if manifests.iter().any(has_content) {
+            manifests.retain(has_content);
+        }
+        (manifests, errors)
     }
 }
 

@@ -15,6 +15,7 @@ mod migrate;
 mod native;
 #[cfg(target_os = "linux")]
 mod node;
+mod paths;
 #[cfg(all(feature = "tools", feature = "pull"))]
 mod push;
 mod text;

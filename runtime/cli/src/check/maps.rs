@@ -58,7 +58,7 @@ fn validate(_: &Map) -> anyhow::Result<Verdict> {
 /// Returns the map in a file that is not a manifest, but has devices at its top level.
 pub(super) fn from_file(path: &Path) -> Option<Map> {
     // A pipe can be read only once.
-    let content = path.is_file().then(|| fs::read(path).ok())??;
+    let content = (path.is_file() && !crate::manifest::is_module(path)).then(|| fs::read(path).ok())??;
     let text = String::from_utf8_lossy(&content).replace('\u{feff}', "").to_ascii_lowercase();
 
     // The lines are searched too, because the syntax may be the mistake.

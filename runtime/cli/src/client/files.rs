@@ -1,6 +1,6 @@
 //! The `-f` flag: reads objects from files, directories and standard input.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use husk_api::manifest::Audience;
@@ -12,20 +12,17 @@ use super::images;
 use super::output::{name_of, text};
 use super::resources::{Resource, Resources};
 use super::target::{Namespace, Target};
-use crate::{check, manifest};
-
-/// Extensions of the files that are read from a directory. Other files are ignored.
-const EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
+use crate::check;
+use crate::manifest::{self, Depth, Inputs};
 
 /// Flags that select manifest files.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Files {
-    /// Manifest files or directories; `-` reads standard input
+    /// Manifests, directories of them, or modules; `-` reads standard input
     #[arg(short, long, value_name = "FILE")]
     pub(crate) filename: Vec<PathBuf>,
-    /// Also read subdirectories, recursively
-    #[arg(short = 'R', long)]
-    recursive: bool,
+    #[command(flatten)]
+    depth: Depth,
 }
 
 /// An object read from a manifest.
@@ -70,16 +67,13 @@ impl Files {
     }
 
     fn read(&self, validate: bool) -> Result<(Vec<ManifestObject>, Vec<String>), Failure> {
-        let (mut objects, mut warnings, mut errors) = (Vec::new(), Vec::new(), Vec::new());
-        for path in self.paths()? {
+        let Inputs { files, mut errors, .. } = Inputs::find(&self.filename, self.depth);
+        let mut objects = Vec::new();
+        let mut warnings = Vec::new();
+
+        for path in files {
             let file = path.display().to_string();
-            let text = match manifest::read_text(&path) {
-                Ok(text) => text,
-                Err(message) => {
-                    errors.push(Problem { file, document: 1, line: None, path: String::new(), message });
-                    continue;
-                }
-            };
+            let Ok(text) = manifest::read_text(&path).map_err(|error| errors.push(error)) else { continue };
             match husk_api::written(&text, &file) {
                 // An empty file is not an error, since other files may contain objects.
                 Ok(written) if written.is_empty() => continue,
@@ -130,40 +124,6 @@ impl Files {
         }
         let as_server = |warning: &Problem| format!("{}: {}", path_in_object(&warning.path), warning.message);
         Ok((objects, warnings.iter().map(as_server).collect()))
-    }
-
-    fn paths(&self) -> Result<Vec<PathBuf>, Failure> {
-        let mut paths = Vec::new();
-        for path in &self.filename {
-            if path.to_str().is_some_and(|path| path.starts_with("http://") || path.starts_with("https://")) {
-                let message = format!("{}: URLs are not supported: pipe the manifest into `-f -`", path.display());
-                return Err(Failure::Other(message));
-            }
-            if path.is_dir() {
-                self.collect_dir(path, &mut paths)?;
-            } else {
-                paths.push(path.clone());
-            }
-        }
-        Ok(paths)
-    }
-
-    fn collect_dir(&self, dir: &Path, paths: &mut Vec<PathBuf>) -> Result<(), Failure> {
-        let failed = |error: std::io::Error| Failure::Other(format!("{}: {error}", dir.display()));
-        let mut entries = std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(failed)?;
-        entries.sort_by_key(std::fs::DirEntry::file_name);
-        for entry in entries {
-            let path = entry.path();
-            // Symlinks to directories are not followed, because they may form a cycle.
-            let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-            if is_dir && self.recursive {
-                self.collect_dir(&path, paths)?;
-            } else if !is_dir && EXTENSIONS.contains(&extension) {
-                paths.push(path);
-            }
-        }
-        Ok(())
     }
 
     /// Returns the objects as named targets, each with its namespace.

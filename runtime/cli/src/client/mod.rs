@@ -115,11 +115,11 @@ pub(crate) enum ClientCommand {
     #[command(after_help = help::WAIT)]
     #[cfg(feature = "tools")]
     Wait(wait::Wait),
-    /// Write the state and the logs of the node into an archive for support, without secrets
+    /// Archive the node's state and logs for support, without secrets
     #[command(after_help = diagnose::HELP)]
     #[cfg(feature = "tools")]
     Diagnose(diagnose::Diagnose),
-    /// Write the objects, pod states and images of a running node into a file
+    /// Save a running node's objects, pod states and images to a file
     #[command(after_help = backup::HELP)]
     #[cfg(feature = "tools")]
     Backup(backup::Backup),

@@ -73,7 +73,7 @@ impl Reporter for Json {
                 let rest = json!({
                     "container": &**container,
                     "stream": line.stream.name(),
-                    "text": &*line.text,
+                    "text": String::from_utf8_lossy(&line.text),
                     "partial": line.partial,
                 });
                 ("log", rest)

@@ -93,7 +93,7 @@ impl Lines {
                     elapsed,
                     pod_ref,
                     Some(container),
-                    &format!("{} {}", style::faint("|"), printable(&line.text)),
+                    &format!("{} {}", style::faint("|"), printable(&String::from_utf8_lossy(&line.text))),
                 )]
             }
             Update::Lost(container, lines) => {

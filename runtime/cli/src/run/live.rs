@@ -248,7 +248,7 @@ impl Reporter for Live {
             }
             Update::Log(container, line) => {
                 let mut row = prefixed(elapsed, container, Span::styled("│ ", faint()));
-                row.spans.push(Span::raw(printable(&line.text)));
+                row.spans.push(Span::raw(printable(&String::from_utf8_lossy(&line.text))));
                 self.print_above(row);
             }
         }

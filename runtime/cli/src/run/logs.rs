@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use husk_engine::internal::PipeReader;
-use husk_engine::{Line, Log};
+use husk_engine::Log;
+use husk_engine::internal::{PipeReader, RawLine};
 use tokio::sync::Notify;
 
 use super::reporter::{PodRef, Update};
@@ -24,7 +24,7 @@ struct FollowedLog {
     /// Wall-clock time at the start of the run.
     started: SystemTime,
     /// The oldest line that has not been taken.
-    head: Option<Line>,
+    head: Option<RawLine>,
     /// Sequence number of the line that is expected next.
     next: u64,
     /// Whether the log is removed once it has been read.

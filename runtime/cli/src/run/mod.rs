@@ -8,8 +8,10 @@ mod live;
 mod logs;
 mod printer;
 mod profile;
+mod raw;
 mod reporter;
 mod session;
+mod sources;
 mod stdout;
 mod watch;
 
@@ -23,7 +25,6 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use husk_agent::{Configuration, LocalNode};
-use husk_api::k8s::PodSpec;
 use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
@@ -39,9 +40,10 @@ use self::printer::Printer;
 use self::profile::Profile;
 use self::reporter::Reporter;
 use self::session::{Outcome, Session};
+use self::sources::Sources;
 use self::watch::{Environment, Watcher};
 use crate::cache_dir::default_cache_dir;
-use crate::manifest::{self, ManifestPod, Manifests};
+use crate::manifest::{ManifestPod, Manifests};
 use crate::out::err;
 use crate::{BAD_INPUT, INTERNAL, check, compile, style};
 
@@ -53,10 +55,8 @@ const SLOW_PREFLIGHT: Duration = Duration::from_millis(500);
 /// Arguments of `husk run`.
 #[derive(Args)]
 pub(crate) struct Run {
-    /// Manifests with Pods or workloads (Job, Deployment, …), and their ConfigMaps, Secrets, claims, Services and
-    /// NetworkPolicies; `-` reads standard input
-    #[arg(required = true, value_name = "FILE")]
-    files: Vec<PathBuf>,
+    #[command(flatten)]
+    sources: Sources,
     /// Map an image name to a .wasm file or to a directory that contains one; may override a well-known name
     #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
     images: Vec<(String, PathBuf)>,
@@ -72,7 +72,7 @@ pub(crate) struct Run {
     /// Write a CPU profile of each container for speedscope when the run ends (default: husk.speedscope.json)
     #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = profile::DEFAULT_FILE)]
     profile: Option<PathBuf>,
-    /// Output format (default: live on a terminal, otherwise lines)
+    /// Output format (default: raw for a module, live on a terminal, otherwise lines)
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     output: Option<Output>,
     /// Maximum delay before a container is restarted, from 1s to 300s
@@ -95,17 +95,20 @@ enum Output {
     Lines,
     /// One JSON object per event and per log line
     Json,
+    /// Only the programs' own output, unchanged; problems go to standard error
+    Raw,
 }
 
 impl Run {
     /// Runs the pods. The exit code reflects their outcome.
-    pub(crate) fn run(self) -> Result<ExitCode> {
+    pub(crate) fn run(mut self) -> Result<ExitCode> {
+        self.output = self.output.or(self.sources.is_module().then_some(Output::Raw));
         if self.watch {
-            watch::check_manifests(&self.files)?;
+            watch::check_manifests(&self.sources.paths())?;
         }
 
         // With `--watch`, this first reading only sizes the view. The watcher reports errors and waits for a correction.
-        let mut manifests = manifest::read_for_run(&self.files);
+        let (mut manifests, _) = self.sources.read();
         if !self.watch && !manifests.errors.is_empty() {
             return Ok(report_errors(&manifests));
         }
@@ -114,7 +117,6 @@ impl Run {
             err("the manifests define no pod, so there is nothing to run");
             return Ok(ExitCode::SUCCESS);
         }
-        manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()).for_each(remove_placement);
 
         let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
         if !self.watch
@@ -185,7 +187,7 @@ impl Run {
 
     async fn watch(&self, session: Session<'_>, environment: Environment<'_>) -> Outcome {
         let (sender, changes) = tokio::sync::mpsc::unbounded_channel();
-        let watcher = Watcher::new(environment, &self.files, &self.images, sender);
+        let watcher = Watcher::new(environment, &self.sources, &self.images, sender);
         tokio::select! {
             outcome = session.watch(changes) => outcome,
             never = watcher.run() => match never {},
@@ -241,7 +243,7 @@ impl Run {
             errors = &mut preflight => return errors,
             () = tokio::time::sleep(SLOW_PREFLIGHT) => {}
         }
-        if self.output != Some(Output::Json) || std::io::stderr().is_terminal() {
+        if !matches!(self.output, Some(Output::Json | Output::Raw)) || std::io::stderr().is_terminal() {
             let cache_dir = self.cache_dir.clone().or_else(default_cache_dir);
             let once = cache_dir.map(|dir| format!(" (once; cached in {})", dir.display())).unwrap_or_default();
             err(format_args!("compiling {}{once}", found.images().join(", ")));
@@ -265,6 +267,7 @@ impl Run {
                 Live::new(pods, node.epoch()).context("this terminal does not support the live view: use -o lines")?,
             ),
             Output::Lines => Box::new(lines::Lines::new(pods.len())),
+            Output::Raw => Box::new(raw::Raw),
             Output::Json => Box::new(json::Json::new(node.epoch())?),
         })
     }
@@ -293,16 +296,6 @@ async fn shut_down(node: LocalNode, profile: Option<&Profile>, mut outcome: Outc
         Outcome::TimedOut => ExitCode::from(TIMED_OUT),
         Outcome::Lost => ExitCode::from(INTERNAL),
     }
-}
-
-/// Removes the constraints that would keep a pod pending forever: a run has no node labels and no pod groups, and no
-/// client can remove a scheduling gate. The manifest reader warns about each of these fields.
-fn remove_placement(spec: &mut PodSpec) {
-    spec.affinity = None;
-    spec.node_selector = None;
-    spec.scheduling_gates = None;
-    spec.scheduling_group = None;
-    spec.topology_spread_constraints = None;
 }
 
 fn report_errors(manifests: &Manifests) -> ExitCode {

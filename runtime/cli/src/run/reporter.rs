@@ -7,7 +7,7 @@ use std::time::Duration;
 use husk_api::k8s::Pod;
 use husk_core::event::Event;
 use husk_core::status::{ContainerState, ContainerStatus, PodStatus, Terminated};
-use husk_engine::Line;
+use husk_engine::internal::RawLine;
 use husk_node::ContainerView;
 
 /// Identifies a pod of the run.
@@ -29,7 +29,7 @@ pub(crate) enum Update {
     /// A pod's status changed. The last field has the name and the stop signal of each started container.
     Status(Arc<PodStatus>, Arc<[ContainerView]>, Vec<(String, String)>),
     /// A container wrote a line.
-    Log(Arc<str>, Line),
+    Log(Arc<str>, RawLine),
     /// This many lines of a container were dropped from its log before they could be displayed.
     Lost(Arc<str>, u64),
     /// The pod was removed.

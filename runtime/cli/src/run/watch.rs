@@ -19,7 +19,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use self::files::WatchedFiles;
 use self::versions::{Snapshot, Version};
-use super::{SLOW_PREFLIGHT, install_references};
+use super::{SLOW_PREFLIGHT, Sources, install_references};
 use crate::check;
 use crate::manifest::{ManifestPod, Manifests};
 
@@ -47,7 +47,7 @@ pub(super) struct Environment<'a> {
 /// Follows the manifests and modules of a run.
 pub(super) struct Watcher<'a> {
     environment: Environment<'a>,
-    manifests: Arc<[PathBuf]>,
+    sources: &'a Sources,
     images: Arc<[(String, PathBuf)]>,
     changes: UnboundedSender<Change>,
     /// The version of each pod that the session has received.
@@ -61,8 +61,8 @@ pub(super) struct Watcher<'a> {
 /// Fails unless all manifests can be read repeatedly.
 pub(super) fn check_manifests(paths: &[PathBuf]) -> Result<()> {
     for path in paths {
-        let is_file = path != Path::new("-") && path.is_file();
-        ensure!(is_file, "cannot watch {}: it is not a regular file; pass the path of a manifest", path.display());
+        let is_watchable = path != Path::new("-") && (path.is_file() || path.is_dir());
+        ensure!(is_watchable, "cannot watch {}: it is not a regular file; pass the path of a manifest", path.display());
     }
     Ok(())
 }
@@ -70,13 +70,13 @@ pub(super) fn check_manifests(paths: &[PathBuf]) -> Result<()> {
 impl<'a> Watcher<'a> {
     pub(super) fn new(
         environment: Environment<'a>,
-        manifests: &[PathBuf],
+        sources: &'a Sources,
         images: &[(String, PathBuf)],
         changes: UnboundedSender<Change>,
     ) -> Self {
         Self {
             environment,
-            manifests: manifests.into(),
+            sources,
             images: images.into(),
             changes,
             started: HashMap::new(),
@@ -88,13 +88,14 @@ impl<'a> Watcher<'a> {
     /// Starts the pods, and keeps them up to date until the future is dropped.
     pub(super) async fn run(mut self) -> Infallible {
         let mut files = WatchedFiles::default();
-        files.add(self.manifests.iter().chain(self.images.iter().map(|(_, path)| path)).cloned());
+        files.add(self.sources.paths().into_iter().chain(self.images.iter().map(|(_, path)| path.clone())));
 
         loop {
             files = files.wait_for_change().await;
 
-            let (manifests, table) = (self.manifests.clone(), ImageTable::new(self.images.iter().cloned()));
-            let mut snapshot = blocking(move || Snapshot::read(&manifests, &table)).await;
+            let sources = self.sources.clone();
+            let table = ImageTable::new(self.images.iter().cloned());
+            let mut snapshot = blocking(move || Snapshot::read(&sources, &table)).await;
 
             // A file that was not watched may have changed while it was read.
             if !files.add(std::mem::take(&mut snapshot.paths)) {

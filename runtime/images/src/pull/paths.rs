@@ -55,6 +55,12 @@ impl Images {
         }
 
         if decision?.is_none() && !path.exists() {
+            // The data directory is the base of a pod that has no manifest on this node.
+            if Path::new(name).is_relative() && *request.base == *self.0.data_dir {
+                return Err(absent(
+                    "the path does not exist on the node; use `husk apply`, which resolves it against the manifest",
+                ));
+            }
             return Err(absent(&format!("{} does not exist", path.display())));
         }
         self.open_file(request, path)

@@ -9,8 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::PodKey;
-use crate::manifest::{self, ManifestPod, Manifests};
-use crate::run::remove_placement;
+use crate::manifest::{ManifestPod, Manifests};
+use crate::run::Sources;
 
 /// The fields of a pod that refer to a ConfigMap.
 const CONFIG_MAP_FIELDS: [&str; 3] = ["configMap", "configMapKeyRef", "configMapRef"];
@@ -22,7 +22,7 @@ pub(super) struct Snapshot {
     pub(super) manifests: Manifests,
     /// The identity and the version of each pod of `manifests`.
     pub(super) versions: Vec<(PodKey, Version)>,
-    /// The paths at which the pods' modules are, or would be.
+    /// The paths at which the manifests and the pods' modules are, or would be.
     pub(super) paths: BTreeSet<PathBuf>,
 }
 
@@ -51,11 +51,10 @@ impl Version {
 
 impl Snapshot {
     /// Reads the manifests and their modules. This blocks.
-    pub(super) fn read(files: &[PathBuf], table: &ImageTable) -> Self {
-        let mut manifests = manifest::read_for_run(files);
-        manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()).for_each(remove_placement);
+    pub(super) fn read(sources: &Sources, table: &ImageTable) -> Self {
+        let (manifests, paths) = sources.read();
 
-        let mut images = ImageReader { table, digests: HashMap::new(), paths: BTreeSet::new() };
+        let mut images = ImageReader { table, digests: HashMap::new(), paths: BTreeSet::from_iter(paths) };
         let mut occurrences = HashMap::<String, usize>::new();
         let mut versions = Vec::new();
         for found in &manifests.pods {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-use super::log::{Line, Log, RawLine};
+use super::log::{Log, RawLine};
 
 /// Size of the unread lines at which the guest blocks, in bytes.
 const CAPACITY: usize = 64 << 10;
@@ -105,7 +105,7 @@ impl PipeReader {
     }
 
     /// Returns the oldest unread line, without waiting. A gap in the sequence numbers means that lines were dropped.
-    pub fn read(&self) -> Option<Line> {
+    pub fn read(&self) -> Option<RawLine> {
         let mut state = self.0.state();
         let line = state.pop()?;
 
@@ -113,7 +113,7 @@ impl PipeReader {
         if state.size <= CAPACITY / 2 {
             self.0.writable.notify_waiters();
         }
-        Some(Line::from(&line))
+        Some(line)
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
     use super::super::{Sink as _, SinkState};
     use super::*;
 
-    fn read_all(reader: &PipeReader) -> Vec<Line> {
+    fn read_all(reader: &PipeReader) -> Vec<RawLine> {
         std::iter::from_fn(|| reader.read()).collect()
     }
 

@@ -1,0 +1,132 @@
+//! The paths that `run`, `check`, `apply` and `bundle build` accept: manifests, directories of them, and modules.
+
+use std::fs::{self, DirEntry, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use husk_api::Problem;
+use serde_json::json;
+
+use super::file_problem;
+
+/// Extensions of the files that are read from a directory, as in kubectl.
+const MANIFEST_EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
+/// Maximum length of a name that is derived from a file's. It leaves room for a suffix within a DNS label.
+const MAX_NAME: usize = 50;
+
+/// The flag that selects the files of a directory.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct Depth {
+    /// Also read subdirectories, recursively
+    #[arg(short = 'R', long)]
+    recursive: bool,
+}
+
+/// The files that a command line selects.
+#[derive(Default)]
+pub(crate) struct Inputs {
+    pub(crate) files: Vec<PathBuf>,
+    /// The directories that were listed.
+    pub(crate) directories: Vec<PathBuf>,
+    pub(crate) errors: Vec<Problem>,
+}
+
+impl Inputs {
+    /// Replaces each directory with its manifests, in the order of their names.
+    pub(crate) fn find(paths: &[PathBuf], depth: Depth) -> Self {
+        let mut inputs = Self::default();
+        for path in paths {
+            if path.to_str().is_some_and(|path| path.starts_with("http://") || path.starts_with("https://")) {
+                inputs.errors.push(file_problem(path, "URLs are not supported: pipe the manifest into `-`".into()));
+            } else if path != Path::new("-") && path.is_dir() {
+                inputs.add_directory(path, depth);
+            } else {
+                inputs.files.push(path.clone());
+            }
+        }
+
+        if let ([first, ..], [], []) = (paths, &*inputs.files, &*inputs.errors) {
+            let message =
+                "contains no .yaml, .yml or .json file: name a manifest or a module, or add -R for subdirectories";
+            inputs.errors.push(file_problem(first, message.into()));
+        }
+        inputs
+    }
+
+    fn add_directory(&mut self, directory: &Path, depth: Depth) {
+        self.directories.push(directory.to_owned());
+        let mut entries = match fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+            Ok(entries) => entries,
+            Err(error) => return self.errors.push(file_problem(directory, format!("cannot be read: {error}"))),
+        };
+        entries.sort_by_key(DirEntry::file_name);
+
+        for entry in entries {
+            let path = entry.path();
+            // Symlinks to directories are not followed, because they may form a cycle.
+            let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+
+            // Cargo tags its output, which has JSON files of its own.
+            if is_directory && depth.recursive && !path.join("CACHEDIR.TAG").exists() {
+                self.add_directory(&path, depth);
+            } else if !is_directory && has_extension(&path, &MANIFEST_EXTENSIONS) {
+                self.files.push(path);
+            }
+        }
+    }
+}
+
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension().is_some_and(|own| extensions.iter().any(|extension| own == *extension))
+}
+
+/// Returns whether a path is that of a Wasm module.
+pub(crate) fn is_module(path: &Path) -> bool {
+    let has_magic = || {
+        let mut magic = [0; 4];
+        File::open(path).and_then(|mut file| file.read_exact(&mut magic)).is_ok() && magic == *b"\0asm"
+    };
+
+    // A pipe can be read only once.
+    path.is_file() && (has_extension(path, &["wasm", "wat"]) || has_magic())
+}
+
+/// Returns a DNS label that resembles a file's name: `my-app` for `My_App.wasm`.
+pub(crate) fn label(path: &Path) -> String {
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    let mut label = stem.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+    label.truncate(MAX_NAME);
+
+    Some(label.trim_matches('-')).filter(|label| !label.is_empty()).unwrap_or("app").to_owned()
+}
+
+/// Returns the text of a manifest in any supported encoding; `-` is standard input. A module stands for a pod that runs
+/// it once.
+pub(crate) fn read_text(path: &Path) -> Result<String, Problem> {
+    if is_module(path) {
+        let name = label(path);
+        let image = format!("./{}", path.file_name().unwrap_or_default().display());
+        let spec = json!({"restartPolicy": "Never", "containers": [{"name": name, "image": image}]});
+        return Ok(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}).to_string());
+    }
+
+    let limit = u64::try_from(husk_api::MAX_BYTES).unwrap_or(u64::MAX);
+    let mut bytes = Vec::new();
+    let read = match path.to_str() {
+        Some("-") => io::stdin().lock().take(limit + 1).read_to_end(&mut bytes),
+        _ => File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes)),
+    };
+
+    let text = match read {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            Err("no such file: pass an existing manifest, directory or module".to_owned())
+        }
+        Err(error) => Err(format!("cannot be read: {error}")),
+        Ok(length) if length > husk_api::MAX_BYTES => {
+            Err(format!("is longer than {limit} bytes: split it into several files"))
+        }
+        Ok(_) => husk_api::decode_text(&bytes).map(String::from).map_err(|error| error.to_string()),
+    };
+    text.map_err(|message| file_problem(path, message))
+}

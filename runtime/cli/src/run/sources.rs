@@ -1,0 +1,60 @@
+//! The files of a run.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use husk_api::k8s::PodSpec;
+
+use crate::manifest::{self, Depth, Inputs, Manifests};
+
+/// The arguments of `husk run` that define its pods.
+#[derive(Args, Clone)]
+pub(super) struct Sources {
+    /// Manifests with pods or workloads and the objects that they use, directories of them, or modules; `-` reads
+    /// standard input
+    #[arg(required_unless_present = "args", value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Arguments for a single module
+    #[arg(last = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    depth: Depth,
+}
+
+impl Sources {
+    /// Returns whether the run consists of one module without a manifest.
+    pub(super) fn is_module(&self) -> bool {
+        matches!(&*self.files, [file] if manifest::is_module(file))
+    }
+
+    /// Returns the paths on the command line. Unless it follows a module, `--` only ends the flags.
+    pub(super) fn paths(&self) -> Vec<PathBuf> {
+        let further = self.args.iter().filter(|_| !self.is_module()).map(PathBuf::from);
+        self.files.iter().cloned().chain(further).collect()
+    }
+
+    /// Returns the objects, and the files and directories from which they were read.
+    pub(super) fn read(&self) -> (Manifests, Vec<PathBuf>) {
+        let inputs = Inputs::find(&self.paths(), self.depth);
+        let mut manifests = manifest::read_for_run(&inputs);
+
+        for spec in manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()) {
+            remove_placement(spec);
+            if let ([container], true) = (&mut *spec.containers, self.is_module()) {
+                // The node would expand `$(NAME)`.
+                container.args = Some(self.args.iter().map(|arg| arg.replace('$', "$$")).collect());
+            }
+        }
+        (manifests, [inputs.files, inputs.directories].concat())
+    }
+}
+
+/// Removes the constraints that would keep a pod pending forever: a run has no node labels and no pod groups, and no
+/// client can remove a scheduling gate. The manifest reader warns about each of these fields.
+fn remove_placement(spec: &mut PodSpec) {
+    spec.affinity = None;
+    spec.node_selector = None;
+    spec.scheduling_gates = None;
+    spec.scheduling_group = None;
+    spec.topology_spread_constraints = None;
+}
