@@ -30,8 +30,8 @@ const SERVER_NAME: &str = "husk";
 /// The configuration of the packaged service.
 const INSTALLED_CONFIG: &str = "/etc/husk/config.yaml";
 
-/// The built-in ClusterRoles that are meant for people.
-const BUILT_IN_ROLES: [&str; 4] = ["view", "edit", "admin", "cluster-admin"];
+/// The built-in ClusterRoles that are meant for clients.
+const BUILT_IN_ROLES: [&str; 5] = ["view", "edit", "admin", "cluster-admin", "system:monitoring"];
 
 pub(crate) const HELP: &str = "\
 --local needs only a running agent, and keeps the other contexts of kubectl.

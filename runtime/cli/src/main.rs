@@ -312,7 +312,11 @@ fn main() -> ExitCode {
     let result = run(parse_args());
 
     result.unwrap_or_else(|error| {
-        out::err(format_args!("{}: {error:#}", style::red("error")));
+        // Some errors include their source in their own message.
+        let mut causes: Vec<_> = error.chain().map(ToString::to_string).collect();
+        causes.dedup_by(|source, message| message.ends_with(source.as_str()));
+
+        out::err(format_args!("{}: {}", style::red("error"), causes.join(": ")));
         ExitCode::from(BAD_INPUT)
     })
 }

@@ -81,3 +81,8 @@ fn help_is_grouped_and_wrapped_once() {
     let lengths: Vec<_> = paragraph.lines().map(str::len).collect();
     assert!(lengths.iter().rev().skip(1).all(|length| length.abs_diff(lengths[0]) < 20), "{paragraph}");
 }
+
+#[test]
+fn cause_is_printed_once() {
+    assert_eq!(husk("bundle inspect missing.tar").err.matches("No such file").count(), 1);
+}

@@ -17,7 +17,7 @@ impl Reporter for Raw {
     fn update(&mut self, elapsed: Duration, _: &PodRef, update: &Update) -> io::Result<()> {
         match update {
             Update::Log(_, line) => {
-                let bytes = [&*line.text, if line.partial { b"" } else { b"\n" }].concat();
+                let bytes = [&*line.text, if line.partial { "" } else { "\n" }.as_bytes()].concat();
                 match line.stream {
                     Stream::Stdout => Stdout.write_all(&bytes).and_then(|()| Stdout.flush()),
                     Stream::Stderr => io::stderr().write_all(&bytes),

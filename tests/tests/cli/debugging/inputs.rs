@@ -141,8 +141,8 @@ fn check_validates_a_configuration() {
 
     for (text, field) in [
         (&*format!("{head}maxPod: 20"), "maxPod"),
-        (&format!("{head}featureGates: {{Unheard: true}}"), "Unheard"),
-        (&head.replace("Configuration", "Config"), "kind"),
+        (&*format!("{head}featureGates: {{Unheard: true}}"), "Unheard"),
+        (&*head.replace("Configuration", "Config"), "kind"),
         ("husk: {guestThread: 2}", "guestThread"),
     ] {
         project.write("config.yaml", text);
