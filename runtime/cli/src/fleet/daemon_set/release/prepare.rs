@@ -55,17 +55,28 @@ pub(super) fn version(object: &Value, set: &str) -> Value {
     let content = ["type", "data", "binaryData", "stringData"].map(|field| &object[field]);
     let digest = content_digest(&json!([set, content]).to_string());
 
+    // The output of `kubectl get` already has the name of a version.
+    let is_version = object["metadata"]["labels"][VERSION_LABEL].is_string();
+    let original = if is_version { without_hash(name(object)) } else { name(object) };
+
     let mut version = object.clone();
-    version["metadata"]["name"] = format!("{}-{}", name(object), &digest[..HASH_LENGTH]).into();
+    version["metadata"]["name"] = format!("{original}-{}", &digest[..HASH_LENGTH]).into();
     version["metadata"]["labels"][VERSION_LABEL] = "true".into();
     version["immutable"] = true.into();
     version
 }
 
-/// Returns whether a name is `original`, or that of one of its versions.
-pub(super) fn is_version_of(name: &str, original: &str) -> bool {
-    let is_hash = |text: &str| text.len() == HASH_LENGTH && text.bytes().all(|digit| digit.is_ascii_hexdigit());
-    name == original || name.rsplit_once('-').is_some_and(|(start, hash)| start == original && is_hash(hash))
+/// Returns the name among `candidates` of an earlier version of the object `name`.
+pub(super) fn predecessor<'a>(name: &str, candidates: &'a BTreeSet<String>) -> Option<&'a String> {
+    let own = candidates.iter().find(|it| *it == name || without_hash(it) == name);
+    // kustomize has appended a hash of its own.
+    own.or_else(|| candidates.iter().find(|it| without_hash(without_hash(it)) == without_hash(name)))
+}
+
+fn without_hash(name: &str) -> &str {
+    let is_digit = |digit: char| digit.is_ascii_hexdigit() || "ghkmt".contains(digit);
+    let parts = name.rsplit_once('-').filter(|(_, hash)| hash.len() == HASH_LENGTH && hash.chars().all(is_digit));
+    parts.map_or(name, |(start, _)| start)
 }
 
 /// Returns the names of the objects of one kind that a pod template uses.
@@ -129,6 +140,18 @@ mod tests {
     }
 
     #[test]
+    fn predecessor_is_found_behind_hashes() {
+        for (name, earlier, is_found) in [
+            ("map", "map", true),
+            ("map", "map-5c30dd90a9", true),
+            ("map-tf28tfk457", "map-89g4tffbfk-5c30dd90a9", true),
+            ("map", "map-production", false),
+        ] {
+            assert_eq!(predecessor(name, &[earlier.to_owned()].into()).is_some(), is_found, "{earlier}");
+        }
+    }
+
+    #[test]
     fn every_reference_of_the_kind_is_renamed() {
         let template = |name: &str| {
             let variable = json!({"name": "a", "valueFrom": {"secretKeyRef": {"name": name, "key": "a"}}});
@@ -142,7 +165,8 @@ mod tests {
             }})
         };
         let secret = version(&json!({"kind": "Secret", "metadata": {"name": "a"}}), "meter");
-        assert!(name(&secret) != "a" && is_version_of(name(&secret), "a"));
+        assert_ne!(name(&secret), "a");
+        assert_eq!(version(&secret, "meter"), secret);
 
         let mut renamed = template("a");
         rename(&mut renamed, "a", &secret);

@@ -9,7 +9,7 @@ use husk_cluster::{Client, Patch, encode};
 use serde_json::{Value, json};
 
 use super::object::{Object, QUERY};
-use super::prepare::{self, VERSION_LABEL, is_version_of, references};
+use super::prepare::{self, VERSION_LABEL, references};
 use super::restore::{self, PREVIOUS};
 use super::{diff, print_changes};
 use crate::fleet::cluster::{find, list};
@@ -85,7 +85,7 @@ impl Update {
         let new = data(&version.try_apply(client, others).await?);
 
         let in_use = references(&self.set.live["spec"]["template"], object.kind());
-        if let Some(name) = in_use.iter().find(|name| is_version_of(name, object.name())) {
+        if let Some(name) = prepare::predecessor(object.name(), &in_use) {
             let old = data(&find(client, &format!("{}/{}", object.collection, encode(name))).await?);
             let changed = keys(&old).chain(keys(&new)).filter(|key| old[key] != new[key]);
             self.changed_keys.extend(changed.map(|key| key.rsplit_once('.').map_or(key, |(stem, _)| stem).to_owned()));
