@@ -241,7 +241,7 @@ impl Agent {
         for warning in response.headers().get_all(WARNING) {
             // `299 - "text"`
             let text = String::from_utf8_lossy(warning.as_bytes());
-            let text = text.split_once('"').map_or(&*text, |(_, rest)| rest.trim_end_matches('"'));
+            let text = text.split_once('"').map_or(&*text, |(_, rest)| rest.strip_suffix('"').unwrap_or(rest));
             let text = text.replace("\\\"", "\"");
             if !self.known_warnings.contains(&text) {
                 err(format_args!("Warning: {}", printable(&text)));
