@@ -1,7 +1,7 @@
 //! A pod of the cluster, as `husk fleet` reads it.
 
 use husk_api::internal::json::{is_terminating, items, name, text, uid};
-use husk_api::internal::trial::CONDITION;
+use husk_api::internal::trial::{CONDITION, WAITING};
 use serde_json::Value;
 
 /// The label with the hash of the template, on the pods and the ControllerRevisions of a DaemonSet.
@@ -78,7 +78,7 @@ impl Pod {
 
     /// Returns whether the progress is [`Progress::Waiting`].
     pub(super) fn is_waiting(&self) -> bool {
-        text(&self.condition(CONDITION)["message"]).starts_with("waiting: ")
+        text(&self.condition(CONDITION)["message"]).starts_with(WAITING)
     }
 
     pub(super) fn restarts(&self) -> u64 {
