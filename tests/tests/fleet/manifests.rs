@@ -71,6 +71,25 @@ fn plain_manifests_change_safely() {
 }
 
 #[test]
+fn each_changed_map_needs_a_node_that_reads_it() {
+    let controller_args = ["--node-monitor-grace-period=25s", "--node-monitor-period=2s"].map(String::from).to_vec();
+    let Some(plant) = Plant::start(Options { controller_args, ..Options::default() }) else { return };
+    let devices = ["pump-1", "pump-2"].map(|name| plant.add_device(name, &json!({})));
+    devices.iter().for_each(|device| drop(plant.wait_for_node(&device.name)));
+    let maps =
+        |default: &str, own: &str| PLAIN.replace("MODE: first", &format!("map.yaml: {default}, pump-1.yaml: {own}"));
+
+    plant.roll_out(&maps("a", "a"), "", 0, &["2 of 2 done"]);
+    plant.roll_out(&maps("b", "a"), "", 0, &["canaries: pump-2, pump-1"]);
+
+    devices[0].link.cut();
+    wait_for("the outage", || (plant.status()[0]["status"] == "Offline").then_some(()));
+    for _ in 0..2 {
+        plant.roll_out(&maps("b", "b"), "", 1, &["for pump-1 has not been tried"]);
+    }
+}
+
+#[test]
 fn release_waits_for_a_meter_that_is_off() {
     let Some(plant) = Plant::start(Options::default()) else { return };
     let Some(mut site) = Site::start(&plant, &["pump-1"]) else { return };
@@ -84,7 +103,7 @@ fn release_waits_for_a_meter_that_is_off() {
 
     let second =
         first.replace("energy", "total").replace("trial: 3s", "trial: 3s\n        husk.dev/trial-deadline: 30s");
-    plant.roll_out(&second, "", 1, &["neither version works on pump-1"]);
+    plant.roll_out(&second, "", 1, &["no verdict from pump-1"]);
 
     site.start_meter();
     wait_for("the commit", || (plant.status()[0]["workloads"][0]["state"] == "Current").then_some(()));

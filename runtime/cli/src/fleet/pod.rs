@@ -81,6 +81,11 @@ impl Pod {
         text(&self.condition(CONDITION)["message"]).starts_with(WAITING)
     }
 
+    /// Returns whether the pod has passed its trial and still runs, but is not ready, as when its meter is off.
+    pub(super) fn has_outage(&self) -> bool {
+        self.is_committed() && !self.is_ready() && self.failure().is_none()
+    }
+
     pub(super) fn restarts(&self) -> u64 {
         self.containers().filter_map(|container| container["restartCount"].as_u64()).sum()
     }

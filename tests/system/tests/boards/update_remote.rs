@@ -166,7 +166,7 @@ fn broken_update_stops_at_its_canary() {
         (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     };
     let node = |name: &str| site.plane.get(&format!("/api/v1/nodes/{name}"));
-    until("two idle boards", || (fleet("status").1.matches("Idle").count() == 2).then_some(()));
+    until("two idle boards", || (fleet("status -o wide").1.matches("Idle").count() == 2).then_some(()));
 
     // The second run must not take the rollback for the state before a new request.
     for _ in 0..2 {

@@ -162,6 +162,8 @@ struct Replacement<'a> {
     tracker: Tracker,
     /// The names of the nodes that the change affects more than others.
     affected: BTreeSet<String>,
+    /// The names of the nodes that do not read a changed default map.
+    exempt: BTreeSet<String>,
     outcome: Option<Outcome>,
 }
 
@@ -170,7 +172,8 @@ impl<'a> Replacement<'a> {
         let subject = format!("daemonset/{} in namespace {}", address.name, address.namespace);
         let tracker = Tracker::new(address.read_template(client).await.context(subject)?);
 
-        let mut target = Self { client, address, tracker, affected: BTreeSet::new(), outcome: None };
+        let mut target =
+            Self { client, address, tracker, affected: BTreeSet::new(), exempt: BTreeSet::new(), outcome: None };
         target.refresh(&[]).await.context("cannot read the pods of the DaemonSet")?;
         Ok(target)
     }
@@ -289,6 +292,10 @@ impl Target for Replacement<'_> {
     fn is_online(&self, node: &Node) -> bool {
         // The controller creates no pod for a node that is connected but not ready.
         node.is_ready() && !self.tracker.is_waiting(node)
+    }
+
+    fn variant(&self, node: &Node) -> &'static str {
+        if self.exempt.contains(node.name()) { "/own-map" } else { "" }
     }
 
     fn rank(&self, node: &Node) -> u8 {

@@ -149,6 +149,7 @@ impl Tracker {
         let restarts = observation.map_or(0, |it| pod.restarts().saturating_sub(it.initial_restarts));
 
         match pod.progress() {
+            _ if pod.has_outage() => requested("waiting: it has passed its trial, but is not ready now"),
             Progress::Waiting(cause) => requested(&cause),
             Progress::Reverted(_) if node.is_ready() && observation.is_some_and(|it| it.is_provisional) => {
                 requested("reverted; checking that the previous version works")
@@ -183,9 +184,9 @@ impl Tracker {
             .any(|it| it["kind"] == "DaemonSet" && it["namespace"] == own.namespace() && it["name"] == own.name())
     }
 
-    /// Returns whether a node cannot judge the template, because the previous version does not work there either.
+    /// Returns whether a node cannot judge the template, because of a failure that the template has not caused.
     pub(super) fn is_waiting(&self, node: &Node) -> bool {
-        self.live_pod(node.name()).is_some_and(|pod| self.is_current(pod) && pod.is_waiting())
+        self.live_pod(node.name()).is_some_and(|pod| self.is_current(pod) && (pod.is_waiting() || pod.has_outage()))
     }
 
     /// Returns whether the template has passed on any node.
@@ -245,6 +246,7 @@ mod tests {
             ("v2 ContainerCreating", ["asked"; 2]),
             ("v2 ready committed", ["done"; 2]),
             ("v2 committed CrashLoopBackOff", ["retrying", "asked"]),
+            ("v2 committed", ["asked"; 2]),
             ("v2 Unschedulable", ["retrying", "asked"]),
             ("v2 Reverted", ["failed"; 2]),
             ("v2 Failed", ["failed"; 2]),

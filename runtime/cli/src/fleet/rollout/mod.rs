@@ -204,7 +204,7 @@ impl<T: Target> Run<'_, T> {
                     "finished: {done} of {total} done, {failed} failed, {later} offline and asked to follow"
                 ));
                 if !waiting.is_empty() {
-                    out(format_args!("neither version works on {}, where the trial continues", waiting.join(", ")));
+                    out(format_args!("no verdict from {}, because of an outage at the site", waiting.join(", ")));
                 }
 
                 let is_complete = untried.is_empty() || self.flags.skip_offline;
@@ -230,7 +230,7 @@ impl<T: Target> Run<'_, T> {
         let group = node.system().map_or_else(|| "host".into(), |system| system.board);
         let mut member = Member {
             name: node.name().into(),
-            group,
+            group: group + self.target.variant(node),
             is_online: self.target.is_online(node),
             state: self.target.state(node).ok()?,
         };

@@ -22,6 +22,11 @@ pub(in crate::fleet) trait Target {
     /// Returns whether a node can act on a request now.
     fn is_online(&self, node: &Node) -> bool;
 
+    /// Returns a name for the part of the change that a node gets. Each part needs canaries of its own.
+    fn variant(&self, _node: &Node) -> &'static str {
+        ""
+    }
+
     /// Returns the place of a node in the order of the rollout. Nodes of equal rank change in the order of their names.
     fn rank(&self, _node: &Node) -> u8 {
         0

@@ -63,7 +63,7 @@ pub(super) async fn restore(failed: &Replacement<'_>, rollout: &Rollout) -> Resu
 
     out(format_args!("daemonset/{name}: the previous template is restored"));
     if failed.tracker.has_proven_pod() {
-        out("the nodes that are done keep the release, until you roll out another");
+        out("the nodes that are done keep the release; to continue past a faulty site, pass --max-failures or -l");
     }
 
     let mut target = Replacement::open(client, failed.address.clone()).await?;
@@ -88,7 +88,8 @@ pub(super) async fn restore(failed: &Replacement<'_>, rollout: &Rollout) -> Resu
     }
 }
 
-fn previous(set: &Value) -> Option<Value> {
+/// Returns the template that an unfinished rollout has replaced.
+pub(super) fn previous(set: &Value) -> Option<Value> {
     serde_json::from_str(text(&set["metadata"]["annotations"][PREVIOUS])).ok()
 }
 

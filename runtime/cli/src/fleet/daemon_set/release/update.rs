@@ -17,7 +17,7 @@ use crate::fleet::daemon_set::template::Template;
 use crate::fleet::daemon_set::{Address, Replacement, RollOut};
 use crate::fleet::node::Node;
 use crate::fleet::pod::controller;
-use crate::fleet::rollout::{Outcome, Rollout, Target as _};
+use crate::fleet::rollout::{Outcome, Rollout, State, Target as _};
 use crate::out::{err, out};
 
 /// The key of the register map for all nodes that have no map of their own.
@@ -30,6 +30,8 @@ pub(super) struct Update {
     versions: Vec<Object>,
     /// The changed keys of those objects, without their extensions. A node of such a name is the best canary.
     changed_keys: BTreeSet<String>,
+    /// The nodes that have a map of their own, if the default map changes.
+    exempt: BTreeSet<String>,
     /// The new value of [`PREVIOUS`].
     previous: Option<String>,
 }
@@ -48,8 +50,14 @@ impl Update {
             })?;
         prepare::protect(&mut set.json, &set.live, class);
 
-        let mut update =
-            Self { set, originals: Vec::new(), versions: Vec::new(), changed_keys: BTreeSet::new(), previous: None };
+        let mut update = Self {
+            set,
+            originals: Vec::new(),
+            versions: Vec::new(),
+            changed_keys: BTreeSet::new(),
+            exempt: BTreeSet::new(),
+            previous: None,
+        };
         for object in others {
             update.add_version(client, object, others).await?;
         }
@@ -84,11 +92,19 @@ impl Update {
         prepare::rename(&mut self.set.json["spec"]["template"], object.name(), &version.json);
         let new = data(&version.try_apply(client, others).await?);
 
-        let in_use = references(&self.set.live["spec"]["template"], object.kind());
+        // A resumed rollout must choose its canaries by the same changes.
+        let mut in_use = references(&self.set.live["spec"]["template"], object.kind());
+        if let Some(previous) = restore::previous(&self.set.live).filter(|_| in_use.contains(version.name())) {
+            in_use = references(&previous, object.kind());
+        }
+
         if let Some(name) = prepare::predecessor(object.name(), &in_use) {
             let old = data(&find(client, &format!("{}/{}", object.collection, encode(name))).await?);
             let changed = keys(&old).chain(keys(&new)).filter(|key| old[key] != new[key]);
             self.changed_keys.extend(changed.map(|key| key.rsplit_once('.').map_or(key, |(stem, _)| stem).to_owned()));
+            if old[DEFAULT_MAP] != new[DEFAULT_MAP] {
+                self.exempt.extend(keys(&new).filter_map(|key| key.strip_suffix(".yaml")).map(String::from));
+            }
 
             if old != new {
                 print_changes(&format!("{object}: changes"), &diff::values(&old, &new, &object.json["kind"]));
@@ -150,7 +166,9 @@ impl Update {
         );
 
         target.affected.clone_from(&self.changed_keys);
-        target.expect_pods(&rollout.nodes(client).await?).await?;
+        target.exempt.clone_from(&self.exempt);
+        let nodes = rollout.nodes(client).await?;
+        target.expect_pods(&nodes).await?;
         let code = rollout.drive(client, &mut target).await?;
 
         if target.outcome == Some(Outcome::Stopped) {
@@ -160,6 +178,14 @@ impl Update {
         }
         if code == ExitCode::SUCCESS && !target.tracker.has_proven_pod() {
             out("no node has tried the release; run this again later");
+            return Ok(ExitCode::FAILURE);
+        }
+
+        let affected = nodes.iter().filter(|node| self.changed_keys.contains(node.name()));
+        let untried = affected.filter(|node| matches!(target.state(node), Ok(State::Pending | State::Requested(_))));
+        let untried = Vec::from_iter(untried.map(Node::name)).join(", ");
+        if !untried.is_empty() {
+            out(format_args!("the configuration for {untried} has not been tried; run this again later"));
             return Ok(ExitCode::FAILURE);
         }
 
