@@ -86,6 +86,10 @@ fn wrong_description_names_the_field_and_keeps_the_earlier_card() {
     workspace.succeeds("card build card.yaml -o out");
     workspace.succeeds("bundle build web.yaml --image app=app.wat -o unsigned.tar");
     fs::create_dir_all(workspace.path("fleet/pump-1")).expect("created");
+    for name in ["board", "config"] {
+        fs::create_dir_all(workspace.path(&format!("bad-{name}/pump-1"))).expect("created");
+        workspace.write(&format!("bad-{name}/pump-1/{name}.yaml"), "maxPod: 3");
+    }
 
     for (line, cause) in [
         ("netwrok: {}", "`network`"),
@@ -101,6 +105,8 @@ fn wrong_description_names_the_field_and_keeps_the_earlier_card() {
         ("nodes: fleet\nconfig: {husk: {nodeName: a}}", "all nodes would share `husk.nodeName`"),
         ("nodes: fleet/pump-1", "is empty"),
         ("nodes: out", "not a directory"),
+        ("nodes: bad-board", "pump-1: board.yaml"),
+        ("nodes: bad-config", "maxPod"),
         ("nodes: fleet", "only a UEFI card"),
         ("console: ttyS0", "Screen"),
         ("version: one", "version"),

@@ -111,6 +111,7 @@ fn add_nodes(files: &mut Files, dir: &Path, description: &Description) -> Result
         let named = board(&serde_json::Map::from_iter([("hostname".into(), name.as_ref().into())]))?;
         let mut own = read_tree(&path)?;
         own.entry("board.yaml".into()).or_insert(named);
+        complete_node(&mut own, files, description).with_context(|| name.to_string())?;
 
         for (file, content) in own {
             add(files, &format!("nodes/{name}/{file}"), content)?;
@@ -119,6 +120,27 @@ fn add_nodes(files: &mut Files, dir: &Path, description: &Description) -> Result
 
     ensure!(files.len() > before, "{} is empty; create a directory in it for each node", dir.display());
     Ok(())
+}
+
+/// Checks the files of one node, and merges its configuration into the shared one, which it replaces on the disk.
+fn complete_node(own: &mut Files, shared: &Files, description: &Description) -> Result<()> {
+    #[cfg(target_os = "linux")]
+    husk_init::internal::check_board_settings(&own["board.yaml"]).map_err(anyhow::Error::msg).context("board.yaml")?;
+
+    let Some(content) = own.get_mut(CONFIG) else { return Ok(()) };
+    ensure!(description.secure_boot.is_none(), "a verified board has {CONFIG} in its signed system; remove the file");
+
+    let mut config = json!({});
+    for bytes in shared.get(CONFIG).into_iter().chain([&*content]) {
+        let text = husk_api::decode_text(bytes).map_err(|error| anyhow::anyhow!("{CONFIG}: the file {error}"))?;
+        let fields = husk_api::Settings::parse(&text).context(CONFIG)?.json_mut().take();
+        if !fields.is_null() {
+            merge(&mut config, &fields);
+        }
+    }
+
+    *content = serde_saphyr::to_string(&config)?.into_bytes();
+    check_config(content)
 }
 
 fn add(files: &mut Files, name: &str, content: Vec<u8>) -> Result<()> {

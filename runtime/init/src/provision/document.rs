@@ -1,6 +1,8 @@
 //! Submits a settings document from a USB drive to the agent, which puts it on trial.
 
 use std::path::Path;
+use std::thread;
+use std::time::Duration;
 
 use husk_agent::internal::{settings_annotations, settings_secret};
 use husk_api::internal::json::text;
@@ -13,6 +15,10 @@ use crate::journal::log;
 use crate::settings;
 use crate::update::{local_node, send_to_agent};
 
+/// Number of polls for an agent that is restarting, and the delay before each.
+const AGENT_POLLS: usize = 60;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Returns whether a file is meant as settings. An unsigned one then gets an error that names `husk fleet sign`.
 pub(super) fn is_settings_file(path: &Path) -> bool {
     path.extension().is_some_and(|end| ["json", "yaml", "yml"].iter().any(|known| end.eq_ignore_ascii_case(known)))
@@ -20,7 +26,11 @@ pub(super) fn is_settings_file(path: &Path) -> bool {
 
 /// Submits the highest version among the files that are for this node, and logs why the others are not used.
 pub(super) fn submit_newest(paths: &[&Path]) {
-    let Some(node) = local_node() else {
+    let node = (0..AGENT_POLLS).find_map(|_| {
+        thread::sleep(POLL_INTERVAL);
+        local_node()
+    });
+    let Some(node) = node else {
         return log("cannot submit the settings: the agent does not respond; plug the drive in again");
     };
     let name = text(&node["metadata"]["name"]);

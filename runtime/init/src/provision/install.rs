@@ -35,7 +35,8 @@ const FAILURE: &str = "/data/install-failed";
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Time for which the result stays on the screen.
 const READING_TIME: Duration = Duration::from_secs(10);
-const HAS_MOVED: &str = "this drive's node was installed to another disk, and must not run twice; write a new image";
+const HAS_MOVED: &str = "this drive's node was installed to another disk, and must not run twice; if that disk \
+    does not boot, type `install`, and otherwise write a new image to this drive";
 
 static IS_INSTALLER: AtomicBool = AtomicBool::new(false);
 static CONFIRMED: Mutex<Option<Target>> = Mutex::new(None);
@@ -83,11 +84,13 @@ fn has_confirmation(words: &[&str]) -> bool {
 
 /// Checks a request, and records it if it has the confirmation. Returns its disk, and the node if that is a new one.
 fn accept(words: &[&str], chosen: Chosen) -> Result<(Target, Option<NewNode>), Error> {
-    let target = Target::select(&Target::all(), words.first().unwrap_or(&""), chosen)?;
-    // An installer keeps its request, and may be left in the machine.
-    if is_installer() && chosen == Chosen::Earlier && target.is_card() {
-        return Err(Error::Occupied(target.name));
+    let all = Target::all();
+    // An installer keeps its request, and may be left in a machine that later gets a data disk.
+    if let Some(card) = all.iter().find(|disk| is_installer() && chosen == Chosen::Earlier && disk.is_card()) {
+        return Err(Error::Occupied(card.name.clone()));
     }
+
+    let target = Target::select(&all, words.first().unwrap_or(&""), chosen)?;
     install::check(&target)?;
     let node = next_node()?;
 
@@ -150,6 +153,9 @@ pub(crate) fn stands_by(setup: &mut Option<Setup>) -> bool {
     } else if is_elsewhere() {
         report(HAS_MOVED.into());
         if let Some(mut setup) = setup.take() {
+            if let Err(cause) = take_failure() {
+                setup.note(REQUEST, Err(cause));
+            }
             withdraw(&mut setup);
             setup.refuse(HAS_MOVED);
         }
@@ -186,12 +192,16 @@ pub(crate) fn read_request(setup: &mut Setup) {
     }
 }
 
+/// Returns the error of an installation in the previous boot, once.
+fn take_failure() -> Result<(), String> {
+    let Ok(cause) = fs::read_to_string(FAILURE) else { return Ok(()) };
+    let _ = fs::remove_file(FAILURE);
+    Err(cause)
+}
+
 fn handle_request(request: Option<String>) -> Result<(), String> {
     // Another attempt could become a loop of failures.
-    if let Ok(cause) = fs::read_to_string(FAILURE) {
-        let _ = fs::remove_file(FAILURE);
-        return Err(cause);
-    }
+    take_failure()?;
     let Some(request) = request else { return Ok(()) };
 
     thread::sleep(SETTLE_TIME);
