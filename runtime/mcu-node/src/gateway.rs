@@ -4,7 +4,6 @@
 mod bundle_pods;
 mod clock;
 mod document;
-mod hand_over;
 mod identity;
 mod line;
 mod listener;

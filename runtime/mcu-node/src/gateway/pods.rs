@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::bundle_pods::is_of_bundle;
 use super::document::{CREATING, Obstacle, label};
 use super::session::{Session, grace_period, key};
-use super::{BoardNode, hand_over, status};
+use super::{BoardNode, status};
 use crate::messages::{self, meta};
 
 /// The resource of the final statuses. The store keeps no status of a pod, and a finished one must not run again after it
@@ -213,37 +213,10 @@ impl Session<'_> {
         Ok(objects.record_occurrence(Involved::Pod(pod), name, kind, reason, &message).await?)
     }
 
-    /// Records an obstacle to the update of a running pod, if it is new.
-    async fn record_once(&mut self, pod: &Value, obstacle: Obstacle) -> Result<()> {
-        let is_new = self.warned.insert(label(pod), obstacle.clone()).as_ref() != Some(&obstacle);
-        if is_new { self.record(pod, &obstacle).await } else { Ok(()) }
-    }
-
-    /// Returns whether a terminating pod must keep running, because its successor is not known to suit the board.
-    async fn awaits_successor(&mut self, pod: &Value, pass: &mut Pass) -> Result<bool> {
-        let Some(next) = hand_over::successor(&self.node.objects, pod).await? else { return Ok(false) };
-        pass.unplaced.push(label(&next));
-
-        match self.node.documents.get(self.target, &self.node.remote, &next) {
-            Some(Ok(_)) => Ok(false),
-            Some(Err(Obstacle { reason, message })) => {
-                let message = format!("this pod keeps running, because its successor cannot start: {message}");
-                self.record_once(pod, Obstacle { reason, message }).await.map(|()| true)
-            }
-            None => Ok(true),
-        }
-    }
-
     /// Removes, adds or replaces a pod.
     async fn act(&mut self, pod: &Shared, pass: &mut Pass) -> Result<()> {
         let own: Vec<Resident> = pass.residents.iter().filter(|resident| self.is_of(resident, pod)).copied().collect();
         if is_terminating(pod) {
-            let is_running = own.iter().any(|resident| matches!(resident.state, State::Admitted(_)));
-            if is_running && self.awaits_successor(pod, pass).await? {
-                return Ok(());
-            }
-
-            self.warned.remove(&label(pod));
             for resident in &own {
                 self.remove(resident, grace_period(pod)).await?;
             }
@@ -274,7 +247,10 @@ impl Session<'_> {
         match (obstacle, current.map(|resident| resident.state)) {
             (None, _) => Ok(()),
             // The previous version keeps running, and keeps its status.
-            (Some(obstacle), Some(State::Admitted(_))) => self.record_once(&pod, obstacle).await,
+            (Some(obstacle), Some(State::Admitted(_))) => {
+                let is_new = self.warned.insert(label(&pod), obstacle.clone()).as_ref() != Some(&obstacle);
+                if is_new { self.record(&pod, &obstacle).await } else { Ok(()) }
+            }
             (Some(_), Some(_)) => Ok(()),
             (Some(obstacle), None) => self.wait(&pod, &obstacle).await.map(drop),
         }
