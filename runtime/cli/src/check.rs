@@ -8,6 +8,7 @@ mod maps;
 #[cfg(feature = "compile")]
 pub(crate) mod modules;
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -35,9 +36,10 @@ pub(crate) struct Check {
 impl Check {
     /// Prints all problems that an agent would report. The exit code indicates whether any of them is an error.
     pub(crate) fn run(&self) -> ExitCode {
-        let Inputs { files, mut errors, .. } = Inputs::find(&self.files, self.depth);
+        let Inputs { files, directories, mut errors } = Inputs::find(&self.files, self.depth);
         let mut warnings = Vec::new();
         let mut names = Vec::new();
+        let mut defined_in = HashMap::new();
         let mut classes = Classes::default();
         #[cfg(feature = "compile")]
         let mut objects = Vec::new();
@@ -75,6 +77,16 @@ impl Check {
                 errors.extend(findings.errors);
             }
             errors.extend(read.errors);
+
+            // The manifests of a directory are used together.
+            for entry in read.entries.iter().filter(|_| !directories.is_empty()) {
+                if let Some(other) = defined_in.insert((entry.kind, entry.namespace.clone(), entry.name.clone()), path)
+                {
+                    let message = format!("{} defines the same object; use only one of the two", other.display());
+                    warnings.push(entry.written.problem(&path.display().to_string(), "metadata.name", message));
+                }
+            }
+
             names.extend(read.entries.iter().map(|entry| match (&entry.pod, &*entry.namespace) {
                 (Some(_), namespace) => format!("{namespace}/{}", entry.name),
                 (None, "") => format!("{} {}", entry.kind, entry.name),

@@ -144,6 +144,13 @@ impl Run {
                 return Ok(code);
             }
 
+            let stdin = std::io::stdin();
+            let has_input = !stdin.is_terminal() && rustix::io::ioctl_fionread(&stdin).is_ok_and(|bytes| bytes > 0);
+            if has_input && self.sources.is_module() {
+                let warning = style::yellow("warning");
+                err(format_args!("{warning}: the module gets no standard input; mount a file with a manifest"));
+            }
+
             let reporter = self.reporter(&node, &manifests.pods)?;
             let printer = Printer::start(reporter).context("cannot start the output thread")?;
             let session = Session::new(&node, printer, interrupts, self.timeout);

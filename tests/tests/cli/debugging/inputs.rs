@@ -157,3 +157,15 @@ fn relative_path_from_another_client_names_husk_apply() {
     world.create("app", &pod("app", "./app.wasm")["spec"]);
     world.event("app", "Failed", "use `husk apply`");
 }
+
+#[test]
+fn duplicates_and_unused_input_draw_warnings() {
+    let project = Project::new();
+    project.add("one");
+    let copy = project.write("one/copy.yaml", pod("one", "./app.wasm").to_string());
+    assert!(project.husk("check one").err.contains("one/copy.yaml defines the same object"));
+
+    let input = fs::File::open(copy).expect("readable");
+    let output = command().arg("run").arg(project.path("one/app.wasm")).stdin(input).output().expect("husk starts");
+    assert!(CommandOutput::new(output).err.contains("gets no standard input"));
+}
