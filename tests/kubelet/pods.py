@@ -19,7 +19,7 @@ SETTLE = 6
 
 @dataclass
 class Container:
-    """A container's spec, and its script in the format of docs/reference/scenarios.md."""
+    """A container's spec, and its script in the format of docs/reference/cli.md#scenarios."""
 
     name: str
     role: Role

@@ -1,4 +1,6 @@
-//! The documented rules and limits of three cloud services. `docs/guide/clouds.md` lists them.
+//! The documented rules and limits of three cloud services.
+//!
+//! The mocks have no account-wide quotas and no limit on connection attempts, and do not check a token's signature.
 
 use std::time::{Duration, Instant};
 
