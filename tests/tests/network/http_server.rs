@@ -185,6 +185,7 @@ fn concurrency_is_limited_and_a_disconnect_frees_its_slot() {
     assert!(read_head(&mut unread).starts_with("HTTP/1.1 200"));
     site.until("both slots are taken", |_| get("/").ok().filter(|response| response.ends_with("503")));
     site.event("web", "NetworkOverloaded", "husk.dev/http-concurrency");
+    site.until_logged("web", "husk: GET / failed: no instance was free");
     let ip = site.pod("web").expect("it exists")["status"]["podIP"].as_str().map(str::to_owned).expect("an address");
     assert_eq!(curl(&["-A", "kube-probe/1.36", &format!("http://{ip}/")]).as_deref(), Ok("hello"));
     drop(unread);

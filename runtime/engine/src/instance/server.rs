@@ -73,7 +73,6 @@ pub(crate) async fn serve(context: Arc<ExecContext>, handler: Handler, parts: Se
         }
         draining.send_replace(true);
         draining.closed().await;
-        instances.admission.wait_until_idle().await;
         Ended::code(0)
     };
     let ended = context.supervise(start, stop, server).await;
@@ -152,7 +151,7 @@ fn admit(instances: &Instances, handles: &mut Lease, accepted: &Accepted, open: 
 async fn serve_connection(
     instances: Arc<Instances>,
     accepted: Accepted,
-    draining: watch::Receiver<bool>,
+    mut draining: watch::Receiver<bool>,
     charge: Charge,
 ) {
     let is_from_node = accepted.is_from_node();
@@ -162,10 +161,11 @@ async fn serve_connection(
 
     let stream = Metered::new(stream, peer, instances.context.interface.clone());
     let (mut handlers, stream) = Handlers::new(stream, is_from_node);
-    exchange(&instances, stream, peer.ip(), draining, &mut handlers).await;
+    exchange(&instances, stream, peer.ip(), &mut draining, &mut handlers).await;
 
-    drop(charge);
+    // The connection counts until its handlers have ended, which limits the requests that wait for admission.
     handlers.finish().await;
+    drop((charge, draining));
 }
 
 /// Reads requests and writes responses until the connection ends.
@@ -173,7 +173,7 @@ async fn exchange(
     instances: &Arc<Instances>,
     stream: Gated,
     peer: IpAddr,
-    mut draining: watch::Receiver<bool>,
+    draining: &mut watch::Receiver<bool>,
     handlers: &mut Handlers,
 ) {
     let shared = handlers.shared.clone();

@@ -35,7 +35,8 @@ fn load(id: u32) -> io::Result<Note> {
     Ok(serde_json::from_slice(&fs::read(format!("/data/{id}.json"))?)?)
 }
 
-/// Replaces a note in one step, so that neither a concurrent request nor a power cut finds half of it.
+/// Replaces a note in one step, so that neither a concurrent request nor a power cut finds half of it. A power cut can
+/// leave a `.tmp` file behind.
 fn save(id: u32, note: &Note) -> io::Result<()> {
     let mut random = [0; 8];
     wstd::rand::get_random_bytes(&mut random);

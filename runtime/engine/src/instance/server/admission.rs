@@ -112,15 +112,10 @@ impl<I> Admission<I> {
                     permit.bypass = Some(bypass);
                     Some(permit)
                 }
-                permit = timeout(QUEUE_TIMEOUT, self.wait_in_queue(|| self.try_admit())) => permit.ok(),
+                permit = timeout(QUEUE_TIMEOUT, self.wait_in_queue()) => permit.ok(),
             }
         })
         .await
-    }
-
-    /// Waits until all running and waiting requests have ended.
-    pub(super) async fn wait_until_idle(&self) {
-        self.wait_in_queue(|| (self.state().running == 0).then_some(())).await;
     }
 
     /// Returns whether a connection of this size leaves the memory that concurrent requests keep free for a probe.
@@ -134,15 +129,15 @@ impl<I> Admission<I> {
         self.state().idle.clear();
     }
 
-    /// Waits for the front of the queue, and stays there until `attempt` succeeds.
-    async fn wait_in_queue<T>(&self, attempt: impl Fn() -> Option<T>) -> T {
+    /// Waits for the front of the queue, and stays there until the request is admitted.
+    async fn wait_in_queue(&self) -> Permit<'_, I> {
         let _front = self.queue.lock().await;
         self.is_full.store(true, Ordering::SeqCst);
         let _waiting = Waiting(&self.is_full);
 
         loop {
-            if let Some(result) = attempt() {
-                return result;
+            if let Some(permit) = self.try_admit() {
+                return permit;
             }
             let _ = timeout(RETRY_INTERVAL, self.finished.notified()).await;
         }
@@ -302,7 +297,6 @@ mod tests {
         assert_eq!(request(server.clone(), Origin::Probe, 1, 0).await, 200);
 
         drop(streams);
-        server.wait_until_idle().await;
-        assert_eq!(server.memory.usage().used, 0);
+        assert_eq!(request(server, Origin::Client, 1, 0).await, 200);
     }
 }

@@ -148,16 +148,17 @@ impl Instances {
             return;
         }
 
+        let method = request.method().clone();
+        let uri = request.uri().clone();
+        let mut report = Report { instances: &self, exchange: &exchange, method, uri, result: None };
+
         let agent = request.headers().get(USER_AGENT).map(HeaderValue::as_bytes);
         let is_probe = connection.is_from_node && agent.is_some_and(|agent| agent.starts_with(b"kube-"));
         let Some(mut permit) = self.admission.admit(if is_probe { Origin::Probe } else { Origin::Client }).await else {
             let _ = response.send(self.overloaded());
-            return;
+            return report.finish(Err(format!("no instance was free for {QUEUE_TIMEOUT:?}")));
         };
 
-        let method = request.method().clone();
-        let uri = request.uri().clone();
-        let mut report = Report { instances: &self, exchange: &exchange, method, uri, result: None };
         let result = tokio::select! {
             biased;
             result = self.run(&mut permit, request, response, &exchange) => result,
