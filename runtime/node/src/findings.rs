@@ -54,7 +54,7 @@ impl Findings {
                     *old == failure || (*old == FindingKind::Unprobed && *kind == ProbeKind::Liveness)
                 };
 
-                let has_failed = !matches!(result, ProbeOutcome::Success | ProbeOutcome::Warning);
+                let has_failed = matches!(result, ProbeOutcome::Failure | ProbeOutcome::Unknown);
                 self.replace(&instance.pod, &instance.container, &is_old, has_failed.then(|| failure.clone()));
             }
             _ => {}

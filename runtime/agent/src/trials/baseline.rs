@@ -68,6 +68,7 @@ impl Baseline {
             failed["waiting"] = true.into();
         }
 
+        let turns = failed["turns"].as_u64().unwrap_or(0);
         let is_waiting = failed["waiting"] == true;
         let may_repeat = failed["repeat"] == true && !fails_too && !is_waiting;
         if may_repeat && self.has_passed(self.since + SECOND_TRIAL_MS, now) {
@@ -80,10 +81,12 @@ impl Baseline {
             record::remove(failed, &["waiting"]);
             if is_waiting {
                 record::retry(record);
+            } else if failed["lastTurn"].is_null() {
+                // It has failed alone, so `turns` gets a limit. Later outages must not keep bringing it back.
+                failed["lastTurn"] = (turns + record::MAX_RETRIES).into();
             }
-        } else if fails_too || is_waiting {
+        } else if (fails_too || is_waiting) && failed["lastTurn"] != turns {
             // The change may be the repair, such as a new password. A trial interrupts nothing that works.
-            let turns = failed["turns"].as_u64().unwrap_or(0);
             let since = *self.failing_since.get_or_insert(now);
             if self.has_passed(since + ((WAIT_DEADLINES * deadline) << turns.min(MAX_DOUBLINGS)), now) {
                 self.failing_since = None;

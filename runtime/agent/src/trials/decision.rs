@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use husk_api::internal::json::items;
 use husk_api::internal::trial::{self, Policy, WAITING};
 use husk_api::internal::view;
 use husk_apiserver::internal::Object;
@@ -162,11 +163,14 @@ impl Progress {
             return self.revert(record, pod, format!("the node restarted {MAX_STARTS} times during the trial"));
         }
 
-        // A container may fail as many duties as its predecessor did when that last fulfilled any.
+        let has_waited =
+            self.attempt.as_ref().is_some_and(|it| now >= it.began + WAIT_DEADLINES * millis(it.policy.deadline));
+
+        // A container may fail as many duties as its predecessor. Those lost since the last commit get time to return.
         let before = &record["candidate"]["before"];
         let tolerated = |name: &str| match before[name].as_u64() {
             _ if !can_revert => IDLE - 1,
-            Some(level @ ..IDLE) => level,
+            Some(known @ ..IDLE) if has_waited || known < level(&record["good"]["reports"], name) => known,
             _ => level(&record["good"]["reports"], name),
         };
         let failing = Vec::from_iter(seen.containers.iter().filter(|it| it.level > tolerated(&it.name)));
@@ -175,7 +179,7 @@ impl Progress {
         let cause = explain(seen, if worse.is_empty() { &failing } else { &worse });
 
         let attempt = self.attempt.get_or_insert_with(|| Attempt::new(policy.unwrap_or_default(), seen, now));
-        let may_wait = is_excused && now < attempt.began + WAIT_DEADLINES * millis(attempt.policy.deadline);
+        let may_wait = is_excused && !has_waited;
         match attempt.observe(seen, &failing, now) {
             Verdict::Commit => return self.commit(record, sample),
             Verdict::Revert if can_revert && !may_wait => {
@@ -219,9 +223,11 @@ impl Progress {
                 self.attempt = None;
             }
             Verdict::Revert => {
-                let suspects =
-                    if matches!(seen.activity, Activity::Exited | Activity::Blocked) { "" } else { "secrets/" };
-                if has_had_its_chance(seen) && record::return_to_started(record, suspects) {
+                let is_down = matches!(seen.activity, Activity::Exited | Activity::Blocked);
+                let is_suspect = |path: &str| {
+                    is_down || path.strip_prefix("secrets/").is_some_and(|name| may_use(pod, &failing, name))
+                };
+                if has_had_its_chance(seen) && record::return_to_started(record, &is_suspect) {
                     let outcome = self.revert(record, pod, explain(seen, &failing));
                     describe_failure(&mut record["failed"], seen, &failing);
                     return outcome;
@@ -380,6 +386,18 @@ impl Attempt {
 /// Returns whether the node has admitted a pod and has its images, so that it can be compared with another.
 fn has_had_its_chance(seen: &Observation) -> bool {
     !matches!(seen.activity, Activity::Starting | Activity::PullFailed | Activity::Failed)
+}
+
+/// Returns whether one of these containers may use a Secret. The node uses an unmounted one for the TLS of any container.
+fn may_use(pod: &Value, containers: &[&ContainerState], secret: &str) -> bool {
+    let spec = &pod["spec"];
+    let has_secret = |mount: &Value| {
+        items(&spec["volumes"]).iter().any(|it| it["name"] == mount["name"] && it["secret"]["secretName"] == secret)
+    };
+
+    let all = items(&spec["initContainers"]).iter().chain(items(&spec["containers"]));
+    let mut users = all.filter(|container| items(&container["volumeMounts"]).iter().any(has_secret)).peekable();
+    users.peek().is_none() || users.any(|user| containers.iter().any(|it| user["name"] == it.name))
 }
 
 /// Returns the cause of a pod's failure.

@@ -11,7 +11,7 @@ use super::observation::{IDLE, entries};
 /// Maximum number of failed pods that a record names.
 const MAX_UIDS: usize = 128;
 /// Maximum number of times that a failed version is tried again in place of a working one.
-const MAX_RETRIES: u64 = 3;
+pub(super) const MAX_RETRIES: u64 = 3;
 
 /// Returns the key of a pod's record.
 pub(crate) fn key(meta: view::ObjectMeta<'_>, spec: view::PodSpec<'_>) -> Option<Key> {
@@ -60,7 +60,9 @@ pub(super) fn set_failed(record: &mut Value, pod: &Value, objects: &Value, cause
 
         // Each edit is a change of its own.
         if before["objects"] == *objects || failed["version"] != record["good"]["version"] {
-            ["retries", "turns", "repeated"].into_iter().for_each(|field| failed[field] = before[field].clone());
+            ["retries", "turns", "lastTurn", "repeated"]
+                .into_iter()
+                .for_each(|field| failed[field] = before[field].clone());
         }
     }
     failed["uids"] = uids.into();
@@ -108,12 +110,12 @@ pub(super) fn swap_started(record: &mut Value) {
     }
 }
 
-/// Withdraws the commits of the edited objects whose paths start with `prefix`. Returns whether there were any.
-pub(super) fn return_to_started(record: &mut Value, prefix: &str) -> bool {
+/// Withdraws the commits of the edited objects with suspect paths. Returns whether there were any.
+pub(super) fn return_to_started(record: &mut Value, is_suspect: &dyn Fn(&str) -> bool) -> bool {
     let before = record["good"].clone();
     let good = &mut record["good"];
     for (path, id) in before["started"]["objects"].as_object().into_iter().flatten() {
-        if path.starts_with(prefix) {
+        if is_suspect(path) {
             good["kept"]["objects"][path] = id.clone();
         }
     }

@@ -259,7 +259,6 @@ fn version_must_do_what_its_predecessor_did() {
         (report(3, 0), Some(report(2, 1)), reverted("reports 2/3 working: timeout")),
         (report(3, 0), None, reverted("has not logged husk.dev/working, as its predecessor did")),
         (report(3, 0), Some(report(2, 0)), Outcome::Committed),
-        (report(2, 1), Some(report(2, 1)), Outcome::Committed),
         (report(2, 1), Some(report(0, 1)), reverted("reports 0/1 working: timeout")),
         (
             report(0, 3),
@@ -362,6 +361,43 @@ fn edit_that_is_read_late_is_still_reverted() {
         assert!(matches!(node.after(120, "1", state, restarts), Outcome::Reverted(_)));
         assert_eq!(node.fallback(), "1a");
     }
+}
+
+#[test]
+fn secret_of_a_working_container_stays() {
+    let mut node = edited();
+    let mut pod = pod("1", UNREADY, 0);
+    pod["spec"]["volumes"] = json!([{"name": "v", "secret": {"secretName": "s"}}]);
+    pod["spec"]["initContainers"] = json!([{"name": "bridge", "volumeMounts": [{"name": "v"}]}]);
+
+    for _ in 0..3 {
+        assert_eq!((node.observe(900, &pod), node.fallback()), (Outcome::Committed, "1b".into()));
+    }
+}
+
+#[test]
+fn partial_outage_delays_one_commit() {
+    let mut node = Node::new();
+    node.find(report(2, 1));
+    for (old, new, minutes) in [("1", "2", 11), ("2", "3", 1)] {
+        node.after(0, old, READY, 0);
+        assert_eq!((0..20).find(|_| node.after(60, new, READY, 0) == Outcome::Committed), Some(minutes));
+    }
+}
+
+#[test]
+fn blamed_version_gets_three_turns_in_later_outages() {
+    let mut node = Node::new();
+    let turns = [(); 4].map(|()| {
+        node.after(0, "2", READY, 0);
+        node.after(600, "2", CRASHED, 2);
+        assert!(record::is_reverted(&node.record));
+        if node.record["failed"]["turns"].is_null() {
+            assert!(!node.is_retried_within(60, READY));
+        }
+        node.is_retried_within(90_000, CRASHED)
+    });
+    assert_eq!(turns, [true, true, true, false]);
 }
 
 #[test]
