@@ -40,21 +40,29 @@ fn replace_device() {
     tutorial.finish();
 }
 
-/// Downloads the dependencies of a template.
-fn fetch_crates(template: &str) {
+/// Cargo's directory for the intermediate files of the template `service`.
+const SERVICE_BUILD_DIR: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/service");
+
+/// Builds the dependencies of the template `service`, which needs the network and more time than a code block gets.
+fn build_service_dependencies() {
     let dir = tempfile::tempdir().expect("a directory");
-    let created = command().current_dir(&dir).args(["new", "app", "--template", template]).output();
+    let created = command().current_dir(&dir).args(["new", "app", "--template", "service"]).output();
     assert!(created.expect("husk starts").status.success());
 
     let mut cargo = std::process::Command::new(env!("CARGO"));
-    assert!(cargo.current_dir(dir.path().join("app")).args(["fetch", "-q"]).status().expect("cargo starts").success());
+    cargo.current_dir(dir.path().join("app")).args(["build", "-q", "--release", "--target", "wasm32-wasip2"]);
+    cargo
+        .env("CARGO_BUILD_BUILD_DIR", SERVICE_BUILD_DIR)
+        .env("RUSTFLAGS", "-D warnings")
+        .env_remove("CARGO_TARGET_DIR");
+    assert!(cargo.status().expect("cargo starts").success());
 }
 
 #[test]
 fn own_service() {
     let Some(kubectl) = kubectl::newest().filter(|_| has_curl()) else { return };
     // The page uses a fixed port.
-    if !is_isolated_after(|| fetch_crates("service")) {
+    if !is_isolated_after(build_service_dependencies) {
         return;
     }
 
@@ -62,6 +70,7 @@ fn own_service() {
     tutorial.provide("kubectl", &kubectl);
     tutorial.show_on_failure("empty/web/agent.log");
     tutorial.execute("mkdir empty && cd empty && export CARGO_NET_OFFLINE=true RUSTFLAGS='-D warnings'");
+    tutorial.execute(&format!("export CARGO_BUILD_BUILD_DIR='{SERVICE_BUILD_DIR}'"));
 
     tutorial.finish();
 }
