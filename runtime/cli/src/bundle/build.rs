@@ -256,12 +256,6 @@ impl Build {
             let Ok(text) = manifest::read_text(&path).map_err(|error| errors.push(error)) else { continue };
             manifests.push(PodFile { name: path.display().to_string(), text });
         }
-
-        // An empty file is an error only if no other has an object.
-        let has_content = |file: &PodFile| !husk_api::written(&file.text, "").is_ok_and(|objects| objects.is_empty());
-        if manifests.iter().any(has_content) {
-            manifests.retain(has_content);
-        }
         (manifests, errors)
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Inputs {
     pub(crate) files: Vec<PathBuf>,
     /// The directories that were listed.
     pub(crate) directories: Vec<PathBuf>,
+    /// The files in them that have no object, and are left out.
+    pub(crate) empty: Vec<PathBuf>,
     pub(crate) errors: Vec<Problem>,
 }
 
@@ -47,8 +49,7 @@ impl Inputs {
         }
 
         if let ([first, ..], [], []) = (paths, &*inputs.files, &*inputs.errors) {
-            let message =
-                "contains no .yaml, .yml or .json file: name a manifest or a module, or add -R for subdirectories";
+            let message = "contains no .yaml, .yml or .json manifest: name a file, or add -R for subdirectories";
             inputs.errors.push(file_problem(first, message.into()));
         }
         inputs
@@ -71,10 +72,16 @@ impl Inputs {
             if is_directory && depth.recursive && !path.join("CACHEDIR.TAG").exists() {
                 self.add_directory(&path, depth);
             } else if !is_directory && has_extension(&path, &MANIFEST_EXTENSIONS) {
-                self.files.push(path);
+                let list = if is_empty(&path) { &mut self.empty } else { &mut self.files };
+                list.push(path);
             }
         }
     }
+}
+
+fn is_empty(path: &Path) -> bool {
+    let has_no_object = |text: String| husk_api::written(&text, "").is_ok_and(|objects| objects.is_empty());
+    path.is_file() && read_text(path).is_ok_and(has_no_object)
 }
 
 fn has_extension(path: &Path, extensions: &[&str]) -> bool {

@@ -45,7 +45,7 @@ impl Sources {
                 container.args = Some(self.args.iter().map(|arg| arg.replace('$', "$$")).collect());
             }
         }
-        (manifests, [inputs.files, inputs.directories].concat())
+        (manifests, [inputs.files, inputs.directories, inputs.empty].concat())
     }
 }
 

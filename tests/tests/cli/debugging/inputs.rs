@@ -42,7 +42,7 @@ fn subcommands_accept_the_same_paths() {
         assert_eq!(project.husk(&format!("run -o raw {input}")).ok(), "one\n");
         assert_eq!(project.husk(&format!("check {input}")).ok(), format!("default/{name} is valid\n"));
         assert!(project.husk(&format!("{apply} {input}")).ok().starts_with(&format!("pod/{name} ")));
-        assert!(project.husk(&format!("bundle build -o edge.tar {input}")).ok().contains("1 image, 1 pod"));
+        assert!(project.husk(&format!("bundle build -o edge.tar {input}")).ok().contains("1 pod, 1 image"));
     }
 
     for subcommand in ["run", "check", &apply, "bundle build -o edge.tar"] {
@@ -107,10 +107,10 @@ fn module_gets_its_arguments_and_keeps_its_bytes() {
 #[test]
 fn raw_output_reports_a_failure_on_stderr() {
     let project = Project::new();
-    project.write("app.wasm", module("partial", "unreachable", ""));
+    project.write("app.wasm", module("started\n", "unreachable", ""));
 
     let output = project.husk("run app.wasm");
-    assert!(output.code == 1 && output.out == "partial" && output.err.contains("exit code 134"), "{output:?}");
+    assert!(output.code == 1 && output.out == "started\n" && output.err.contains("exit code 134"), "{output:?}");
 }
 
 #[test]
