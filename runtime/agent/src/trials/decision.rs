@@ -145,8 +145,7 @@ impl Progress {
         self.baseline.observe(record, meta.uid(), seen, policy, now);
 
         // The edit may have been meant for the next version, and this one has never read it.
-        if self.baseline.is_down() && record::pinned(meta).is_some() && record["good"]["started"].is_object() {
-            record::swap_started(record);
+        if self.baseline.is_down() && record::pinned(meta).is_some() && record::swap_started(record) {
             self.baseline = Baseline::default();
         }
     }

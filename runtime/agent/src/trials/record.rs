@@ -98,16 +98,25 @@ pub(super) fn retry(record: &mut Value) -> bool {
     true
 }
 
-/// Exchanges the good configuration for the one with which the good version has last started.
-pub(super) fn swap_started(record: &mut Value) {
+/// Exchanges the good configuration for the one with which the good version has last started, and back if that
+/// is no better. Returns whether it did.
+pub(super) fn swap_started(record: &mut Value) -> bool {
     let good = &mut record["good"];
+    let swaps = good["swaps"].as_u64().unwrap_or(0);
+    if !good["started"].is_object() || swaps >= 2 {
+        return false;
+    }
+
+    good["swaps"] = (swaps + 1).into();
     let started = good["started"].take();
     good["started"] = std::mem::replace(&mut good["kept"], started);
 
     // A static pod cannot be updated, only replaced.
     if let Some(failed) = record.get_mut("failed") {
         failed["restoredUid"] = uuid::Uuid::new_v4().to_string().into();
+        remove(failed, &["waiting"]);
     }
+    true
 }
 
 /// Withdraws the commits of the edited objects with suspect paths. Returns whether there were any.

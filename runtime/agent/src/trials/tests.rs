@@ -417,6 +417,7 @@ fn restored_pod_drops_an_edit_with_which_it_cannot_start() {
 
     node.is_retried_within(130, CRASHED);
     assert_eq!(node.fallback(), "1a");
+    assert!(!node.is_retried_within(60, READY));
 }
 
 #[tokio::test]

@@ -99,6 +99,12 @@ impl Workload {
         // A verdict that cannot be stored must be reached again, so it changes the progress only after the write.
         let mut progress = self.progress.clone();
         let subject = progress.subject(&record, &pods).filter(|pod| takes_part(pod) && !waits_for_room(pod, &pods));
+
+        // A rolling update keeps the old pod until the restored one is ready, which then needs the attention.
+        let has_restored = record::is_reverted(&record)
+            && pods.iter().any(|pod| trial::is_restored(pod.meta()) && is_unfinished(pod) && !pod.is_terminating());
+        let subject = subject.filter(|pod| !has_restored || record["good"]["version"] != trial::version(pod.meta()));
+
         let mut outcome = None;
         if let Some(pod) = subject {
             outcome = Some(Self::evaluate(services, &mut progress, &mut record, pod, now).await?);

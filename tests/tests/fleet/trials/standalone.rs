@@ -72,6 +72,9 @@ fn each_kind_survives_two_bad_releases_and_an_undo() {
     all_run(&mut world, "1", "True");
 
     world.send("PUT", &format!("{SECRETS}/broker"), &secret("password")).ok();
+    // The running pods do not notice the renamed key, so it is committed, and the restored pods must drop it.
+    runs(&mut world, "b", "1", "OnTrial");
+    all_run(&mut world, "1", "True");
     release(&world, "2", &reading("password", "trap"));
     let restored = all_run(&mut world, "1", "Reverted");
     for (kind, name) in KINDS {
