@@ -155,11 +155,12 @@ impl Workload {
     ) -> Result<Outcome, StorageError> {
         let objects = services.registry.objects();
         let pod = subject.without_managed_fields();
+        // In the other order, the effect of an edit could count as the state before it.
+        let seen = observation(services, subject, &pod, record);
         let (live, current) = configuration(services, &pod, record).await?;
         let is_held = trial::is_held(subject.meta());
         let current = record::pin_for(record, subject.meta()).filter(|_| is_held).unwrap_or(current);
 
-        let seen = observation(services, subject, &pod, record);
         let sample = Sample { pod: &pod, seen: &seen, live: &current, mounted: &live.mounted() };
         let outcome = progress.observe(record, sample, now);
 

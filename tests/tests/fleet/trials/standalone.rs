@@ -112,7 +112,7 @@ fn first_trial_reverts_and_a_late_secret_repeats_it() {
 
 #[test]
 fn edits_and_outages_are_judged_by_the_guests_work() {
-    super::play_edits_and_outages(&mut start(), &apply, &|world, pod| world.husk_stdout(&["logs", pod]));
+    super::play_edits_and_outages(&mut start(), &apply, &|world, pod| world.container_log(pod, "app").expect("a log"));
 }
 
 #[test]
