@@ -168,6 +168,7 @@ fn waits(world: &mut World, release: &str, reason: &str) {
 
 /// Takes a node through a good and a wrong edit, and through a release during an outage. `logs` reads a pod's log.
 fn play_edits_and_outages(world: &mut World, apply: &dyn Fn(&World, &Value), logs: &dyn Fn(&World, &str) -> String) {
+    world.seed_code_cache();
     let site = world.path("site");
     fs::create_dir(&site).expect("created");
     let set_meter = |unit: &str| fs::write(site.join("unit"), unit).expect("written");
