@@ -17,9 +17,9 @@ async function api(method, path, body) {
   return JSON.parse(text);
 }
 
-function createPod(name, script, fields = {}) {
+function createPod(name, script, fields = {}, initContainers = []) {
   const container = { name: "app", image: "busybox", command: ["sh", "-c", script], ...fields };
-  const spec = { terminationGracePeriodSeconds: 0, containers: [container] };
+  const spec = { terminationGracePeriodSeconds: 0, containers: [container], initContainers };
   return api("POST", "/api/v1/namespaces/default/pods", { apiVersion: "v1", kind: "Pod", metadata: { name }, spec });
 }
 
@@ -162,8 +162,9 @@ async function countsWorkloadsWithoutPods(page) {
 
 async function showsAnOfflineGateway(page) {
   const variables = { MQTT_URL: "127.0.0.1:1", MQTT_CLIENT_ID: "edge", DATA_DIR: "/tmp" };
-  await createPod("bridge", "", { image: "mqtt-bridge", command: [], env: Object.entries(variables).map(([name, value]) => ({ name, value })) });
-  await expectText(page, "#pods a", "bridge", "1/1 ready");
+  const env = Object.entries(variables).map(([name, value]) => ({ name, value }));
+  await createPod("bridge", "", { image: "mqtt-bridge", command: [], env }, [{ name: "sidecar", image: "pause", restartPolicy: "Always" }]);
+  await expectText(page, "#pods a", "bridge", "2/2 ready");
   await expectText(page, "#summary li", "default/bridge", "check MQTT_URL");
 
   await api("DELETE", "/api/v1/namespaces/default/pods/bridge");

@@ -49,11 +49,13 @@ function podRow(pod, { podUsage, now }) {
   const statuses = statusesOf(pod);
   const restarts = statuses.reduce((sum, status) => sum + status.restartCount, 0);
   const lastExit = statuses.map((status) => status.lastState?.terminated?.finishedAt ?? "").toSorted().at(-1);
-  const ready = pod.status?.containerStatuses?.filter((status) => status.ready).length ?? 0;
+  const sidecars = pod.spec.initContainers?.filter(({ restartPolicy }) => restartPolicy === "Always") ?? [];
+  const counted = [...sidecars, ...pod.spec.containers].map((container) => container.name);
+  const ready = statuses.filter((status) => status.ready && counted.includes(status.name)).length;
   const usage = podUsage?.[podKey(pod)];
   const details = joined(
     namespace,
-    `${ready}/${pod.spec.containers.length} ready`,
+    `${ready}/${counted.length} ready`,
     count(restarts, "restart") + (restarts > 0 && lastExit ? ` (${ago(lastExit, now)})` : ""),
     usage && `CPU ${percent(usage[0])} · ${bytes(usage[1])}`.replaceAll(" ", "\u00a0"),
   );

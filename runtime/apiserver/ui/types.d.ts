@@ -59,6 +59,7 @@ interface Probe {
   exec?: { command?: string[] };
 }
 interface Container {
+  restartPolicy?: string;
   name: string;
   image?: string;
   resources?: { limits?: Record<string, string> };
