@@ -9,6 +9,7 @@ use serde_json::Value;
 use self::table::{KEYS, Place};
 use super::trial::{self, TRIAL};
 use crate::object::template_path;
+use crate::replica::CONFIG_SOURCE;
 use crate::suggest::nearest;
 use crate::untyped::{items, text};
 use crate::view;
@@ -86,6 +87,18 @@ pub fn warnings(object: &Value, old: Option<&Value>) -> Vec<Warning> {
         found.push(Warning { field: format!("{home}[{TRIAL}]"), message: message.into() });
     }
     found
+}
+
+/// Returns the warning about a pod that is created through the API with a trial. Its manifest is valid as a static pod.
+pub(crate) fn ownerless_trial(object: &Value) -> Option<Warning> {
+    let meta = view::meta(object);
+    let has_trial = meta.annotations().get(TRIAL).is_some_and(|value| !trial::is_off(value));
+    let is_ownerless = meta.controller().is_none() && !meta.annotations().contains_key(CONFIG_SOURCE);
+
+    (has_trial && is_ownerless && object["kind"] == "Pod").then(|| Warning {
+        field: format!("metadata.annotations[{TRIAL}]"),
+        message: "has no effect on a bare Pod; use a Deployment, a manifest directory or a bundle".into(),
+    })
 }
 
 /// Returns the reason why a key has no effect. `home` describes the place of the pod's annotations.

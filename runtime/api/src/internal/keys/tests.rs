@@ -135,3 +135,13 @@ fn only_an_implicit_end_of_the_trial_warns() {
         assert_eq!(warnings(&set(new), Some(&set(old))).len(), count, "{old:?} to {new:?}");
     }
 }
+
+#[test]
+fn trial_of_a_bare_pod_is_reported_only_by_the_api() {
+    let mut pod = json!({"kind": "Pod", "metadata": {"annotations": {TRIAL: "60s"}}});
+    assert_eq!(warnings(&pod, None), []);
+    assert!(ownerless_trial(&pod).is_some());
+
+    pod["metadata"]["ownerReferences"] = json!([{"kind": "DaemonSet", "name": "meter", "controller": true}]);
+    assert_eq!(ownerless_trial(&pod), None);
+}

@@ -26,7 +26,9 @@ const MAX_QUOTED: usize = 253;
 /// Returns the warnings about a create, or about an update of `old`. The object must have its defaults.
 pub fn for_write(object: &Value, old: Option<&Value>) -> Vec<String> {
     let mut texts = check(object, old).texts;
-    texts.extend(keys::warnings(object, old).iter().map(|it| format!("{}: {}", it.field, it.message)));
+    let ignored =
+        keys::warnings(object, old).into_iter().chain(keys::ownerless_trial(object).filter(|_| old.is_none()));
+    texts.extend(ignored.map(|it| format!("{}: {}", it.field, it.message)));
     texts
 }
 
