@@ -86,6 +86,11 @@ impl Pod {
         self.is_committed() && !self.is_ready() && self.failure().is_none()
     }
 
+    /// Returns whether the progress is [`Progress::Failed`].
+    pub(super) fn has_never_worked(&self) -> bool {
+        matches!(self.progress(), Progress::Failed(_))
+    }
+
     pub(super) fn restarts(&self) -> u64 {
         self.containers().filter_map(|container| container["restartCount"].as_u64()).sum()
     }

@@ -300,7 +300,8 @@ impl Target for Replacement<'_> {
 
     fn rank(&self, node: &Node) -> u8 {
         // A site that does not work before the change cannot judge it.
-        let is_working = self.tracker.live_pod(node.name()).is_some_and(|pod| pod.is_ready() && !pod.is_waiting());
+        let pod = self.tracker.live_pod(node.name());
+        let is_working = pod.is_some_and(|pod| pod.is_ready() && !pod.is_waiting() && !pod.has_never_worked());
         if self.affected.contains(node.name()) {
             0
         } else if is_working {

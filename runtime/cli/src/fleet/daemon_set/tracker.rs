@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use husk_api::internal::trial::WAITING;
 use serde_json::Value;
 
 use super::template::Template;
@@ -25,6 +26,8 @@ pub(super) struct Tracker {
     pub(super) discarded: BTreeSet<String>,
     /// The error with which the API server rejects the template's pods.
     pub(super) rejection: Option<String>,
+    /// The nodes on which no earlier template has ever worked.
+    unserved: BTreeSet<String>,
     /// The observations of the pods that need [`PROVEN`], by uid.
     observations: BTreeMap<String, Observation>,
 }
@@ -54,6 +57,7 @@ impl Tracker {
             vacated: BTreeSet::new(),
             discarded: BTreeSet::new(),
             rejection: None,
+            unserved: BTreeSet::new(),
             observations: BTreeMap::new(),
         }
     }
@@ -61,6 +65,9 @@ impl Tracker {
     pub(super) fn set_pods(&mut self, pods: Vec<Pod>) {
         self.pods.clear();
         for pod in pods {
+            if pod.revision() != self.template.revision && pod.has_never_worked() {
+                self.unserved.insert(pod.node().to_owned());
+            }
             self.pods.entry(pod.node().to_owned()).or_default().push(pod);
         }
     }
@@ -155,6 +162,7 @@ impl Tracker {
                 requested("reverted; checking that the previous version works")
             }
             Progress::Reverted(cause) => failed(format!("reverted: {cause}")),
+            Progress::Failed(cause) if self.is_excused(pod) => requested(&format!("{WAITING}{cause}")),
             Progress::Failed(cause) => failed(cause),
             Progress::OnTrial => requested("on trial"),
             Progress::Committed | Progress::Ready if self.is_proven(pod) => Assessment::Plain(State::Done),
@@ -177,6 +185,11 @@ impl Tracker {
         (is_trial_enough && pod.is_committed()) || pod.0["metadata"]["annotations"][PROVEN] == pod.uid()
     }
 
+    /// Returns whether a pod fails as its predecessor did, although its template works elsewhere.
+    fn is_excused(&self, pod: &Pod) -> bool {
+        pod.has_never_worked() && self.unserved.contains(pod.node()) && self.has_proven_pod()
+    }
+
     fn is_held_on(&self, node: &Node) -> bool {
         let own = &self.template;
         node.held_pods()
@@ -186,7 +199,8 @@ impl Tracker {
 
     /// Returns whether a node cannot judge the template, because of a failure that the template has not caused.
     pub(super) fn is_waiting(&self, node: &Node) -> bool {
-        self.live_pod(node.name()).is_some_and(|pod| self.is_current(pod) && (pod.is_waiting() || pod.has_outage()))
+        let pod = self.live_pod(node.name()).filter(|pod| self.is_current(pod));
+        pod.is_some_and(|pod| pod.is_waiting() || pod.has_outage() || self.is_excused(pod))
     }
 
     /// Returns whether the template has passed on any node.
@@ -299,6 +313,24 @@ mod tests {
 
             assert_eq!(states(&tracker)[0], expected, "{second}");
             assert_eq!(tracker.is_waiting(&node("True")), second == 40);
+        }
+    }
+
+    #[test]
+    fn site_that_never_worked_does_not_fail_a_proven_release() {
+        for (before, elsewhere, expected) in [
+            ("v1 ready Failed", "v2 ready committed", "asked"),
+            ("v1 ready Failed", "v2 Failed", "failed"),
+            ("v1 ready", "v2 ready committed", "failed"),
+            ("v2 Failed", "v2 ready committed", "failed"),
+        ] {
+            let mut other = Pod::sample(elsewhere);
+            other.0["spec"]["nodeName"] = "mill".into();
+            let mut tracker = tracker(&[before]);
+            tracker.set_pods(vec![Pod::sample("v2 Failed"), other]);
+
+            assert_eq!(states(&tracker)[0], expected, "{before}, {elsewhere}");
+            assert_eq!(tracker.is_waiting(&node("True")), expected == "asked");
         }
     }
 

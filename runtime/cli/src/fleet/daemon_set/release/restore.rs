@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use husk_api::internal::json::{items, text, uid};
 use husk_cluster::internal::get_bytes;
 use husk_cluster::{Client, Patch};
@@ -52,7 +52,19 @@ pub(super) async fn restore(failed: &Replacement<'_>, rollout: &Rollout) -> Resu
         {"op": "add", "path": "/spec/template", "value": previous},
         {"op": "remove", "path": format!("/metadata/annotations/{}", PREVIOUS.replace('/', "~1"))},
     ]);
-    client.patch(&failed.address.path(), Patch::Json, &patch).await?;
+    let patched = client.patch(&failed.address.path(), Patch::Json, &patch).await;
+    patched.context("cannot restore the previous template; run the same command again")?;
+
+    // From here on, the same command would roll out the failed release again.
+    replace_pods(failed, rollout).await.with_context(|| {
+        let remedy = format!("husk fleet rollout -n {} daemonset/{name}", failed.address.namespace);
+        format!("the previous template is restored, but not all of its pods; run `{remedy}`")
+    })
+}
+
+async fn replace_pods(failed: &Replacement<'_>, rollout: &Rollout) -> Result<()> {
+    let client = failed.client;
+    let name = &failed.address.name;
 
     let has_release = |node: &Node| matches!(failed.state(node), Ok(State::Requested(_) | State::Failed(_)));
     let read_nodes = async || list(client, "/api/v1/nodes", "", |node| Some(Node(node)).filter(has_release)).await;

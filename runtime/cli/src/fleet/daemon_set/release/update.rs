@@ -172,8 +172,7 @@ impl Update {
         let code = rollout.drive(client, &mut target).await?;
 
         if target.outcome == Some(Outcome::Stopped) {
-            let restored = restore::restore(&target, rollout).await;
-            restored.context("the return to the previous template is incomplete; run the same command again")?;
+            restore::restore(&target, rollout).await?;
             return Ok(code);
         }
         if code == ExitCode::SUCCESS && !target.tracker.has_proven_pod() {
@@ -181,9 +180,8 @@ impl Update {
             return Ok(ExitCode::FAILURE);
         }
 
-        let affected = nodes.iter().filter(|node| self.changed_keys.contains(node.name()));
-        let untried = affected.filter(|node| matches!(target.state(node), Ok(State::Pending | State::Requested(_))));
-        let untried = Vec::from_iter(untried.map(Node::name)).join(", ");
+        let states = Vec::from_iter(nodes.iter().filter_map(|node| Some((node.name(), target.state(node).ok()?))));
+        let untried = untried(&states, &self.changed_keys, &self.exempt).join(", ");
         if !untried.is_empty() {
             out(format_args!("the configuration for {untried} has not been tried; run this again later"));
             return Ok(ExitCode::FAILURE);
@@ -276,4 +274,31 @@ fn merged(maps: [&Value; 2]) -> Value {
 
 fn keys(map: &Value) -> impl Iterator<Item = &str> {
     map.as_object().into_iter().flat_map(|map| map.keys().map(String::as_str))
+}
+
+/// Returns the unfinished nodes whose new configuration no node has tried: their own, or a new default map.
+fn untried<'a>(states: &[(&'a str, State)], changed: &BTreeSet<String>, exempt: &BTreeSet<String>) -> Vec<&'a str> {
+    let has_new_default = |node: &str| !exempt.is_empty() && !exempt.contains(node);
+    let is_default_tried = states.iter().any(|(node, state)| has_new_default(node) && *state == State::Done);
+    let is_untried = |node: &&str| changed.contains(*node) || (has_new_default(node) && !is_default_tried);
+
+    let unfinished = states.iter().filter(|(_, state)| matches!(state, State::Pending | State::Requested(_)));
+    unfinished.map(|(node, _)| *node).filter(is_untried).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn map_is_tried_only_by_a_node_that_uses_it() {
+        let states = [("mill", State::Done), ("pump", State::Requested("waiting".into()))];
+        let set = |names: &str| names.split_whitespace().map(String::from).collect();
+
+        for (changed, exempt, expected) in
+            [("", "", ""), ("pump", "", "pump"), ("map", "map mill", "pump"), ("map", "map", "")]
+        {
+            assert_eq!(untried(&states, &set(changed), &set(exempt)).concat(), expected, "{changed}; {exempt}");
+        }
+    }
 }
