@@ -7,8 +7,17 @@ use super::NO_RECLAIM;
 
 #[test]
 fn trial_of_version_1_is_reverted() {
+    assert_reverts("../trial-1");
+}
+
+#[test]
+fn trial_with_levels_is_reverted() {
+    assert_reverts("../trial-1-levels");
+}
+
+fn assert_reverts(fixture: &str) {
     let mut world = World::without_agent(&[]);
-    fixtures::unpack("../trial-1", &world.path(""));
+    fixtures::unpack(fixture, &world.path(""));
     world.configure(NO_RECLAIM);
     world.start();
 
