@@ -78,7 +78,7 @@ async fn http_handler_reads_configuration_and_logs() {
     stream.write_all(b"GET /hello HTTP/1.0\r\n\r\n").await.expect("sent");
     stream.read_to_string(&mut response).await.expect("a response");
     assert!(response.contains("200 OK"), "{response}");
-    assert_eq!(text(&log), ["INFO  /hello: grüß dich"]);
+    assert_eq!(text(&log), ["husk: serving HTTP on port 8080", "INFO  /hello: grüß dich"]);
 }
 
 #[test]
