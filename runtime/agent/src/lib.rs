@@ -53,6 +53,7 @@ cfg_if::cfg_if! {
         mod node_events;
         #[cfg(feature = "pull")]
         mod otlp;
+        mod pod_object;
         mod pod_sync;
         mod provisioning;
         mod restart;

@@ -34,10 +34,10 @@ use tokio::time::{Instant, sleep_until};
 use crate::DaemonConfig;
 use crate::health::Health;
 use crate::node::LocalNode;
+use crate::pod_object::{State, is_mirror, node_uid, uid_of};
 use crate::pod_sync::listing::{Listed, Listing};
 use crate::pod_sync::status_queue::StatusQueue;
 use crate::state::records::RecordWriter;
-use crate::status::pod_object::{State, is_mirror, node_uid, uid_of};
 use crate::status::wall_clock::WallClock;
 
 /// Delay before retrying after a failure.

@@ -24,6 +24,7 @@ mod image_tag;
 #[doc(hidden)]
 pub mod internal;
 mod json;
+mod keys;
 mod lenient;
 pub mod manifest;
 mod network;
@@ -48,6 +49,7 @@ mod suggest;
 pub mod system_update;
 mod text;
 mod tree;
+mod trial;
 mod typed;
 mod untyped;
 mod validate;

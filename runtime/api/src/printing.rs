@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::age::age;
-use crate::internal::trial::{CONDITION, REVERTED};
+use crate::trial::{CONDITION, REVERTED};
 
 /// Placeholder for an empty cell.
 const NONE: &str = "<none>";

@@ -16,6 +16,8 @@ mod card;
 mod cells;
 mod check;
 mod client;
+#[cfg(all(feature = "cluster", feature = "tools"))]
+mod cluster_admin;
 #[cfg(feature = "tools")]
 mod cluster_manifests;
 mod compile;

@@ -1,16 +1,9 @@
 //! Items for Husk's other crates. They may change in any release.
 
-use std::path::Path;
-
-use crate::settings::Board;
+pub use crate::network::check_board_settings;
 pub use crate::storage::descriptors::e2fsck_options;
 pub use crate::storage::repair::{MAX_REPAIRS, Repair, RepairHost};
 use crate::system::modules;
-
-/// Checks the content of a `board.yaml`. The error names the field and the remedy.
-pub fn check_board_settings(content: &[u8]) -> Result<(), String> {
-    crate::network::check_settings(&Board::decode(content, Path::new("board.yaml"))?).map(drop)
-}
 
 /// Loads a module if the kernel has started this process to request one. Returns whether it has.
 pub fn serve_module_request() -> bool {

@@ -19,6 +19,7 @@ mod settings;
 mod trial;
 mod wifi;
 
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
@@ -78,6 +79,11 @@ pub(crate) fn start(board: &Board, working: Working) {
         wifi::start(wifi, old_wifi.filter(|old| *old != wifi), sender.clone());
     }
     thread::spawn(move || Manager::new(settings, previous, working, sender, time_client).run(&events));
+}
+
+/// Checks the content of a `board.yaml`. The error names the field and the remedy.
+pub fn check_board_settings(content: &[u8]) -> Result<(), String> {
+    check_settings(&Board::decode(content, Path::new("board.yaml"))?).map(drop)
 }
 
 /// Returns the settings if all of their values are valid. Otherwise the error lists those that a boot would ignore.

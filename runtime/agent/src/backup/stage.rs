@@ -19,7 +19,7 @@ use crate::backup_format::state::State;
 use crate::backup_format::{
     self as format, BUNDLE_PODS, CLAIM_DIRS, CLUSTER, Contents, INDEX, STATE, invalid, split_board_path,
 };
-use crate::status::pod_object::is_mirror_pod;
+use crate::pod_object::is_mirror_pod;
 
 /// The file whose presence shows that a node has joined a cluster.
 const KUBECONFIG: &str = "cluster/kubeconfig";

@@ -13,8 +13,8 @@ use serde_json::Value;
 use super::retry::Retries;
 use super::writer::Writer;
 use crate::backup_format::state::{Attachments, SavedObject, State, encode};
+use crate::pod_object::is_mirror_pod;
 use crate::state::renamed_node::replace_references;
-use crate::status::pod_object::is_mirror_pod;
 
 /// The contents of a store at one moment. Large bodies stay on disk until they are written.
 pub(super) struct Capture {

@@ -27,8 +27,8 @@ use crate::inspector::ClusterState;
 use crate::managed::Managed;
 use crate::managed::state::Access;
 use crate::node::LocalNode;
+use crate::pod_object::is_mirror_pod;
 use crate::restart::Restarts;
-use crate::status::pod_object::is_mirror_pod;
 use crate::tasks::{Tasks, named};
 
 /// How the agent takes part in a cluster. It may join one, or leave it, while it runs.

@@ -14,10 +14,10 @@ use husk_test_support::counting::{Counting, allocations, total_bytes};
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::pod_object::{State, encode_status};
 use crate::state::boot::boot;
 use crate::state::storage::StoreStorage;
 use crate::state::wear::{self, Wear};
-use crate::status::pod_object::{State, encode_status};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;

@@ -7,7 +7,7 @@ use husk_core::io::PodUid;
 
 use super::KnownPod;
 use super::spec::has_zero_grace_period;
-use crate::status::pod_object::{is_mirror, node_uid};
+use crate::pod_object::{is_mirror, node_uid};
 
 /// The pods at one revision.
 pub(super) struct Listing {

@@ -5,7 +5,7 @@ use husk_apiserver::{Key, STATIC_POD_UID, StorageError};
 use husk_core::io::PodUid;
 
 use super::{KnownPod, PodSync};
-use crate::status::pod_object::{self, State, key_of, node_uid};
+use crate::pod_object::{self, State, key_of, node_uid};
 
 /// Whether the disk has refused a mirror pod before. Only the first failure is logged.
 #[derive(Clone, Copy, PartialEq, Eq)]

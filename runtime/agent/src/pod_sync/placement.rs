@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::PodSync;
-use crate::status::pod_object::is_mirror_pod;
+use crate::pod_object::is_mirror_pod;
 
 /// Maximum depth of a hierarchy of groups, as upstream. It also ends the walk along a cycle.
 const MAX_GROUP_DEPTH: usize = 4;

@@ -9,7 +9,7 @@ use husk_core::io::PodUid;
 
 use super::listing::Listing;
 use super::{KnownPod, PodSync};
-use crate::status::pod_object::{self, State, is_mirror, node_uid};
+use crate::pod_object::{self, State, is_mirror, node_uid};
 
 impl PodSync {
     /// Handles a change of a pod object.

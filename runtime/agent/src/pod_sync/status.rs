@@ -15,8 +15,8 @@ use super::mirrors::Attempt;
 use super::placement::{may_change_binding, update_binding};
 use super::{KnownPod, PodSync};
 use crate::node_events;
+use crate::pod_object::{self, State, node_uid, uid_of};
 use crate::pod_sync::status_queue::PendingUpdate;
-use crate::status::pod_object::{self, State, node_uid, uid_of};
 
 impl PodSync {
     /// Publishes the updates of pods whose records and exit logs are on disk, so that a power cut never reverts what a

@@ -10,7 +10,7 @@ use husk_node::NodeUpdate;
 use tokio::time::Instant;
 
 use crate::node_events::NodeEvent;
-use crate::status::pod_object::State;
+use crate::pod_object::State;
 
 /// Time after which an update is published even if its record is not on disk yet, so that a hung disk does not hide the
 /// current state. Records are batched for at most half of this time.

@@ -27,8 +27,8 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
 use super::unreadable_records::is_replacement;
+use crate::pod_object::{self, State, is_mirror_pod, is_terminating, key_of, object_uid, uid_of};
 use crate::sources::static_pods::manifest_dir;
-use crate::status::pod_object::{self, State, is_mirror_pod, is_terminating, key_of, object_uid, uid_of};
 
 /// The pods that a new run starts with.
 #[derive(Default)]

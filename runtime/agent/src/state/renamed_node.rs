@@ -9,7 +9,7 @@ use husk_store::internal::contents;
 use husk_store::{Batch, Expect, Object, ObjectKey, Scope, Store};
 use serde_json::Value;
 
-use crate::status::pod_object::is_mirror_pod;
+use crate::pod_object::is_mirror_pod;
 
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// The fields, labels and annotations whose value is the name of a node.

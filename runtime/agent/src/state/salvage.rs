@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::decoded::decode;
 use super::recovery::may_be_recreated;
 use crate::node::LocalNode;
-use crate::status::pod_object::{self, State, is_mirror_pod};
+use crate::pod_object::{self, State, is_mirror_pod};
 use crate::status::wall_clock::WallClock;
 
 /// Minimum and maximum delay between attempts. Within those limits, it is an eighth of the time since the start.

@@ -20,7 +20,7 @@ use super::decoded::Decoded;
 use super::wear::{Wear, is_deferrable};
 use super::{condition_times, volatile};
 use crate::health::Health;
-use crate::status::pod_object::is_mirror_pod;
+use crate::pod_object::is_mirror_pod;
 
 /// Maximum number of changes that a watch fetches from the store at once.
 const CHUNK: usize = 64;

@@ -11,7 +11,8 @@ use husk_core::{Input, Instant, Node};
 use husk_store::{Batch, Opened, Scope};
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::status::{pod_object, state_loss};
+use crate::pod_object;
+use crate::status::state_loss;
 
 /// Status message of such a pod. It marks the stored record, so it is part of the format and must not change.
 const MESSAGE: &str = "The pod's record on the node is unreadable. The pod may have run, so it is not started again.";

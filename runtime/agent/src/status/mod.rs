@@ -4,7 +4,6 @@ pub(crate) mod disk_full;
 pub(crate) mod manifests;
 pub(crate) mod metrics_storage;
 pub(crate) mod node_status;
-pub(crate) mod pod_object;
 pub(crate) mod service_events;
 pub(crate) mod stalls;
 pub(crate) mod state_loss;

@@ -13,8 +13,7 @@ use serde_json::Value;
 
 use super::read_owner;
 use super::workload::Services;
-use crate::sources::objects::file_of;
-use crate::status::pod_object::node_uid;
+use crate::pod_object::node_uid;
 
 /// Returns the end of each container's log, by the container's name.
 pub(super) fn logs(services: &Services, pod: &Object) -> Value {
@@ -48,7 +47,7 @@ pub(super) async fn reverted_bundles(objects: &Objects, pods: &[Object]) -> Resu
         };
         let owner = read_owner(objects, pod.meta()).await?;
 
-        let file = pod.meta().annotations().get(FILE_ANNOTATION).or(owner.as_ref().and_then(file_of));
+        let file = [pod].into_iter().chain(&owner).find_map(|it| it.meta().annotations().get(FILE_ANNOTATION));
         if let Some(file) = file.filter(|file| file.starts_with(BUNDLE_PREFIX)) {
             lines +=
                 &format!("{file} is reverted in pod {}/{}: {}\n", pod.namespace(), pod.name(), condition.message());

@@ -17,7 +17,7 @@ use super::observation::Observation;
 use super::preparation::{Preparation, Preparer, Stage};
 use super::{evidence, record};
 use crate::node::LocalNode;
-use crate::status::pod_object::node_uid;
+use crate::pod_object::node_uid;
 
 /// Time without a pod after which a workload counts as deleted, and its last good version is removed.
 pub(super) const FORGET_AFTER_MS: u64 = 300_000;

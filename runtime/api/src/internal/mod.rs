@@ -2,12 +2,10 @@
 
 mod board;
 pub mod go_json;
-pub mod keys;
 pub mod modules;
 pub mod node_marks;
 pub mod object;
 pub mod placeholder;
-pub mod trial;
 
 pub use self::board::parse_board_settings;
 pub use crate::defaults::{default_claim_json, default_pod_spec, default_service_json};
@@ -24,6 +22,16 @@ pub mod deep_json {
 /// Accessors for objects in JSON form.
 pub mod json {
     pub use crate::untyped::*;
+}
+
+/// Warnings about `husk.dev/` keys.
+pub mod keys {
+    pub use crate::keys::*;
+}
+
+/// The annotations and records of the trial of pods.
+pub mod trial {
+    pub use crate::trial::*;
 }
 
 /// The warnings that kube-apiserver returns for valid objects.

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::trial::{KEPT, RESTORED};
 use crate::replica::{ANNOTATION, HELD, LOCAL_IP, RESTART_IF_EVICTED};
+use crate::trial::{KEPT, RESTORED};
 
 /// The annotation of a microcontroller's pod with the name of its bundle.
 pub const BOARD_BUNDLE: &str = "husk.dev/board-bundle";

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use serde_json::Value as Json;
 
 use crate::check::{check_object, field_problem};
-use crate::internal::keys;
 use crate::k8s::{Pod, PodTemplateSpec};
+use crate::keys;
 use crate::schema::{Runner, Struct, all_kinds};
 use crate::strict::{self, Finding, Findings};
 use crate::written::collect;

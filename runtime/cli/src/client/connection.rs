@@ -197,8 +197,8 @@ impl Agent {
         #[cfg(all(feature = "cluster", feature = "tools"))]
         if let Some(node) = &self.node {
             let credentials =
-                crate::fleet::cluster::credentials(self.kubeconfig.as_deref(), None).map_err(Failure::other)?;
-            let request = crate::fleet::cluster::through_node(&credentials, node, request).map_err(Failure::other)?;
+                crate::cluster_admin::credentials(self.kubeconfig.as_deref(), None).map_err(Failure::other)?;
+            let request = crate::cluster_admin::through_node(&credentials, node, request).map_err(Failure::other)?;
             return self.send_remote(&credentials, "the API server", "the kubeconfig", request).await;
         } else if let Some(kubeconfig) = &self.kubeconfig {
             let credentials = husk_cluster::Credentials::read(kubeconfig).map_err(Failure::other)?;

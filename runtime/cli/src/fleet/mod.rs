@@ -2,7 +2,6 @@
 //!
 //! It keeps no state of its own. A rollout is recorded in the cluster's objects, so the same command resumes it.
 
-pub(crate) mod cluster;
 mod configure;
 mod daemon_set;
 mod node;
@@ -20,7 +19,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use self::cluster::{ClusterArgs, proxy_path};
+use crate::cluster_admin::{ClusterArgs, proxy_path};
 use crate::out::{out, printable};
 
 pub(crate) const HELP: &str = "\

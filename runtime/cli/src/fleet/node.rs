@@ -9,7 +9,7 @@ use husk_cluster::{Client, Error, encode};
 use husk_update::Status;
 use serde_json::Value;
 
-use super::cluster::list;
+use crate::cluster_admin::list;
 
 /// The label of every Husk node.
 const RUNTIME: &str = "husk.dev/runtime";

@@ -8,9 +8,9 @@ use husk_cluster::{Client, Error};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::cluster::list;
 use super::node::Node;
 use super::pod::{Pod, Progress, REVISION, controller, latest_revision};
+use crate::cluster_admin::list;
 use crate::out::err;
 
 /// Number of hexadecimal digits to which the digest of an image is shortened.

@@ -105,7 +105,7 @@ fn stored_resources() -> impl Iterator<Item = &'static Resource> {
 }
 
 /// Returns the file that a stored object is annotated with.
-pub(crate) fn file_of(object: &Object) -> Option<&str> {
+fn file_of(object: &Object) -> Option<&str> {
     object.meta().annotations().get(FILE_ANNOTATION)
 }
 

@@ -13,7 +13,7 @@ use std::fmt;
 use serde_json::Value;
 
 use crate::amount;
-use crate::internal::keys;
+use crate::keys;
 use crate::untyped::{items, text};
 
 /// Maximum number of warnings about one object.

@@ -24,11 +24,11 @@ use serde_json::{Value, json};
 
 use self::template::Template;
 use self::tracker::{Assessment, PROVEN, Tracker};
-use super::cluster::{find, list};
 use super::node::Node;
 use super::pod::{Pod, REVISION, controller, latest_revision};
 use super::rollout::{Outcome, Rollout, State, Target};
 use crate::client::files::Files;
+use crate::cluster_admin::{find, list};
 use crate::out::err;
 
 /// The annotation of a DaemonSet with the nodes that wait for a successor. Without it, a canary whose successor cannot

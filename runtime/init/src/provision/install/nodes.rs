@@ -8,6 +8,7 @@ use husk_agent::Configuration;
 use serde_json::{Map, Value};
 
 use super::REQUEST;
+use crate::network::check_board_settings;
 use crate::provision::partition::STATUS;
 use crate::provision::setup::{REPORT, is_request, names};
 use crate::storage::reset;
@@ -53,7 +54,7 @@ fn board(root: &Path, name: &str) -> Result<String, Box<dyn std::error::Error>> 
     for file in [root.join(BOARD), root.join(DIRECTORY).join(name).join(BOARD)] {
         if file.try_exists()? {
             let bytes = fs::read(file)?;
-            crate::internal::check_board_settings(&bytes)?;
+            check_board_settings(&bytes)?;
 
             let text = husk_api::decode_text(&bytes).map_err(|error| error.to_string())?;
             let mut settings = husk_api::internal::parse_board_settings(&text)?;
@@ -63,7 +64,7 @@ fn board(root: &Path, name: &str) -> Result<String, Box<dyn std::error::Error>> 
     sections.insert("hostname".into(), name.to_ascii_lowercase().into());
 
     let text = format!("{:#}\n", Value::Object(sections));
-    crate::internal::check_board_settings(text.as_bytes())?;
+    check_board_settings(text.as_bytes())?;
     Ok(text)
 }
 

@@ -21,7 +21,7 @@ use self::object::Object;
 use self::update::Update;
 use super::RollOut;
 use crate::BAD_INPUT;
-use crate::fleet::cluster::list;
+use crate::cluster_admin::list;
 use crate::fleet::node::Node;
 use crate::out::{err, out, printable};
 

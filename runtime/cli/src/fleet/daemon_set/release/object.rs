@@ -9,7 +9,7 @@ use husk_cluster::internal::apply;
 use husk_cluster::{Client, encode};
 use serde_json::Value;
 
-use crate::fleet::cluster::find;
+use crate::cluster_admin::find;
 
 /// The query of every write.
 pub(super) const QUERY: &str = "fieldManager=husk&fieldValidation=Strict";

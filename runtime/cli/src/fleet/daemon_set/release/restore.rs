@@ -8,7 +8,7 @@ use husk_cluster::internal::get_bytes;
 use husk_cluster::{Client, Patch};
 use serde_json::{Value, json};
 
-use crate::fleet::cluster::list;
+use crate::cluster_admin::list;
 use crate::fleet::daemon_set::template::Template;
 use crate::fleet::daemon_set::tracker::Tracker;
 use crate::fleet::daemon_set::{Address, Replacement};

@@ -12,7 +12,7 @@ use super::object::{Object, QUERY};
 use super::prepare::{self, VERSION_LABEL, references};
 use super::restore::{self, PREVIOUS};
 use super::{diff, print_changes};
-use crate::fleet::cluster::{find, list};
+use crate::cluster_admin::{find, list};
 use crate::fleet::daemon_set::template::Template;
 use crate::fleet::daemon_set::{Address, Replacement, RollOut};
 use crate::fleet::node::Node;

@@ -16,7 +16,7 @@ const PAGE_SIZE: u32 = 500;
 
 /// Flags that select the cluster.
 #[derive(Args)]
-pub(super) struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     /// The cluster's kubeconfig (default: $KUBECONFIG, or else ~/.kube/config)
     #[arg(long, value_name = "FILE", global = true, help_heading = "Connection")]
     kubeconfig: Option<PathBuf>,
@@ -26,7 +26,7 @@ pub(super) struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    pub(super) fn client(&self) -> Result<Client> {
+    pub(crate) fn client(&self) -> Result<Client> {
         credentials(self.kubeconfig.as_deref(), self.context.as_deref()).map(Client::new)
     }
 }
@@ -52,7 +52,7 @@ pub(crate) fn credentials(given: Option<&Path>, context: Option<&str>) -> Result
 }
 
 /// Reads an object, which is null if it does not exist.
-pub(super) async fn find(client: &Client, path: &str) -> Result<Value, Error> {
+pub(crate) async fn find(client: &Client, path: &str) -> Result<Value, Error> {
     match client.get(path).await {
         Err(error) if error.is_not_found() => Ok(Value::Null),
         other => other,
@@ -60,7 +60,7 @@ pub(super) async fn find(client: &Client, path: &str) -> Result<Value, Error> {
 }
 
 /// Reads the objects of a collection that match a label selector, and returns those that `keep` converts.
-pub(super) async fn list<T>(
+pub(crate) async fn list<T>(
     client: &Client,
     path: &str,
     selector: &str,
@@ -82,7 +82,7 @@ pub(super) async fn list<T>(
 }
 
 /// Returns the path at which the API server forwards requests to a path of a node's kubelet API.
-pub(super) fn proxy_path(node: &str, path: &str) -> String {
+pub(crate) fn proxy_path(node: &str, path: &str) -> String {
     format!("/api/v1/nodes/{}/proxy/{path}", encode(node))
 }
 

@@ -7,10 +7,10 @@ mod tests;
 use serde_json::Value;
 
 use self::table::{KEYS, Place};
-use super::trial::{self, TRIAL};
 use crate::object::template_path;
 use crate::replica::CONFIG_SOURCE;
 use crate::suggest::nearest;
+use crate::trial::{self, TRIAL};
 use crate::untyped::{items, text};
 use crate::view;
 

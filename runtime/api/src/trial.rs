@@ -119,7 +119,7 @@ pub fn problem(key: &str, value: &str) -> Option<&'static str> {
     }
 }
 
-pub(super) fn is_off(value: &str) -> bool {
+pub(crate) fn is_off(value: &str) -> bool {
     value == "false" || parse_signed(value).is_ok_and(|span| span.is_zero())
 }
 

@@ -9,7 +9,7 @@ use super::*;
 const INTRODUCTION: &str = "\
 # Annotations and labels
 
-<!-- Generated from runtime/api/src/internal/keys/table.rs. -->
+<!-- Generated from runtime/api/src/keys/table.rs. -->
 
 ```yaml
 spec:
