@@ -93,7 +93,9 @@ fn replicas_that_do_not_fit_wait_for_room() {
         |world: &World| Vec::from_iter(names.iter().filter(|name| world.pod(name).is_some_and(|it| is_ready(&it))));
     let first = world.until("four run", |world| Some(running(world)).filter(|running| running.len() == 4));
     for name in later {
-        world.create(name, &spec);
+        // The refusal that the burst has caused lasts until the node's next check.
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
+        world.until("the pod is accepted", |world| (world.send("POST", PODS, &pod).code == 201).then_some(()));
     }
     for name in names.iter().filter(|name| !first.contains(name)) {
         world.event(name, "Failed", "the node is low on memory");
