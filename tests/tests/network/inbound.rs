@@ -19,6 +19,25 @@ fn status(url: &str) -> Result<String, i32> {
     curl(&["-o", "/dev/null", "-w", "%{http_code}", url])
 }
 
+#[test]
+fn no_other_listener_answers_for_a_pod() {
+    let Some(mut site) = Site::start("") else { return };
+    site.run("neighbour", &published("neighbour", "hostPort: 8001"));
+    let _daemon = TcpListener::bind("0.0.0.0:8002").expect("a free port");
+
+    let cases = [
+        ("http", "readinessProbe: {httpGet: {port: 8001}, periodSeconds: 1}", "Unhealthy"),
+        ("tcp", "livenessProbe: {tcpSocket: {port: 8002}, periodSeconds: 1}", "Unhealthy"),
+        ("hook", "lifecycle: {postStart: {httpGet: {port: 8001}}}", "FailedPostStartHook"),
+    ];
+    for (name, handler, _) in cases {
+        site.apply(&pod(name, name, "", &format!("image: busybox, command: [sleep, '3600'], {handler}")));
+    }
+    for (name, _, reason) in cases {
+        site.event(name, reason, "failed");
+    }
+}
+
 // spec: NET-02
 #[test]
 fn host_port_serves_all_or_one_address() {

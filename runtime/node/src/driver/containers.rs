@@ -392,9 +392,8 @@ impl Driver {
         let (running, limiter, metrics) = (running.clone(), self.probe_limiter.clone(), self.metrics.clone());
         let unauthenticated_api = self.config.network.unauthenticated_api;
         self.spawn_while_running(running.clone(), async move {
-            let target =
-                Target { container: &container, running: &running, ip: network.address(), unauthenticated_api };
-            let ((result, message), took) = limiter.run(probes::run(&probe, kind, target, &network, timeout)).await;
+            let target = Target { container: &container, running: &running, network: &network, unauthenticated_api };
+            let ((result, message), took) = limiter.run(probes::run(&probe, kind, target, timeout)).await;
             metrics.probed(&instance, kind, result, took);
             TaskResult::Input(Input::ProbeResult { instance, kind, run, result, message })
         });
@@ -404,9 +403,10 @@ impl Driver {
         let found = self.pods.get(&instance.pod).and_then(|local| {
             let handler = local.hook(&instance.container, hook)?.clone();
             let container = local.container(&instance.container)?.clone();
-            Some((handler, container, local.attached.as_ref()?.network.address()))
+            Some((handler, container, local.attached.as_ref()?.network.clone()))
         });
-        let (Some((handler, container, ip)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
+        let (Some((handler, container, network)), Some(Slot::Running(running))) =
+            (found, self.instances.get(&instance))
         else {
             let result = Err("the container is not running".into());
             return self.handle_input(Input::HookDone { instance, hook, result });
@@ -415,7 +415,7 @@ impl Driver {
         let unauthenticated_api = self.config.network.unauthenticated_api;
         let task = self.spawn_while_running(running.clone(), async move {
             running.started().await;
-            let target = Target { container: &container, running: &running, ip, unauthenticated_api };
+            let target = Target { container: &container, running: &running, network: &network, unauthenticated_api };
             TaskResult::Hook { instance, hook, result: hooks::run(&handler, target).await }
         });
         self.hooks.insert(key, task);

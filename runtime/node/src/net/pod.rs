@@ -3,6 +3,7 @@
 mod lookup;
 
 use std::fmt;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -12,6 +13,7 @@ use husk_core::io::PodUid;
 use husk_engine::internal::{Ingress, UdpAccess, UdpGrant, UdpHostPort};
 use husk_engine::net::{Attachment, Network, Protocol, ProxyUse, Refused, Resolution, Route, ServerConfig, Traffic};
 use k8s_openapi::api::core::v1::Pod;
+use tokio::net::TcpSocket;
 
 use self::lookup::Names;
 use super::events::Warnings;
@@ -19,6 +21,9 @@ use super::node::NodeNetwork;
 use super::pod_info::{is_host_network, namespace};
 use super::policy::Peer;
 use super::routing::Rejection;
+
+/// No pod has this address, so only a listener on all addresses occupies its ports.
+const UNUSED_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 255, 254);
 
 /// The network of one pod.
 #[derive(Debug)]
@@ -86,6 +91,22 @@ impl PodNetwork {
     /// Returns the address under which the pod is known: `status.podIP`.
     pub(crate) fn address(&self) -> IpAddr {
         if self.is_host_network { self.node.current_addresses().primary() } else { self.ip.into() }
+    }
+
+    /// Returns the kernel's address for a TCP destination of a probe or a hook.
+    pub(crate) fn locate(&self, address: SocketAddr) -> io::Result<SocketAddr> {
+        let SocketAddr::V4(port) = address else { return Ok(address) };
+        if let Some(bound) = self.node.0.engine.locate(Protocol::Tcp, port) {
+            return Ok(bound);
+        }
+
+        // A listener on all addresses, such as the Service of the pod's predecessors, must not answer for the pod.
+        if self.node.table().pods.contains_key(port.ip()) {
+            let socket = TcpSocket::new_v4()?;
+            socket.set_reuseaddr(true)?;
+            socket.bind((UNUSED_LOOPBACK, port.port()).into()).map_err(|_| Refused::NoListener)?;
+        }
+        Ok(address)
     }
 }
 

@@ -12,34 +12,28 @@ use k8s_openapi::api::core::v1::Probe;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{Target, Verdict};
-use crate::net::PodNetwork;
 
 const REMEDY: &str = "listen on 0.0.0.0 or [::]";
 
 /// Returns the port of the pod to which a probe connects, if it is bound to localhost only.
-pub(super) fn probed_port(probe: &Probe, target: Target<'_>, network: &PodNetwork) -> Option<u16> {
+pub(super) fn probed_port(probe: &Probe, target: Target<'_>) -> Option<u16> {
     let (host, port) = match (&probe.http_get, &probe.tcp_socket, &probe.grpc) {
         (Some(action), ..) => (action.host.as_deref(), action.port.clone()),
         (_, Some(action), _) => (action.host.as_deref(), action.port.clone()),
         (.., action) => (None, IntOrString::Int(action.as_ref()?.port)),
     };
-    let endpoint = target.endpoint(host, &port).ok().filter(|endpoint| endpoint.host.parse() == Ok(target.ip))?;
+    let endpoint =
+        target.endpoint(host, &port).ok().filter(|endpoint| endpoint.host.parse() == Ok(target.network.address()))?;
 
-    is_localhost_only(target.running, SocketAddrV4::new(network.ip, endpoint.port)).then_some(endpoint.port)
+    is_localhost_only(target.running, SocketAddrV4::new(target.network.ip, endpoint.port)).then_some(endpoint.port)
 }
 
 /// Corrects the verdict of a probe of a port that is bound to localhost only.
-pub(super) fn review(
-    verdict: Verdict,
-    kind: ProbeKind,
-    port: u16,
-    target: Target<'_>,
-    network: &PodNetwork,
-) -> Verdict {
+pub(super) fn review(verdict: Verdict, kind: ProbeKind, port: u16, target: Target<'_>) -> Verdict {
     let cause = format!("TCP port {port} listens on localhost only");
 
     // On the host network, the probe has connected to the node's address as any client would.
-    if !target.ip.is_loopback() {
+    if !target.network.address().is_loopback() {
         return match verdict {
             (ProbeOutcome::Failure, message) => (ProbeOutcome::Failure, format!("{message}: {cause}; {REMEDY}")),
             verdict => verdict,
@@ -47,7 +41,7 @@ pub(super) fn review(
     }
 
     if kind == ProbeKind::Readiness
-        && let Some(frontend) = network.frontend(port)
+        && let Some(frontend) = target.network.frontend(port)
     {
         return (ProbeOutcome::Failure, format!("{cause}, so {frontend} cannot reach it; {REMEDY}"));
     }

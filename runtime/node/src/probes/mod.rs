@@ -10,14 +10,13 @@ mod task_scope;
 mod tls;
 mod url;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use husk_core::backoff::GoDuration;
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::ProbeKind;
 use husk_engine::Container as Running;
-use husk_engine::net::Protocol;
 use k8s_openapi::api::core::v1::{Container, GRPCAction, HTTPGetAction, Probe, TCPSocketAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -39,8 +38,8 @@ pub(crate) struct Target<'a> {
     pub(crate) container: &'a Container,
     /// The running instance.
     pub(crate) running: &'a Running,
-    /// The pod's address.
-    pub(crate) ip: IpAddr,
+    /// The pod's network.
+    pub(crate) network: &'a PodNetwork,
     /// The agent's unauthenticated port, to which connections are denied.
     pub(crate) unauthenticated_api: Option<SocketAddr>,
 }
@@ -48,12 +47,13 @@ pub(crate) struct Target<'a> {
 impl Target<'_> {
     /// Returns the mapping from the pod's addresses to those that the node connects to.
     pub(crate) fn address_map(&self) -> impl AddressMap {
-        |address: SocketAddr| dial::deny_api(self.running.locate(Protocol::Tcp, address), self.unauthenticated_api)
+        |address: SocketAddr| dial::deny_api(self.network.locate(address)?, self.unauthenticated_api)
     }
 
     /// Returns the endpoint that a handler connects to.
     pub(crate) fn endpoint(&self, host: Option<&str>, port: &IntOrString) -> Result<Endpoint, String> {
-        let host = host.filter(|host| !host.is_empty()).map_or_else(|| self.ip.to_string(), str::to_owned);
+        let host =
+            host.filter(|host| !host.is_empty()).map_or_else(|| self.network.address().to_string(), str::to_owned);
         Ok(Endpoint { host, port: port_of(port, self.container)? })
     }
 }
@@ -85,19 +85,13 @@ impl From<GetError> for ProbeFailure {
 }
 
 /// Runs a probe once. It fails if it takes longer than `limit`.
-pub(crate) async fn run(
-    probe: &Probe,
-    kind: ProbeKind,
-    target: Target<'_>,
-    network: &PodNetwork,
-    limit: Duration,
-) -> Verdict {
+pub(crate) async fn run(probe: &Probe, kind: ProbeKind, target: Target<'_>, limit: Duration) -> Verdict {
     // A server may open its socket just before the probe connects, or close it just after.
-    let before = localhost::probed_port(probe, target, network);
+    let before = localhost::probed_port(probe, target);
     let verdict = run_handler(probe, target, limit).await;
 
-    match before.or_else(|| localhost::probed_port(probe, target, network)) {
-        Some(port) => localhost::review(verdict, kind, port, target, network),
+    match before.or_else(|| localhost::probed_port(probe, target)) {
+        Some(port) => localhost::review(verdict, kind, port, target),
         None => verdict,
     }
 }
