@@ -32,7 +32,7 @@ fn manifest_prints_the_readings() {
     let expected =
         json!([{"celsius": 21.5, "humidity": 48.5, "battery": 95}, {"celsius": -2.5, "humidity": 80, "battery": 94}]);
     assert_eq!(readings, expected);
-    assert_eq!(ended.log("decoder"), ["decoded 2 readings"]);
+    assert_eq!(ended.log("decoder"), ["husk: serving HTTP on port 8080", "decoded 2 readings"]);
 }
 
 #[test]
