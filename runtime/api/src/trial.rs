@@ -15,11 +15,13 @@
 //! |---|---|
 //! | `good.reports` | The levels that its guests reported at the commit |
 //! | `good.started` | Its configuration before the edits with which it has not started yet |
+//! | `good.swaps` | The number of times that `good.started` and `good.kept` were exchanged because it did not start |
 //! | `candidate.before` | The levels of the good version just before the change |
 //! | `failed.levels`, `failed.logs` | The levels that failed the trial, and the end of each container's log |
 //! | `failed.waiting`, `failed.blamed` | Whether the good version fails too, or has worked since the revert |
 //! | `failed.repeat`, `failed.repeated` | Whether the trial is to be repeated although it is blamed, or has been |
 //! | `failed.retries`, `failed.turns` | The number of further trials in place of a working, and of a failing, version |
+//! | `failed.lastTurn` | The limit of `failed.turns`, once it has failed alone |
 
 use std::time::Duration;
 

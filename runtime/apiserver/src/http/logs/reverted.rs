@@ -19,7 +19,9 @@ pub(crate) async fn pod(api: &Api, namespace: &str, wanted: &str) -> Option<Shar
 /// Returns the log of such a pod. It is also the previous log of the pod that works in its place, and may have its name.
 pub(super) async fn log(api: &Api, target: Target<'_>, previous: bool) -> Option<LogSource> {
     let pod = view::Pod::new(target.pod);
-    let is_stand_in = previous && trial::is_restored(pod.meta()) && trial::is_ready(pod.status());
+    let mut containers = pod.status().init_container_statuses().chain(pod.status().container_statuses());
+    let is_crashing = !trial::is_ready(pod.status()) && containers.any(|it| it.last_state().terminated().is_set());
+    let is_stand_in = previous && trial::is_restored(pod.meta()) && !is_crashing;
     if !is_stand_in && !target.pod["status"].is_null() {
         return None;
     }
