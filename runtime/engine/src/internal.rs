@@ -28,7 +28,7 @@ pub use crate::code::release_1::is_release_1_code;
 pub use crate::code::sha256::Sha256;
 pub use crate::code::translated::is_translated_code;
 #[cfg(feature = "compile")]
-pub use crate::preflight::check_runnable;
+pub use crate::preflight::{check_runnable, exports_http_handler};
 pub use husk_util::internal::{Shortage, check_descriptors};
 
 /// Marks the modules with these digests as precompiled by release 1. If the node has to compile them, they keep the

@@ -96,17 +96,27 @@ fn check_imports(config: CodeConfig, module: &ModuleFile, binary: &[u8]) -> Resu
 
 /// Returns whether a module or component has an export with the name of an entry point.
 fn exports_entry_point(binary: &[u8]) -> bool {
+    let is_main = |name: &str| if is_component(binary) { name.starts_with("wasi:cli/run@") } else { name == "_start" };
+    exports(binary, &is_main) || exports_http_handler(binary)
+}
+
+/// Returns whether a component exports a handler of `wasi:http`.
+pub fn exports_http_handler(binary: &[u8]) -> bool {
+    const INTERFACES: [&str; 2] = ["wasi:http/incoming-handler@", "wasi:http/handler@"];
+    is_component(binary) && exports(binary, &|name| INTERFACES.iter().any(|interface| name.starts_with(interface)))
+}
+
+fn exports(binary: &[u8], is_wanted: &dyn Fn(&str) -> bool) -> bool {
     const MODULE_EXPORTS: u8 = 7;
     const EXPORTS: u8 = 11;
-    const INTERFACES: [&str; 3] = ["wasi:cli/run@", "wasi:http/incoming-handler@", "wasi:http/handler@"];
     sections(binary).any(|(id, data)| match (is_component(binary), id, BinaryReader::new(data, 0)) {
         (false, MODULE_EXPORTS, reader) => {
             let mut exports = ExportSectionReader::new(reader).into_iter().flatten().map_while(Result::ok);
-            exports.any(|export| export.name == "_start")
+            exports.any(|export| is_wanted(export.name))
         }
         (true, EXPORTS, reader) => {
             let mut exports = ComponentExportSectionReader::new(reader).into_iter().flatten().map_while(Result::ok);
-            exports.any(|export| INTERFACES.iter().any(|interface| export.name.name.starts_with(interface)))
+            exports.any(|export| is_wanted(export.name.name))
         }
         _ => false,
     })

@@ -81,7 +81,7 @@ enum BundleCommand {
 
 const BUILD_HELP: &str = "\
 Image names resolve as for `husk run`: --image aliases, well-known names (busybox, nginx), or a file or directory of that name next to
-the manifest. Paths are not allowed, since they do not exist on the node.
+the manifest. A path is relative to its manifest, and a bundle for Linux includes that file.
 
 Builds are reproducible: the same input gives the same bytes, and --native also needs the same version of clang and lld.
 Compiled code is cached in HUSK_CACHE (default: ~/.cache/husk/modules).

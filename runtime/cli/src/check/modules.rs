@@ -64,6 +64,22 @@ pub(crate) fn check(manifest: &Manifest, path: &Path) -> Findings {
     })
 }
 
+/// Returns warnings about the local images that an agent will not run. The agent decides, because its version may differ.
+pub(crate) fn for_agent(manifest: &Manifest, path: &Path) -> Vec<Problem> {
+    let check = |image: &str, base: &Path| {
+        let message = match Image::open(base.join(image)) {
+            opened if !ImageTable::is_path(image) => {
+                opened.ok().filter(|_| !image.is_empty())?;
+                format!("the agent looks {image} up by name; write ./{image} for the image beside the manifest")
+            }
+            Err(ImageError::NotFound { .. } | ImageError::Unreadable { .. }) => return None,
+            opened => opened.and_then(|opened| check_support(&opened)).err()?.to_string(),
+        };
+        Some(Finding::Warning(message))
+    };
+    for_each_image(manifest, path, &check).warnings
+}
+
 /// Returns an error for each container whose module needs a feature or an import that Husk lacks, or is a library.
 ///
 /// An image that cannot be opened is skipped, because the bundle's builder reports it.

@@ -123,6 +123,7 @@ impl Restore {
         err("the agent has verified the backup, and restarts to apply it");
         in_time(wait_for_outcome(&agent, &started)).await??;
         out(format_args!("restored {}", describe(&summary)));
+        err("if kubectl now rejects the node's certificate, run `husk kubeconfig` again");
         conclude(&summary)
     }
 

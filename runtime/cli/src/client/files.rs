@@ -84,6 +84,11 @@ impl Files {
                 }
             }
             let read = manifest::reader(Audience::Client).read(&text, &file);
+            #[cfg(feature = "compile")]
+            if validate {
+                warnings.extend(check::modules::for_agent(&read, &path));
+            }
+
             let first = objects.len();
             for entry in read.entries {
                 let generated_name = entry.has_generated_name().then(|| entry.name.clone());

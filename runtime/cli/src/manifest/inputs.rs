@@ -68,8 +68,9 @@ impl Inputs {
             // Symlinks to directories are not followed, because they may form a cycle.
             let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
 
-            // Cargo tags its output, which has JSON files of its own.
-            if is_directory && depth.recursive && !path.join("CACHEDIR.TAG").exists() {
+            // The output of Cargo and of `bundle build` has JSON files of its own.
+            let is_output = || ["CACHEDIR.TAG", "oci-layout"].iter().any(|tag| path.join(tag).exists());
+            if is_directory && depth.recursive && !is_output() {
                 self.add_directory(&path, depth);
             } else if !is_directory && has_extension(&path, &MANIFEST_EXTENSIONS) {
                 let list = if is_empty(&path) { &mut self.empty } else { &mut self.files };

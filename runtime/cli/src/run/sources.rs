@@ -43,9 +43,21 @@ impl Sources {
             if let ([container], true) = (&mut *spec.containers, self.is_module()) {
                 // The node would expand `$(NAME)`.
                 container.args = Some(self.args.iter().map(|arg| arg.replace('$', "$$")).collect());
+                #[cfg(feature = "compile")]
+                publish_handler(container, &self.files[0]);
             }
         }
         (manifests, [inputs.files, inputs.directories, inputs.empty].concat())
+    }
+}
+
+/// Opens the port of an HTTP handler on localhost, because nobody knows the address of its pod.
+#[cfg(feature = "compile")]
+fn publish_handler(container: &mut husk_api::k8s::Container, module: &std::path::Path) {
+    if std::fs::read(module).is_ok_and(|binary| husk_engine::internal::exports_http_handler(&binary)) {
+        let port =
+            serde_json::json!({"protocol": "TCP", "containerPort": 8080, "hostIP": "127.0.0.1", "hostPort": 8080});
+        container.ports = husk_api::from_json(&port).ok().map(|port| vec![port]);
     }
 }
 

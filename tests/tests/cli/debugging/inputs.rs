@@ -3,6 +3,8 @@
 use std::fs;
 
 use husk_test_support::husk::{BAD_INPUT, command, root, start};
+use husk_test_support::namespace::{NODE, is_isolated};
+use husk_test_support::peers::{curl, has_curl};
 use husk_test_support::world::World;
 use serde_json::json;
 
@@ -34,6 +36,8 @@ fn subcommands_accept_the_same_paths() {
     project.write("target/CACHEDIR.TAG", "");
     project.write("target/.rustc_info.json", r#"{"outputs": {}}"#);
 
+    project.husk("bundle build one -o layout").ok();
+
     let world = World::new(&[]);
     let apply = format!("apply --socket {} -f", world.path("husk.sock").display());
     for (input, name) in
@@ -53,6 +57,37 @@ fn subcommands_accept_the_same_paths() {
             assert!(output.code != 0 && output.err.contains(message), "{subcommand}: {output:?}");
         }
     }
+}
+
+#[test]
+fn apply_warns_of_images_that_will_not_run() {
+    let project = Project::new();
+    project.add("one");
+    project.write("named.yaml", pod("named", "one").to_string());
+    project.write("junk.wasm", "junk");
+
+    let world = World::new(&[]);
+    let apply = |input| project.husk(&format!("apply --socket {} -f {input}", world.path("husk.sock").display()));
+    assert_eq!(apply("one").err, "");
+    for (input, message) in [("named.yaml", "write ./one"), ("junk.wasm", "containers[0].image")] {
+        let output = apply(input);
+        assert!(output.code == 0 && output.err.contains(message), "{output:?}");
+    }
+}
+
+#[test]
+fn handler_is_served_on_localhost() {
+    if !has_curl() || !is_isolated() {
+        return;
+    }
+
+    let mut run = start(&husk_prerequisites::built::guest("hello-http.wasm"), &[]);
+    run.wait_for_log("hello-http", "husk: serving HTTP on port 8080");
+    assert!(curl(&["--fail", "http://127.0.0.1:8080/"]).is_ok());
+    assert_eq!(curl(&[&format!("http://{NODE}:8080/")]), Err(7));
+
+    run.interrupt();
+    run.finish();
 }
 
 #[test]
