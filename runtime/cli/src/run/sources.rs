@@ -51,7 +51,7 @@ impl Sources {
     }
 }
 
-/// Opens the port of an HTTP handler on localhost, because nobody knows the address of its pod.
+/// Opens the port of an HTTP handler on localhost, because the raw output omits the pod's IP address.
 #[cfg(feature = "compile")]
 fn publish_handler(container: &mut husk_api::k8s::Container, module: &std::path::Path) {
     if std::fs::read(module).is_ok_and(|binary| husk_engine::internal::exports_http_handler(&binary)) {
