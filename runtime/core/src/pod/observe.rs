@@ -221,11 +221,17 @@ impl Pod {
         let hook_overran = live.stop.as_ref().is_some_and(|stop| stop.hook_overran(context.now));
         let past_deadline =
             self.ending.as_ref().is_some_and(|termination| termination.cause == Cause::DeadlineExceeded);
+        let is_interrupted = match stopped_for {
+            Some(StopReason::PodEnds) => self.ended_by_node() == Some(reasons::TERMINATED),
+            other => other == Some(StopReason::Interrupted),
+        };
         let reason = match outcome.reason() {
             reasons::ERROR if past_deadline && stopped_for == Some(StopReason::PodEnds) => reasons::DEADLINE_EXCEEDED,
-            _ if outcome.exit_code() == 0 && stopped_for == Some(StopReason::Interrupted) => reasons::TERMINATED,
+            _ if outcome.exit_code() == 0 && is_interrupted => reasons::TERMINATED,
             reason => reason,
         };
+
+        let slot = &mut self.slots[index];
         slot.state = SlotState::Idle;
         slot.hold = None;
         // A stop for a node shutdown does not count for the crash-loop back-off.

@@ -3,6 +3,7 @@
 use husk_core::Input;
 use husk_core::admission::NodeState;
 use husk_core::disruption::Disruption;
+use husk_core::io::Outcome;
 use husk_core::scheduling::{Taint, Toleration, TolerationOperator};
 use husk_core::spec::RestartPolicy::Never;
 use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
@@ -184,6 +185,22 @@ fn shutdown_terminates_critical_pods_last() {
         let target = world.condition_of(uid, "DisruptionTarget").expect("a target");
         assert_eq!((&*target.reason, &target.message), ("TerminationByKubelet", &status.message));
     }
+}
+
+// spec: TERM-10
+#[test]
+fn clean_exit_during_a_shutdown_is_not_completed() {
+    let mut world = world_with(&[]);
+    world.script("a0", Script { on_signal: OnSignal::Ends(secs(1), Outcome::Code(0)), ..Script::default() });
+    world.apply("p", "u1", PodSpec { restart_policy: Never, ..pod_requesting(&[]) });
+    world.run_until(1.0);
+
+    world.without_replica();
+    world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
+    world.run_until(5.0);
+
+    let ended = world.terminated("a0");
+    assert_eq!((world.status().phase, ended.exit_code, &*ended.reason), (Phase::Failed, 0, "Terminated"));
 }
 
 // spec: TERM-10
