@@ -266,8 +266,6 @@ fn package_groups<'a>(target: &str, guests: &'a [Guest]) -> Vec<Vec<&'a str>> {
 fn compile(target: &str, packages: &[&str], build_dir: &Path, clang: Option<&Clang>) -> Result<()> {
     let mut command = Toolchain::require(target)?.cargo(target);
     command.args(["build", "--release", "--target", target]);
-    // Incremental code would differ from that of the built-in images.
-    command.env_remove("CARGO_INCREMENTAL");
     if let Some(clang) = clang {
         command.env(format!("CC_{}", target.replace('-', "_")), &clang.program);
         command.env(format!("AR_{}", target.replace('-', "_")), clang.archiver());

@@ -42,7 +42,8 @@ pub fn cargo() -> Command {
 /// alternate.
 pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    command.current_dir(root());
+    // Incremental code would differ from the released one. Only `use_clippy` passes the setting on.
+    command.current_dir(root()).env_remove("CARGO_INCREMENTAL");
     let is_package_variable = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in env::vars_os() {
         if name.to_str().is_some_and(is_package_variable) {
@@ -155,6 +156,8 @@ fn program(command: &Command) -> String {
 pub(crate) fn use_clippy(command: &mut Command) {
     if env::var_os("CARGO_INCREMENTAL").is_none_or(|value| value != "1") {
         command.args(["--config", "profile.dev.incremental=false", "--config", "profile.dev.codegen-units=1"]);
+    } else {
+        command.env("CARGO_INCREMENTAL", "1");
     }
 
     let Some(driver) = clippy_driver() else { return };

@@ -40,7 +40,7 @@ impl Compiler {
     /// Returns a cargo command that uses this compiler.
     pub(crate) fn cargo(&self) -> Command {
         let mut command = Command::new(&self.cargo);
-        command.current_dir(root()).env("RUSTC", &self.rustc);
+        command.current_dir(root()).env("RUSTC", &self.rustc).env_remove("CARGO_INCREMENTAL");
         command
     }
 
