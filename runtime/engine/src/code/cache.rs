@@ -49,6 +49,7 @@ pub(crate) struct Cache {
 
 /// Selects cached code for removal. Each variant includes the preceding ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(target_os = "linux"), expect(unreachable_pub, reason = "only a Linux node exports it"))]
 pub enum StaleCode {
     /// Code whose module no longer exists.
     Orphaned,
