@@ -114,6 +114,25 @@ fn first_lines(manifest: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
+fn interrupted_job_fails_although_it_exits_with_0() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("job.yaml");
+    let job = JOB.replace("[echo, done]", r#"[sh, -c, "trap 'exit 0' TERM; echo up; sleep 1h"]"#);
+
+    for policy in ["Never", "OnFailure"] {
+        std::fs::write(&path, job.replace("Never", policy)).expect("written");
+        let mut run = husk_test_support::husk::start(&path, &[]);
+        run.wait_for_log("app", "up");
+        run.interrupt();
+
+        let ended = run.finish();
+        assert_eq!(ended.terminated("app")["exitCode"], 0);
+        assert_eq!(ended.code, Some(1));
+        ended.position(|line| line.to_string().contains("has not finished, so its Job fails"));
+    }
+}
+
+#[test]
 fn invalid_limits_do_not_reject_their_file() {
     let file = [
         "{apiVersion: v1, kind: LimitRange, metadata: {name: r}, spec: {limits: 1}}\n",

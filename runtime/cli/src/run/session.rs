@@ -80,11 +80,22 @@ struct WatchedPod {
 struct PodState {
     pod_ref: PodRef,
     phase: Phase,
+    work: Work,
     /// Whether its deletion was requested after it finished.
     reaped: bool,
     /// The instances by container. The kubelet may forget the pod before its last status is shown.
     outputs: Vec<(String, Output)>,
     gone: bool,
+}
+
+/// Determines whether a pod that succeeds has done its work.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Work {
+    /// A pod without a Job may end when it is told to.
+    Open,
+    Job,
+    /// The run has stopped a Job's pod, whose program may exit with 0 on the signal.
+    Interrupted,
 }
 
 impl<'a> Session<'a> {
@@ -130,6 +141,7 @@ impl<'a> Session<'a> {
         let pod_ref = PodRef { index, name: found.name().into() };
         self.printer.update(self.started.elapsed(), &pod_ref, Update::Created(Arc::new(found.pod.clone())));
 
+        let work = if found.written()["kind"] == "Job" { Work::Job } else { Work::Open };
         let started = self.node.epoch() + self.offset;
         let mut outputs = Vec::new();
         let PodHandle { uid, .. } = self.node.apply_with(found.pod, found.base, &mut |handle| {
@@ -140,7 +152,8 @@ impl<'a> Session<'a> {
             }
         });
 
-        self.pods.insert(uid.clone(), PodState { pod_ref, phase: Phase::Pending, reaped: false, outputs, gone: false });
+        let state = PodState { pod_ref, phase: Phase::Pending, work, reaped: false, outputs, gone: false };
+        self.pods.insert(uid.clone(), state);
         uid
     }
 
@@ -282,7 +295,8 @@ impl<'a> Session<'a> {
         if self.timed_out {
             return Outcome::TimedOut;
         }
-        let all_succeeded = !self.pods.is_empty() && self.pods.values().all(|pod| pod.phase == Phase::Succeeded);
+        let has_succeeded = |pod: &PodState| pod.phase == Phase::Succeeded && pod.work != Work::Interrupted;
+        let all_succeeded = !self.pods.is_empty() && self.pods.values().all(has_succeeded);
         if all_succeeded { Outcome::Succeeded } else { Outcome::Failed }
     }
 
@@ -346,10 +360,13 @@ impl<'a> Session<'a> {
 
     fn delete_all(&mut self, grace: Option<i64>) {
         self.stop_watching();
-        for (uid, pod) in &self.pods {
-            if !pod.gone {
-                self.node.delete(uid, grace);
+        for (uid, pod) in self.pods.iter_mut().filter(|(_, pod)| !pod.gone) {
+            if pod.work == Work::Job && !pod.phase.is_terminal() {
+                pod.work = Work::Interrupted;
+                let text = format!("{} has not finished, so its Job fails", pod.pod_ref.name);
+                self.printer.message(self.started.elapsed(), text);
             }
+            self.node.delete(uid, grace);
         }
     }
 
