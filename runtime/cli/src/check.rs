@@ -36,8 +36,7 @@ pub(crate) struct Check {
 impl Check {
     /// Prints all problems that an agent would report. The exit code indicates whether any of them is an error.
     pub(crate) fn run(&self) -> ExitCode {
-        let Inputs { files, directories, mut errors, .. } = Inputs::find(&self.files, self.depth);
-        let mut warnings = Vec::new();
+        let Inputs { files, directories, mut warnings, mut errors, .. } = Inputs::find(&self.files, self.depth);
         let mut names = Vec::new();
         let mut defined_in = HashMap::new();
         let mut classes = Classes::default();

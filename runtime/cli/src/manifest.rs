@@ -105,7 +105,8 @@ pub(crate) fn read(files: &[PathBuf]) -> Manifests {
 }
 
 fn read_all(inputs: &Inputs, with_replicas: bool) -> Manifests {
-    let mut manifests = Manifests { errors: inputs.errors.clone(), ..Manifests::default() };
+    let mut manifests =
+        Manifests { errors: inputs.errors.clone(), warnings: inputs.warnings.clone(), ..Manifests::default() };
     for path in &inputs.files {
         let Ok(text) = read_text(path).map_err(|error| manifests.errors.push(error)) else { continue };
         let read = reader(Audience::Standalone).read(&text, &path.display().to_string());

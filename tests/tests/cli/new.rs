@@ -62,7 +62,7 @@ fn manifests_of_the_library_templates_are_valid() {
         let instructions = succeed(command().current_dir(&directory).args(["new", "--template", template, template]));
         assert!(instructions.contains("MQTT_URL") && instructions.ends_with("husk run pod.yaml\n"), "{instructions}");
 
-        for manifest in ["pod.yaml", "pod-tls.yaml"] {
+        for manifest in ["pod.yaml", "pod-tls.yaml", "."] {
             succeed(command().current_dir(directory.path().join(template)).args(["check", manifest]));
         }
     }

@@ -250,7 +250,9 @@ impl Build {
 
     /// Returns the manifests, named by their paths, and a problem for each that cannot be read.
     fn read_files(&self) -> (Vec<PodFile>, Vec<Problem>) {
-        let Inputs { files, mut errors, .. } = Inputs::find(&self.files, self.depth);
+        let Inputs { files, warnings, mut errors, .. } = Inputs::find(&self.files, self.depth);
+        check::problems(&warnings, &[]);
+
         let mut manifests = Vec::new();
         for path in files {
             let Ok(text) = manifest::read_text(&path).map_err(|error| errors.push(error)) else { continue };

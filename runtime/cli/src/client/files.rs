@@ -67,9 +67,8 @@ impl Files {
     }
 
     fn read(&self, validate: bool) -> Result<(Vec<ManifestObject>, Vec<String>), Failure> {
-        let Inputs { files, mut errors, .. } = Inputs::find(&self.filename, self.depth);
+        let Inputs { files, mut warnings, mut errors, .. } = Inputs::find(&self.filename, self.depth);
         let mut objects = Vec::new();
-        let mut warnings = Vec::new();
 
         for path in files {
             let file = path.display().to_string();

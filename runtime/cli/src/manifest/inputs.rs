@@ -12,6 +12,8 @@ use super::file_problem;
 
 /// Extensions of the files that are read from a directory, as in kubectl.
 const MANIFEST_EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
+/// Starts the first line of a manifest that is used instead of another. That file's name follows.
+const ALTERNATIVE: &str = "# husk: alternative to ";
 /// Maximum length of a name that is derived from a file's. It leaves room for a suffix within a DNS label.
 const MAX_NAME: usize = 50;
 
@@ -29,8 +31,9 @@ pub(crate) struct Inputs {
     pub(crate) files: Vec<PathBuf>,
     /// The directories that were listed.
     pub(crate) directories: Vec<PathBuf>,
-    /// The files in them that have no object, and are left out.
-    pub(crate) empty: Vec<PathBuf>,
+    /// The files in them that are left out, because they have no object or are an alternative to another.
+    pub(crate) skipped: Vec<PathBuf>,
+    pub(crate) warnings: Vec<Problem>,
     pub(crate) errors: Vec<Problem>,
 }
 
@@ -73,16 +76,26 @@ impl Inputs {
             if is_directory && depth.recursive && !is_output() {
                 self.add_directory(&path, depth);
             } else if !is_directory && has_extension(&path, &MANIFEST_EXTENSIONS) {
-                let list = if is_empty(&path) { &mut self.empty } else { &mut self.files };
-                list.push(path);
+                self.add_listed_file(path);
             }
         }
     }
-}
 
-fn is_empty(path: &Path) -> bool {
-    let has_no_object = |text: String| husk_api::written(&text, "").is_ok_and(|objects| objects.is_empty());
-    path.is_file() && read_text(path).is_ok_and(has_no_object)
+    fn add_listed_file(&mut self, path: PathBuf) {
+        // A pipe can be read only once, and the caller reports errors.
+        let Some(Ok(text)) = path.is_file().then(|| read_text(&path)) else { return self.files.push(path) };
+
+        let other = text.lines().next().and_then(|line| line.strip_prefix(ALTERNATIVE)).map(str::trim);
+        if let Some(other) = other.filter(|other| path.with_file_name(other).is_file()) {
+            let message = format!("is skipped, because it is an alternative to {other}: name this file to use it");
+            self.warnings.push(file_problem(&path, message));
+            self.skipped.push(path);
+        } else if husk_api::written(&text, "").is_ok_and(|objects| objects.is_empty()) {
+            self.skipped.push(path);
+        } else {
+            self.files.push(path);
+        }
+    }
 }
 
 fn has_extension(path: &Path, extensions: &[&str]) -> bool {

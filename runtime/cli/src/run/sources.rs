@@ -47,7 +47,7 @@ impl Sources {
                 publish_handler(container, &self.files[0]);
             }
         }
-        (manifests, [inputs.files, inputs.directories, inputs.empty].concat())
+        (manifests, [inputs.files, inputs.directories, inputs.skipped].concat())
     }
 }
 

@@ -17,8 +17,8 @@ enum Evidence {
     Log(&'static str, &'static str),
 }
 
-fn assert_delivered(template: &str, input: &str, evidence: Evidence) {
-    let input = project::build(template).join(input);
+fn assert_delivered(template: &str, evidence: Evidence) {
+    let input = project::build(template);
     if !is_isolated() {
         return;
     }
@@ -66,33 +66,33 @@ fn assert_delivered(template: &str, input: &str, evidence: Evidence) {
 
 #[test]
 fn hello() {
-    assert_delivered("hello", ".", Evidence::Log(NAME, "Hello from"));
+    assert_delivered("hello", Evidence::Log(NAME, "Hello from"));
 }
 
 #[test]
 fn service() {
-    assert_delivered("service", ".", Evidence::Ready);
+    assert_delivered("service", Evidence::Ready);
 }
 
 #[test]
 fn gateway() {
-    assert_delivered("gateway", ".", Evidence::Log("modbus", "broker: connected"));
+    assert_delivered("gateway", Evidence::Log("modbus", "broker: connected"));
 }
 
 #[test]
 fn rust_mqtt() {
-    assert_delivered("rust-mqtt", "pod.yaml", Evidence::Log(NAME, "broker.example.com"));
+    assert_delivered("rust-mqtt", Evidence::Log(NAME, "broker.example.com"));
 }
 
 #[test]
 fn python_mqtt() {
-    assert_delivered("python-mqtt", "pod.yaml", Evidence::Log(NAME, ".example.com"));
+    assert_delivered("python-mqtt", Evidence::Log(NAME, ".example.com"));
 }
 
 #[test]
 fn microcontroller_templates_run_on_linux() {
     for template in ["mcu-rust", "mcu-c"] {
-        let ended = run(&project::build(template).join("pod.yaml"), &[]);
+        let ended = run(&project::build(template), &[]);
         assert_eq!(ended.code, Some(0), "{}", ended.stderr);
         assert!(ended.log(NAME).concat().contains("reading 3: 21.5 C"), "{template}");
     }

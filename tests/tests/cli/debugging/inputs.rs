@@ -60,6 +60,26 @@ fn subcommands_accept_the_same_paths() {
 }
 
 #[test]
+fn directory_omits_an_alternative_manifest() {
+    let project = Project::new();
+    project.add("one");
+    project.write("one/other.wasm", job("other"));
+    project.write("one/other.yaml", format!("# husk: alternative to pod.yaml\r\n{}", pod("one", "./other.wasm")));
+
+    let world = World::new(&[]);
+    let apply = format!("apply --socket {} -f", world.path("husk.sock").display());
+    for subcommand in ["run", "check", &apply, "bundle build -o edge.tar"] {
+        let output = project.husk(&format!("{subcommand} one"));
+        assert!(output.code == 0 && output.err.contains("other.yaml: warning: is skipped"), "{output:?}");
+    }
+    assert_eq!(project.husk("run -o raw one").out, "one\n");
+    assert_eq!(project.husk("run -o raw one/other.yaml").ok(), "other\n");
+
+    fs::remove_file(project.path("one/pod.yaml")).expect("removed");
+    assert_eq!(project.husk("run -o raw one").ok(), "other\n");
+}
+
+#[test]
 fn apply_warns_of_images_that_will_not_run() {
     let project = Project::new();
     project.add("one");
