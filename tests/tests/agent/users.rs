@@ -58,6 +58,33 @@ fn file_modes_ignore_the_agents_umask() {
 }
 
 #[test]
+fn fs_group_does_not_stop_a_pod_in_a_user_namespace() {
+    // As in a rootless container, the namespace has no ID but the agent's.
+    const WRAPPERS: [&[&str]; 2] =
+        [&["unshare", "--map-root-user"], &["unshare", "--map-user=1000", "--map-group=1000"]];
+
+    for wrapper in WRAPPERS {
+        let probe = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
+        if !husk_prerequisites::MOUNT_NAMESPACE.check(probe.is_ok_and(|status| status.success())) {
+            return;
+        }
+
+        let mut world = World::without_agent(&[]);
+        world.wrapper = wrapper;
+        world.start();
+        world.seed_code_cache();
+
+        let mut spec = with_data(shell("echo written > /data/file; sleep 1000"));
+        spec["securityContext"] = json!({"runAsUser": 2000, "fsGroup": 3000});
+        world.create("web", &spec);
+        let pod = world.wait_until_running("web");
+
+        let file = volume(&world, &pod, "data").join("file");
+        world.until("it has written", |_| fs::read_to_string(&file).ok().filter(|text| text == "written\n"));
+    }
+}
+
+#[test]
 fn first_writes_of_different_users_succeed_on_an_idle_agent() {
     let mut world = World::new(&[]);
     let secret = world.path("secret");

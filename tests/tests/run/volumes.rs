@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use husk_test_support::husk::{BAD_INPUT, Ended, FAILED, SUCCEEDED, run_text};
-use husk_test_support::wait::with_growing_timer;
+use husk_test_support::wait::{until_true, with_growing_timer};
 use serde_json::json;
 
 const OBJECTS: &str = "
@@ -173,9 +173,7 @@ fn volume_modes_and_owners_follow_the_spec() {
     let data_dir = data.path().join("data");
     let mut run = husk_test_support::husk::start(&path, &["--data-dir", data_dir.to_str().expect("text")]);
     run.wait_for(|o| o["status"]["phase"] == "Running");
-    while !handshake_dir.path().join("up").exists() {
-        std::thread::yield_now();
-    }
+    until_true("the file is made", || handshake_dir.path().join("up").exists());
     let pods: Vec<_> = fs::read_dir(data_dir.join("pods")).expect("pods").flatten().collect();
     let volumes = pods[0].path().join("volumes");
     let metadata = |path: &str| fs::metadata(volumes.join(path)).expect(path);

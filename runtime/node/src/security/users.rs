@@ -340,8 +340,8 @@ impl VolumeOwner {
         self.chown_with(None, |user, group| fchown(file, user, group))
     }
 
-    /// Applies the ownership with `chown`. A non-root agent can assign only its own groups, so permission errors are
-    /// ignored.
+    /// Applies the ownership with `chown`. A non-root agent can assign only its own groups, and one in a user namespace
+    /// only the IDs that are mapped there. These two errors are ignored.
     fn chown_with(
         self,
         user: Option<u32>,
@@ -356,7 +356,9 @@ impl VolumeOwner {
             return Ok(());
         }
         match chown(user, group) {
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) => {
+                Ok(())
+            }
             done => done,
         }
     }
