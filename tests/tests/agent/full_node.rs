@@ -210,6 +210,28 @@ fn sockets_leave_the_last_descriptors_to_neighbours() {
 }
 
 #[test]
+fn burst_of_pods_that_fit_is_not_refused() {
+    let mut world = World::without_agent(&[]);
+    world.wrapper = &["sh", "-c", "ulimit -n 640 && exec \"$0\" \"$@\""];
+    world.start();
+    let spec = holding(&world, 1, 1);
+
+    // The promises for all these starts exceed the limit, but those for one batch do not.
+    for batch in 0..6 {
+        let names = Vec::from_iter((0..10).map(|index| format!("pod-{batch}-{index}")));
+        for name in &names {
+            world.create(name, &spec);
+        }
+        for name in &names {
+            wait_for_log(&mut world, name, "held\n");
+        }
+    }
+
+    let events = world.get("/api/v1/namespaces/default/events").expect("a response").ok().to_string();
+    assert!(!events.contains("low on file descriptors"), "{events}");
+}
+
+#[test]
 fn full_disk_loses_only_the_code_of_removed_modules() {
     let Some((mut world, _disk)) = crate::agent::full_disk::on_small_disk() else { return };
     let old = holding(&world, 1, 1);

@@ -30,6 +30,8 @@ pub(super) struct Shortages {
     limits: CacheLimits,
     /// The resources other than the disk.
     supplies: Vec<Supply>,
+    /// Whether descriptors were short when they were measured.
+    measured_few_descriptors: bool,
     /// The blocks and the inodes of the disk.
     pub(super) disk: Vec<Supply>,
     /// Whether the machine's free memory limits the guests more than the allocatable amount does.
@@ -49,6 +51,7 @@ impl Shortages {
         Self {
             limits: machine::cache_limits(),
             supplies: Vec::new(),
+            measured_few_descriptors: false,
             disk: Vec::new(),
             is_machine_limiting: false,
             released_at: None,
@@ -57,6 +60,11 @@ impl Shortages {
             refused: Vec::new(),
             ending: Ending::default(),
         }
+    }
+
+    fn has_few_descriptors(&self) -> bool {
+        let mut descriptors = self.supplies.iter().filter(|supply| supply.resource == Shared::Descriptors);
+        descriptors.any(|supply| relief(supply, Leftovers::Released, Work::Backlog).is_some())
     }
 }
 
@@ -67,8 +75,18 @@ impl Driver {
         self.retry_refused();
     }
 
+    /// Measures again if only the promises since the last measurement make descriptors look short.
+    ///
+    /// A start is promised several times as many as most pods use, so a burst would be refused on a node that has room.
+    fn confirm_descriptors(&mut self) {
+        if self.shortages.has_few_descriptors() && !self.shortages.measured_few_descriptors {
+            self.relieve_shortages();
+        }
+    }
+
     fn relieve_shortages(&mut self) {
         let verdict = self.measure_and_release();
+        self.shortages.measured_few_descriptors = self.shortages.has_few_descriptors();
         self.refuse_backlog();
 
         if let Some(verdict) = &verdict {

@@ -95,6 +95,8 @@ impl Driver {
     /// Sets aside the descriptors for a sandbox and for the lookup of its images. If they are short, fails the setup and
     /// returns false.
     pub(in crate::driver) fn reserve_sandbox(&mut self, pod: &PodUid, attempt: u32) -> bool {
+        self.confirm_descriptors();
+
         let is_critical = self.is_critical(pod);
         let has_request = self.node.spec(pod).is_some_and(|spec| shares::memory_request(spec) > 0);
         let supply = self.shortages.supplies.iter_mut().find(|supply| supply.resource == Shared::Descriptors);
@@ -159,6 +161,8 @@ impl Driver {
 
     /// Counts a new pod at once, because a controller can create hundreds between two checks.
     pub(in crate::driver) fn count_new_pod(&mut self) {
+        self.confirm_descriptors();
+
         for supply in &mut self.shortages.supplies {
             if matches!(supply.resource, Shared::Memory | Shared::Allocatable) {
                 supply.available = supply.available.saturating_sub(POD_BYTES);
