@@ -34,7 +34,6 @@ mod uefi;
 mod update_file;
 mod wifi;
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -210,6 +209,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             bail!("QEMU emulates too little of {name} for the tests; boot it with `cargo xtask boards run {name}`")
         }
         "test" => {
+            tier::check_linux(&board)?;
             machine::prepare(&board, &image::build_for_tests(&board, flavour)?)?;
             wifi::prepare_tests(&board)?;
             setup::chrony()?;
@@ -283,13 +283,29 @@ fn run_tests(board: &str, module: &str, arguments: &[OsString]) -> Result<()> {
     // A test binary runs the union of its filters, so only `--skip` can keep the user's filters within the module.
     let command = ["--test", SYSTEM_TARGET, "--"];
     let listed = output(workspace("test").args(command).arg("--list").stderr(Stdio::inherit()))?;
-    let modules = listed.lines().filter_map(|line| Some(line.split_once("::")?.0));
-    let others: BTreeSet<_> = modules.filter(|name| *name != module).collect();
 
     let mut tests = workspace("test");
-    tests.args(command).args(others.iter().map(|name| format!("--skip={name}::"))).args(arguments);
+    tests.args(command).args(skip_other_modules(&listed, module)).args(arguments);
     if module == "boards" {
         tests.envs(crate::browser::install()?.map(|path| ("PATH", path)));
     }
     run(tests.env("HUSK_BOARD", tier::description(board)))
+}
+
+/// Returns the arguments that skip each listed test outside `module`.
+///
+/// `--skip` matches any part of a name, so the module `install` would also match `boards::uefi::install`.
+fn skip_other_modules(listed: &str, module: &str) -> Vec<String> {
+    let names = listed.lines().filter_map(|line| line.strip_suffix(": test"));
+    let others = names.filter(|name| name.split("::").next() != Some(module));
+    others.map(|name| format!("--skip={name}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn inner_module_with_the_name_of_another_is_not_skipped() {
+        let listed = "boards::uefi::install::disk_boots: test\ninstall::package_runs: test\n\n2 tests, 0 benchmarks\n";
+        assert_eq!(super::skip_other_modules(listed, "boards"), ["--skip=install::package_runs"]);
+    }
 }

@@ -39,7 +39,7 @@ fn can_fetch_images() -> bool {
 }
 
 /// Installs the prerequisites of a Linux board, or returns [`Missing`].
-fn check_linux(board: &Board) -> Result<()> {
+pub(super) fn check_linux(board: &Board) -> Result<()> {
     let check = || {
         if !can_fetch_images() {
             return Err(Missing::error("the image needs apt and Debian's archive; see docs/guide/boards.md"));
