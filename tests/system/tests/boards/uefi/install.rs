@@ -277,10 +277,13 @@ fn one_drive_installs_nodes_with_their_own_names_and_keys() {
         wait_for_success(&mut pc);
         assert!(!pc.card_contains(own_key));
 
+        // With a boot order from QEMU, OVMF deletes the entries of other disks. A PC's boot menu keeps them.
+        let variables = fs::read(pc.workstation.path(pc::VARIABLES)).expect("the firmware's variables");
         pc.power_on();
         pc.wait_for_console("nvme0n1 already holds Husk");
         pc.type_line("poweroff");
         pc.wait_until_off();
+        fs::write(pc.workstation.path(pc::VARIABLES), variables).expect("restored");
 
         pc.disks.remove(0);
         pc.boot_order = BootOrder::Firmware;
