@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::read_owner;
 use super::workload::Services;
-use crate::pod_object::node_uid;
+use crate::pod_object::{MANIFEST_ANNOTATION, node_uid};
 
 /// Returns the end of each container's log, by the container's name.
 pub(super) fn logs(services: &Services, pod: &Object) -> Value {
@@ -47,7 +47,8 @@ pub(super) async fn reverted_bundles(objects: &Objects, pods: &[Object]) -> Resu
         };
         let owner = read_owner(objects, pod.meta()).await?;
 
-        let file = [pod].into_iter().chain(&owner).find_map(|it| it.meta().annotations().get(FILE_ANNOTATION));
+        let of_owner = owner.as_ref().and_then(|owner| owner.meta().annotations().get(MANIFEST_ANNOTATION));
+        let file = pod.meta().annotations().get(FILE_ANNOTATION).or(of_owner);
         if let Some(file) = file.filter(|file| file.starts_with(BUNDLE_PREFIX)) {
             lines +=
                 &format!("{file} is reverted in pod {}/{}: {}\n", pod.namespace(), pod.name(), condition.message());

@@ -16,10 +16,10 @@ use husk_apiserver::internal::is_alias;
 use husk_apiserver::{Key, ManifestKinds, Resource};
 use tokio::sync::watch;
 
+use crate::pod_object::MANIFEST_ANNOTATION;
+
 /// The field manager of the objects that come from files.
 const MANAGER: &str = "husk-manifests";
-/// The annotation that names the file of an object.
-const FILE_ANNOTATION: &str = "husk.dev/manifest";
 /// The annotation that holds a digest of the version that was last applied.
 const DIGEST_ANNOTATION: &str = "husk.dev/manifest-digest";
 /// Maximum time for which static pods wait for the objects of a scan to be applied.
@@ -106,7 +106,7 @@ fn stored_resources() -> impl Iterator<Item = &'static Resource> {
 
 /// Returns the file that a stored object is annotated with.
 fn file_of(object: &Object) -> Option<&str> {
-    object.meta().annotations().get(FILE_ANNOTATION)
+    object.meta().annotations().get(MANIFEST_ANNOTATION)
 }
 
 /// Formats an object's kind, namespace and name for a message.

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::prune::{delete, prune};
-use super::{DIGEST_ANNOTATION, FILE_ANNOTATION, FileObject, MANAGER, Subscriber, describe, file_of};
+use super::{DIGEST_ANNOTATION, FileObject, MANAGER, MANIFEST_ANNOTATION, Subscriber, describe, file_of};
 use crate::node_events::{self, NodeEvent};
 
 /// Delay before a deleted object is recreated, and before the first retry. It limits the rate of writes if a client
@@ -171,12 +171,12 @@ async fn apply(
             return Ok(());
         }
         return Err(format!(
-            "it exists and does not come from a file; delete it, or annotate it with {FILE_ANNOTATION}={} to let the \
-             file manage it",
+            "it exists and does not come from a file; delete it, or annotate it with {MANIFEST_ANNOTATION}={} to let \
+             the file manage it",
             desired.file
         ));
     }
-    object["metadata"]["annotations"][FILE_ANNOTATION] = desired.file.as_str().into();
+    object["metadata"]["annotations"][MANIFEST_ANNOTATION] = desired.file.as_str().into();
     object["metadata"]["annotations"][DIGEST_ANNOTATION] = desired.digest.as_str().into();
     let target = ObjectRef::new(resource, &desired.key.namespace, &desired.key.name);
     let options = WriteOptions { field_manager: Some(MANAGER.into()), force: true, ..WriteOptions::default() };
