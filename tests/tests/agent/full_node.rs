@@ -232,6 +232,27 @@ fn burst_of_pods_that_fit_is_not_refused() {
 }
 
 #[test]
+fn slow_starts_do_not_refuse_further_pods() {
+    let mut world = World::without_agent(&[]);
+    world.wrapper = &["sh", "-c", "ulimit -n 640 && exec \"$0\" \"$@\""];
+    world.start();
+
+    // With one millicore, a start lasts for most of a minute, and keeps the descriptors that it was promised.
+    let image = world.path("spins.wat");
+    fs::write(&image, r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#)
+        .expect("written");
+    let spec = json!({"containers": [{"name": "app", "image": image, "resources": {"limits": {"cpu": "1m"}}}]});
+
+    for index in 0..60 {
+        let name = format!("pod-{index}");
+        world.create(&name, &spec);
+        if index < 25 {
+            world.wait_until_running(&name);
+        }
+    }
+}
+
+#[test]
 fn full_disk_loses_only_the_code_of_removed_modules() {
     let Some((mut world, _disk)) = crate::agent::full_disk::on_small_disk() else { return };
     let old = holding(&world, 1, 1);

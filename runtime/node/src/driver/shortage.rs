@@ -30,7 +30,7 @@ pub(super) struct Shortages {
     limits: CacheLimits,
     /// The resources other than the disk.
     supplies: Vec<Supply>,
-    /// Whether descriptors were short when they were measured.
+    /// Whether descriptors were short when they were measured, before any promise was subtracted.
     measured_few_descriptors: bool,
     /// The blocks and the inodes of the disk.
     pub(super) disk: Vec<Supply>,
@@ -75,9 +75,7 @@ impl Driver {
         self.retry_refused();
     }
 
-    /// Measures again if only the promises since the last measurement make descriptors look short.
-    ///
-    /// A start is promised several times as many as most pods use, so a burst would be refused on a node that has room.
+    /// Measures again if only promises make descriptors look short.
     fn confirm_descriptors(&mut self) {
         if self.shortages.has_few_descriptors() && !self.shortages.measured_few_descriptors {
             self.relieve_shortages();
@@ -86,7 +84,6 @@ impl Driver {
 
     fn relieve_shortages(&mut self) {
         let verdict = self.measure_and_release();
-        self.shortages.measured_few_descriptors = self.shortages.has_few_descriptors();
         self.refuse_backlog();
 
         if let Some(verdict) = &verdict {
@@ -173,14 +170,16 @@ impl Driver {
             (Shared::Mappings, machine::max_mappings().map(|capacity| left(capacity, mappings))),
         ];
 
-        let Shortages { supplies, starting, .. } = &mut self.shortages;
+        let supplies = &mut self.shortages.supplies;
         supplies.clear();
         supplies.extend(memory);
         for (resource, observation) in others {
             let is_exhausted = resource == Shared::Allocatable && self.engine.is_memory_exhausted();
             supplies.extend(observation.map(|it| Supply { is_exhausted, ..Supply::new(resource, it) }));
         }
+        self.shortages.measured_few_descriptors = self.shortages.has_few_descriptors();
 
+        let Shortages { supplies, starting, .. } = &mut self.shortages;
         starting.retain(|(instance, _)| match self.instances.get(instance) {
             Some(Slot::Running(container)) => !had_first_slice(container),
             slot => slot.is_some(),

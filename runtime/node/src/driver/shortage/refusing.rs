@@ -161,8 +161,6 @@ impl Driver {
 
     /// Counts a new pod at once, because a controller can create hundreds between two checks.
     pub(in crate::driver) fn count_new_pod(&mut self) {
-        self.confirm_descriptors();
-
         for supply in &mut self.shortages.supplies {
             if matches!(supply.resource, Shared::Memory | Shared::Allocatable) {
                 supply.available = supply.available.saturating_sub(POD_BYTES);
@@ -174,7 +172,11 @@ impl Driver {
     /// Publishes the workloads that get no further pods.
     pub(super) fn refuse_backlog(&self) {
         let mut supplies = self.shortages.supplies.iter().chain(&self.shortages.disk);
-        let short = supplies.find(|supply| relief(supply, Leftovers::Released, Work::Backlog).is_some());
+        let short = supplies.find(|supply| match supply.resource {
+            // A start is promised several times as many as most pods use. That may delay a pod, but must not refuse one.
+            Shared::Descriptors => self.shortages.measured_few_descriptors,
+            _ => relief(supply, Leftovers::Released, Work::Backlog).is_some(),
+        });
         let max_waiting = self.shortages.limits.waiting_pods;
 
         let mut waiting = Vec::new();
