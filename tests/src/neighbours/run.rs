@@ -93,6 +93,13 @@ impl<N: Node> Run<'_, N> {
     /// Adds a neighbour that has the node to itself, and must therefore be able to do its harm.
     fn add_first(&self, neighbour: Neighbour) -> Result<()> {
         neighbour.objects(&self.node.share()).iter().try_for_each(|object| self.create(object))?;
+
+        // On a busy machine, all pods of the Job take longer than the timeout, which is only meant to end a stuck test.
+        if neighbour.kind == Kind::FinishedJobs {
+            for count in (20..COMPLETIONS).step_by(20) {
+                self.until("the Job makes progress", || self.has_completed(count))?;
+            }
+        }
         self.until("the neighbour has done its harm", || self.is_done(neighbour.kind))?;
         self.endure(neighbour)?;
 
@@ -152,9 +159,7 @@ impl<N: Node> Run<'_, N> {
         let pods = || self.list("Pod", &selector);
 
         match kind {
-            Kind::FinishedJobs => {
-                Ok(self.list("Job", &selector)?.iter().any(|job| job["status"]["succeeded"] == COMPLETIONS))
-            }
+            Kind::FinishedJobs => self.has_completed(COMPLETIONS),
             Kind::StuckCronJobs => Ok(!pods()?.is_empty()),
             Kind::Replicas => {
                 let deployments = self.list("Deployment", &selector)?;
@@ -167,6 +172,12 @@ impl<N: Node> Run<'_, N> {
                 Ok(self.count_done(&pods)? > 0 || pods.iter().any(|pod| pod["status"]["reason"] == "Evicted"))
             }
         }
+    }
+
+    /// Returns whether at least `count` pods of [`Kind::FinishedJobs`] have succeeded.
+    fn has_completed(&self, count: u64) -> Result<bool> {
+        let jobs = self.list("Job", &format!("labelSelector={LABEL}%3D{}", Kind::FinishedJobs.name()))?;
+        Ok(jobs.iter().any(|job| job["status"]["succeeded"].as_u64() >= Some(count)))
     }
 
     fn count_done(&self, pods: &[Value]) -> Result<usize> {
