@@ -97,7 +97,7 @@ impl<N: Node> Run<'_, N> {
         // On a busy machine, all pods of the Job take longer than the timeout, which is only meant to end a stuck test.
         if neighbour.kind == Kind::FinishedJobs {
             for count in (20..COMPLETIONS).step_by(20) {
-                self.until("the Job makes progress", || self.has_completed(count))?;
+                self.until("the Job makes progress", || Ok(self.completions()? >= count))?;
             }
         }
         self.until("the neighbour has done its harm", || self.is_done(neighbour.kind))?;
@@ -159,7 +159,7 @@ impl<N: Node> Run<'_, N> {
         let pods = || self.list("Pod", &selector);
 
         match kind {
-            Kind::FinishedJobs => self.has_completed(COMPLETIONS),
+            Kind::FinishedJobs => Ok(self.completions()? == COMPLETIONS),
             Kind::StuckCronJobs => Ok(!pods()?.is_empty()),
             Kind::Replicas => {
                 let deployments = self.list("Deployment", &selector)?;
@@ -174,10 +174,10 @@ impl<N: Node> Run<'_, N> {
         }
     }
 
-    /// Returns whether at least `count` pods of [`Kind::FinishedJobs`] have succeeded.
-    fn has_completed(&self, count: u64) -> Result<bool> {
+    /// Returns the number of pods of [`Kind::FinishedJobs`] that have succeeded.
+    fn completions(&self) -> Result<u64> {
         let jobs = self.list("Job", &format!("labelSelector={LABEL}%3D{}", Kind::FinishedJobs.name()))?;
-        Ok(jobs.iter().any(|job| job["status"]["succeeded"].as_u64() >= Some(count)))
+        Ok(jobs.iter().filter_map(|job| job["status"]["succeeded"].as_u64()).sum())
     }
 
     fn count_done(&self, pods: &[Value]) -> Result<usize> {
