@@ -203,6 +203,11 @@ impl Drop for Board {
                 );
             }
             eprintln!("{}", self.console());
+
+            // An emulator that a signal has killed prints nothing, and would look like a board that hangs.
+            if let Some(Ok(Some(status))) = self.emulator.as_mut().map(Child::try_wait) {
+                eprintln!("the emulator has ended with {status}");
+            }
         }
         self.cut();
     }
