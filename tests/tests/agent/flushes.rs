@@ -13,10 +13,6 @@ fn pod_is_running_after_three_flushes() {
     world.start();
     world.seed_code_cache();
 
-    // A first start ends by writing one object of each of these kinds to the four namespaces.
-    for path in ["/api/v1/serviceaccounts", "/api/v1/configmaps"] {
-        world.until(path, |world| (world.get(path)?.ok()["items"].as_array()?.len() >= 4).then_some(()));
-    }
     world.create("first", &shell("sleep 1000"));
     world.wait_until_running("first");
     let barrier = json!({"metadata": {"name": "after-all-earlier-writes"}});

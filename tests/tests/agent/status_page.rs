@@ -37,9 +37,8 @@ fn logged_address_leads_to_the_page() {
 
 #[test]
 fn status_needs_the_right_to_list_pods() {
-    let mut world = World::with_empty_cache(&[]);
+    let world = World::with_empty_cache(&[]);
     let account = "/api/v1/namespaces/default/serviceaccounts/default";
-    world.until("the account", |world| world.get(account).filter(|response| response.code == 200));
     let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}});
     let token = world.send("POST", &format!("{account}/token"), &request).ok();
     let header = format!("Authorization: Bearer {}\r\n", token["status"]["token"].as_str().expect("a token"));
@@ -56,7 +55,7 @@ fn status_needs_the_right_to_list_pods() {
         "subjects": [{"kind": "ServiceAccount", "namespace": "default", "name": "default"}],
     });
     world.send("POST", "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).ok();
-    world.until("the role view has its rules", |world| (codes(world) == [200, 200, 403]).then_some(()));
+    assert_eq!(codes(&world), [200, 200, 403]);
 }
 
 #[test]

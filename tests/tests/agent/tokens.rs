@@ -7,6 +7,7 @@ use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_prerequisites::built::clock_library;
 use husk_test_support::client::{Response, send_request_over};
 use husk_test_support::fixtures;
 use husk_test_support::namespace::is_isolated;
@@ -24,6 +25,13 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 /// Starts an agent that serves TLS, and returns it with the token of the administrator `root`. Returns `None` in the
 /// process that is not isolated.
 pub(crate) fn start() -> Option<(World, String)> {
+    let (mut world, token) = configured()?;
+    world.start();
+    Some((world, token))
+}
+
+/// Like [`start`], but does not start the agent.
+fn configured() -> Option<(World, String)> {
     if !is_isolated() {
         return None;
     }
@@ -32,7 +40,6 @@ pub(crate) fn start() -> Option<(World, String)> {
     let credentials = world.path("credentials");
     world.configure(&format!("husk: {{secureListen: '{SECURE}', credentialsPath: {}}}", credentials.display()));
     world.extra_args.push("--log-format=json".into());
-    world.start();
     Some((world, token))
 }
 
@@ -71,16 +78,22 @@ fn object(kind: &str, name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "data": {"key": "aHVudGVyMg=="}})
 }
 
-/// Waits until the built-in role of a token lets it list pods.
-fn wait_for_role(world: &mut World, token: &str) {
-    world.until("the role is aggregated", |world| (code(world, token, PODS) == 200).then_some(()));
+#[test]
+fn first_requests_find_the_built_in_objects_on_a_slow_disk() {
+    let Some((mut world, _)) = configured() else { return };
+    let editor = new_token(&world, &["--role", "edit"]);
+    world.environment.extend([("LD_PRELOAD", clock_library()), ("HUSK_TEST_FLUSH_MS", "20".into())]);
+    world.start();
+
+    let root_ca = "/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt";
+    let account = "/api/v1/namespaces/kube-system/serviceaccounts/default";
+    assert_eq!(["/api", PODS, root_ca, account].map(|path| code(&world, &editor, path)), [200; 4]);
 }
 
 #[test]
 fn role_limits_a_token() {
-    let Some((mut world, _)) = start() else { return };
+    let Some((world, _)) = start() else { return };
     let viewer = new_token(&world, &["--role", "view"]);
-    wait_for_role(&mut world, &viewer);
     assert_eq!(code(&world, &viewer, "/api/v1/pods"), 200);
     assert_eq!([SECRETS, "/husk/tokens"].map(|path| code(&world, &viewer, path)), [403, 403]);
     assert_eq!(send(&world, &viewer, "POST", MAPS, Some(&object("ConfigMap", "a"))).code, 403);
@@ -92,11 +105,10 @@ fn role_limits_a_token() {
 
 #[test]
 fn token_list_of_version_2_keeps_its_restrictions() {
-    let Some((mut world, _)) = start() else { return };
+    let Some((world, _)) = start() else { return };
     fixtures::unpack("../v2/tokens", &world.path(""));
     let tokens: Value = serde_json::from_slice(&fs::read(world.path("tokens.json")).expect("a file")).expect("JSON");
     let tokens = ["unrestricted", "viewer", "expired"].map(|user| tokens[user].as_str().expect("a token"));
-    wait_for_role(&mut world, tokens[1]);
     assert_eq!(tokens.map(|token| code(&world, token, SECRETS)), [200, 403, 401]);
 }
 
@@ -145,9 +157,7 @@ fn revocation_ends_a_watch() {
     let mut status = [0; 12];
     watch.read_exact(&mut status).expect("a response");
     assert_eq!(&status, b"HTTP/1.1 200");
-    world.until("the namespace exists", |world| {
-        (world.send("POST", MAPS, &object("ConfigMap", "busy")).code == 201).then_some(())
-    });
+    world.send("POST", MAPS, &object("ConfigMap", "busy")).ok();
 
     assert!(kubeconfig(&world, &["--revoke", "root"]).status.success());
     watch.sock.set_nonblocking(true).expect("set");
@@ -162,9 +172,8 @@ fn revocation_ends_a_watch() {
 
 #[test]
 fn writes_are_logged_with_their_user() {
-    let Some((mut world, root)) = start() else { return };
+    let Some((world, root)) = start() else { return };
     let viewer = new_token(&world, &["--user", "ada", "--role", "view"]);
-    wait_for_role(&mut world, &viewer);
     send(&world, &root, "POST", SECRETS, Some(&object("Secret", "db"))).ok();
     assert_eq!(send(&world, &viewer, "DELETE", &format!("{SECRETS}/db"), None).code, 403);
     assert_eq!(send(&world, &viewer, "GET", &format!("{PODS}/web/exec?command=hunter2"), None).code, 403);

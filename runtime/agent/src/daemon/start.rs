@@ -157,7 +157,6 @@ impl Daemon {
         }
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
-        tasks.spawn(named("the access controller", api.clone().run_access_controller()));
         let changes = husk_node::References::changes(&*state.references);
         let preparer = Preparer::for_kubelet(&node, config.node.data_dir.clone(), changes);
         #[cfg(feature = "controllers")]
@@ -416,10 +415,14 @@ async fn start_pod_sync(
     pod_sync
 }
 
-/// Serves the API, even if the default namespaces cannot be created yet, as after an upgrade on a full disk.
+/// Writes the built-in objects, and then serves the API and maintains them. The API is served even if they cannot be
+/// written yet, as after an upgrade on a full disk.
 async fn serve_api(api: Api, listeners: Vec<Listener>) {
     let registry = api.registry().clone();
     let mut has_namespaces = try_create_namespaces(&registry).await;
+    // Without the built-in roles, a valid token would get 403. The access controller logs and retries a failure.
+    let _ = api.sync_access().await;
+
     let retry = async move {
         let mut backoff = Backoff::new(Duration::from_secs(1), MAX_NAMESPACE_BACKOFF);
         while !has_namespaces {
@@ -429,6 +432,7 @@ async fn serve_api(api: Api, listeners: Vec<Listener>) {
         std::future::pending::<()>().await;
     };
     tokio::select! {
+        () = api.clone().run_access_controller() => {}
         () = serve_connections(api, listeners) => {}
         () = retry => {}
     }

@@ -45,15 +45,8 @@ async fn reconcile(objects: &Objects, certificate: &str, is_installed: &mut bool
     let watch = |resource: &Resource| objects.watch_from_now(resource.scope(None));
     let (mut namespaces, mut accounts) = (watch(&NAMESPACES)?, watch(&SERVICE_ACCOUNTS)?);
     let mut config_maps = watch(&CONFIG_MAPS)?;
-    for namespace in objects.read_all(&NAMESPACES.scope(None)).await? {
-        ensure_defaults(objects, namespace.name(), certificate).await?;
-    }
-    if !*is_installed {
-        roles::install(objects).await?;
-        *is_installed = true;
-    }
     let mut cluster_roles = watch(&CLUSTER_ROLES)?;
-    roles::aggregate(objects).await?;
+    sync_all(objects, certificate, is_installed).await?;
     loop {
         let namespace = tokio::select! {
             key = idle(namespaces.next_key()) => Some(key?.name),
@@ -71,6 +64,23 @@ async fn reconcile(objects: &Objects, certificate: &str, is_installed: &mut bool
             ensure_defaults(objects, &namespace, certificate).await?;
         }
     }
+}
+
+/// Writes every object that is missing or out of date. Built-in roles are written only if `is_installed` is not set.
+pub(crate) async fn sync_all(
+    objects: &Objects,
+    certificate: &str,
+    is_installed: &mut bool,
+) -> Result<(), StorageError> {
+    for namespace in objects.read_all(&NAMESPACES.scope(None)).await? {
+        ensure_defaults(objects, namespace.name(), certificate).await?;
+    }
+
+    if !*is_installed {
+        roles::install(objects).await?;
+        *is_installed = true;
+    }
+    roles::aggregate(objects).await
 }
 
 async fn ensure_defaults(objects: &Objects, namespace: &str, certificate: &str) -> Result<(), StorageError> {

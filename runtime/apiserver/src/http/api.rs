@@ -20,6 +20,7 @@ use crate::objects::Objects;
 use crate::registry::Registry;
 use crate::registry::services::ServiceConfig;
 use crate::resource::NodeInfo;
+use crate::storage::StorageError;
 
 /// The Kubernetes API of a node. Clones share the same state.
 #[derive(Clone)]
@@ -98,6 +99,13 @@ impl Api {
         if let Some(authority) = self.authority() {
             controller::run(self.objects(), authority.certificate()).await;
         }
+    }
+
+    /// Writes the objects of [`run_access_controller`](Self::run_access_controller) once.
+    #[doc(hidden)]
+    pub async fn sync_access(&self) -> Result<(), StorageError> {
+        let Some(authority) = self.authority() else { return Ok(()) };
+        controller::sync_all(self.objects(), authority.certificate(), &mut false).await
     }
 
     pub(crate) fn authority(&self) -> Option<&Authority> {
