@@ -193,6 +193,8 @@ impl Board {
         self.unplugs += 1;
 
         let Some((_, monitor)) = &mut self.running else { return Ok(()) };
+        // QEMU 7.2 crashes if data arrives while it deletes the adapter.
+        monitor.disconnect(&id)?;
         monitor.execute("device_del", &json!({"id": id}))?;
         // QEMU releases the device's back end a moment later.
         wait_until("the adapter's removal", || Ok(monitor.execute("chardev-remove", &json!({"id": id})).is_ok()))
@@ -219,7 +221,7 @@ impl Board {
         let port = (self.unplugs % USB_PORTS + 1).to_string();
         let adapter =
             json!({"driver": "usb-serial", "id": id, "chardev": id, "bus": "usb.0", "port": port, "serial": "METER"});
-        monitor.execute("device_add", &adapter)
+        monitor.execute("device_add", &adapter).map(drop)
     }
 
     fn adapter_id(&self) -> String {

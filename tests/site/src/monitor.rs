@@ -8,6 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
+use crate::wait::wait_until;
+
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection in the QEMU Machine Protocol.
@@ -23,8 +25,8 @@ impl Monitor {
         Ok(monitor)
     }
 
-    /// Runs a command, and returns QEMU's error if it fails.
-    pub(crate) fn execute(&mut self, command: &str, arguments: &Value) -> Result<()> {
+    /// Runs a command, and returns its result or QEMU's error.
+    pub(crate) fn execute(&mut self, command: &str, arguments: &Value) -> Result<Value> {
         writeln!(self.0.get_mut(), "{}", json!({"execute": command, "arguments": arguments}))?;
 
         // The greeting and events precede the response.
@@ -33,10 +35,22 @@ impl Monitor {
             if let Some(error) = message["error"]["desc"].as_str() {
                 bail!("QEMU rejected {command}: {error}");
             }
-            if message.get("return").is_some() {
-                return Ok(());
+            if let Some(result) = message.get("return") {
+                return Ok(result.clone());
             }
         }
         bail!("QEMU has exited");
+    }
+
+    /// Closes the connection of a socket back end, and waits until QEMU no longer reads from it.
+    pub(crate) fn disconnect(&mut self, id: &str) -> Result<()> {
+        self.execute("yank", &json!({"instances": [{"type": "chardev", "id": id}]}))?;
+
+        wait_until("the end of the connection", || {
+            let backends = self.execute("query-chardev", &json!({}))?;
+            let backend = backends.as_array().into_iter().flatten().find(|backend| backend["label"] == id);
+            let name = backend.and_then(|backend| backend["filename"].as_str()).context("QEMU has no such back end")?;
+            Ok(name.starts_with("disconnected:"))
+        })
     }
 }
