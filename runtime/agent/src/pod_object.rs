@@ -190,18 +190,33 @@ pub(crate) fn apply_state(
     let new = encode_status(pod.spec(), pod.status(), state, wall, host_ips, instances);
     let Some(new) = new.and_then(|json| serde_json::from_slice::<Value>(&json).ok()) else { return false };
 
-    let is_new_deletion = state.deletion.is_some() && !is_static && !pod.meta().is_terminating();
-    if let Some(deletion) = state.deletion.filter(|_| is_new_deletion) {
-        // The node itself initiated the deletion, for example because of a taint.
-        let metadata = &mut object["metadata"];
-        metadata["deletionTimestamp"] = wall.timestamp(deletion.timestamp).to_string().into();
-        metadata["deletionGracePeriodSeconds"] = deletion.grace_seconds.into();
+    let is_deletion_outdated = is_deletion_outdated(pod.meta(), state, is_static);
+    if is_deletion_outdated {
+        write_deletion(&mut object["metadata"], state.deletion, wall);
     }
-    if object["status"] == new && !is_new_deletion {
+    if object["status"] == new && !is_deletion_outdated {
         return false;
     }
     object["status"] = new;
     true
+}
+
+/// Returns whether an object does not show yet that the node is deleting its pod, because of a taint or a changed
+/// manifest. A mirror pod may also show a deletion that a power cut has undone.
+pub(crate) fn is_deletion_outdated(meta: view::ObjectMeta<'_>, state: &State, is_static: bool) -> bool {
+    match state.deletion {
+        Some(_) => !meta.is_terminating(),
+        None => is_static && meta.is_terminating(),
+    }
+}
+
+fn write_deletion(metadata: &mut Value, deletion: Option<Deletion>, wall: &WallClockEpoch) {
+    if let Some(deletion) = deletion {
+        metadata["deletionTimestamp"] = wall.timestamp(deletion.timestamp).to_string().into();
+        metadata["deletionGracePeriodSeconds"] = deletion.grace_seconds.into();
+    } else if let Some(fields) = metadata.as_object_mut() {
+        fields.retain(|field, _| !matches!(field.as_str(), "deletionTimestamp" | "deletionGracePeriodSeconds"));
+    }
 }
 
 /// Returns the JSON of a pod's next status: the node's state, and the parts of the `old` status that clients own.

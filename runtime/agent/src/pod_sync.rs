@@ -73,6 +73,8 @@ struct KnownPod {
     is_static: bool,
     /// Whether the node has forgotten the pod while a finalizer keeps its object.
     is_forgotten: bool,
+    /// Whether the node is deleting the pod, so that the deletion in its object is not that of a client.
+    is_stopping: bool,
     /// A mirror of this static pod was deleted, so the next one needs a uid of its own.
     mirror_was_deleted: bool,
     /// Revision of the object after the node's status was last written to it.
@@ -249,6 +251,13 @@ impl PodSync {
 impl KnownPod {
     fn new(meta: view::ObjectMeta<'_>) -> Self {
         let key = PODS.key(meta.namespace(), meta.name());
-        Self { key, is_static: is_mirror(meta), is_forgotten: false, mirror_was_deleted: false, status_revision: 0 }
+        Self {
+            key,
+            is_static: is_mirror(meta),
+            is_forgotten: false,
+            is_stopping: false,
+            mirror_was_deleted: false,
+            status_revision: 0,
+        }
     }
 }

@@ -31,6 +31,7 @@ impl PodSync {
         let key = key_of(&object);
         let known = self.known.entry(uid.clone()).or_insert_with(|| KnownPod::new(view::meta(&object)));
         let Some(state) = State::from_pod_state(&state) else { return Ok(true) };
+        known.is_stopping |= state.deletion.is_some();
         // Set here and nowhere else: a manifest may have been saved from a mirror pod.
         if let Some(annotations) = object["metadata"]["annotations"].as_object_mut() {
             annotations.remove(STATIC_POD_UID);

@@ -26,7 +26,7 @@ impl PodSync {
                 self.apply_desired(&uid, object, before.as_ref());
 
                 let is_newly_deleted = object.is_terminating() && !before.as_ref().is_some_and(Object::is_terminating);
-                if is_newly_deleted && self.known.get(&uid).is_some_and(|known| known.is_static) {
+                if is_newly_deleted && self.known.get(&uid).is_some_and(|known| known.is_static && !known.is_stopping) {
                     // Deleting a mirror pod does not delete the static pod (META-12).
                     self.objects.remove(&change.key, object.uid()).await?;
                 }

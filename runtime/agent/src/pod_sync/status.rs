@@ -133,7 +133,10 @@ impl PodSync {
         if !self.known.contains_key(uid) && !self.make_mirror(uid, Attempt::First).await? {
             return Ok(());
         }
-        let Some(known) = self.known.get(uid) else { return Ok(()) };
+        let Some(known) = self.known.get_mut(uid) else { return Ok(()) };
+        known.is_stopping |= state.deletion.is_some();
+
+        let known = &self.known[uid];
         if let Some(object) = self.write_object_status(uid, known, state).await? {
             self.status_written(uid, &object).await;
         }
@@ -164,8 +167,8 @@ impl PodSync {
                 addresses.internal(),
                 self.instances(uid),
             )?;
-            let is_new_deletion = state.deletion.is_some() && !known.is_static && !pod.is_terminating();
-            needs_body = is_new_deletion || may_change_binding(pod.pod_spec(), view::Encoded::new(&status).view());
+            needs_body = pod_object::is_deletion_outdated(pod.meta(), state, known.is_static)
+                || may_change_binding(pod.pod_spec(), view::Encoded::new(&status).view());
             (!needs_body).then_some(status)
         };
         let written = self.objects.update_status(&known.key, &mut encode).await?;
