@@ -56,6 +56,7 @@ cfg_if::cfg_if! {
         mod pod_object;
         mod pod_sync;
         mod provisioning;
+        mod releases;
         mod restart;
         mod sources;
         mod state;

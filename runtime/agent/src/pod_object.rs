@@ -25,8 +25,6 @@ use serde_json::Value;
 
 /// The annotation that marks a static pod.
 const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
-/// The annotation that names the file of a pod's owner, or of any other object except a static pod.
-pub(crate) const MANIFEST_ANNOTATION: &str = "husk.dev/manifest";
 
 /// The state of a pod as reported by the node.
 pub(crate) struct State {

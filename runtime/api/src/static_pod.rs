@@ -8,6 +8,7 @@ use husk_core::io::PodUid;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use crate::internal::bundle::{Head, IMAGES_ANNOTATION};
 use crate::k8s::{Pod, Toleration};
 use crate::manifest::{Entry, Manifest, template_path};
 use crate::{DEFAULT_NAMESPACE, Document, Gates, Object, Problem};
@@ -120,11 +121,10 @@ pub struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Returns the digest that a bundle has recorded for the images of a pod or a workload. See [`images_key`].
-    fn images_digest(&self, key: &str) -> Option<&str> {
-        let head = self.text.split("\n---").next().filter(|_| self.file.starts_with(BUNDLE_PREFIX))?;
-        let line = images_line(key, "");
-        head.lines().find_map(|known| known.strip_prefix(&line))
+    /// Returns the head of the file, which is empty unless the file is that of a bundle.
+    #[doc(hidden)]
+    pub fn head(&self) -> Head<'_> {
+        if self.file.starts_with(BUNDLE_PREFIX) { Head::new(self.text) } else { Head::default() }
     }
 
     /// Annotates the pod template in `object` with the digest of its images, if the file is that of a bundle. A bundle
@@ -132,7 +132,7 @@ impl Source<'_> {
     pub fn annotate_template(&self, entry: &Entry, object: &mut Value) {
         let Some(path) = template_path(entry.kind) else { return };
         let template = path.split('.').try_fold(object, |value, key| value.get_mut(key));
-        if let (Some(template), Some(digest)) = (template, self.images_digest(&images_key(entry))) {
+        if let (Some(template), Some(digest)) = (template, self.head().images_digest(&images_key(entry))) {
             template["metadata"]["annotations"][IMAGES_ANNOTATION] = digest.into();
         }
     }
@@ -252,7 +252,7 @@ fn from_document(
     let namespace = meta.namespace.take().filter(|namespace| !namespace.is_empty());
     let namespace = namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.into());
     meta.namespace = Some(namespace.clone());
-    if let Some(images) = source.images_digest(&format!("{namespace}/{name}")) {
+    if let Some(images) = source.head().images_digest(&format!("{namespace}/{name}")) {
         meta.annotations.get_or_insert_default().insert(IMAGES_ANNOTATION.into(), images.into());
     }
     let name = format!("{name}-{}", node_name.to_lowercase());
@@ -326,10 +326,6 @@ const HASH_ANNOTATION: &str = "kubernetes.io/config.hash";
 
 /// The annotation that holds the file name. After a restart, it identifies the pod of a file that cannot be read.
 pub const FILE_ANNOTATION: &str = "husk.dev/config.file";
-
-/// The annotation that holds a digest of a bundle pod's images. Different content under the same image names makes it a
-/// different pod.
-const IMAGES_ANNOTATION: &str = "husk.dev/config.images";
 
 /// Returns the comment line with which a bundle sets the images annotation on the pod `namespace/name` without changing
 /// its manifest.

@@ -51,8 +51,6 @@ pub const CONDITION: &str = "husk.dev/Committed";
 pub const REVERTED: &str = "Reverted";
 /// The start of that condition's message while a version is not blamed, because its predecessor fails too.
 pub const WAITING: &str = "waiting: ";
-/// The file in the data directory with a line for each pod that runs in place of a bundle's version.
-pub const REVERTED_BUNDLES: &str = "reverted-bundles";
 /// The annotation in which a Node lists its held and restored pods, in JSON.
 pub const HELD_PODS: &str = "husk.dev/held-pods";
 /// The annotation with the digest of a static pod's manifest.

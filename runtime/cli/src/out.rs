@@ -14,6 +14,11 @@ pub(crate) fn err(line: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
 
+/// Prints a warning to stderr.
+pub(crate) fn warn(message: impl Display) {
+    err(format_args!("{}: {message}", crate::style::yellow("warning")));
+}
+
 /// Sanitizes untrusted text from a guest or a manifest: joins its lines and removes terminal escape sequences.
 pub(crate) fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());

@@ -59,7 +59,7 @@ pub enum StoreError {
     /// The image is in use by a pod.
     #[error("image `{0}` is in use by a pod; delete the pod first")]
     InUse(String),
-    /// The image is an uploaded module that a pod, a workload or one of its revisions refers to.
+    /// The image is an uploaded module, or an image from a bundle, that a pod, a workload or one of its revisions refers to.
     #[error("image `{0}` belongs to a workload or one of its revisions, and cannot be pulled again; delete that first")]
     Retained(String),
 }

@@ -9,6 +9,7 @@ use husk_util::internal::spare::{self, Removal};
 use husk_util::internal::{Durability, FileMode, Replacement, lost_found};
 use serde::{Deserialize, Serialize};
 
+use crate::binding::Binding;
 use crate::code::AcceptedCode;
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
@@ -22,7 +23,7 @@ const VERSION: u32 = 1;
 const MAX_INDEX: u64 = 64 << 20;
 
 /// The index of the store.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Index {
     version: u32,
     /// Maps fully qualified names, with a tag or with the digest of an image index, to manifest digests.
@@ -38,6 +39,12 @@ pub(crate) struct Index {
     /// Maps file names in the bundle inbox to the digest of the bundle that was processed from them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) inbox: BTreeMap<String, Digest>,
+    /// The images of the pods of bundles, also of earlier releases, in the order of their imports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) bindings: Vec<Binding>,
+    /// The digests of the shipments for which a search has found no images.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) lost: BTreeSet<Digest>,
 }
 
 /// The most recently imported bundle of a given name.
@@ -54,13 +61,22 @@ pub(crate) struct BundleRecord {
     /// Manifest digests of the bundle's images.
     #[serde(default)]
     pub(crate) images: Vec<Digest>,
+    /// Those digests by the images' full names. Husk 0.5.0 and earlier neither record nor keep them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) names: Option<BTreeMap<String, Digest>>,
     /// ID of the trusted key that signed the bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) signed_by: Option<Digest>,
 }
 
+impl BundleRecord {
+    pub(crate) fn lacks_names(&self) -> bool {
+        self.names.is_none()
+    }
+}
+
 /// Metadata of a stored image.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Record {
     /// Time of the import, in seconds since the Unix epoch.
@@ -157,6 +173,12 @@ impl Index {
         let names = self.references.iter().filter(|(_, known)| **known == digest).map(|(name, _)| name.clone());
         let (pinned, tagged): (Vec<_>, Vec<_>) = names.partition(|name| name.contains('@'));
         if tagged.is_empty() { pinned } else { tagged }
+    }
+
+    /// Returns the images of a bundle by their full names. Without a record of them, the tags that remain are used.
+    pub(crate) fn names_of(&self, bundle: &BundleRecord) -> BTreeMap<String, Digest> {
+        let tags = self.references.iter().filter(|(name, image)| !name.contains('@') && bundle.images.contains(image));
+        bundle.names.clone().unwrap_or_else(|| tags.map(|(name, image)| (name.clone(), *image)).collect())
     }
 
     /// Removes an image and its names from the index.

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod binding;
 mod builtin;
 pub mod bundle;
 mod code;
@@ -60,9 +61,16 @@ pub use toolbox::{TOOLBOX, exec_programs};
 pub mod internal {
     pub use husk_api::internal::modules::MODULES_ANNOTATION;
 
+    pub use crate::binding::Shipment;
+    pub use crate::bundle::compare::{Action, Change, Effect, Owner};
+    pub use crate::bundle::import::Installer;
     pub use crate::bundle::keys::key_seed;
     pub use crate::bundle::migrate::{Compilers, migrate};
+    pub use crate::bundle::objects::ObjectId;
+    pub use crate::bundle::rebind::{known_shipments, rebind};
+    pub use crate::bundle::report::{Outcome, Report, ReportedBundle, ReportedImage};
     pub use crate::bundle::settings::{Document, DocumentError, Extension, MAX_DOCUMENT_BYTES};
+    pub use crate::bundle::status::{Cause, Release, ReleaseState, SavedStatus};
     pub use crate::bundle::trust::is_read_failure;
     pub use crate::host_paths::{Beneath, HostPathError, HostPaths, PathUse};
     pub use crate::paths::{MANAGED_KEYS, managed_keys_or};

@@ -1,7 +1,7 @@
 //! Resolves a container's image, and pulls it if necessary.
 //!
-//! A name is resolved in this order: a user-defined mapping, a path if it has the form of one, an image in the store, a
-//! well-known name such as `busybox` (which stands for a guest, a Wasm program that ships with Husk), and a file next
+//! A name is resolved in this order: a user-defined mapping, a path if it has the form of one, the image that the
+//! pod was shipped with, an image in the store, a well-known name such as `busybox` (which stands for a guest, a Wasm program that ships with Husk), and a file next
 //! to the manifest. Only store images are pulled, because a local file is always current. They are pulled first from
 //! the local sources and then from the registry in the name.
 
@@ -9,6 +9,7 @@ mod fetch;
 pub(crate) mod key_removal;
 mod paths;
 mod retention;
+mod shipped;
 mod signed_only;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use husk_util::internal::task::BoxFuture;
 use tokio::task::JoinError;
 
 use self::fetch::SourceLookup;
+use crate::binding::Shipment;
 use crate::bundle::trust::is_revoked;
 use crate::config::ImagesConfig;
 use crate::error::StoreError;
@@ -40,7 +42,13 @@ use crate::store::{ImageStore, LeasedImage};
 
 /// The agent's image manager.
 #[derive(Clone, Debug)]
-pub struct Images(Arc<Inner>, LinuxImages, Arc<HostPaths>);
+pub struct Images {
+    inner: Arc<Inner>,
+    linux: LinuxImages,
+    host_paths: Arc<HostPaths>,
+    /// Set in the handle for a pod from a bundle.
+    shipment: Option<Arc<Shipment>>,
+}
 
 /// The treatment of an image whose config declares Linux.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,45 +166,48 @@ impl Images {
             pause: Arc::default(),
             is_importing: Arc::default(),
         };
-        Self(Arc::new(inner), LinuxImages::Inspected, Arc::default())
+        Self { inner: Arc::new(inner), linux: LinuxImages::Inspected, host_paths: Arc::default(), shipment: None }
     }
 
     /// Returns a handle whose pulls refuse a large Linux image without downloading its layers.
     #[doc(hidden)]
     #[must_use]
     pub fn skipping_linux(self) -> Self {
-        Self(self.0, LinuxImages::Skipped, self.2)
+        Self { linux: LinuxImages::Skipped, ..self }
     }
 
     /// Sets the keys that are trusted to sign pulled images: PEM files, or directories of them. Each pull reads them.
     ///
     /// A stored image whose key is not among them counts as unsigned.
     pub fn set_trusted_keys(&self, paths: Vec<PathBuf>) {
-        self.0.store.trust_only(paths, is_revoked);
+        self.inner.store.trust_only(paths, is_revoked);
     }
 
     /// Returns the flag to set while bundles are about to be imported. An absent image then does not count as unsigned.
     #[doc(hidden)]
     pub fn importing_flag(&self) -> Arc<AtomicBool> {
-        self.0.is_importing.clone()
+        self.inner.is_importing.clone()
     }
 
     /// Opens a stored image, unless it lacks a signature that the node requires.
     fn open_permitted(&self, reference: &Reference) -> Result<Option<LeasedImage>, StoreError> {
-        let has_lost_code = |held: &LeasedImage| held.removed_key.is_some() && !husk_engine::internal::can_compile();
-        let is_permitted = |held: &LeasedImage| held.is_signed || !(self.0.signed_only || has_lost_code(held));
-        Ok(self.0.store.open_leased(reference)?.filter(is_permitted))
+        Ok(self.inner.store.open_leased(reference)?.filter(|held| self.is_permitted(held)))
+    }
+
+    fn is_permitted(&self, held: &LeasedImage) -> bool {
+        let has_lost_code = held.removed_key.is_some() && !husk_engine::internal::can_compile();
+        held.is_signed || !(self.inner.signed_only || has_lost_code)
     }
 
     /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
     pub fn set(&self, table: ImageTable, config: ImagesConfig) {
-        let mut settings = self.0.settings.write().unwrap_or_else(PoisonError::into_inner);
+        let mut settings = self.inner.settings.write().unwrap_or_else(PoisonError::into_inner);
         let limiter = settings.limiter.with_limit(max_parallel_pulls(&config));
         *settings = Arc::new(Settings { table, config, limiter });
     }
 
     fn settings(&self) -> Arc<Settings> {
-        self.0.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns the named image, pulling it if the policy requires. `base` is the directory of the manifest.
@@ -240,58 +251,87 @@ impl Images {
 
             // A path may be on a volume that hangs. Its lookups then occupy one thread, however many pods are replaced.
             let path_lock =
-                if ImageTable::is_path(name) { Some(self.0.image_locks.acquire(&name).await) } else { None };
+                if ImageTable::is_path(name) { Some(self.inner.image_locks.acquire(&name).await) } else { None };
             let find = move || {
                 let _path_lock = path_lock;
                 images.find_local(&owned_request, &settings)
             };
-            let lookup = blocking(find).await?;
-            let reference = match lookup {
+            let reference = match blocking(find).await? {
                 LocalLookup::Found(found) => return Ok(*found),
                 LocalLookup::NeedsPull(reference) => reference,
             };
-            // Serialize pulls of the same image, so that later callers find it present, and apply the configured limit on
-            // parallel pulls.
-            let settings = self.settings();
-            let _image_lock = self.0.image_locks.acquire(&reference).await;
-            let _permit = settings.limiter.acquire().await;
-            let (images, owned_request) = (self.clone(), request.clone());
-            let (sources, named) = (settings.clone(), reference.clone());
-            let lookup = blocking(move || images.pull_from_sources(&owned_request, &named, &sources)).await?;
-            let lookup = match lookup {
-                SourceLookup { fetched: Some(found), .. } => return Ok(found),
-                lookup => lookup,
+
+            let pulled = self.pull(request.clone(), reference, context, cause).await;
+            if self.shipment.is_none() {
+                return pulled;
+            }
+            let images = self.clone();
+            blocking(move || images.unless_shipped(&request, pulled)).await
+        })
+    }
+
+    /// Pulls an image from the local sources or its registry, or else returns the one that is on the node.
+    async fn pull(
+        &self,
+        request: PullRequest,
+        reference: Reference,
+        context: &PullContext,
+        cause: &mut Option<PullErrorKind>,
+    ) -> Result<ResolvedImage, ImageUnavailable> {
+        // Serialize pulls of the same image, so that later callers find it present, and apply the configured limit on
+        // parallel pulls.
+        let settings = self.settings();
+        let _image_lock = self.inner.image_locks.acquire(&reference).await;
+        let _permit = settings.limiter.acquire().await;
+        let (images, owned_request) = (self.clone(), request.clone());
+        let (sources, named) = (settings.clone(), reference.clone());
+        let lookup = blocking(move || images.pull_from_sources(&owned_request, &named, &sources)).await?;
+        let lookup = match lookup {
+            SourceLookup { fetched: Some(found), .. } => return Ok(found),
+            lookup => lookup,
+        };
+
+        let mut failure = None;
+        if let Some(registries) = settings.registries(&reference, lookup.guest.is_ok())
+            && !(lookup.present.is_some() && self.inner.backoff.is_unreachable(reference.registry()))
+        {
+            (context.on_event)(PullEvent::Started);
+            let failure = match self.pull_from_registry(&reference, registries, &lookup, context).await {
+                Ok(found) => return Ok(found),
+                Err(error) => failure.insert(error),
             };
 
-            let mut failure = None;
-            if let Some(registries) = settings.registries(&reference, lookup.guest.is_ok())
-                && !(lookup.present.is_some() && self.0.backoff.is_unreachable(reference.registry()))
-            {
-                (context.on_event)(PullEvent::Started);
-                let failure = match self.pull_from_registry(&reference, registries, &lookup, context).await {
-                    Ok(found) => return Ok(found),
-                    Err(error) => failure.insert(error),
-                };
-
-                *cause = Some(failure.why);
-                if lookup.present.is_some() {
-                    (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
-                }
+            *cause = Some(failure.why);
+            if lookup.present.is_some() {
+                (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
             }
+        }
 
-            let images = self.clone();
-            blocking(move || lookup.fallback(failure, &|path| images.open_file(&request, path))).await
-        })
+        let images = self.clone();
+        blocking(move || lookup.fallback(failure, &|path| images.open_file(&request, path))).await
     }
 
     /// Returns the image if it is already on the node, unless the policy requires checking for a newer one.
     fn find_local(&self, request: &PullRequest, settings: &Settings) -> Result<LocalLookup, ImageUnavailable> {
+        let by_name = || self.find_by_name(request, settings);
+        if self.shipment.is_some()
+            && request.policy == PullPolicy::Always
+            && let Ok(pull @ LocalLookup::NeedsPull(_)) = by_name()
+        {
+            return Ok(pull);
+        }
+
+        self.find_shipped(request)?.map_or_else(by_name, |found| Ok(LocalLookup::Found(Box::new(found))))
+    }
+
+    /// Like `find_local`, but ignores the pod's shipment.
+    fn find_by_name(&self, request: &PullRequest, settings: &Settings) -> Result<LocalLookup, ImageUnavailable> {
         let PullRequest { name, base, policy, .. } = request;
         let here = |found| Ok(LocalLookup::Found(Box::new(found)));
-        if self.0.signed_only {
-            let is_importing = self.0.is_importing.load(Ordering::Acquire);
+        if self.inner.signed_only {
+            let is_importing = self.inner.is_importing.load(Ordering::Acquire);
             let if_absent = if is_importing { signed_only::awaited } else { signed_only::absent };
-            let found = signed_only::find(name, base, &settings.table, &self.0.store, if_absent);
+            let found = signed_only::find(name, base, &settings.table, &self.inner.store, if_absent);
             let wants_pull = *policy == PullPolicy::Always || *policy == PullPolicy::IfNotPresent && found.is_err();
             let registries = settings.config.registries.as_ref().filter(|_| wants_pull);
             return match registries
@@ -341,7 +381,7 @@ impl Images {
     /// Returns whether a name that does not have the form of a path may resolve to a file beside the manifest.
     fn may_be_file(&self, request: &PullRequest) -> bool {
         let PullRequest { name, base, .. } = request;
-        !self.0.signed_only && self.decide(request).is_ok() && !is_agent_state(name, base, &self.0.data_dir)
+        !self.inner.signed_only && self.decide(request).is_ok() && !is_agent_state(name, base, &self.inner.data_dir)
     }
 }
 

@@ -9,7 +9,7 @@
 //! leases/          one file per image that was used: locked while in use, its mtime is the last use
 //! staging/         imports in progress
 //! signed-only      exists if only images from signed bundles are accepted
-//! retained         digests of the uploads that API objects refer to
+//! retained         digests of the uploads and the shipped images that API objects refer to
 //! partial/         downloads of unfinished pulls by digest, which the next pull resumes
 //! lock             shared for readers, exclusive for writers
 //! ```
@@ -18,6 +18,7 @@
 //! before or after an import. Unreferenced files are removed before the next import. The locks are kernel file locks,
 //! so a killed agent holds none, and `husk image` can work on the store of a running agent.
 
+mod bindings;
 mod code;
 mod commit;
 pub(crate) mod export;
@@ -175,6 +176,12 @@ impl ImageStore {
         let config = self.document(manifest.config.digest)?;
         let printable = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         Ok((printable(text), printable(config)))
+    }
+
+    /// Returns a copy of the index.
+    pub(crate) fn snapshot(&self) -> Result<Index, StoreError> {
+        let _lock = self.lock_shared()?;
+        self.index()
     }
 
     /// Returns the digests of the bundles that were processed from the inbox, by file name.

@@ -12,6 +12,7 @@ pub static ENTRIES: &[Entry] = &[
     dir("boards").secret().label(Label::Nested).backup(Backup::Objects),
     dir("bundle-pods").secret().label(Label::Trusted).backup(Backup::Images),
     file("bundle-pods/.turn"),
+    file("bundle-status"),
     dir("bundles"),
     dir("claims").label(Label::Shallow).backup(Backup::Claims),
     dir("cluster").secret().label(Label::Trusted).backup(Backup::Keys),

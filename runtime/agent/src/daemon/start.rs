@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use husk_apiserver::{Api, Listener, Memory, Objects, Registry, ServiceConfig, controllers, serve_connections};
 use husk_core::record::Interruption;
-use husk_images::ImageStore;
 use husk_images::bundle::{ForNode, pods_dir};
+use husk_images::internal::SavedStatus;
 use husk_node::host::clock::Clock;
 use husk_node::internal::{WriteBudget, cache_limits};
 use husk_node::pod::directory::remove;
@@ -29,9 +29,12 @@ use crate::node::LocalNode;
 use crate::node_events::{self, NodeEvent};
 use crate::pod_sync::PodSync;
 use crate::pod_sync::scheduling::SchedulingSync;
+use crate::releases::Releases;
+use crate::releases::owners::Owners;
 use crate::restart::Restarts;
 use crate::sources::bundles;
 use crate::sources::bundles::inbox::RescanHandle;
+use crate::sources::objects::{Publisher, Subscriber};
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
 use crate::state::boot::boot;
 use crate::state::encryption;
@@ -101,6 +104,8 @@ impl Daemon {
         let budget = wear::budget(settings.writes_per_day, kubelet.logs.writes_per_day);
         let (mut state, restored, mut recovery) = recover(&config, opened, version, budget).await;
 
+        let retention = bind_shipments(&config, &state).await;
+
         // Guests must never reach the unauthenticated port, so it must be known before any of them starts.
         let mut listeners = listen(&config).await?;
         (network.unauthenticated_api, network.secure_api) = (listeners.unauthenticated, listeners.secure);
@@ -145,7 +150,7 @@ impl Daemon {
         tasks.spawn(named("the stall events", stalls::report(supervisor.clone(), state.objects.clone(), name.into())));
         let board_stores = BoardStores::default();
         start_upkeep(&config, &state, &api, &board_stores, &mut tasks);
-        start_uploads(&config, &state, &api, &node, &mut tasks);
+        let releases = start_uploads(&config, &state, &api, &node, &retention, &mut tasks);
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
         if let Some(workers) = crate::system_update::Workers::detect() {
@@ -238,7 +243,23 @@ impl Daemon {
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         crate::state::labels::finish_start(&config.node.data_dir);
         let substitutes = start_trials(&config, &state, api.registry(), &node, preparer, &mut tasks);
-        let static_pods = start_static_pods(&config, api.registry(), &node, recovery, substitutes, &mut tasks);
+        let channel = crate::sources::objects::channel();
+        let applied = channel.0.applied();
+        let static_pods = start_static_pods(&config, api.registry(), &node, recovery, substitutes, channel, &mut tasks);
+        if config.bundles.is_some() {
+            let releases = Releases {
+                data_dir: config.node.data_dir.clone(),
+                socket: std::path::absolute(&config.socket).unwrap_or_default(),
+                node_name: name.to_owned(),
+                objects: state.objects.clone(),
+                applied,
+                findings: node.findings(),
+                retention,
+                health: state.health.clone(),
+                status: releases,
+            };
+            tasks.spawn(named("the releases", releases.run()));
+        }
 
         let State { store, records, clock, health, .. } = state;
         let grace = grace(config.shutdown_grace, config.shutdown_grace_critical);
@@ -338,30 +359,51 @@ fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardS
     tasks.spawn(named("the objects of pods", monitor("resident-objects", loading)));
 }
 
-/// Serves the uploads of modules and bundles, and starts to retain the modules that objects refer to.
-fn start_uploads(config: &DaemonConfig, state: &State, api: &Api, node: &LocalNode, tasks: &mut Tasks) {
+/// Binds the pods of bundles that an earlier release has imported to their images, before any of them starts.
+async fn bind_shipments(config: &DaemonConfig, state: &State) -> Arc<Retention> {
+    let retention = Arc::new(Retention::new(&state.store, config.node.data_dir.clone(), bundle_target(config)));
+    let binding = retention.clone();
+
+    // The retention's loop logs an error, and tries again.
+    let _ = husk_engine::task::spawn_blocking(move || binding.bind_shipments()).await;
+    retention
+}
+
+/// Serves the uploads of modules and bundles, and starts to retain the modules that objects refer to. Returns the channel
+/// for the verdicts that the API serves.
+fn start_uploads(
+    config: &DaemonConfig,
+    state: &State,
+    api: &Api,
+    node: &LocalNode,
+    retention: &Arc<Retention>,
+    tasks: &mut Tasks,
+) -> watch::Sender<SavedStatus> {
     let data_dir = config.node.data_dir.clone();
-    let retention = Arc::new(Retention::new(&state.store, ImageStore::of(&data_dir)));
+    let releases = watch::Sender::default();
     let retaining = retention.clone().run(state.version.clone());
     tasks.spawn(named("the retention of modules", monitor("module-retention", retaining)));
 
     let bundles = config.bundles.clone();
     let uploads = NodeUploads {
         data_dir,
-        node: bundle_target(config, node),
+        node: bundle_target(config),
         signed_only: config.node.images_config.signed_only || bundles.as_ref().is_some_and(|it| it.signed_only),
         bundles,
         objects: state.objects.clone(),
-        retention,
+        owners: Owners::new(state.objects.clone()),
+        releases: releases.subscribe(),
+        retention: retention.clone(),
         host_paths: node.images().host_paths().clone(),
         claimed: 0.into(),
     };
     husk_apiserver::internal::set_uploads(api, Arc::new(uploads));
+    releases
 }
 
 /// Returns the properties of the node that a bundle is checked against.
-fn bundle_target(config: &DaemonConfig, node: &LocalNode) -> ForNode {
-    let name = node.node_name().to_owned();
+fn bundle_target(config: &DaemonConfig) -> ForNode {
+    let name = config.node.node_name.clone();
     ForNode { name, gates: config.gates, metering: config.node.limits.metering, ..ForNode::default() }
 }
 
@@ -452,7 +494,7 @@ async fn start_bundles(
     tasks: &mut Tasks,
 ) -> Option<RescanHandle> {
     let source = config.bundles.clone()?;
-    let target = bundle_target(config, node);
+    let target = bundle_target(config);
     let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects, node.images()).await;
     tasks.spawn(named("the bundles", monitor("bundles", importer)));
     Some(inbox)
@@ -490,6 +532,7 @@ fn start_static_pods(
     node: &Arc<LocalNode>,
     recovery: RecoveredPods,
     substitutes: Substitutes,
+    (sender, snapshots): (Publisher, Subscriber),
     tasks: &mut Tasks,
 ) -> Option<StaticPods> {
     let bundles = config.bundles.as_ref().map(|_| pods_dir(&config.node.data_dir));
@@ -503,7 +546,6 @@ fn start_static_pods(
     }
     let default = StaticPodsConfig { gates: config.gates, ..StaticPodsConfig::default() };
     let source = StaticPodsConfig { bundles, ..config.static_pods.clone().unwrap_or(default) };
-    let (sender, snapshots) = crate::sources::objects::channel();
     let static_pods = StaticPods::restore_with(
         source,
         node.clone(),

@@ -1,15 +1,19 @@
 //! Runs the bundle inbox: watches the drop directory and records the outcome of each import as a node event.
 
 pub(crate) mod inbox;
+mod listing;
 mod retry;
 
 use std::path::Path;
 
 use husk_apiserver::Objects;
+use husk_core::event::EventKind;
 use husk_images::bundle::{ForNode, finish_interrupted_import, pods_dir};
+use husk_images::internal::Outcome;
 use husk_images::{ImageStore, Images, files};
 
 use crate::node_events::{self, NodeEvent};
+use crate::releases::owners::Owners;
 use crate::sources::bundles::inbox::{BundlesConfig, Inbox, InboxEvent, RescanHandle};
 
 /// Recovers the bundle state of the previous run, and returns a rescan handle and the task that watches the directory.
@@ -29,12 +33,15 @@ pub(crate) async fn start(
     }
     let (objects, name) = (objects.clone(), node.name.clone());
     let mut inbox = Inbox::new(config, data_dir.to_owned(), node);
+    inbox.owners = Some(Owners::new(objects.clone()));
     inbox.is_prepared = problems.is_empty();
     inbox.is_importing = images.importing_flag();
     let rescan = inbox.rescan_handle();
     let watcher = inbox.run(move |event| {
         let (objects, name) = (objects.clone(), name.clone());
-        async move { node_events::record(&objects, &name, event.iter().map(to_node_event).collect()).await }
+        async move {
+            node_events::record(&objects, &name, event.into_iter().map(InboxEvent::into_node_event).collect()).await
+        }
     });
     (rescan, watcher)
 }
@@ -60,29 +67,34 @@ fn prepare_state(dir: &Path, data_dir: &Path, signed_only: bool) -> Vec<String> 
 }
 
 /// Logs the outcome of an import, and returns it as an event of the Node.
-pub(crate) fn to_node_event(event: &InboxEvent) -> NodeEvent {
-    match event {
-        InboxEvent::Imported(path, taken) => {
-            let notes = taken.images.iter().flat_map(|image| {
-                let name = image.names.first().map(String::as_str).unwrap_or_default();
-                image.notes.iter().map(move |note| format!("; {name}: {note}"))
-            });
-            let message = format!("{}: {taken}{}", path.display(), notes.collect::<String>());
-            tracing::info!("{message}");
-            NodeEvent::normal("BundleTaken", message)
-        }
-        InboxEvent::Rejected(error) => {
-            let message = format!("bundle rejected, and nothing was changed: {error}");
-            tracing::warn!("{message}");
-            NodeEvent::warning("BundleRefused", message)
-        }
-        InboxEvent::Ignored(message) => {
-            tracing::warn!("ignoring {message}");
-            NodeEvent::warning("FileIgnored", message.clone())
-        }
-        InboxEvent::InvalidKey(error) => {
-            tracing::warn!("ignoring an invalid key: {error}");
-            NodeEvent::warning("InvalidKey", error.to_string())
+pub(crate) fn to_node_event(outcome: Outcome) -> NodeEvent {
+    let event = match outcome {
+        Outcome::Imported(message) => NodeEvent::normal("BundleTaken", message),
+        Outcome::Conflicted(message) => NodeEvent::warning("BundleTaken", message),
+        Outcome::Refused(message) => NodeEvent::warning("BundleRefused", message),
+    };
+
+    match event.kind {
+        EventKind::Normal => tracing::info!("{}", event.message),
+        EventKind::Warning => tracing::warn!("{}", event.message),
+    }
+    event
+}
+
+impl InboxEvent {
+    /// Logs the event, and returns it as one of the Node.
+    pub(crate) fn into_node_event(self) -> NodeEvent {
+        match self {
+            Self::Imported(path, report) => to_node_event(Outcome::imported(&path, &report)),
+            Self::Rejected(error) => to_node_event(Outcome::refused(&error)),
+            Self::Ignored(message) => {
+                tracing::warn!("ignoring {message}");
+                NodeEvent::warning("FileIgnored", message)
+            }
+            Self::InvalidKey(error) => {
+                tracing::warn!("ignoring an invalid key: {error}");
+                NodeEvent::warning("InvalidKey", error.to_string())
+            }
         }
     }
 }

@@ -16,6 +16,7 @@ use husk_util::internal::run_blocking;
 use serde_json::{Value, json};
 
 use super::record;
+use crate::uploads::shipments::shipment_of;
 
 /// The present versions of the objects that a pod refers to, by `RESOURCE/NAME`.
 pub(super) struct Live(Vec<Source>);
@@ -124,12 +125,14 @@ pub(super) async fn images(store: &ImageStore, pod: &Value) -> Value {
         }
     }
 
+    let shipment = shipment_of(view::Pod::new(pod).json().view());
     for volume in items(&pod["spec"]["volumes"]) {
         let Some(name) = volume["image"]["reference"].as_str() else { continue };
         let store = store.clone();
+        let shipment = shipment.clone();
         let wanted = name.to_owned();
-        if let Ok(Ok(image)) = run_blocking(move || store.find(&wanted)).await {
-            ids[name] = format!("{}@{}", name.split('@').next().unwrap_or(name), image.digest).into();
+        if let Ok(Some(image)) = run_blocking(move || store.find_for_pod(shipment.as_ref(), &wanted)).await {
+            ids[name] = format!("{}@{image}", name.split('@').next().unwrap_or(name)).into();
         }
     }
     ids

@@ -42,6 +42,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::decision::millis;
+pub(crate) use self::observation::{Activity, Observation};
 pub(crate) use self::preparation::{Preparation, Preparer, Stage};
 pub(crate) use self::record::key as record_key;
 use self::workload::{FORGET_AFTER_MS, Services, Workload, takes_part};
@@ -70,9 +71,6 @@ pub(crate) struct Trials {
     workloads: Vec<Workload>,
     /// Pods that were ready until the given time. The rollout that first asks for a trial returns to one of them.
     stopped: VecDeque<(u64, Object)>,
-    data_dir: PathBuf,
-    /// The saved list of reverted bundles, if it is known.
-    reverted_bundles: Option<String>,
     started: Instant,
     backoff: Backoff,
 }
@@ -89,8 +87,6 @@ impl Trials {
         let findings = node.findings();
         let trials = Self {
             services: Services { registry, node, images: ImageStore::of(&data_dir), preparer, findings },
-            data_dir,
-            reverted_bundles: None,
             store,
             references,
             substitutes: watch::Sender::default(),
@@ -180,7 +176,6 @@ impl Trials {
         self.stopped.retain(|(since, _)| now < since + FORGET_AFTER_MS);
 
         let pods = objects.read_all(&PODS.scope(None)).await?;
-        let reverted = evidence::reverted_bundles(&objects, &pods).await?;
         let mut used = self.assign(&objects.read_all(&records()).await?, pods);
 
         // Unreadable pods and records may still need what seems unused.
@@ -205,11 +200,6 @@ impl Trials {
         }
         self.publish_substitutes();
         result?;
-
-        if self.reverted_bundles.as_ref() != Some(&reverted) {
-            self.reverted_bundles =
-                evidence::save_reverted_bundles(&self.data_dir, reverted.clone()).await.then_some(reverted);
-        }
 
         self.workloads.retain(|workload| workload.forget_at.is_none_or(|due| now < due));
         if is_complete {
@@ -261,6 +251,12 @@ impl Trials {
 pub(crate) async fn read_owner(objects: &Objects, pod: view::ObjectMeta<'_>) -> Result<Option<Object>, StorageError> {
     let Some([kind, name]) = trial::owner(pod) else { return Ok(None) };
     objects.read(&Key::new(format!("{}s.apps", kind.to_ascii_lowercase()), pod.namespace(), name)).await
+}
+
+/// Returns whether this version of a pod's workload has failed its trial, and is not due for another.
+pub(crate) async fn has_failed_trial(objects: &Objects, pod: &Object, version: &str) -> Result<bool, StorageError> {
+    let Some(key) = record::key(pod.meta(), pod.pod_spec()) else { return Ok(false) };
+    Ok(objects.read(&key).await?.is_some_and(|stored| record::is_reverted_version(&stored.to_value(), version)))
 }
 
 fn records() -> Scope {

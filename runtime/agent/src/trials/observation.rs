@@ -2,10 +2,13 @@
 
 use husk_api::internal::json::items;
 use husk_api::internal::{trial, view};
+use husk_apiserver::internal::Object;
 use husk_core::reasons;
 use husk_core::spec::ProbeKind;
 use husk_node::internal::{Finding, FindingKind};
 use serde_json::Value;
+
+use crate::pod_object::node_uid;
 
 /// Maximum number of characters of a cause.
 const MAX_CAUSE: usize = 300;
@@ -16,7 +19,7 @@ pub(super) const DOWN: u64 = IDLE + 1;
 
 /// The state of a pod, ordered by how well it explains a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Activity {
+pub(crate) enum Activity {
     Ready,
     /// The pod is being set up, or downloads or compiles an image.
     Starting,
@@ -32,19 +35,19 @@ pub(super) enum Activity {
 }
 
 /// The summary of one status.
-pub(super) struct Observation {
-    pub(super) activity: Activity,
+pub(crate) struct Observation {
+    pub(crate) activity: Activity,
     /// The reason why the pod is not ready.
-    pub(super) cause: String,
+    pub(crate) cause: String,
     /// The sum of the restart counts.
-    pub(super) restarts: u64,
+    pub(crate) restarts: u64,
     /// The highest restart count.
-    pub(super) max_restarts: u64,
+    pub(crate) max_restarts: u64,
     pub(super) containers: Vec<ContainerState>,
     /// Whether a running container has not passed its startup probe.
     pub(super) is_starting_up: bool,
     /// The time by which the startup probes may postpone the deadline.
-    pub(super) startup_ms: u64,
+    pub(crate) startup_ms: u64,
     /// Whether a liveness probe has no result yet.
     pub(super) is_unprobed: bool,
     /// A message about a probe whose latest run has failed.
@@ -120,6 +123,13 @@ impl Observation {
             seen.activity = Activity::Ready;
         }
         seen
+    }
+
+    /// Summarises a pod without regard to a trial. `findings` may be about any pod.
+    pub(crate) fn from_pod(pod: &Object, findings: &[Finding]) -> Self {
+        let uid = node_uid(pod);
+        let own = Vec::from_iter(findings.iter().filter(|finding| finding.pod == uid).cloned());
+        Self::new(&pod.without_managed_fields(), &own, &Value::Null)
     }
 
     /// Returns whether the pod is ready, and each container does at least a part of its job.

@@ -81,6 +81,11 @@ pub(super) fn is_reverted(record: &Value) -> bool {
     record["failed"].is_object() && record["failed"]["retry"] != true
 }
 
+/// Like [`is_reverted`], for one version.
+pub(super) fn is_reverted_version(record: &Value, version: &str) -> bool {
+    is_reverted(record) && record["failed"]["version"] == version
+}
+
 /// Returns whether the failed version differs from the good one only in its configuration.
 pub(super) fn is_failed_edit(record: &Value) -> bool {
     record["failed"]["version"] == record["good"]["version"]

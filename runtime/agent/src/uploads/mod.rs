@@ -1,22 +1,28 @@
 //! Imports the modules and bundles that arrive through the API.
 
 pub(crate) mod retention;
+pub(crate) mod shipments;
 
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use husk_apiserver::internal::{Upload, UploadKind, Uploads};
+use husk_apiserver::internal::{BundleAction, Upload, UploadKind, Uploads};
 use husk_apiserver::{ApiError, Objects};
 use husk_engine::Image;
-use husk_images::bundle::{BundleError, ForNode, TakenBundle, Trust, take};
-use husk_images::internal::{HostPaths, MAX_UPLOADED_ARCHIVE, PathUse, UploadFormat, managed_keys_or};
+use husk_images::bundle::{BundleError, ForNode, Trust};
+use husk_images::internal::{
+    HostPaths, Installer, MAX_UPLOADED_ARCHIVE, ObjectId, Outcome, PathUse, Report, SavedStatus, UploadFormat,
+    managed_keys_or,
+};
 use husk_images::{Digest, ImageStore, StoreError};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use self::retention::Retention;
 use crate::node_events::{self, NodeEvent};
+use crate::releases::owners::Owners;
 use crate::sources::bundles::inbox::{BundlesConfig, InboxEvent};
 use crate::sources::bundles::to_node_event;
 use crate::tasks::named;
@@ -34,6 +40,8 @@ pub(crate) struct NodeUploads {
     pub(crate) signed_only: bool,
     pub(crate) host_paths: HostPaths,
     pub(crate) objects: Objects,
+    pub(crate) owners: Owners,
+    pub(crate) releases: watch::Receiver<SavedStatus>,
     pub(crate) retention: Arc<Retention>,
     /// Disk space that the uploads in progress have claimed.
     pub(crate) claimed: AtomicU64,
@@ -77,25 +85,61 @@ impl Uploads for NodeUploads {
         if !is_stored {
             self.claim_space(upload, Purpose::Check)?;
         }
-        Ok(json!({"stored": is_stored}))
+        // An earlier agent would ignore the request for a comparison, and import the bundle.
+        Ok(match upload.kind {
+            UploadKind::Bundle { .. } => json!({"stored": is_stored, "compares": true}),
+            UploadKind::Module(_) | UploadKind::Directory(_) => json!({"stored": is_stored}),
+        })
     }
 
     fn import(&self, upload: &Upload, content: &mut dyn Read) -> Result<Value, ApiError> {
         self.check_policy(upload)?;
-        let _claim = self.claim_space(upload, Purpose::Import)?;
+        let is_comparison = matches!(upload.kind, UploadKind::Bundle { action: BundleAction::Compare, .. });
+        let _claim = self.claim_space(upload, if is_comparison { Purpose::Check } else { Purpose::Import })?;
 
         let (format, digest) = match &upload.kind {
             UploadKind::Module(digest) => (UploadFormat::Module, digest),
             UploadKind::Directory(digest) => (UploadFormat::Directory, digest),
-            UploadKind::Bundle { signed_only, allow_downgrade } => {
+            UploadKind::Bundle { signed_only, allow_downgrade, action } => {
                 let trust = self.trust()?.signed_only(self.signed_only || *signed_only);
-                return self.import_bundle(upload, &trust.allow_downgrade(*allow_downgrade), content);
+                return self.import_bundle(upload, &trust.allow_downgrade(*allow_downgrade), *action, content);
             }
         };
 
         let name = Path::new(&upload.name);
         self.store().import_upload(name, format, parse_digest(digest)?, upload.size, content).map_err(store_error)?;
         Ok(json!({"stored": true}))
+    }
+
+    fn list_bundles(&self) -> Result<Value, ApiError> {
+        let status = self.releases.borrow().clone();
+        Ok(json!({"items": status.installed(&self.data_dir).map_err(store_error)?}))
+    }
+
+    fn owner_of(&self, kind: &str, namespace: &str, name: &str) -> Value {
+        let id = ObjectId { kind: kind.into(), namespace: namespace.into(), name: name.into() };
+        json!({"owner": self.owners.owner_of(&id, &self.node)})
+    }
+
+    fn remove_bundle(&self, name: &str, signed_only: bool) -> Result<Value, ApiError> {
+        let trust = self.trust()?.signed_only(signed_only);
+        let effect = match self.with_installer(|installer| installer.remove(name, &trust)) {
+            Ok(Some(effect)) => effect,
+            Ok(None) => {
+                let message = format!("no bundle `{name}`; list installed bundles with `husk bundle ls`");
+                return Err(ApiError::new(404, "NotFound", message));
+            }
+            Err(BundleError::NotSigned { .. }) => {
+                let message = format!("the bundle {name} has no trusted signature; ask a cluster-admin to remove it");
+                return Err(ApiError::new(403, "Forbidden", message));
+            }
+            Err(error) => return Err(bundle_error(error)),
+        };
+
+        let message = format!("removed the bundle {name}{}", effect.to_suffix());
+        tracing::info!("{message}");
+        self.record(NodeEvent::normal("BundleRemoved", message));
+        Ok(json!(effect))
     }
 }
 
@@ -167,30 +211,43 @@ impl NodeUploads {
         let (trust, problems) = Trust::read(&managed_keys_or(config.keys.clone(), &self.data_dir));
 
         for problem in problems {
-            self.record(to_node_event(&InboxEvent::InvalidKey(problem)));
+            self.record(InboxEvent::InvalidKey(problem).into_node_event());
         }
         Ok(trust)
     }
 
-    fn import_bundle(&self, upload: &Upload, trust: &Trust, content: &mut dyn Read) -> Result<Value, ApiError> {
+    fn with_installer<T>(&self, work: impl FnOnce(Installer<'_>) -> T) -> T {
+        self.owners.with_installer(&self.data_dir, &self.node, work)
+    }
+
+    fn import_bundle(
+        &self,
+        upload: &Upload,
+        trust: &Trust,
+        action: BundleAction,
+        content: &mut dyn Read,
+    ) -> Result<Value, ApiError> {
         let name = Path::new(&upload.name);
         let received = self.store().receive(name, upload.size, content).map_err(store_error)?;
         let path = received.path();
 
-        let mut error = match take(&path, &self.data_dir, trust, &self.node) {
-            Ok(taken) => {
-                let report = bundle_report(&taken);
-                self.record(to_node_event(&InboxEvent::Imported(name.into(), Box::new(taken))));
-                return Ok(report);
-            }
-            Err(BundleError::Layout(error)) => store_error(error),
-            Err(error) => ApiError::bad_request(error.to_string()),
-        };
+        let result = self.with_installer(|installer| match action {
+            BundleAction::Import => installer.import(&path, trust),
+            BundleAction::Compare => installer.dry_run(&path, trust),
+        });
+        let result = result.map(|(taken, effect)| Report::new(&taken, effect)).map_err(|error| {
+            // The staging directory means nothing to the user.
+            let mut error = bundle_error(error);
+            error.message = error.message.replace(&*path.to_string_lossy(), &upload.name);
+            error
+        });
 
-        // The staging directory means nothing to the user.
-        error.message = error.message.replace(&*path.to_string_lossy(), &upload.name);
-        self.record(NodeEvent::warning("BundleRefused", format!("bundle rejected, and nothing was changed: {error}")));
-        Err(error)
+        if action == BundleAction::Import {
+            let outcome =
+                result.as_ref().map_or_else(|error| Outcome::refused(error), |it| Outcome::imported(name, it));
+            self.record(to_node_event(outcome));
+        }
+        result.map(|report| json!(report))
     }
 
     fn record(&self, event: NodeEvent) {
@@ -203,13 +260,11 @@ impl NodeUploads {
     }
 }
 
-fn bundle_report(taken: &TakenBundle) -> Value {
-    let images: Value = (taken.images.iter())
-        .map(|image| json!({"digest": image.digest.to_string(), "names": image.names, "notes": image.notes}))
-        .collect();
-    let replaces = taken.replaces.map(|digest| digest.to_string());
-
-    json!({"images": images, "pods": taken.pods, "summary": taken.to_string(), "replaces": replaces})
+fn bundle_error(error: BundleError) -> ApiError {
+    match error {
+        BundleError::Layout(error) => store_error(error),
+        error => ApiError::bad_request(error.to_string()),
+    }
 }
 
 fn parse_digest(text: &str) -> Result<Digest, ApiError> {

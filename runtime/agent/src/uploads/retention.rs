@@ -1,13 +1,16 @@
-//! Protects the uploaded modules that pods, workloads and revisions refer to from image garbage collection, and the
-//! images of the last good versions of workloads.
+//! Protects the uploaded modules and the images of bundles that pods, workloads and revisions refer to from image garbage
+//! collection, and the images of the last good versions of workloads.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use husk_api::internal::bundle::IMAGES_ANNOTATION;
 use husk_api::internal::{trial, view};
 use husk_api::manifest::template_path;
 use husk_apiserver::RESOURCES;
+use husk_images::bundle::ForNode;
 use husk_images::internal::MODULES_ANNOTATION;
 use husk_images::{ImageStore, StoreError};
 use husk_store::{Scope, Store};
@@ -30,11 +33,18 @@ pub(crate) struct Retention {
     objects: Weak<Store>,
     /// Locked during a refresh, so that an older list never replaces a newer one.
     images: Mutex<ImageStore>,
+    data_dir: PathBuf,
+    node: ForNode,
 }
 
 impl Retention {
-    pub(crate) fn new(objects: &Arc<Store>, images: ImageStore) -> Self {
-        Self { objects: Arc::downgrade(objects), images: Mutex::new(images) }
+    pub(crate) fn new(objects: &Arc<Store>, data_dir: PathBuf, node: ForNode) -> Self {
+        Self { objects: Arc::downgrade(objects), images: Mutex::new(ImageStore::of(&data_dir)), data_dir, node }
+    }
+
+    /// Binds the pods of an earlier release to their images. Blocks on disk I/O.
+    pub(crate) fn bind_shipments(&self) -> Result<(), StoreError> {
+        self.objects.upgrade().map_or(Ok(()), |objects| super::shipments::bind(&objects, &self.data_dir, &self.node))
     }
 
     /// Follows the changes of the objects, for the lifetime of the agent.
@@ -47,7 +57,10 @@ impl Retention {
                 if is_first {
                     this.images.lock().unwrap_or_else(PoisonError::into_inner).remove_interrupted_uploads()?;
                 }
-                this.refresh()
+                this.refresh()?;
+
+                // The start may have met a full disk.
+                if is_first { this.bind_shipments() } else { Ok(()) }
             });
 
             if let Ok(Err(error)) = pass.await {
@@ -63,7 +76,7 @@ impl Retention {
     }
 
     /// Brings the list up to date. Blocks on disk I/O.
-    pub(super) fn refresh(&self) -> Result<(), StoreError> {
+    pub(crate) fn refresh(&self) -> Result<(), StoreError> {
         let images = self.images.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(digests) = self.objects.upgrade().map(|objects| referenced_digests(&objects)) else { return Ok(()) };
 
@@ -96,6 +109,9 @@ fn add_digests(json: &str, digests: &mut BTreeSet<String>) {
         // The value is a JSON object in a string, so all quotes before its end are escaped.
         let value = value.split("}\"").next().unwrap_or_default();
         add_all_digests(value, digests);
+    }
+    for value in json.split(IMAGES_ANNOTATION).skip(1).filter_map(|rest| rest.strip_prefix("\":\"")) {
+        add_all_digests(value.get(..DIGEST_LENGTH).unwrap_or_default(), digests);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Items for Husk's other crates. They are not covered by the compatibility promise.
 
 mod board;
+pub mod bundle;
 pub mod go_json;
 pub mod modules;
 pub mod node_marks;

@@ -1,4 +1,5 @@
-//! `/husk/modules` and `/husk/bundles`, Husk extensions that import code into the node's image store.
+//! `/husk/modules` and `/husk/bundles`, Husk extensions that import code into the node's image store. The latter also
+//! lists and removes bundles.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -18,6 +19,8 @@ use crate::http::respond::{self, Response};
 use crate::http::streamed_body::{self, STALL_TIMEOUT};
 use crate::resources::RESOURCES;
 use crate::status::ApiError;
+
+const BUNDLES: &str = "/husk/bundles";
 
 /// Maximum length of a file name in bytes.
 const MAX_NAME: usize = 255;
@@ -56,7 +59,18 @@ pub enum UploadKind {
         signed_only: bool,
         /// Whether it may be older than the last one of its name.
         allow_downgrade: bool,
+        /// The purpose of the upload.
+        action: BundleAction,
     },
+}
+
+/// The purpose of a bundle's upload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BundleAction {
+    /// It is imported.
+    Import,
+    /// It is checked and compared with the node, and nothing changes.
+    Compare,
 }
 
 /// The receiver of uploads. Its methods are called on a thread that may block.
@@ -69,6 +83,15 @@ pub trait Uploads: Send + Sync + 'static {
 
     /// Imports the content, and returns the body of the response.
     fn import(&self, upload: &Upload, content: &mut dyn Read) -> Result<Value, ApiError>;
+
+    /// Returns the installed bundles with their states.
+    fn list_bundles(&self) -> Result<Value, ApiError>;
+
+    /// Returns the source of an object, for an import by another process.
+    fn owner_of(&self, kind: &str, namespace: &str, name: &str) -> Value;
+
+    /// Removes a bundle, with `signed_only` only one that has a trusted signature. Returns the effect.
+    fn remove_bundle(&self, name: &str, signed_only: bool) -> Result<Value, ApiError>;
 }
 
 /// Serves the two routes. Only the first call has an effect.
@@ -77,8 +100,12 @@ pub fn set_uploads(api: &Api, uploads: Arc<dyn Uploads>) {
 }
 
 /// Returns whether a request uploads a module for a pod or workload that the user may apply. Such a user can already
-/// run any image from a registry.
+/// run any image from a registry. A user who may deliver bundles may also list them, to learn the result.
 pub(crate) async fn allows(api: &Api, user: &User, request: &Request<Incoming>) -> Result<bool, ApiError> {
+    if request.uri().path() == BUNDLES && request.method() == Method::GET {
+        let delivery = Attributes { verb: "post", path: Some(BUNDLES), ..Attributes::default() };
+        return Ok(rbac::decide(api.objects(), user, &delivery).await?.is_allowed);
+    }
     if request.uri().path() != "/husk/modules" {
         return Ok(false);
     }
@@ -108,11 +135,16 @@ pub(crate) async fn serve(
     request: &mut Request<Incoming>,
 ) -> Result<Response, ApiError> {
     let uploads = api.parts().uploads.get().ok_or_else(ApiError::no_such_path)?.clone();
+    let query = Query::parse(request.uri().query().unwrap_or_default());
     if request.method() != Method::POST {
-        return Err(ApiError::method_not_allowed());
+        let consumer = match (route, request.method()) {
+            (UploadRoute::Bundles, &Method::GET) => reading(api, uploads, &query).await?,
+            (UploadRoute::Bundles, &Method::DELETE) => removal(api, uploads, &query).await?,
+            _ => return Err(ApiError::method_not_allowed()),
+        };
+        return Ok(respond::json(200, &streamed_body::consume(request.body_mut(), consumer).await?));
     }
 
-    let query = Query::parse(request.uri().query().unwrap_or_default());
     let size = query.count("size")?.or(request.body().size_hint().exact());
     let size = size.ok_or_else(|| ApiError::bad_request("size: required without a Content-Length"))?;
     let upload = Upload { name: file_name(&query)?, size, kind: kind(api, route, &query).await? };
@@ -142,6 +174,28 @@ pub(crate) async fn serve(
     Ok(respond::json(200, &streamed_body::consume(request.body_mut(), consumer).await?))
 }
 
+async fn reading(api: &Api, uploads: Arc<dyn Uploads>, query: &Query) -> Result<streamed_body::Consumer, ApiError> {
+    if query.get("kind").is_none() {
+        return Ok(Box::new(move |_| uploads.list_bundles()));
+    }
+
+    require_administrator(api).await?;
+    let [kind, namespace, name] =
+        ["kind", "namespace", "name"].map(|key| query.get(key).unwrap_or_default().to_owned());
+    Ok(Box::new(move |_| Ok(uploads.owner_of(&kind, &namespace, &name))))
+}
+
+async fn removal(api: &Api, uploads: Arc<dyn Uploads>, query: &Query) -> Result<streamed_body::Consumer, ApiError> {
+    if query.dry_run()? {
+        return Err(ApiError::bad_request("dryRun: not supported for the removal of a bundle; omit it"));
+    }
+
+    // As for a delivery, a rule for the URL covers only signed bundles.
+    let name = file_name(query)?;
+    let signed_only = require_administrator(api).await.is_err();
+    Ok(Box::new(move |_| uploads.remove_bundle(&name, signed_only)))
+}
+
 fn file_name(query: &Query) -> Result<String, ApiError> {
     let name = query.get("name").unwrap_or_default();
     if matches!(name, "" | "." | "..") || name.len() > MAX_NAME || name.chars().any(|c| c == '/' || c.is_control()) {
@@ -163,7 +217,8 @@ async fn kind(api: &Api, route: UploadRoute, query: &Query) -> Result<UploadKind
                 Err(error) if allow_downgrade => return Err(error),
                 Err(_) => true,
             };
-            Ok(UploadKind::Bundle { signed_only, allow_downgrade })
+            let action = if query.flag("compare") { BundleAction::Compare } else { BundleAction::Import };
+            Ok(UploadKind::Bundle { signed_only, allow_downgrade, action })
         }
     }
 }

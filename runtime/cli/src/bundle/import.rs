@@ -1,51 +1,94 @@
-//! `husk bundle import`: selects between this machine's data directory and a remote node.
+//! `husk bundle import`.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
+use husk_images::internal::{Effect, Report};
+
+use super::host::{Error, Host, HostArgs, ImportOptions, Purpose};
+use super::text::count;
+use super::wait::wait;
+use crate::cells::NO_NAME;
+use crate::client::duration::DurationArg;
+use crate::out::{out, printable, warn};
 
 /// Arguments of `husk bundle import`.
 #[derive(Args)]
 pub(crate) struct Import {
     /// Bundles: tar archives or directories
     #[arg(required = true, value_name = "BUNDLE")]
-    pub(super) bundles: Vec<PathBuf>,
+    bundles: Vec<PathBuf>,
     /// Accept only bundles signed by a trusted key, regardless of the configuration
     #[arg(long)]
-    pub(super) signed_only: bool,
+    signed_only: bool,
     /// Accept a bundle that is older than the last imported one of its name
     #[arg(long)]
-    pub(super) allow_downgrade: bool,
-    /// Upload to a remote agent instead of a data directory, with a file from `husk kubeconfig`
-    #[arg(long, value_name = "FILE")]
-    #[cfg(all(feature = "cluster", feature = "tools"))]
-    kubeconfig: Option<PathBuf>,
+    allow_downgrade: bool,
+    /// Only check each bundle, and compare it with the node as it is now
+    #[arg(long, conflicts_with = "wait")]
+    dry_run: bool,
+    /// Follow the release until it is committed, reverted or stuck
+    #[arg(long)]
+    wait: bool,
+    /// Maximum time for --wait; 0 means no limit
+    #[arg(long, value_name = "TIME", default_value = "15m", requires = "wait")]
+    timeout: DurationArg,
+    /// Also report the outcome as a node event, as a board does for its USB drives
+    #[arg(long, hide = true)]
+    unattended: bool,
     #[command(flatten)]
-    #[cfg(target_os = "linux")]
-    pub(super) device: super::node::NodeArgs,
+    host: HostArgs,
 }
 
 impl Import {
     /// Runs the subcommand.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        #[cfg(all(feature = "cluster", feature = "tools"))]
-        if let Some(kubeconfig) = &self.kubeconfig {
-            let import = crate::client::bundle_import::RemoteImport {
-                kubeconfig,
-                bundles: &self.bundles,
-                signed_only: self.signed_only,
-                allow_downgrade: self.allow_downgrade,
-            };
-            return Ok(import.run()?);
+        self.host.run(&|host| self.import_all(host))
+    }
+
+    /// Imports the bundles in order, and only then waits, because one may need another.
+    fn import_all(&self, host: &dyn Host) -> Result<ExitCode, Error> {
+        let purpose = match self {
+            Self { dry_run: true, .. } => Purpose::Compare,
+            Self { wait: true, .. } => Purpose::Follow,
+            Self { unattended: true, .. } => Purpose::Unattended,
+            Self { .. } => Purpose::Import,
+        };
+        let options = ImportOptions { signed_only: self.signed_only, allow_downgrade: self.allow_downgrade, purpose };
+
+        let mut imported = BTreeMap::new();
+        for path in &self.bundles {
+            let report = host.import(path, options)?;
+            print_report(&report, purpose);
+            imported.extend(report.bundle.map(|bundle| (bundle.name, bundle.digest)));
         }
 
-        self.run_locally()
+        if self.wait { wait(host, imported, self.timeout.or_forever()) } else { Ok(ExitCode::SUCCESS) }
     }
+}
 
-    #[cfg(not(target_os = "linux"))]
-    fn run_locally(self) -> Result<ExitCode> {
-        anyhow::bail!("only a Linux machine can be a node; select a remote one with --kubeconfig")
+fn print_report(report: &Report, purpose: Purpose) {
+    for image in &report.images {
+        out(format_args!("image {} {}", printable(image.names.first().map_or(NO_NAME, String::as_str)), image.digest));
     }
+    report.image_warnings().iter().for_each(|warning| warn(printable(warning)));
+    report.pods.iter().for_each(|pod| out(format_args!("pod {}", printable(pod))));
+    print_effect(&report.effect);
+
+    let action = if purpose == Purpose::Compare { "dry run: would import" } else { "imported" };
+    let replaces = report.replaces.map(|before| format!("; replaces {before}")).unwrap_or_default();
+    let conflicts = match report.effect.conflicts() {
+        0 => String::new(),
+        conflicts => format!("; {} not applied", count(conflicts, "object")),
+    };
+    out(format_args!("{action} {}{replaces}{conflicts}", printable(&report.summary)));
+}
+
+/// Prints a line for each object, and the warnings.
+pub(super) fn print_effect(effect: &Effect) {
+    effect.changes.iter().for_each(|change| out(printable(&change.to_string())));
+    effect.warnings.iter().for_each(|warning| warn(printable(warning)));
 }

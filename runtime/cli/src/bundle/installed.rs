@@ -1,25 +1,33 @@
-//! `husk bundle import`, `ls` and `rm`: manage the bundles installed on a node.
+//! `husk bundle ls` and `rm`: manage the bundles installed on a node.
 
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
-use clap::Args;
-use husk_api::internal::trial::REVERTED_BUNDLES;
-use husk_images::bundle::{TakenBundle, installed, installed_versions, remove, take};
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+use husk_api::static_pod::BUNDLE_PREFIX;
+use husk_images::internal::Release;
 use jiff::Timestamp;
 
-use super::import::Import;
-use super::node::NodeArgs;
-use crate::agent_user::act_as_agent;
+use super::host::HostArgs;
+use super::import::print_effect;
 use crate::cells::NO_NAME;
-use crate::out::{err, out};
-use crate::style;
+use crate::out::{out, printable, warn};
 
 /// Arguments of `husk bundle ls`.
 #[derive(Args)]
 pub(crate) struct Ls {
+    /// Output format
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    output: Option<Format>,
     #[command(flatten)]
-    device: NodeArgs,
+    host: HostArgs,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// The table, with the status of each release
+    Wide,
+    Json,
 }
 
 /// Arguments of `husk bundle rm`.
@@ -29,69 +37,62 @@ pub(crate) struct Rm {
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
-    device: NodeArgs,
-}
-
-impl Import {
-    /// Imports the bundles into the data directory, in order.
-    pub(super) fn run_locally(self) -> Result<ExitCode> {
-        let settings = self.device.settings()?;
-        let (trust, node) = (settings.trust().allow_downgrade(self.allow_downgrade), settings.node());
-        let trust = if self.signed_only { trust.signed_only(true) } else { trust };
-        act_as_agent(&settings.data_dir)?;
-        for path in &self.bundles {
-            print_imported(&take(path, &settings.data_dir, &trust, &node)?);
-        }
-        Ok(ExitCode::SUCCESS)
-    }
-}
-
-fn print_imported(imported: &TakenBundle) {
-    for image in &imported.images {
-        let name = image.names.first().map_or(NO_NAME, String::as_str);
-        out(format_args!("image {name} {}", image.digest));
-        for note in &image.notes {
-            err(format_args!("{}: {name}: {note}", style::yellow("warning")));
-        }
-    }
-    imported.pods.iter().for_each(|pod| out(format_args!("pod {pod}")));
-    let replaces = imported.replaces.map(|before| format!("; replaces {before}")).unwrap_or_default();
-    out(format_args!("imported {imported}{replaces}"));
+    host: HostArgs,
 }
 
 impl Ls {
-    /// Prints one line per installed bundle.
+    /// Prints one line per installed bundle, and a warning for each object that does not run as it was shipped.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let data_dir = self.device.settings()?.data_dir;
-        act_as_agent(&data_dir)?;
-        let (bundles, versions) = (installed(&data_dir)?, installed_versions(&data_dir)?);
-        let mut rows = vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED", "VERSION"].map(String::from)];
-        rows.extend(bundles.into_iter().map(|bundle| {
-            let key = bundle.signed_by.map_or_else(|| NO_NAME.to_owned(), |key| key.hex()[..12].to_owned());
-            let imported_at =
-                Timestamp::try_from(bundle.imported).map_or_else(|_| "unknown".into(), |at| format!("{at:.0}"));
-            let version = versions.get(&bundle.name).map_or_else(|| NO_NAME.to_owned(), ToString::to_string);
-            [bundle.name, bundle.digest.hex()[..12].to_owned(), bundle.images.to_string(), key, imported_at, version]
-        }));
-        out(crate::cells::columns(&rows));
-
-        let reverted = std::fs::read_to_string(data_dir.join(REVERTED_BUNDLES)).unwrap_or_default();
-        reverted.lines().for_each(|line| err(format_args!("{}: {line}", style::yellow("warning"))));
-        Ok(ExitCode::SUCCESS)
+        self.host.run(&|host| {
+            let releases = host.list()?;
+            match self.output {
+                Some(Format::Json) => out(format_args!("{:#}", serde_json::json!(releases))),
+                Some(Format::Wide) | None => self.print_table(&releases),
+            }
+            Ok(ExitCode::SUCCESS)
+        })
     }
+
+    fn print_table(&self, releases: &[Release]) {
+        let mut rows =
+            vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED", "VERSION", "STATUS"].map(String::from)];
+        rows.extend(releases.iter().map(row));
+        match self.output {
+            Some(Format::Wide) => out(crate::cells::columns(&rows)),
+            _ => out(crate::cells::columns(&Vec::from_iter(rows.into_iter().map(|[narrow @ .., _]| narrow)))),
+        }
+
+        for release in releases {
+            for cause in release.causes.iter().filter(|cause| cause.state.is_failure()) {
+                let state = cause.state.as_str().to_ascii_lowercase();
+                warn(printable(&format!("{BUNDLE_PREFIX}{}.yaml is {state} in {cause}", release.name)));
+            }
+        }
+    }
+}
+
+fn row(release: &Release) -> [String; 7] {
+    let imported = i64::try_from(release.imported).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
+    [
+        printable(&release.name),
+        release.digest.hex()[..12].to_owned(),
+        release.images.to_string(),
+        release.signed_by.map_or_else(|| NO_NAME.to_owned(), |key| key.hex()[..12].to_owned()),
+        imported.map_or_else(|| "unknown".into(), |at| format!("{at:.0}")),
+        printable(release.version.as_deref().unwrap_or(NO_NAME)),
+        release.state.as_str().to_owned(),
+    ]
 }
 
 impl Rm {
     /// Removes the bundles.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let data_dir = self.device.settings()?.data_dir;
-        act_as_agent(&data_dir)?;
-        for name in &self.names {
-            if !remove(name, &data_dir)? {
-                bail!("no bundle `{}`; list installed bundles with `husk bundle ls`", name.escape_debug());
+        self.host.run(&|host| {
+            for name in &self.names {
+                print_effect(&host.remove(name)?);
+                out(format_args!("removed {name}"));
             }
-            out(format_args!("removed {name}"));
-        }
-        Ok(ExitCode::SUCCESS)
+            Ok(ExitCode::SUCCESS)
+        })
     }
 }

@@ -2,11 +2,13 @@
 
 mod build;
 mod cross;
+pub(crate) mod host;
 mod import;
 mod inspect;
-#[cfg(target_os = "linux")]
 mod installed;
 mod keys;
+#[cfg(target_os = "linux")]
+mod local;
 #[cfg(feature = "mcu")]
 pub(crate) mod mcu;
 #[cfg(all(feature = "tools", feature = "cross"))]
@@ -21,6 +23,7 @@ mod push;
 mod text;
 mod trust;
 mod verify;
+mod wait;
 
 use std::process::ExitCode;
 
@@ -71,11 +74,9 @@ enum BundleCommand {
     Import(import::Import),
     /// List the bundles installed on a node
     #[command(visible_alias = "list")]
-    #[cfg(target_os = "linux")]
     Ls(installed::Ls),
     /// Remove bundles and stop their pods; their images stay until the space is needed
     #[command(visible_alias = "remove")]
-    #[cfg(target_os = "linux")]
     Rm(installed::Rm),
 }
 
@@ -114,11 +115,17 @@ const IMPORT_HELP: &str = "\
 An import is atomic: the whole bundle is checked first. It replaces an installed bundle of the same name, and pods that
 it no longer contains are stopped. Precompiled code is accepted only if the bundle is signed by a trusted key.
 
+The output names each object that is added, replaced or removed. An object that belongs to another bundle, a file or a
+client is not applied, and causes a warning. Only the bundle `card` of a flashed card gives up its objects.
+
+Exit code: 0 if imported and, with --wait, committed; 1 if reverted or stuck; 2 if rejected; 124 without a verdict.
+
 A running agent automatically imports bundles placed in husk.bundlesPath (default: `bundles` in its data directory).
 
 Examples:
   husk bundle import edge.tar
-  husk bundle import edge.tar --kubeconfig pump-3.kubeconfig   (from a workstation)
+  husk bundle import edge.tar --kubeconfig pump-3.kubeconfig --dry-run   (from a workstation)
+  husk bundle import edge.tar --kubeconfig pump-3.kubeconfig --wait
   husk bundle import edge.tar --data-dir /var/lib/husk --config /etc/husk/config.yaml";
 
 impl Bundle {
@@ -140,9 +147,7 @@ impl Bundle {
             #[cfg(all(feature = "tools", feature = "pull"))]
             BundleCommand::Push(push) => push.run(),
             BundleCommand::Import(import) => import.run(),
-            #[cfg(target_os = "linux")]
             BundleCommand::Ls(ls) => ls.run(),
-            #[cfg(target_os = "linux")]
             BundleCommand::Rm(rm) => rm.run(),
         }
     }

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use husk_agent::Configuration;
-use husk_images::bundle::{BundleError, ForNode, Trust, trusted_keys};
+use husk_images::bundle::{ForNode, Trust, trusted_keys};
 
-use crate::out::err;
-use crate::style;
+use crate::out::warn;
 
 /// Flags that locate the agent's data directory and configuration.
 #[derive(Args)]
@@ -61,8 +60,4 @@ impl Settings {
             ..defaults
         }
     }
-}
-
-fn warn(problem: &BundleError) {
-    err(format_args!("{}: {problem}", style::yellow("warning")));
 }

@@ -5,8 +5,7 @@
 mod apply;
 #[cfg(feature = "tools")]
 mod backup;
-#[cfg(all(feature = "cluster", feature = "tools"))]
-pub(crate) mod bundle_import;
+pub(crate) mod bundles;
 mod connection;
 mod containers;
 mod create;
@@ -15,7 +14,7 @@ mod delete;
 mod describe;
 #[cfg(feature = "tools")]
 mod diagnose;
-mod duration;
+pub(crate) mod duration;
 mod event_time;
 mod events;
 mod exec;

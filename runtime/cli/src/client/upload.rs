@@ -35,9 +35,13 @@ impl Upload {
 
     /// Returns whether the agent has the file already. Fails if the agent would reject it regardless of its content.
     pub(super) async fn check(&self, agent: &Agent) -> Result<bool, Failure> {
+        Ok(self.describe(agent).await?["stored"] == true)
+    }
+
+    /// Like [`check`](Self::check), but returns the whole response.
+    pub(super) async fn describe(&self, agent: &Agent) -> Result<Value, Failure> {
         let request = ApiRequest { method: "POST", ..ApiRequest::get(self.route) };
-        let response = in_time(agent.json(request.query(self.query.clone().with("dryRun", "All")))).await??;
-        Ok(response["stored"] == true)
+        in_time(agent.json(request.query(self.query.clone().with("dryRun", "All")))).await?
     }
 
     /// Sends the file, and returns the response.

@@ -1,5 +1,6 @@
 //! The revisions of a Deployment: creation of ReplicaSets, their annotations, and the history limit.
 
+use husk_api::internal::bundle::{DIGEST_ANNOTATION, MANIFEST_ANNOTATION};
 use husk_api::internal::view;
 use serde_json::{Map, Value, json};
 
@@ -116,10 +117,29 @@ impl Rollout<'_> {
             let patch = json!({"metadata": {"annotations": annotations}, "spec": {"minReadySeconds": min_ready}});
             self.plan.writes.push(Write::Patch { target: Target::from_json(REPLICA_SET, object), patch });
         }
+        self.share_manifest_annotations();
         let is_new_revision = self.set_revision(revision);
         if !is_paused && (is_new_revision || self.progress_reason().is_empty()) {
             self.set_progress("True", "FoundNewReplicaSet", &format!("Found new replica set {:?}", json::name(object)));
         }
+    }
+
+    /// Gives the old ReplicaSets the annotations that name the Deployment's manifest.
+    ///
+    /// `kubectl rollout undo` copies their annotations to the Deployment. With outdated ones, the agent would take the
+    /// manifest for changed, and apply it again.
+    fn share_manifest_annotations(&mut self) {
+        let mut writes = Vec::new();
+        for set in self.old_sets() {
+            let mut annotations = self.copied_annotations(&set.object["metadata"]["annotations"]);
+            annotations.retain(|key, _| [MANIFEST_ANNOTATION, DIGEST_ANNOTATION].contains(&key.as_str()));
+
+            if !annotations.is_empty() {
+                let patch = json!({"metadata": {"annotations": annotations}});
+                writes.push(Write::Patch { target: Target::from_json(REPLICA_SET, set.object), patch });
+            }
+        }
+        self.plan.writes.append(&mut writes);
     }
 
     /// Records the current revision in the Deployment. Returns whether it has changed.

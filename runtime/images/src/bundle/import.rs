@@ -1,32 +1,28 @@
-//! Imports a bundle atomically: its images go into the store, and its pods into a static pod directory.
-//!
-//! Everything is validated and staged first. The commit point is the atomic replacement of the store's index, which
-//! records the digest of the bundle's pods file. That file already exists under a temporary name and is renamed
-//! afterwards. If power is lost between the two steps, [`finish_interrupted_import`] completes the import.
+//! Imports a bundle atomically: its images go into the store, and its pods into a static pod directory. Everything is
+//! validated, staged and compared with the node first.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use husk_util::internal::{is_disk_fault, spare};
+use husk_api::internal::bundle::Head;
+use husk_api::manifest::Catalog;
+use husk_util::internal::is_disk_fault;
 
+use super::build::io_error_at;
+use super::compare::{Action, Comparison, Decision, Effect, Owner};
 use super::error::BundleError;
-use super::pods::{ForNode, check, join};
+use super::objects::{Contents, ObjectId, read_installed};
+use super::pods::{ForNode, check, images_lines, join};
+use super::pods_file::{ImportLock, PodsFile, notify_agent, recover_staged_files};
 use super::read::Bundle;
+use super::rebind::rebind;
+use super::status::SavedStatus;
 use super::trust::{Signed, Trust};
-use crate::error::io_error_at;
+use crate::binding::{Binding, describe_content};
 use crate::index::{BundleRecord, Index};
-use crate::paths::{PODS_SUFFIX, pods_dir, pods_path};
 use crate::store::import::{Imported, Origin, Staged};
-use crate::{Digest, ImageStore, StoreError, files};
-
-/// File name suffix of a staged pods file that is not yet committed.
-const STAGED_SUFFIX: &str = ".new";
-
-/// Lock file that is held while a bundle is imported or removed.
-const LOCK_FILE: &str = ".turn";
+use crate::{Digest, ImageStore, StoreError};
 
 /// Result of importing a bundle.
 #[derive(Clone, Debug)]
@@ -45,21 +41,6 @@ pub struct TakenBundle {
     pub replaces: Option<Digest>,
 }
 
-/// A bundle that is installed on a node.
-#[derive(Clone, Debug)]
-pub struct InstalledBundle {
-    /// Name of the bundle.
-    pub name: String,
-    /// Digest of the bundle's index.
-    pub digest: Digest,
-    /// Time of the import.
-    pub imported: SystemTime,
-    /// Number of images in the bundle.
-    pub images: usize,
-    /// ID of the trusted key that signed the bundle.
-    pub signed_by: Option<Digest>,
-}
-
 /// Imports a bundle into a data directory, whether or not an agent is running there. A bundle with the same name is
 /// replaced, and pods that the new version lacks are terminated.
 ///
@@ -68,237 +49,287 @@ pub struct InstalledBundle {
 /// that this node does not support. Nothing is changed in that case, except that unused images may have been deleted if
 /// the disk was full.
 pub fn take(path: &Path, data_dir: &Path, trust: &Trust, node: &ForNode) -> Result<TakenBundle, BundleError> {
-    import_with(path, data_dir, trust, node, &|_, _| {})
+    Installer::new(data_dir, node).import(path, trust).map(|(taken, _)| taken)
 }
 
-/// Like `take`, and applies `update_index` to the index in the same commit.
-pub(super) fn import_with(
-    path: &Path,
-    data_dir: &Path,
-    trust: &Trust,
-    node: &ForNode,
-    update_index: &IndexUpdate<'_>,
-) -> Result<TakenBundle, BundleError> {
-    let take = || import_once(path, data_dir, trust, node, update_index);
-    match take() {
-        Err(BundleError::Layout(error)) if ImageStore::of(data_dir).prune_if_disk_full(&error) => take(),
-        taken => taken,
-    }
+/// Changes the bundles of one node, and reports the effect.
+#[derive(Clone, Copy)]
+pub struct Installer<'a> {
+    /// The node's data directory.
+    pub data_dir: &'a Path,
+    /// The node's properties.
+    pub node: &'a ForNode,
+    /// The kinds that the node serves. Without it, only pods, workloads, configuration and network objects are compared.
+    pub catalog: Option<&'a dyn Catalog>,
+    /// Returns the source of an object, if a running agent has it.
+    pub owner_of: &'a dyn Fn(&ObjectId) -> Option<Owner>,
 }
 
 /// Callback that updates the index, given the digest of the imported bundle.
 type IndexUpdate<'a> = dyn Fn(&mut Index, Digest) + 'a;
 
-fn import_once(
-    path: &Path,
-    data_dir: &Path,
-    trust: &Trust,
-    node: &ForNode,
-    update_index: &IndexUpdate<'_>,
-) -> Result<TakenBundle, BundleError> {
-    let store = ImageStore::of(data_dir);
-    let signed_only = trust.is_signed_only() || store.is_signed_only();
-    let (bundle, signed) = Bundle::open_trusted(path, &trust.clone().signed_only(signed_only))?;
-    let pods = check(&bundle.pods, node).map_err(BundleError::Pods)?;
-    let head = pods.images_lines(&bundle.images);
-    let file = match bundle.pods.is_empty() {
-        true => None,
-        false => Some(join(bundle.name(), bundle.digest(), &head, &bundle.pods, node).map_err(BundleError::Pods)?),
-    };
-    let _lock = ImportLock::take(data_dir)?;
-    match recover_staged_files(data_dir) {
-        // An unreadable file must not block the import that may replace it.
-        Err(StoreError::Io { source, .. }) if is_disk_fault(&source) => {}
-        recovered => recovered?,
+/// A bundle whose signatures and manifests are valid for the node.
+struct Checked {
+    bundle: Bundle,
+    signed: Signed,
+    pods: Vec<String>,
+    bindings: Vec<Binding>,
+    /// The text of its file without any claims, if it has manifests.
+    file: Option<String>,
+}
+
+impl<'a> Installer<'a> {
+    /// Creates an installer that knows only the data directory.
+    pub fn new(data_dir: &'a Path, node: &'a ForNode) -> Self {
+        Self { data_dir, node, catalog: None, owner_of: &|_| None }
     }
-    if !trust.allows_downgrade {
-        bundle.check_not_older(store.bundle_versions()?.get(bundle.name()))?;
+
+    /// Like [`take`], and also returns the effect.
+    pub fn import(&self, path: &Path, trust: &Trust) -> Result<(TakenBundle, Effect), BundleError> {
+        self.import_with(path, trust, &|_, _| {})
     }
-    let images = bundle.images.iter().map(|image| {
-        let origin = Origin::Layout(bundle.layout(), image.descriptor.clone());
-        let mut staged = store.stage(&origin, &[image.name.tagged()], signed.key())?;
-        staged.signers = trust.signers(&bundle);
-        staged.index_names = image.name.image_ids(&image.indexes);
-        // Reject an image that cannot run here, because it would replace one that does.
-        if let Some(detail) = &staged.missing_option {
-            return Err(BundleError::refused(path, format!("image {} {detail}", image.name.tagged())));
+
+    /// Returns the result that [`import`](Self::import) would have, including its errors.
+    pub fn dry_run(&self, path: &Path, trust: &Trust) -> Result<(TakenBundle, Effect), BundleError> {
+        let store = ImageStore::of(self.data_dir);
+        let checked = self.check(path, trust)?;
+
+        // Staging would create the store.
+        let scratch = (!store.folder().exists()).then(tempfile::tempdir).transpose().map_err(io_error_at(path))?;
+        let staging_store = scratch.as_ref().map_or_else(|| store.clone(), |dir| ImageStore::of(dir.path()));
+        let images = self.stage(&checked, trust, &staging_store)?;
+
+        let index = store.snapshot()?;
+        Ok((checked.result(&images, &index), self.decide(&checked, &index).effect))
+    }
+
+    /// Like `import`, and applies `update_index` to the index in the same commit.
+    pub(super) fn import_with(
+        &self,
+        path: &Path,
+        trust: &Trust,
+        update_index: &IndexUpdate<'_>,
+    ) -> Result<(TakenBundle, Effect), BundleError> {
+        let attempt = || self.attempt(path, trust, update_index);
+        match attempt() {
+            Err(BundleError::Layout(error)) if ImageStore::of(self.data_dir).prune_if_disk_full(&error) => attempt(),
+            result => result,
         }
-        match node.has_compiler || staged.has_code(node.metering) {
-            true => Ok(staged),
-            false => {
-                Err(BundleError::NoCode { path: path.into(), image: image.name.tagged(), metering: node.metering })
+    }
+
+    fn attempt(
+        &self,
+        path: &Path,
+        trust: &Trust,
+        update_index: &IndexUpdate<'_>,
+    ) -> Result<(TakenBundle, Effect), BundleError> {
+        let store = ImageStore::of(self.data_dir);
+        let checked = self.check(path, trust)?;
+        let bundle = &checked.bundle;
+
+        let _lock = ImportLock::take(self.data_dir)?;
+        self.settle()?;
+        let images = self.stage(&checked, trust, &store)?;
+
+        let before = store.snapshot()?;
+        let taken = checked.result(&images, &before);
+        let decision = self.decide(&checked, &before);
+        let files = self.files(&checked, &decision, &before)?;
+        for (name, text) in &files {
+            PodsFile::new(self.data_dir, name).prepare(text.as_deref())?;
+        }
+
+        let update_index = |index: &mut Index| {
+            update_index(index, bundle.digest());
+            index.bundle_versions.remove(bundle.name());
+            index.bundle_versions.extend(bundle.version().map(|version| (bundle.name().to_owned(), version.clone())));
+            index.replace_bundle(bundle.name(), Some(checked.record(before.bundles.get(bundle.name()))));
+            checked.bindings.iter().for_each(|binding| index.bind(binding.clone()));
+
+            for (name, text) in &files {
+                if let Some(record) = index.bundles.get_mut(*name) {
+                    record.pods = text.as_deref().map(|text| Digest::of(text.as_bytes()));
+                }
             }
+            Ok(())
+        };
+        let (own, others) = files.split_at(1);
+        let commit = |files: &[(&str, Option<String>)]| {
+            files.iter().try_for_each(|(name, text)| PodsFile::new(self.data_dir, name).commit(text.is_some()))
+        };
+
+        // Once the bundle's own file is in place, the import is not rolled back.
+        let committed = store.commit(images, update_index, || commit(own));
+        if committed.is_err() || commit(others).is_err() {
+            // The new index may be in place, although its sync has failed.
+            let _ = recover_staged_files(self.data_dir);
         }
-    });
-    let images: Vec<Staged> = images.collect::<Result<_, BundleError>>()?;
-    let imported: Vec<Imported> = images.iter().map(Staged::imported).collect();
-    let pods_file = PodsFile::new(data_dir, bundle.name());
-    pods_file.prepare(file.as_deref())?;
-    let record = BundleRecord {
-        digest: bundle.digest(),
-        imported: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
-        pods: file.as_deref().map(|text| Digest::of(text.as_bytes())),
-        images: imported.iter().map(|image| image.digest).collect(),
-        signed_by: signed.key(),
-    };
-    let mut replaces = None;
-    let update_index = |index: &mut Index| {
-        update_index(index, bundle.digest());
-        index.bundle_versions.remove(bundle.name());
-        index.bundle_versions.extend(bundle.version().map(|version| (bundle.name().to_owned(), version.clone())));
-        let before = index.bundles.insert(bundle.name().to_owned(), record);
-        replaces = before.map(|before| before.digest).filter(|before| *before != bundle.digest());
+        committed?;
+
+        notify_agent(self.data_dir);
+        Ok((taken, decision.effect))
+    }
+
+    /// Completes what a power cut or an earlier release has left undone. The caller must hold the lock.
+    pub(super) fn settle(&self) -> Result<(), StoreError> {
+        match recover_staged_files(self.data_dir) {
+            // An unreadable file must not block the import that may replace it.
+            Err(StoreError::Io { source, .. }) if is_disk_fault(&source) => {}
+            recovered => recovered?,
+        }
+
+        // The agent repeats this, but the tags are better evidence before they move.
+        if let Err(error) = rebind(self.data_dir, self.node, &[]) {
+            tracing::debug!(%error, "cannot bind the pods of the installed bundles yet");
+        }
         Ok(())
-    };
-    let committed = store.commit(images, update_index, || pods_file.commit(file.is_some()));
-    if committed.is_err() {
-        // The new index may be in place, although its sync has failed.
-        let _ = recover_staged_files(data_dir);
     }
-    committed?;
-    let (name, digest) = (bundle.name().to_owned(), bundle.digest());
-    Ok(TakenBundle { name, digest, signed, images: imported, pods: pods.names, replaces })
-}
 
-/// Returns the bundles installed on a node, sorted by name.
-pub fn installed(data_dir: &Path) -> Result<Vec<InstalledBundle>, BundleError> {
-    let known = ImageStore::of(data_dir).bundles()?;
-    let to_installed = |(name, record): (String, BundleRecord)| InstalledBundle {
-        name,
-        digest: record.digest,
-        imported: UNIX_EPOCH + Duration::from_secs(record.imported),
-        images: record.images.len(),
-        signed_by: record.signed_by,
-    };
-    Ok(known.into_iter().map(to_installed).collect())
-}
+    fn check(&self, path: &Path, trust: &Trust) -> Result<Checked, BundleError> {
+        let signed_only = trust.is_signed_only() || ImageStore::of(self.data_dir).is_signed_only();
+        let (bundle, signed) = Bundle::open_trusted(path, &trust.clone().signed_only(signed_only))?;
 
-/// Returns the version of the last imported bundle of each name, if it had one. Removed bundles are included.
-pub fn installed_versions(data_dir: &Path) -> Result<BTreeMap<String, semver::Version>, BundleError> {
-    Ok(ImageStore::of(data_dir).bundle_versions()?)
-}
+        let pods = check(&bundle.pods, self.node).map_err(BundleError::Pods)?;
+        let bindings = pods.bindings(bundle.name(), &bundle.images);
+        let head = images_lines(&pods.names, &bindings);
+        let file =
+            (!bundle.pods.is_empty()).then(|| join(bundle.name(), bundle.digest(), &head, &bundle.pods, self.node));
 
-/// Removes a bundle, which terminates its pods. Its images stay until disk space is needed. Returns `false` if there is
-/// no such bundle.
-pub fn remove(name: &str, data_dir: &Path) -> Result<bool, BundleError> {
-    let store = ImageStore::of(data_dir);
-    if !store.bundles()?.contains_key(name) {
-        return Ok(false);
+        Ok(Checked { file: file.transpose().map_err(BundleError::Pods)?, bundle, signed, pods: pods.names, bindings })
     }
-    let _lock = ImportLock::take(data_dir)?;
-    let removed = store.change(|index| {
-        PodsFile::new(data_dir, name).commit(false)?;
-        Ok(index.bundles.remove(name).is_some())
-    });
-    Ok(removed?)
-}
 
-/// Completes an import that a power loss interrupted, by making the pods files match the index.
-pub fn finish_interrupted_import(data_dir: &Path) -> Result<(), StoreError> {
-    // Staged files may belong to a running import that is about to rename them, so take the lock before touching them.
-    if staged_files(&pods_dir(data_dir)).is_empty() {
-        return Ok(());
-    }
-    let _lock = ImportLock::take(data_dir)?;
-    recover_staged_files(data_dir)
-}
-
-/// Exclusive lock, across processes, for importing or removing a bundle.
-struct ImportLock(#[expect(dead_code, reason = "the lock is held while the file is open")] File);
-
-impl ImportLock {
-    fn take(data_dir: &Path) -> Result<Self, StoreError> {
-        let path = pods_dir(data_dir).join(LOCK_FILE);
-        let lock = || {
-            files::make_dir(&pods_dir(data_dir))?;
-            let file = File::options().create(true).append(true).open(&path)?;
-            file.lock()?;
-            Ok(Self(file))
-        };
-        lock().map_err(io_error_at(&path))
-    }
-}
-
-fn staged_files(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.filter(|path| path.to_str().is_some_and(|name| name.ends_with(STAGED_SUFFIX))).collect()
-}
-
-/// Commits or deletes every staged pods file. The caller must hold the lock.
-fn recover_staged_files(data_dir: &Path) -> Result<(), StoreError> {
-    let dir = pods_dir(data_dir);
-    let staged_files = staged_files(&dir);
-    if staged_files.is_empty() {
-        return Ok(());
-    }
-    ImageStore::of(data_dir).change(|index| {
-        for path in &staged_files {
-            recover_staged_file(path, &dir, &index.bundles)?;
+    /// Checks the bundle's version, and stages its images in `store`.
+    fn stage(&self, checked: &Checked, trust: &Trust, store: &ImageStore) -> Result<Vec<Staged>, BundleError> {
+        let Checked { bundle, signed, .. } = checked;
+        if !trust.allows_downgrade {
+            bundle.check_not_older(store.bundle_versions()?.get(bundle.name()))?;
         }
-        files::sync_dir(&dir).map_err(io_error_at(&dir))
-    })
-}
 
-/// Renames a staged pods file if the index records its digest, and deletes it otherwise.
-fn recover_staged_file(new: &Path, dir: &Path, bundles: &BTreeMap<String, BundleRecord>) -> Result<(), StoreError> {
-    let name = new.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let name = name.strip_prefix('.').and_then(|name| name.strip_suffix(STAGED_SUFFIX)?.strip_suffix(PODS_SUFFIX));
-    let recorded_digest = name.and_then(|name| bundles.get(name)).and_then(|record| record.pods);
-    let is_committed = recorded_digest.is_some()
-        && match Digest::of_file(new) {
-            Err(error) if error.raw_os_error().is_some() => return Err(io_error_at(new)(error)),
-            found => found.ok() == recorded_digest,
-        };
-    match name.filter(|_| is_committed) {
-        Some(name) => {
-            let path = dir.join(format!("{name}{PODS_SUFFIX}"));
-            spare::update(&path, || fs::rename(new, &path)).map_err(io_error_at(new))
+        let mut all = Vec::new();
+        for image in &bundle.images {
+            let name = image.name.tagged();
+            let origin = Origin::Layout(bundle.layout(), image.descriptor.clone());
+            let mut staged = store.stage(&origin, std::slice::from_ref(&name), signed.key())?;
+            staged.signers = trust.signers(bundle);
+            staged.index_names = image.name.image_ids(&image.indexes);
+
+            // Reject an image that cannot run here, because it would replace one that does.
+            if let Some(detail) = &staged.missing_option {
+                return Err(bundle.refused(format!("image {name} {detail}")));
+            }
+            if !self.node.has_compiler && !staged.has_code(self.node.metering) {
+                return Err(BundleError::NoCode {
+                    path: bundle.path().into(),
+                    image: name,
+                    metering: self.node.metering,
+                });
+            }
+            all.push(staged);
         }
-        None => files::remove(new).map_err(io_error_at(new)),
+        Ok(all)
+    }
+
+    fn decide(&self, checked: &Checked, index: &Index) -> Decision {
+        let bundle = &checked.bundle;
+        let new = checked.file.as_deref().map(|text| Contents::read(text, self.catalog, self.node)).unwrap_or_default();
+        let mut decision = self.compare(index, bundle.name(), &new);
+        let Effect { changes, warnings } = &mut decision.effect;
+
+        // Repeating an object does not repair it.
+        let release = SavedStatus::load(self.data_dir).releases.remove(bundle.name());
+        let release = release.filter(|it| index.bundles.get(&it.name).is_some_and(|record| record.digest == it.digest));
+        let is_repeated = changes.iter().all(|change| change.action == Action::Unchanged);
+        if let Some(release) = release.filter(|release| is_repeated && release.state.is_failure()) {
+            warnings.push(format!("no object changes, and {}", release.verdict()));
+        }
+
+        warnings.extend(self.shared_names(bundle, index));
+        decision
+    }
+
+    /// Compares the next version of a bundle with the installed bundles.
+    pub(super) fn compare(&self, index: &Index, name: &str, new: &Contents) -> Decision {
+        let mut installed = BTreeMap::new();
+        let mut unreadable = Vec::new();
+        for (name, record) in &index.bundles {
+            match read_installed(self.data_dir, name, record) {
+                Ok(text) => drop(installed.insert(name.clone(), Contents::read(&text, self.catalog, self.node))),
+                Err(error) => unreadable.push(format!("the installed bundle {name} is not compared: {error}")),
+            }
+        }
+
+        let mut decision = Comparison { name, new, installed: &installed, owner_of: self.owner_of }.decide();
+        decision.effect.warnings.append(&mut unreadable);
+        decision
+    }
+
+    /// Returns a warning for each image whose name another bundle uses for other content.
+    fn shared_names(&self, bundle: &Bundle, index: &Index) -> Vec<String> {
+        let store = ImageStore::of(self.data_dir);
+        let mut warnings = Vec::new();
+
+        for (other, record) in index.bundles.iter().filter(|(other, _)| *other != bundle.name()) {
+            let names = index.names_of(record);
+            for image in &bundle.images {
+                let name = image.name.tagged();
+                let theirs = names.get(&name).and_then(|digest| store.manifest(*digest).ok());
+                if theirs.is_some_and(|(_, theirs)| describe_content(&theirs) != describe_content(&image.manifest)) {
+                    warnings.push(format!(
+                        "{name}: the bundle {other} has another image of this name. The pods of each bundle keep their \
+                         own, and any other pod gets the one that was imported last; rename one to keep them apart"
+                    ));
+                }
+            }
+        }
+        warnings
+    }
+
+    /// Returns the names and the new texts of the files that an import changes. The first is the bundle's own.
+    fn files<'f>(
+        &self,
+        checked: &'f Checked,
+        decision: &Decision,
+        index: &Index,
+    ) -> Result<Vec<(&'f str, Option<String>)>, StoreError> {
+        let own = checked.file.as_deref().map(|text| Head::extend(text, &decision.claims));
+        let mut files = vec![(checked.bundle.name(), own)];
+
+        if let Some((name, claims)) = decision.other_file()
+            && let Some(record) = index.bundles.get(name)
+        {
+            files.push((name, Some(Head::extend(&read_installed(self.data_dir, name, record)?, claims))));
+        }
+        Ok(files)
     }
 }
 
-/// The file that holds the pods of a bundle.
-struct PodsFile {
-    dir: PathBuf,
-    path: PathBuf,
-    staged: PathBuf,
-}
-
-impl PodsFile {
-    fn new(data_dir: &Path, bundle: &str) -> Self {
-        let dir = pods_dir(data_dir);
-        let path = pods_path(data_dir, bundle);
-        let new = dir.join(format!(".{bundle}{PODS_SUFFIX}{STAGED_SUFFIX}"));
-        Self { dir, path, staged: new }
+impl Checked {
+    fn result(&self, images: &[Staged], before: &Index) -> TakenBundle {
+        let bundle = &self.bundle;
+        TakenBundle {
+            name: bundle.name().to_owned(),
+            digest: bundle.digest(),
+            signed: self.signed.clone(),
+            images: images.iter().map(Staged::imported).collect(),
+            pods: self.pods.clone(),
+            replaces: before.bundles.get(bundle.name()).map(|it| it.digest).filter(|it| *it != bundle.digest()),
+        }
     }
 
-    /// Writes the file under a hidden name that the static pod source ignores.
-    fn prepare(&self, text: Option<&str>) -> Result<(), StoreError> {
-        let prepare = || {
-            files::make_dir(&self.dir)?;
-            files::remove(&self.staged)?;
-            let Some(text) = text else { return Ok(()) };
-            files::write(&self.staged, text.as_bytes())?;
-            // Backdate the file, so that the static pod source does not wait for it to stop changing.
-            File::options().write(true).open(&self.staged)?.set_modified(UNIX_EPOCH)
-        };
-        prepare().map_err(io_error_at(&self.staged))
-    }
+    /// Returns the bundle's record, without the digest of its file.
+    fn record(&self, before: Option<&BundleRecord>) -> BundleRecord {
+        let images = &self.bundle.images;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
 
-    /// Renames the staged file to its final name, or deletes the final file if the bundle has no pods.
-    fn commit(&self, has_pods: bool) -> Result<(), StoreError> {
-        let put = || {
-            match has_pods {
-                true => fs::rename(&self.staged, &self.path)?,
-                false => files::remove(&self.path)?,
-            }
-            match files::sync_dir(&self.dir) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                synced => synced,
-            }
-        };
-        spare::update(&self.path, put).map_err(io_error_at(&self.path))
+        BundleRecord {
+            digest: self.bundle.digest(),
+            // The time tells one import of a bundle from the next.
+            imported: now + u64::from(before.is_some_and(|before| before.imported == now)),
+            pods: None,
+            images: images.iter().map(|image| image.descriptor.digest).collect(),
+            names: Some(images.iter().map(|image| (image.name.tagged(), image.descriptor.digest)).collect()),
+            signed_by: self.signed.key(),
+        }
     }
 }
 
@@ -317,6 +348,8 @@ impl std::fmt::Display for TakenBundle {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use husk_engine::{Metering, Target};
 
     use super::*;

@@ -5,8 +5,9 @@
 
 use std::path::Path;
 
+use super::compare::Effect;
 use super::error::BundleError;
-use super::import::{TakenBundle, import_with};
+use super::import::{Installer, TakenBundle};
 use super::pods::ForNode;
 use super::read::BundleHeader;
 use super::trust::{Signed, Trust};
@@ -26,26 +27,40 @@ pub fn import_once(
     node: &ForNode,
     superseded: &[(&Path, Digest)],
 ) -> Result<Option<TakenBundle>, BundleError> {
-    let store = ImageStore::of(data_dir);
-    let installed = store.bundles()?.remove(&header.name).filter(|installed| installed.digest == header.digest);
-    let became_trusted =
-        installed.as_ref().is_some_and(|installed| installed.signed_by.is_none_or(|key| !trust.knows(key)))
-            && matches!(trust.check_header(header), Ok(Signed::By(_)));
-    if !became_trusted && store.inbox()?.get(&file_name(path)) == Some(&header.digest) {
-        return Ok(None);
+    let imported = Installer::new(data_dir, node).import_once(path, header, trust, superseded)?;
+    Ok(imported.map(|(taken, _)| taken))
+}
+
+impl Installer<'_> {
+    /// Like [`import_once`], and also returns the effect.
+    pub fn import_once(
+        &self,
+        path: &Path,
+        header: &BundleHeader,
+        trust: &Trust,
+        superseded: &[(&Path, Digest)],
+    ) -> Result<Option<(TakenBundle, Effect)>, BundleError> {
+        let store = ImageStore::of(self.data_dir);
+        let installed = store.bundles()?.remove(&header.name).filter(|installed| installed.digest == header.digest);
+        let became_trusted =
+            installed.as_ref().is_some_and(|installed| installed.signed_by.is_none_or(|key| !trust.knows(key)))
+                && matches!(trust.check_header(header), Ok(Signed::By(_)));
+        if !became_trusted && store.inbox()?.get(&file_name(path)) == Some(&header.digest) {
+            return Ok(None);
+        }
+        let record = |index: &mut Index, digest| {
+            index.inbox.extend(superseded.iter().map(|(other, digest)| (file_name(other), *digest)));
+            index.inbox.insert(file_name(path), digest);
+        };
+        if installed.is_some() && !became_trusted {
+            store.change(|index| {
+                record(index, header.digest);
+                Ok(())
+            })?;
+            return Ok(None);
+        }
+        self.import_with(path, trust, &record).map(Some)
     }
-    let record = |index: &mut Index, digest| {
-        index.inbox.extend(superseded.iter().map(|(other, digest)| (file_name(other), *digest)));
-        index.inbox.insert(file_name(path), digest);
-    };
-    if installed.is_some() && !became_trusted {
-        store.change(|index| {
-            record(index, header.digest);
-            Ok(())
-        })?;
-        return Ok(None);
-    }
-    import_with(path, data_dir, trust, node, &record).map(Some)
 }
 
 /// Removes the records of all files other than `present`, so that a file is imported again if it returns.

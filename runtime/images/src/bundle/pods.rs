@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use husk_api::internal::bundle::Head;
 use husk_api::manifest::{Audience, Manifest, Reader};
 use husk_api::static_pod::{self, Source};
 use husk_api::{Gates, Problem};
@@ -14,7 +15,8 @@ use husk_engine::internal::can_compile;
 use serde_json::Value;
 
 use super::read::Image;
-use crate::{Digest, ImageTable, Reference};
+use crate::binding::{Binding, describe_content, full_name};
+use crate::{Digest, ImageTable};
 
 /// Maximum number of problems reported, since a file may consist entirely of errors.
 const MAX_PROBLEMS: usize = 50;
@@ -137,24 +139,26 @@ pub(super) fn read(name: &str, text: &str, node: &ForNode) -> Result<Manifest, V
 }
 
 impl Pods {
-    /// Returns one comment line per pod that changes when the content of its images changes. Precompiled code is
-    /// ignored.
-    pub(super) fn images_lines(&self, images: &[Image]) -> String {
-        let mut lines = String::new();
-        for pod in &self.names {
-            let mut content = String::new();
-            for image_use in self.images.iter().filter(|wanted| wanted.pod == *pod) {
-                let name = image_use.image.parse::<Reference>().map(|name| name.tagged()).unwrap_or_default();
-                let Some(image) = images.iter().find(|image| image.name.tagged() == name) else { continue };
-                for blob in image.manifest.blobs() {
-                    content.push_str(&format!("{} {}\n", blob.digest, blob.title().unwrap_or_default()));
-                }
-            }
-            lines.push_str(&static_pod::images_line(pod, &Digest::of(content.as_bytes()).to_string()));
-            lines.push('\n');
-        }
-        lines
+    /// Returns the binding of each pod and workload to the images of a bundle, in the order of their names.
+    pub(super) fn bindings(&self, bundle: &str, images: &[Image]) -> Vec<Binding> {
+        let by_name = BTreeMap::from_iter(images.iter().map(|image| (image.name.tagged(), image)));
+
+        let bind = |pod: &String| {
+            let uses = self.images.iter().filter(|image_use| image_use.pod == *pod);
+            let used = Vec::from_iter(uses.filter_map(|image_use| by_name.get_key_value(&full_name(&image_use.image))));
+
+            let content = String::from_iter(used.iter().map(|(_, image)| describe_content(&image.manifest)));
+            let images = used.iter().map(|(name, image)| ((*name).clone(), image.descriptor.digest)).collect();
+            Binding { content: Digest::of(content.as_bytes()), bundle: bundle.to_owned(), images }
+        };
+        self.names.iter().map(bind).collect()
     }
+}
+
+/// Returns one comment line per pod, which changes when the content of its images changes.
+pub(super) fn images_lines(pods: &[String], bindings: &[Binding]) -> String {
+    let lines = pods.iter().zip(bindings).map(|(pod, it)| static_pod::images_line(pod, &it.content.to_string()));
+    lines.map(|line| line + "\n").collect()
 }
 
 /// Joins the files into one, preceded by the comments in `head`. Fails unless the result defines the same objects.
@@ -165,9 +169,7 @@ pub(crate) fn join(
     files: &[PodFile],
     node: &ForNode,
 ) -> Result<String, Vec<Problem>> {
-    let mut joined = format!(
-        "# Pods of the bundle {bundle} ({digest}), written by `husk bundle import`: the next import overwrites any edits.\n{head}"
-    );
+    let mut joined = Head::title(bundle, &digest.to_string()) + head;
     let mut separate = Vec::new();
     for file in files {
         let defined = objects(&file.name, &file.text)?;

@@ -45,7 +45,7 @@ impl Images {
         }
         let mut source_errors = Vec::new();
         for source in &settings.config.sources {
-            match source.pull(reference, &self.0.store) {
+            match source.pull(reference, &self.inner.store) {
                 Ok(SourceResult::Pulled(digest)) => {
                     return Ok(SourceLookup {
                         fetched: Some(self.open_pulled(reference, digest, request.policy)?),
@@ -79,22 +79,22 @@ impl Images {
         }
         let host = reference.registry();
         let (inner, named, settings, keys) =
-            (self.0.clone(), reference.clone(), registries.clone(), context.keys.clone());
+            (self.inner.clone(), reference.clone(), registries.clone(), context.keys.clone());
         let pull = blocking(move || Pull::with_access(&inner.store, &named, &settings, &keys, &inner.access)).await?;
-        let pull = pull.with_trusted_keys(&self.0.store.trusted_keys().unwrap_or_default());
+        let pull = pull.with_trusted_keys(&self.inner.store.trusted_keys().unwrap_or_default());
         let mut pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
-        pull.skips_linux = self.1 == super::LinuxImages::Skipped;
-        pull.refused = self.0.refusals.get(reference);
+        pull.skips_linux = self.linux == super::LinuxImages::Skipped;
+        pull.refused = self.inner.refusals.get(reference);
         let account = (host.to_owned(), pull.users());
-        self.0.rate_limits.check(&account)?;
+        self.inner.rate_limits.check(&account)?;
         let pulled = match &registries.puller {
             Some(puller) => puller.pull(&pull, &mut |_| {}).await,
             None => pull.run_in_process().await,
         };
-        let pulled = pulled.inspect_err(|failure| self.0.rate_limits.record(account, failure));
-        let pulled = pulled.inspect_err(|failure| self.0.refusals.record(reference, failure));
+        let pulled = pulled.inspect_err(|failure| self.inner.rate_limits.record(account, failure));
+        let pulled = pulled.inspect_err(|failure| self.inner.refusals.record(reference, failure));
         let pulled = pulled.map_err(|failure| failure.reported);
-        self.0.backoff.record(host, pulled.as_ref().err());
+        self.inner.backoff.record(host, pulled.as_ref().err());
         let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "pull failed: {error}"))?;
         pulled.notes.iter().for_each(|note| tracing::warn!(image = %reference, "{note}"));
         let (images, named, policy) = (self.clone(), reference.clone(), lookup.policy);

@@ -45,7 +45,7 @@ impl Images {
         let settings = self.settings();
         let reference = name.parse::<Reference>().ok().filter(|_| settings.table.user_mapping(name).is_none());
         let Some(reference) = reference else { return Ok(None) };
-        let Some((digest, signers)) = self.0.store.signers(&reference)? else { return Ok(None) };
+        let Some((digest, signers)) = self.inner.store.signers(&reference)? else { return Ok(None) };
 
         let remaining = Trust::from_pem(&removal.remaining);
         let is_affected = signers.iter().any(|key| removal.removed.contains(key));
@@ -54,14 +54,14 @@ impl Images {
         }
 
         let is_reachable = |registries: &&Registries| {
-            crate::CAN_PULL && (!self.0.signed_only || registries.is_configured(reference.registry()))
+            crate::CAN_PULL && (!self.inner.signed_only || registries.is_configured(reference.registry()))
         };
         let Some(registries) = settings.registries(&reference, false).filter(is_reachable) else {
             let message = "it has no registry, so its bundle must be imported again while both keys are trusted";
             return Err(PullFailure::new(PullErrorKind::Node, message));
         };
 
-        let mut pull = Pull::with_access(&self.0.store, &reference, registries, logins, &self.0.access)?;
+        let mut pull = Pull::with_access(&self.inner.store, &reference, registries, logins, &self.inner.access)?;
         pull.signatures_of = Some((digest, removal.remaining));
         Ok(Some(pull))
     }

@@ -14,13 +14,13 @@ impl Images {
     #[doc(hidden)]
     #[must_use]
     pub fn with_host_paths(self, host_paths: HostPaths) -> Self {
-        Self(self.0, self.1, Arc::new(host_paths))
+        Self { host_paths: Arc::new(host_paths), ..self }
     }
 
     /// Returns the paths that pods may name.
     #[doc(hidden)]
     pub fn host_paths(&self) -> &HostPaths {
-        &self.2
+        &self.host_paths
     }
 
     /// Returns whether the node's configuration maps a name to a file.
@@ -48,7 +48,7 @@ impl Images {
         let path = request.path();
         let decision = self.decide(request);
         if let Some(pin) = pin
-            && !decision.as_ref().is_ok_and(|beneath| pin.yields_to_file(&path, beneath.as_ref(), &self.0.store))
+            && !decision.as_ref().is_ok_and(|beneath| pin.yields_to_file(&path, beneath.as_ref(), &self.inner.store))
             && let Some(found) = self.find_upload(Path::new(name), pin.digest)?
         {
             return Ok(found);
@@ -56,7 +56,7 @@ impl Images {
 
         if decision?.is_none() && !path.exists() {
             // The data directory is the base of a pod that has no manifest on this node.
-            if Path::new(name).is_relative() && *request.base == *self.0.data_dir {
+            if Path::new(name).is_relative() && *request.base == *self.inner.data_dir {
                 return Err(absent(
                     "the path does not exist on the node; use `husk apply`, which resolves it against the manifest",
                 ));
@@ -74,14 +74,14 @@ impl Images {
 
         // The engine opens an image's paths again for each instance. By then a pod may have replaced them with symlinks.
         let (source, _held) = beneath.open().map_err(|error| failed(error.to_string()))?;
-        let digest = self.0.store.import_copy(&path, &source).map_err(|error| failed(error.to_string()))?;
+        let digest = self.inner.store.import_copy(&path, &source).map_err(|error| failed(error.to_string()))?;
 
         let copy = self.find_upload(&path, digest)?.ok_or_else(|| failed("its copy was just collected".into()))?;
         Ok(ResolvedImage { id: copy.image.id().to_owned(), ..copy })
     }
 
     fn find_upload(&self, path: &Path, digest: Digest) -> Result<Option<ResolvedImage>, ImageUnavailable> {
-        let held = self.0.store.open_upload(path, digest).map_err(|error| damaged(&error))?;
+        let held = self.inner.store.open_upload(path, digest).map_err(|error| damaged(&error))?;
         Ok(held.map(|held| ResolvedImage {
             id: digest.to_string(),
             image: held.image,

@@ -20,7 +20,7 @@ const PAUSE_INTERVAL: Duration = Duration::from_millis(100);
 impl Images {
     /// Protects the stored images of a pod from removal, because the pod may be about to start.
     pub fn reserve(&self, pod: &PodUid, names: Vec<String>) {
-        if !self.0.store.folder().exists() {
+        if !self.inner.store.folder().exists() {
             return;
         }
         self.reserved().entry(pod.clone()).or_default();
@@ -35,7 +35,7 @@ impl Images {
     /// Like [`reserve`](Self::reserve), but blocks until the images are protected.
     #[doc(hidden)]
     pub fn reserve_now(&self, pod: &PodUid, names: &[String]) -> Result<(), StoreError> {
-        if !self.0.store.folder().exists() {
+        if !self.inner.store.folder().exists() {
             return Ok(());
         }
         self.reserved().entry(pod.clone()).or_default();
@@ -43,7 +43,7 @@ impl Images {
     }
 
     fn add_leases(&self, pod: &PodUid, names: &[String]) -> Result<(), StoreError> {
-        let leases = self.0.store.reserve(names)?;
+        let leases = self.inner.store.reserve(names)?;
 
         // The pod may have been released meanwhile. Keep its earlier leases, because those images may still be running.
         if let Some(reserved) = self.reserved().get_mut(pod) {
@@ -59,11 +59,11 @@ impl Images {
     /// Pauses garbage collection until all clones of the result are dropped, for a caller that has yet to read its pods.
     #[doc(hidden)]
     pub fn pause_collection(&self) -> Arc<()> {
-        self.0.pause.clone()
+        self.inner.pause.clone()
     }
 
     fn is_paused(&self) -> bool {
-        Arc::strong_count(&self.0.pause) > 1
+        Arc::strong_count(&self.inner.pause) > 1
     }
 
     /// Releases the leases of a pod that has been removed.
@@ -72,7 +72,7 @@ impl Images {
     }
 
     fn reserved(&self) -> sync::MutexGuard<'_, BTreeMap<PodUid, Vec<Arc<Lease>>>> {
-        self.0.reserved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.reserved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs image garbage collection.
@@ -82,7 +82,7 @@ impl Images {
         }
 
         let images = self.clone();
-        let collect = move || images.0.store.collect(&images.settings().config, &wanted);
+        let collect = move || images.inner.store.collect(&images.settings().config, &wanted);
         match run_blocking(collect).await {
             Ok(collected) => collected,
             Err(panic) => std::panic::resume_unwind(panic.into_panic()),
@@ -97,7 +97,7 @@ impl Images {
             std::thread::sleep(PAUSE_INTERVAL);
         }
 
-        match self.0.store.collect_all(&self.settings().config, wanted) {
+        match self.inner.store.collect_all(&self.settings().config, wanted) {
             Ok(collected) => collected.freed,
             Err(error) => {
                 tracing::warn!("image garbage collection failed: {error}");

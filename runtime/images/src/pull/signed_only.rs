@@ -10,7 +10,7 @@ use super::{ImageUnavailable, ResolvedImage, damaged, open, present};
 use crate::names::{ImageTable, Resolution};
 use crate::reference::Reference;
 use crate::registry::Registries;
-use crate::store::ImageStore;
+use crate::store::{ImageStore, LeasedImage};
 
 /// Returns the named image if it is from one of the permitted sources.
 pub(super) fn find(
@@ -32,10 +32,7 @@ pub(super) fn find(
     };
     match store.open_leased(&reference) {
         Ok(Some(held)) if held.is_signed => Ok(present(&reference, held)),
-        Ok(Some(held)) => Err(match held.removed_key {
-            Some(key) => refused(name, &format!("is signed by key {key}, which is no longer trusted")),
-            None => refused(name, "is not signed"),
-        }),
+        Ok(Some(held)) => Err(unsigned(name, &held)),
         Ok(None) => table.guest_of_node(name).map_err(|_| if_absent(name)).and_then(open),
         Err(error) => Err(damaged(&error)),
     }
@@ -48,6 +45,14 @@ pub(super) fn pullable(name: &str, base: &Path, table: &ImageTable, registries: 
             registries.is_configured(reference.registry()).then_some(reference)
         }
         _ => None,
+    }
+}
+
+/// Returns the error for a stored image that lacks a trusted signature.
+pub(super) fn unsigned(name: &str, held: &LeasedImage) -> ImageUnavailable {
+    match held.removed_key {
+        Some(key) => refused(name, &format!("is signed by key {key}, which is no longer trusted")),
+        None => refused(name, "is not signed"),
     }
 }
 

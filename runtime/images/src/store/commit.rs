@@ -76,14 +76,14 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Updates the bundle and inbox records of the index, and any dependent files outside the store, under the
+    /// Updates the records of bundles in the index, and any dependent files outside the store, under the
     /// exclusive lock.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Index) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
-        let (bundles, inbox) = (index.bundles.clone(), index.inbox.clone());
+        let before = index.clone();
         let changed = change(&mut index)?;
-        if (&index.bundles, &index.inbox) != (&bundles, &inbox) {
+        if index != before {
             index.save(self.folder())?;
         }
         Ok(changed)

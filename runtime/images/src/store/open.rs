@@ -157,7 +157,7 @@ impl ImageStore {
         }
     }
 
-    pub(super) fn manifest(&self, digest: Digest) -> Result<(Vec<u8>, Manifest), StoreError> {
+    pub(crate) fn manifest(&self, digest: Digest) -> Result<(Vec<u8>, Manifest), StoreError> {
         let text = self.document(digest)?;
         let manifest = Manifest::parse(&text).map_err(|detail| StoreError::damaged(digest, detail))?;
         Ok((text, manifest))

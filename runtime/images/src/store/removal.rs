@@ -58,6 +58,8 @@ impl ImageStore {
             .collect();
         removed.iter().for_each(|digest| index.forget(*digest));
         if !removed.is_empty() {
+            // No object refers to these, or their images would have been retained.
+            index.bindings.retain(|binding| binding.images.iter().all(|(_, image)| !removed.contains(image)));
             index.save(self.folder())?;
         }
         self.sweep(&index);

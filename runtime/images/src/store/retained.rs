@@ -1,5 +1,5 @@
 //! The uploads that API objects refer to. No source could supply them again, so they are never removed. Neither
-//! are the images of the last good version of a workload.
+//! are the images that a bundle's pods and revisions were shipped with, or those of the last good version of a workload.
 //!
 //! The agent derives the list from its objects, also at each start. It is a file so that it binds `husk image gc` and
 //! imports too, even while no agent runs.
@@ -19,7 +19,7 @@ use crate::index::Index;
 const MAX_SIZE: u64 = 64 << 20;
 
 impl ImageStore {
-    /// Replaces the list with these digests of uploads and manifests, one per line. Calls must not overlap.
+    /// Replaces the list with these digests of uploads, shipments and manifests, one per line. Calls must not overlap.
     #[doc(hidden)]
     pub fn retain_uploads(&self, digests: &str) -> Result<(), StoreError> {
         if !self.folder().exists() || self.retained_uploads().is_ok_and(|current| current == digests) {
@@ -42,7 +42,9 @@ impl ImageStore {
 
         let named = index.references.iter().filter(|(name, _)| is_retained(name)).map(|(_, image)| image);
         let kept = index.images.keys().filter(|image| uploads.contains(&image.to_string()));
-        Ok(named.chain(kept).copied().collect())
+        let bindings = index.bindings.iter().filter(|it| is_damaged || uploads.contains(&it.content.to_string()));
+        let shipped = bindings.flat_map(|binding| &binding.images).map(|(_, image)| image);
+        Ok(named.chain(kept).chain(shipped).copied().collect())
     }
 
     fn retained_uploads(&self) -> Result<String, StoreError> {

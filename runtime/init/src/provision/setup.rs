@@ -331,7 +331,7 @@ fn finish_erasing() -> io::Result<()> {
 }
 
 fn import_bundle(name: &str, config: &Path) -> Command {
-    let mut command = child::husk_with_config(&["bundle", "import"], config);
+    let mut command = child::husk_with_config(&["bundle", "import", "--unattended"], config);
     command.arg(path(name));
     command
 }

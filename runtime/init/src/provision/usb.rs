@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use husk_images::internal::{MANAGED_KEYS, digest};
 use husk_util::internal::{is_disk_fault, spare};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::journal::log;
-use crate::paths::DATA;
+use crate::paths::{DATA, agent_data_dir};
 use crate::provision::{document, join};
 use crate::settings::UsbJoin;
 use crate::storage::card::{self, Card};
@@ -43,6 +44,7 @@ pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin, restart_agent: impl Fn()
         modules::load(modules::USB_ORDER);
         let own = Card::find();
         let (mut known, started) = (Vec::new(), Instant::now());
+        let mut known_keys = String::new();
         loop {
             let _step = Step::with_timeout("USB", IMPORT_TIMEOUT);
             // Another drive may have received the same name since the last poll, but its device file has a new inode.
@@ -50,21 +52,56 @@ pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin, restart_agent: impl Fn()
             let is_drive =
                 |disk: &PathBuf| disks::is_on_usb(disk) && own.as_ref().is_none_or(|card| !card.contains(disk));
             let present: Vec<_> = disks::all().into_iter().filter(is_drive).filter_map(with_inode).collect();
-            present
-                .iter()
-                .filter(|disk| !known.contains(*disk))
-                .for_each(|(_, disk)| import_from(disk, &config, &join, started.elapsed() < BOOT_WINDOW));
+            let keys = (!present.is_empty()).then(keys_stamp).unwrap_or_default();
+            for drive in &present {
+                let occasion = match known.contains(drive) {
+                    true if keys == known_keys => continue,
+                    true => Occasion::KeysChanged,
+                    false if started.elapsed() < BOOT_WINDOW => Occasion::Boot,
+                    false => Occasion::PluggedIn,
+                };
+                import_from(&drive.1, &config, &join, occasion, &keys);
+            }
+            known_keys = keys;
             known = present;
             thread::sleep(POLL_INTERVAL);
         }
     });
 }
 
+/// The reason why a drive is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    PluggedIn,
+    /// It may have been left plugged in, so only new files count.
+    Boot,
+    /// Only the bundles that were rejected count.
+    KeysChanged,
+}
+
+/// Returns a word that changes when a key is added to the board's own or by a settings document.
+fn keys_stamp() -> String {
+    let dirs = [Path::new(DATA), Path::new("/etc/husk")].map(|dir| fs::read_dir(dir.join("trust.d")));
+    let own = dirs.into_iter().flatten().flatten().flatten().map(|entry| entry.path());
+    let own = own.filter(|path| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("pem")));
+
+    let files = own.chain([agent_data_dir().join(MANAGED_KEYS)]);
+    let mut keys = Vec::from_iter(files.filter_map(|path| fs::read(path).ok()));
+    keys.sort();
+    digest(&keys.concat()).hex()
+}
+
 fn is_join_file(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.eq_ignore_ascii_case(join::FILE))
 }
 
-fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot: bool) {
+/// Imports a bundle, and returns whether that has succeeded. A rejection goes only to standard error.
+fn import_bundle(bundle: &Path, config: &Path) -> bool {
+    let arguments = ["bundle", "import", "--signed-only", "--unattended"];
+    child::run_for_output(child::husk_with_config(&arguments, config).arg(bundle))
+}
+
+fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), occasion: Occasion, keys: &str) {
     // The drive from which the board was installed has the agent's directory under the same name.
     if card::is_data_partition(disk) {
         return;
@@ -89,7 +126,7 @@ fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot
         let (stamp, seen_path) = (format!("{bundle:?} {size} {modified}"), Path::new(DATA).join(SEEN_FILE));
         let stored = match fs::read_to_string(&seen_path) {
             // The unreadable list may contain the file.
-            Err(error) if present_at_boot && is_disk_fault(&error) => stamp.clone(),
+            Err(error) if occasion != Occasion::PluggedIn && is_disk_fault(&error) => stamp.clone(),
             stored => stored.unwrap_or_default(),
         };
         // Earlier versions recorded only the name. That entry is taken to be for the present file.
@@ -97,16 +134,27 @@ fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot
         if seen != stored {
             let _ = fs::write(&seen_path, &seen);
         }
-        // A drive left plugged in would otherwise undo every later update at the next reboot.
-        if present_at_boot && seen.lines().any(|line| line == stamp) {
-            log(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
-            continue;
+        // A drive left plugged in would otherwise undo every later update at the next reboot. A rejected bundle is
+        // recorded with the keys of that time, so that it gets another attempt when they change.
+        let rejected = format!("{stamp} {keys}");
+        let is_seen = seen.lines().any(|line| line == stamp || line == rejected);
+        let was_rejected = seen.lines().any(|line| line.strip_prefix(&stamp).is_some_and(|keys| keys.starts_with(' ')));
+        match occasion {
+            Occasion::Boot if is_seen => {
+                log(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
+                continue;
+            }
+            Occasion::KeysChanged if is_seen || !was_rejected => continue,
+            _ => {}
         }
+
+        let mut stamp = stamp;
         match is_join_file(bundle) {
             true => join(bundle),
             false if update::is_update_file(bundle) => update::install_from_drive(bundle),
             false if document::is_settings_file(bundle) => documents.push(bundle.as_path()),
-            false => child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle)),
+            false if import_bundle(bundle, config) => {}
+            false => stamp = rejected,
         }
         let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();
         let _ = spare::update(&seen_path, || fs::write(&seen_path, lines.join("\n")));
@@ -118,5 +166,7 @@ fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot
     }
     let _ = unmount(MOUNT_POINT, UnmountFlags::DETACH);
     log(format_args!("{}: {} found in directory {BUNDLE_DIR}; safe to unplug", disk.display(), bundles.len()));
-    update::reboot_if_switching();
+    if occasion != Occasion::KeysChanged {
+        update::reboot_if_switching();
+    }
 }

@@ -1,5 +1,6 @@
 //! Runs this binary as a child process for any work that may fail, because PID 1 must never exit.
 
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -27,6 +28,16 @@ pub(crate) fn husk_with_config(args: &[&str], config: &Path) -> Command {
 /// one first.
 pub(crate) fn run(command: &mut Command) {
     let _ = start(command).map(|mut child| child.wait());
+}
+
+/// Like [`run`], and returns whether the command has written to its standard output, which still reaches the console.
+pub(crate) fn run_for_output(command: &mut Command) -> bool {
+    let Some(mut child) = start(command.stdout(Stdio::piped())) else { return false };
+    let lines = child.stdout.take().into_iter().flat_map(|output| BufReader::new(output).lines().map_while(Result::ok));
+    let count = lines.inspect(|line| drop(writeln!(io::stdout(), "{line}"))).count();
+
+    let _ = child.wait();
+    count > 0
 }
 
 /// Spawns a command. Logs the error if that fails.

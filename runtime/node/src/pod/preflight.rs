@@ -50,6 +50,7 @@ pub(crate) async fn check(
     };
     found.append(&mut annotation_errors(pod));
 
+    let images = deps.images.for_pod(&pod.metadata, Some(spec));
     let ephemeral: Vec<_> = ephemeral_containers(Some(spec)).collect();
     let lists = [
         ("initContainers", spec.init_containers.as_deref()),
@@ -73,7 +74,7 @@ pub(crate) async fn check(
                 found.push(PreflightError { field: format!("{field}.resources.limits[{device}]"), message });
             }
             let name = container.image.as_deref().unwrap_or_default();
-            if let Err(message) = check_image(name, base, &deps.images, &pull_context, engine).await {
+            if let Err(message) = check_image(name, base, &images, &pull_context, engine).await {
                 found.push(PreflightError { field: format!("{field}.image"), message });
             }
         }

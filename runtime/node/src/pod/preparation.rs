@@ -52,13 +52,14 @@ pub(crate) async fn prepare(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &En
     let containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
     let containers = Vec::from_iter(containers);
 
+    let source = deps.images.for_pod(&pod.metadata, pod.spec.as_ref());
     let mut images = Vec::new();
     for container in containers {
         let name = container.image.as_deref().unwrap_or_default();
         let policy = core_spec.container(&container.name).map(|(_, it)| it.image_pull_policy).unwrap_or_default();
 
         let pin = super::module_pin(&pod.metadata, name);
-        let found = deps.images.ensure_pinned(name, pin, base, policy, &context, &mut None).await;
+        let found = source.ensure_pinned(name, pin, base, policy, &context, &mut None).await;
         let found = found.map_err(|error| format!("cannot pull image {name:?}: {error}"))?;
         engine.prepare(&found.image).await.map_err(|error| format!("cannot compile image {name:?}: {error}"))?;
         let code = toolbox.prepare(engine, &found.image, &exec_programs(container)).await;

@@ -35,6 +35,7 @@ impl MountedImages {
         images: &Images,
         pull_context: &PullContext,
     ) -> Self {
+        let images = images.for_pod(metadata, Some(spec));
         let mut found = BTreeMap::new();
         for volume in volumes(Some(spec)) {
             let Some(source) = &volume.image else { continue };

@@ -4,30 +4,27 @@
 //! once, however often the agent restarts, and never replaces a later bundle that arrived by another route. An error is
 //! reported once per version of a file.
 
-use std::fs::{self, Metadata};
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_images::bundle::{BundleError, BundleHeader, ForNode, TakenBundle, Trust, ledger};
+use husk_images::bundle::{BundleError, BundleHeader, ForNode, Trust, installed, ledger};
+use husk_images::internal::{Installer, Report, managed_keys_or};
 use husk_images::{Digest, is_layout};
-use husk_util::internal::{SmallMap, idle, is_disk_fault, next_tick, run_blocking};
+use husk_util::internal::{SmallMap, idle, next_tick, run_blocking};
 use tokio::sync::Notify;
 
+use super::listing::{Fingerprint, age, is_archive, list, stamp};
 use super::retry::Retry;
+use crate::releases::owners::Owners;
 use crate::sources::dir_watcher::DirWatcher;
-
-/// Maximum number of inbox entries that are scanned.
-const MAX_ENTRIES: usize = 1000;
-/// Maximum number of files and maximum depth that are checked for changes in a bundle directory.
-const MAX_FILES_PER_BUNDLE: usize = 10_000;
-const MAX_DEPTH: usize = 4;
 
 /// Maximum number of ignored entries that one scan reports.
 const MAX_IGNORED: usize = 20;
+
+/// Interval between scans while a bundle waits for its key. The directory of keys is not watched.
+const KEY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Configuration of the bundle inbox.
 #[derive(Clone, Debug)]
@@ -56,7 +53,7 @@ impl BundlesConfig {
 #[derive(Debug)]
 pub(crate) enum InboxEvent {
     /// The bundle was imported.
-    Imported(PathBuf, Box<TakenBundle>),
+    Imported(PathBuf, Box<Report>),
     /// The bundle was rejected and nothing was changed.
     Rejected(BundleError),
     /// An entry is not a bundle. The message has its path, the reason and the remedy.
@@ -95,6 +92,10 @@ pub(crate) struct Inbox {
     pub(super) is_importing: Arc<AtomicBool>,
     /// State of each entry, by path.
     seen: SmallMap<PathBuf, EntryState>,
+    /// The node's other objects, with which an import is compared.
+    pub(super) owners: Option<Owners>,
+    /// The fingerprint of each path of trusted keys at the last scan.
+    keys: Vec<Option<Fingerprint>>,
     /// Key errors that have already been reported.
     reported_key_errors: Vec<String>,
 }
@@ -109,17 +110,20 @@ struct EntryState {
     refused: Option<(String, Digest)>,
     /// The condition for another attempt, if a resource was short.
     retry: Option<Retry>,
+    awaits_key: Option<AwaitedKey>,
 }
 
-/// Fingerprint that distinguishes versions of a file or directory without reading its contents.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Fingerprint {
-    files: usize,
-    bytes: u64,
-    /// The latest modification time, as seconds and nanoseconds since the Unix epoch.
-    newest: (i64, i64),
-    /// Device and inode numbers.
-    inode: (u64, u64),
+impl EntryState {
+    fn new(stamp: Fingerprint, since: Instant) -> Self {
+        Self { stamp, since, is_done: false, refused: None, retry: None, awaits_key: None }
+    }
+}
+
+/// The state of a bundle that was rejected for lack of a trusted signature.
+struct AwaitedKey {
+    path: PathBuf,
+    /// The digest of the bundle of that name that was installed at the time.
+    installed: Option<Digest>,
 }
 
 impl Inbox {
@@ -138,6 +142,8 @@ impl Inbox {
             is_prepared: true,
             is_importing: Arc::default(),
             seen,
+            owners: None,
+            keys: Vec::new(),
             reported_key_errors,
         }
     }
@@ -166,6 +172,9 @@ impl Inbox {
                 report(events).await;
             }
             let (timer, wake) = match has_settled {
+                true if self.seen.values().any(|seen| seen.awaits_key.is_some()) => {
+                    (next_tick(self.config.check.min(KEY_INTERVAL)), self.rescan.clone())
+                }
                 true => (next_tick(self.config.check), self.rescan.clone()),
                 // Ignore notifications, which arrive continuously while a file is being written.
                 false => (tokio::time::sleep(self.config.settle), Arc::new(Notify::new())),
@@ -190,6 +199,7 @@ impl Inbox {
         if self.retry_all.swap(false, Ordering::Relaxed) {
             self.seen.values_mut().for_each(|seen| (seen.is_done, seen.refused) = (false, None));
         }
+        let mut events = if found.is_empty() { Vec::new() } else { self.follow_keys() };
         let before = self.seen.len();
         self.seen.retain(|path, _| unreadable.contains(path) || found.iter().any(|(known, _)| known == path));
         if self.seen.len() < before || !self.has_scanned {
@@ -200,15 +210,9 @@ impl Inbox {
         found.sort_by(|(a, first), (b, second)| (first.newest, a).cmp(&(second.newest, b)));
         let (mut ready, mut has_settled) = (Vec::new(), true);
         for (path, stamp) in found {
-            let seen = self.seen.get_or_insert_with(path.clone(), || EntryState {
-                stamp: stamp.clone(),
-                since: now,
-                is_done: false,
-                refused: None,
-                retry: None,
-            });
+            let seen = self.seen.get_or_insert_with(path.clone(), || EntryState::new(stamp.clone(), now));
             if seen.stamp != stamp {
-                *seen = EntryState { stamp, since: now, is_done: false, refused: None, retry: None };
+                *seen = EntryState::new(stamp, now);
             }
             if seen.retry.take_if(|retry| retry.is_due(&self.data_dir)).is_some() {
                 (seen.is_done, seen.refused) = (false, None);
@@ -221,14 +225,15 @@ impl Inbox {
                 ready.push(path);
             }
         }
-        let events = if ready.is_empty() { Vec::new() } else { self.import_all(ready) };
+        if !ready.is_empty() {
+            events.append(&mut self.import_all(ready));
+        }
         (events, has_settled)
     }
 
     fn import_all(&mut self, paths: Vec<PathBuf>) -> Vec<InboxEvent> {
         self.is_importing.store(true, Ordering::Release);
-        let (trust, problems) =
-            Trust::read(&husk_images::internal::managed_keys_or(self.config.keys.clone(), &self.data_dir));
+        let (trust, problems) = Trust::read(&managed_keys_or(self.config.keys.clone(), &self.data_dir));
         let may_lack_key = problems.iter().any(husk_images::internal::is_read_failure);
         let trust = trust.signed_only(self.config.signed_only);
         let reported =
@@ -265,7 +270,7 @@ impl Inbox {
 
     /// Imports a bundle, unless it was already imported from this file or is already installed. A bundle that has
     /// become trusted since is imported again.
-    fn import(&mut self, path: &Path, trust: &Trust) -> Result<Option<TakenBundle>, BundleError> {
+    fn import(&mut self, path: &Path, trust: &Trust) -> Result<Option<Report>, BundleError> {
         let header = BundleHeader::open(path)?;
         // Versions that were rejected earlier must not replace this one when they become acceptable.
         let superseded: Vec<(&Path, Digest)> = (self.seen.iter())
@@ -274,11 +279,40 @@ impl Inbox {
                 Some((other.as_path(), *digest))
             })
             .collect();
-        let imported = ledger::import_once(path, &header, &self.data_dir, trust, &self.node, &superseded);
+        let import = |installer: Installer<'_>| installer.import_once(path, &header, trust, &superseded);
+        let imported = match &self.owners {
+            Some(owners) => owners.with_installer(&self.data_dir, &self.node, import),
+            None => import(Installer::new(&self.data_dir, &self.node)),
+        };
+
+        let lacks_key = matches!(imported, Err(BundleError::UnknownKey { .. } | BundleError::NoCode { .. }));
+        let installed = lacks_key.then(|| installed_digest(&self.data_dir, &header.name));
         if let Some(seen) = self.seen.get_mut(path) {
+            seen.awaits_key = installed.map(|installed| AwaitedKey { path: path.to_owned(), installed });
             seen.refused = imported.is_err().then_some((header.name, header.digest));
         }
-        imported
+        Ok(imported?.map(|(taken, effect)| Report::new(&taken, effect)))
+    }
+
+    /// Makes the bundles that lack a trusted signature due for another attempt if the trusted keys have changed.
+    fn follow_keys(&mut self) -> Vec<InboxEvent> {
+        let paths = managed_keys_or(self.config.keys.clone(), &self.data_dir);
+        let keys = Vec::from_iter(paths.iter().map(|path| stamp(path).ok()));
+        if std::mem::replace(&mut self.keys, keys) == self.keys {
+            return Vec::new();
+        }
+
+        let mut events = Vec::new();
+        for seen in self.seen.values_mut() {
+            let (Some(awaited), Some((name, _))) = (seen.awaits_key.take(), &seen.refused) else { continue };
+            if installed_digest(&self.data_dir, name) == awaited.installed {
+                (seen.is_done, seen.refused) = (false, None);
+            } else {
+                let reason = "a later bundle of its name has arrived since it was rejected: import or remove it";
+                events.push(InboxEvent::Ignored(format!("{}: {reason}", awaited.path.display())));
+            }
+        }
+        events
     }
 
     /// Forgets the entries that have left the inbox, so that a file that is added again is imported again.
@@ -290,69 +324,14 @@ impl Inbox {
     }
 }
 
-/// Lists the entries that are imported or reported, or the directory itself if it is a layout.
-///
-/// An entry that cannot be examined is added to `unreadable`. If it were forgotten, it could later replace a newer bundle.
-fn list(dir: &Path, unreadable: &mut Vec<PathBuf>) -> io::Result<Vec<(PathBuf, Fingerprint)>> {
-    let may_be_layout =
-        |dir: &Path| is_layout(dir) || fs::metadata(dir.join("oci-layout")).is_err_and(|it| is_disk_fault(&it));
-    if may_be_layout(dir) {
-        return Ok(vec![(dir.to_path_buf(), stamp(dir)?)]);
-    }
-    let entries = fs::read_dir(dir)?.take(MAX_ENTRIES).collect::<io::Result<Vec<_>>>()?;
-    let is_candidate = |path: &PathBuf| {
-        let is_hidden = path.file_name().is_none_or(|name| name.to_string_lossy().starts_with('.'));
-        !is_hidden && (!path.is_dir() || may_be_layout(path) || is_archive(path) || has_archives(path))
-    };
-
-    let mut found = Vec::new();
-    for path in entries.iter().map(fs::DirEntry::path).filter(is_candidate) {
-        match stamp(&path) {
-            Ok(stamp) => found.push((path, stamp)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(_) => unreadable.push(path),
-        }
-    }
-    Ok(found)
-}
-
-fn is_archive(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("tar"))
-}
-
-fn has_archives(dir: &Path) -> bool {
-    fs::read_dir(dir).into_iter().flatten().take(MAX_ENTRIES).flatten().any(|entry| is_archive(&entry.path()))
-}
-
-fn stamp(path: &Path) -> io::Result<Fingerprint> {
-    let metadata = fs::metadata(path)?;
-    let inode = (metadata.dev(), metadata.ino());
-    let mut stamp = Fingerprint { files: 0, bytes: 0, newest: (0, 0), inode };
-    add_to_fingerprint(path, &metadata, MAX_DEPTH, &mut stamp)?;
-    Ok(stamp)
-}
-
-fn add_to_fingerprint(path: &Path, metadata: &Metadata, depth: usize, stamp: &mut Fingerprint) -> io::Result<()> {
-    stamp.files += 1;
-    stamp.bytes = stamp.bytes.wrapping_add(metadata.len());
-    stamp.newest = stamp.newest.max((metadata.mtime(), metadata.mtime_nsec()));
-    if metadata.is_dir() && depth > 0 {
-        for entry in fs::read_dir(path)?.take(MAX_FILES_PER_BUNDLE.saturating_sub(stamp.files)) {
-            let path = entry?.path();
-            add_to_fingerprint(&path, &fs::symlink_metadata(&path)?, depth - 1, stamp)?;
-        }
-    }
-    Ok(())
-}
-
-fn age(stamp: &Fingerprint, wall_time: SystemTime) -> Option<Duration> {
-    let (seconds, nanos) = stamp.newest;
-    let newest = Duration::new(u64::try_from(seconds).ok()?, u32::try_from(nanos).ok()?);
-    wall_time.duration_since(SystemTime::UNIX_EPOCH + newest).ok()
+fn installed_digest(data_dir: &Path, name: &str) -> Option<Digest> {
+    installed(data_dir).ok()?.into_iter().find(|bundle| bundle.name == name).map(|bundle| bundle.digest)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

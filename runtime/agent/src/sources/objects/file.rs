@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use husk_api::internal::bundle::{Claim, name_of_file};
 use husk_api::manifest::{Audience, Classes, Entry, Reader, content_digest};
 use husk_api::static_pod::{self, Source, StaticPod};
 use husk_api::{Gates, Problem};
@@ -33,6 +34,9 @@ pub(crate) fn read(source: &Source<'_>, node_name: &str, gates: &Gates) -> Resul
     classes.remove_warnings(&mut warnings);
     let mut objects = Vec::new();
     for entry in manifest.entries.iter().filter(|entry| entry.kind != "Pod") {
+        let key = static_pod::images_key(entry);
+        let Claim::Rank(rank) = source.head().claim(&key) else { continue };
+
         // An object must have only one key, in whichever version it is written.
         let mut object = to_stored_version(entry.named_json());
         let Some(resource) = ManifestKinds::resource_of(&object) else {
@@ -55,6 +59,8 @@ pub(crate) fn read(source: &Source<'_>, node_name: &str, gates: &Gates) -> Resul
             key: resource.key(&entry.namespace, &entry.name),
             file: source.file.to_owned(),
             digest: content_digest(&json),
+            rank: name_of_file(source.file).map(|_| rank),
+            images: source.head().images_digest(&key).map(str::to_owned),
             json,
             location: entry.written.problem(&path, "", String::new()),
         }));

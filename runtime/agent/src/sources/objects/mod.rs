@@ -7,33 +7,36 @@ pub(crate) mod file;
 mod prune;
 pub(crate) mod reconcile;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::Problem;
+use husk_api::internal::bundle::{self, DIGEST_ANNOTATION, MANIFEST_ANNOTATION};
 use husk_apiserver::internal::Object;
 use husk_apiserver::internal::is_alias;
 use husk_apiserver::{Key, ManifestKinds, Resource};
+use husk_util::internal::FileVersion;
 use tokio::sync::watch;
-
-use crate::pod_object::MANIFEST_ANNOTATION;
 
 /// The field manager of the objects that come from files.
 const MANAGER: &str = "husk-manifests";
-/// The annotation that holds a digest of the version that was last applied.
-const DIGEST_ANNOTATION: &str = "husk.dev/manifest-digest";
 /// Maximum time for which static pods wait for the objects of a scan to be applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An object that a file defines.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FileObject {
-    key: Key,
+    pub(crate) key: Key,
     /// The name of the file, with the prefix of its directory.
-    file: String,
+    pub(crate) file: String,
     /// The object as JSON text, which needs far less memory than a tree.
     json: String,
-    digest: String,
+    pub(crate) digest: String,
+    /// The rank of a bundle's claim on the object.
+    rank: Option<i32>,
+    /// The digest of the images of a bundle's workload.
+    pub(crate) images: Option<String>,
     /// The position of the object, without a message.
     location: Problem,
 }
@@ -51,20 +54,61 @@ pub(crate) struct Snapshot {
     pub(crate) mentioned: Vec<String>,
     /// Whether no file was being written, renamed or removed.
     pub(crate) is_settled: bool,
+    pub(crate) bundles: Vec<BundleFile>,
+    /// The version of the bundles' directory, which changes with every import and removal.
+    pub(crate) bundle_dir: Option<FileVersion>,
+}
+
+/// The manifest file of a bundle.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct BundleFile {
+    pub(crate) bundle: String,
+    /// The digest of the bundle that has written the file.
+    pub(crate) digest: String,
+    /// The first reason why the file is not used.
+    pub(crate) problem: Option<String>,
+    pub(crate) pods: Vec<BundlePod>,
+}
+
+/// A static pod of a bundle.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct BundlePod {
+    /// The pod, as its manifest names it.
+    pub(crate) object: String,
+    /// The key of its mirror pod.
+    pub(crate) key: Key,
+    pub(crate) content: String,
+    /// The file whose different pod runs under that name.
+    pub(crate) rival: Option<String>,
+}
+
+/// The result of applying a snapshot.
+#[derive(Debug, Default)]
+pub(crate) struct Applied {
+    pub(crate) snapshot: Arc<Snapshot>,
+    /// The definitions that are not in effect, by object and file, each with the cause.
+    failures: BTreeMap<(Key, String), String>,
+}
+
+impl Applied {
+    /// Returns the reason why a definition is not in effect.
+    pub(crate) fn failure(&self, object: &FileObject) -> Option<&str> {
+        self.failures.get(&(object.key.clone(), object.file.clone())).map(String::as_str)
+    }
 }
 
 /// The end of a [`channel`] that the scan uses.
 #[derive(Debug)]
 pub(crate) struct Publisher {
     current: watch::Sender<Arc<Snapshot>>,
-    applied: watch::Receiver<Arc<Snapshot>>,
+    applied: watch::Receiver<Arc<Applied>>,
 }
 
 /// The end of a [`channel`] that the reconciler uses.
 #[derive(Debug)]
 pub(crate) struct Subscriber {
     current: watch::Receiver<Arc<Snapshot>>,
-    applied: watch::Sender<Arc<Snapshot>>,
+    applied: watch::Sender<Arc<Applied>>,
 }
 
 /// Creates the channel that carries snapshots from the scan to the reconciler.
@@ -74,6 +118,11 @@ pub(crate) fn channel() -> (Publisher, Subscriber) {
 }
 
 impl Publisher {
+    /// Returns a receiver for the results of the reconciler.
+    pub(crate) fn applied(&self) -> watch::Receiver<Arc<Applied>> {
+        self.applied.clone()
+    }
+
     /// Publishes a snapshot if it differs from the last one. Waits until its objects have been applied, so that a
     /// static pod does not start with the previous version of a ConfigMap.
     pub(crate) async fn publish(&mut self, snapshot: Snapshot) {
@@ -83,15 +132,19 @@ impl Publisher {
         let snapshot = Arc::new(snapshot);
         if self.current.send_replace(snapshot.clone()).objects != snapshot.objects {
             // Static pods must run even if the store does not respond.
-            let applied = self.applied.wait_for(|applied| Arc::ptr_eq(applied, &snapshot));
+            let applied = self.applied.wait_for(|applied| Arc::ptr_eq(&applied.snapshot, &snapshot));
             let _ = tokio::time::timeout(APPLY_TIMEOUT, applied).await;
         }
     }
 }
 
 impl FileObject {
-    fn resource(&self) -> Option<&'static Resource> {
+    pub(crate) fn resource(&self) -> Option<&'static Resource> {
         stored_resources().find(|resource| resource.qualified() == *self.key.resource)
+    }
+
+    fn describe(&self) -> String {
+        self.resource().map(|resource| describe(resource, &self.key)).unwrap_or_default()
     }
 
     fn problem(&self, message: String) -> String {
@@ -100,7 +153,7 @@ impl FileObject {
 }
 
 /// Returns the resources that files may define, each in the version in which it is stored.
-fn stored_resources() -> impl Iterator<Item = &'static Resource> {
+pub(crate) fn stored_resources() -> impl Iterator<Item = &'static Resource> {
     ManifestKinds::resources().filter(|resource| !is_alias(resource))
 }
 
@@ -111,6 +164,5 @@ fn file_of(object: &Object) -> Option<&str> {
 
 /// Formats an object's kind, namespace and name for a message.
 fn describe(resource: &Resource, key: &Key) -> String {
-    let separator = if key.namespace.is_empty() { "" } else { "/" };
-    format!("{} {}{separator}{}", resource.kind, key.namespace, key.name)
+    bundle::describe(resource.kind, &key.namespace, &key.name)
 }

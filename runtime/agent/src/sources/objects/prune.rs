@@ -1,14 +1,11 @@
 //! Deletes the objects whose documents have been removed.
 
-use husk_api::internal::view;
+use husk_api::internal::bundle::is_kept;
 use husk_api::static_pod::BUNDLE_PREFIX;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{ApiError, DeleteOptions, Key, ObjectRef, Preconditions, Registry, Resource, StorageError};
 
 use super::{MANAGER, Snapshot, describe, file_of, stored_resources};
-
-/// Kinds that are never pruned, because deleting them destroys data or objects that no file defines.
-const KEPT_KINDS: [&str; 3] = ["Namespace", "PersistentVolume", "PersistentVolumeClaim"];
 
 /// Deletes the objects that came from a file and are certainly no longer in one. Returns the errors.
 pub(super) async fn prune(
@@ -43,7 +40,7 @@ pub(super) async fn prune(
                 continue;
             }
             let name = describe(resource, &key);
-            if KEPT_KINDS.contains(&resource.kind) || deletes_claims(object) {
+            if is_kept(resource.kind, object.spec()) {
                 tracing::info!(
                     "{name} is no longer in {file}, but is kept because it may hold data; delete it to free the space"
                 );
@@ -66,11 +63,6 @@ impl Snapshot {
             && !self.broken.iter().any(|broken| broken == file)
             && !self.mentioned.iter().any(|mentioned| mentioned == name)
     }
-}
-
-/// Returns whether the object is a StatefulSet whose claims are deleted with it.
-fn deletes_claims(object: &Object) -> bool {
-    object.spec().view::<view::StatefulSetSpec>().persistent_volume_claim_retention_policy().when_deleted() == "Delete"
 }
 
 /// Returns whether the object was applied from a file. The annotation does not prove this, because clients and

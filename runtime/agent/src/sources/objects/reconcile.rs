@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::prune::{delete, prune};
-use super::{DIGEST_ANNOTATION, FileObject, MANAGER, MANIFEST_ANNOTATION, Subscriber, describe, file_of};
+use super::{Applied, DIGEST_ANNOTATION, FileObject, MANAGER, MANIFEST_ANNOTATION, Subscriber, describe, file_of};
 use crate::node_events::{self, NodeEvent};
 
 /// Delay before a deleted object is recreated, and before the first retry. It limits the rate of writes if a client
@@ -29,6 +29,13 @@ const MAX_LOGGED: usize = 20;
 
 /// The definitions of each object. There are several if several files define it.
 type Desired<'a> = BTreeMap<&'a Key, Vec<&'a FileObject>>;
+
+/// A definition that is not in effect.
+struct Failure<'a> {
+    object: &'a FileObject,
+    /// The rest of a sentence that starts with the object's name.
+    cause: String,
+}
 
 /// Applies and prunes objects for as long as the agent runs. It sets a timer only while there is an error.
 pub(crate) async fn run(mut snapshots: Subscriber, registry: Registry, node: String) {
@@ -55,8 +62,12 @@ async fn follow(snapshots: &mut Subscriber, registry: &Registry, node: &str) {
             errors = prune(registry, &snapshot, &|key| desired.contains_key(key)).await;
             needs_pruning = !errors.is_empty();
         }
-        apply_all(registry, &desired, &mut errors).await;
-        snapshots.applied.send_replace(snapshot.clone());
+        let mut failures = BTreeMap::new();
+        for Failure { object, cause } in apply_all(registry, &desired).await {
+            errors.push(object.problem(format!("{} {cause}", object.describe())));
+            failures.insert((object.key.clone(), object.file.clone()), format!("it {cause}"));
+        }
+        snapshots.applied.send_replace(Arc::new(Applied { snapshot: snapshot.clone(), failures }));
         reporter.report(registry.objects(), node, &errors).await;
         tokio::select! {
             changed = idle(snapshots.current.changed()) => match changed {
@@ -100,7 +111,7 @@ fn watch_objects(objects: &Objects, desired: &Desired<'_>) -> JoinSet<()> {
 }
 
 /// Applies all objects, each after the kinds that it may depend on.
-async fn apply_all(registry: &Registry, desired: &Desired<'_>, errors: &mut Vec<String>) {
+async fn apply_all<'a>(registry: &Registry, desired: &Desired<'a>) -> Vec<Failure<'a>> {
     let stage = |resource: &Resource| match resource.kind {
         "Namespace" => 0,
         "LimitRange" | "ResourceQuota" => 1,
@@ -109,36 +120,44 @@ async fn apply_all(registry: &Registry, desired: &Desired<'_>, errors: &mut Vec<
         _ => 3,
     };
     let all: Vec<_> = desired.values().filter_map(|found| Some((found.first()?.resource()?, found))).collect();
+    let mut failures = Vec::new();
     for current_stage in 0..4 {
         for (resource, definitions) in &all {
             if stage(resource) == current_stage {
-                apply_one(registry, resource, definitions, errors).await;
+                apply_one(registry, resource, definitions, &mut failures).await;
             }
         }
     }
+    failures
 }
 
-/// Applies an object unless its stored version is up to date. Of several definitions, the one in use wins, so that a
-/// stray copy of a file changes nothing.
-async fn apply_one(
+/// Applies an object unless its stored version is up to date. Among the definitions of bundles, the lowest rank wins.
+/// Otherwise the one in use does, so that a stray copy of a file changes nothing.
+async fn apply_one<'a>(
     registry: &Registry,
     resource: &'static Resource,
-    definitions: &[&FileObject],
-    errors: &mut Vec<String>,
+    definitions: &[&'a FileObject],
+    failures: &mut Vec<Failure<'a>>,
 ) {
-    let Some(first) = definitions.first() else { return };
-    let name = describe(resource, &first.key);
+    let lowest = definitions.iter().filter_map(|found| found.rank).min();
+    let mut eligible = definitions.iter().copied().filter(|found| found.rank.is_none() || found.rank == lowest);
+    let Some(first) = eligible.clone().next() else { return };
+
     let stored = match registry.objects().storage(&first.key.resource).read_summary(&first.key).await {
         Ok(stored) => stored,
-        Err(error) => return errors.push(first.problem(format!("cannot read {name}: {error}"))),
+        Err(error) => return failures.push(Failure { object: first, cause: format!("cannot be read: {error}") }),
     };
     let stored = stored.as_ref();
-    let chosen = definitions.iter().find(|found| Some(&*found.file) == stored.and_then(file_of)).unwrap_or(first);
-    for other in definitions.iter().filter(|other| other.file != chosen.file) {
-        errors.push(other.problem(format!("{name} is in {} already; remove one of them, or rename it", chosen.file)));
+    let chosen = eligible.find(|found| Some(&*found.file) == stored.and_then(file_of)).unwrap_or(first);
+
+    // Bundles may share an object, such as their namespace.
+    let is_shared = |other: &FileObject| other.rank.and(chosen.rank).is_some() && other.digest == chosen.digest;
+    for &object in definitions.iter().filter(|other| other.file != chosen.file && !is_shared(other)) {
+        let cause = format!("is in {} already; remove one of them, or rename it", chosen.file);
+        failures.push(Failure { object, cause });
     }
     if let Err(cause) = apply(registry, resource, chosen, stored).await {
-        errors.push(chosen.problem(format!("{name} is not applied: {cause}")));
+        failures.push(Failure { object: chosen, cause: format!("is not applied: {cause}") });
     }
 }
 
@@ -195,7 +214,7 @@ async fn apply(
 }
 
 /// Returns whether the agent creates the object by itself. A file may then take it over.
-fn is_built_in(resource: &Resource, key: &Key) -> bool {
+pub(crate) fn is_built_in(resource: &Resource, key: &Key) -> bool {
     match resource.kind {
         "Namespace" => matches!(&*key.name, "default" | "kube-node-lease" | "kube-public" | "kube-system"),
         "ServiceAccount" => key.name == "default",

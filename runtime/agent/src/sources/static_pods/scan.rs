@@ -1,5 +1,6 @@
 //! Scans the manifest directories, ignoring files until they have stopped changing.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -9,8 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_api::static_pod::{Identity, Source, StaticPod, problem};
+use husk_api::internal::bundle::{Claim, Head, name_of_file};
+use husk_api::static_pod::{Identity, PodName, Source, StaticPod, problem};
 use husk_api::{Gates, Problem, static_pod as manifest};
+use husk_apiserver::PODS;
 use husk_core::io::PodUid;
 use husk_util::internal::FileVersion;
 use husk_util::internal::spare;
@@ -19,7 +22,7 @@ use super::names::{self, is_manifest};
 use super::problem::ManifestProblem;
 use super::spares::Spares;
 use super::{BUNDLE_PREFIX, ManifestSource, StaticPodsConfig};
-use crate::sources::objects::{self, FileObject, Snapshot};
+use crate::sources::objects::{self, BundleFile, BundlePod, FileObject, Snapshot};
 
 /// Maximum number of problems that are kept per file.
 const MAX_PROBLEMS: usize = 20;
@@ -45,6 +48,8 @@ pub(super) struct ManifestDirs {
     /// Whether the files may define objects other than Pods.
     pub(super) allows_objects: bool,
     pub(super) spares: Option<Spares>,
+    /// The version of the bundles' directory before it was listed.
+    bundle_dir: Option<FileVersion>,
     /// Whether the current scan has read or dropped a file.
     has_changes: bool,
 }
@@ -57,6 +62,8 @@ struct KnownFile {
     pods: Vec<StaticPod>,
     /// The other objects of the file's last valid version.
     objects: Vec<Arc<FileObject>>,
+    /// The head of a bundle's file.
+    head: String,
     /// The names that occur in the file's current version, if it is invalid.
     mentioned: Vec<String>,
     /// The problems of the file's current version.
@@ -99,6 +106,7 @@ impl ManifestDirs {
             dangling: Vec::new(),
             allows_objects: false,
             spares: None,
+            bundle_dir: None,
             has_changes: false,
         }
     }
@@ -126,16 +134,39 @@ impl ManifestDirs {
 
     /// Returns the objects other than Pods. `is_settled` is the result of the last scan.
     pub(super) fn snapshot(&self, is_settled: bool) -> Snapshot {
-        let mut snapshot = Snapshot { listed: self.listed.clone(), is_settled, ..Snapshot::default() };
+        let mut snapshot =
+            Snapshot { listed: self.listed.clone(), is_settled, bundle_dir: self.bundle_dir, ..Snapshot::default() };
         snapshot.broken.extend_from_slice(&self.dangling);
         for (name, file) in self.files.iter().filter(|(_, file)| file.gone_since.is_none()) {
             snapshot.objects.extend_from_slice(&file.objects);
+            snapshot.bundles.extend(self.bundle_file(name, file));
             if file.stamp.is_none() || !file.problems.is_empty() {
                 snapshot.broken.push(name.to_string_lossy().into_owned());
                 snapshot.mentioned.extend_from_slice(&file.mentioned);
             }
         }
         snapshot
+    }
+
+    /// Describes a file if it is that of a bundle.
+    fn bundle_file(&self, name: &OsStr, file: &KnownFile) -> Option<BundleFile> {
+        let describe_pod = |pod: &StaticPod| {
+            let PodName { namespace, name, .. } = pod.name();
+            let rival = self.desired_pods.get(&pod.identity).filter(|chosen| chosen.content != pod.content);
+            BundlePod {
+                object: format!("Pod {}", manifest_key(pod, &self.node_name)),
+                key: PODS.key(&namespace, &name),
+                content: pod.content.clone(),
+                rival: rival.and_then(|chosen| manifest::file(&chosen.pod)).map(str::to_owned),
+            }
+        };
+
+        Some(BundleFile {
+            bundle: name_of_file(name.to_str()?)?.to_owned(),
+            digest: Head::new(&file.head).bundle_digest().unwrap_or_default().to_owned(),
+            problem: file.problems.first().map(Problem::to_string),
+            pods: file.pods.iter().map(describe_pod).collect(),
+        })
     }
 
     /// Returns whether all directories were listed and all files were read and valid. Only then is the set of pods
@@ -167,6 +198,9 @@ impl ManifestDirs {
         }
 
         for source in self.sources.clone() {
+            if source.prefix == BUNDLE_PREFIX {
+                self.bundle_dir = fs::metadata(&source.path).ok().as_ref().map(FileVersion::of_content);
+            }
             match fs::read_dir(&source.path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
                 Ok(entries) => {
                     self.listed.push(source.prefix);
@@ -273,7 +307,13 @@ impl ManifestDirs {
                 }
             });
             match contents {
-                Ok((pods, objects)) => *known = KnownFile { stamp: known.stamp, pods, objects, ..KnownFile::default() },
+                Ok((mut pods, objects)) => {
+                    let source = Source { text: text.as_deref().unwrap_or_default(), path: &path, file: &file };
+                    pods.retain(|pod| source.head().claim(&manifest_key(pod, &self.node_name)) != Claim::Moved);
+
+                    let head = source.head().as_str().to_owned();
+                    *known = KnownFile { stamp: known.stamp, pods, objects, head, ..KnownFile::default() };
+                }
                 Err(problems) => {
                     known.problems = truncate_problems(problems, &path);
                     known.mentioned = objects::file::mentioned_names(text.as_deref().unwrap_or_default());
@@ -283,8 +323,8 @@ impl ManifestDirs {
         settled
     }
 
-    /// Selects the pods to run and returns the problems. If two files define the same pod, the one whose pod is running
-    /// wins, so that a stray copy changes nothing. If neither is running, the first by name wins.
+    /// Selects the pods to run and returns the problems. If two bundles define the same pod, the lower rank wins.
+    /// Otherwise the file whose pod is running wins, so that a stray copy changes nothing, or else the first by name.
     pub(super) fn choose(&mut self, running: &HashSet<PodUid>) -> Vec<ManifestProblem> {
         let unreadable = self.unreadable.iter().map(|problem| ManifestProblem::new(problem.clone(), []));
         let mut problems: Vec<ManifestProblem> =
@@ -298,11 +338,15 @@ impl ManifestDirs {
                     chosen.insert(pod.identity.clone(), (Path::new(name), exists, pod));
                     continue;
                 };
-                let better = (exists, running.contains(&pod.uid)) > (first_exists, running.contains(&rival.uid));
+                let ranks = self.rank(name, pod).zip(self.rank(first.as_os_str(), rival));
+                let (own_rank, first_rank) = ranks.unwrap_or_default();
+                let better = (exists, Reverse(own_rank), running.contains(&pod.uid))
+                    > (first_exists, Reverse(first_rank), running.contains(&rival.uid));
                 if better {
                     chosen.insert(pod.identity.clone(), (Path::new(name), exists, pod));
                 }
-                if exists && first_exists {
+                // Bundles may share a pod.
+                if exists && first_exists && (ranks.is_none() || pod.content != rival.content) {
                     let (loser, winner, winning_pod) =
                         if better { (first, Path::new(name), pod) } else { (Path::new(name), first, rival) };
                     let message = format!(
@@ -329,6 +373,21 @@ impl ManifestDirs {
         problems.extend(self.ignored.iter().map(|problem| ManifestProblem::new(problem.clone(), [])));
         problems
     }
+
+    /// Returns the rank of a file's claim on one of its pods, if it is the file of a bundle.
+    fn rank(&self, name: &OsStr, pod: &StaticPod) -> Option<i32> {
+        name_of_file(name.to_str()?)?;
+        match Head::new(&self.files.get(name)?.head).claim(&manifest_key(pod, &self.node_name)) {
+            Claim::Rank(rank) => Some(rank),
+            Claim::Moved => None,
+        }
+    }
+}
+
+/// Returns the namespace and the name of a pod as its manifest gives them.
+fn manifest_key(pod: &StaticPod, node_name: &str) -> String {
+    let identity = pod.identity.to_string();
+    identity.strip_suffix(&format!("-{}", node_name.to_lowercase())).unwrap_or(&identity).to_owned()
 }
 
 impl ManifestSource {

@@ -1,0 +1,165 @@
+//! Compares the objects of a bundle with those in the API.
+
+use std::collections::BTreeMap;
+
+use husk_api::internal::bundle::{DIGEST_ANNOTATION, IMAGES_ANNOTATION, describe, name_of_file};
+use husk_api::internal::trial;
+use husk_api::static_pod::FILE_ANNOTATION;
+use husk_apiserver::internal::Object;
+use husk_apiserver::{Objects, PODS, Scope, StorageError};
+use husk_images::internal::{Release, ReleaseState};
+
+use super::pods::{BLOCKED_TIME, CONFIRMATION_TIME, Subject};
+use super::verdict::Finding;
+use crate::sources::objects::{Applied, BundlePod, FileObject};
+use crate::trials::has_failed_trial;
+
+/// The resources that hold the revisions of workloads.
+const REVISIONS: [&str; 2] = ["replicasets.apps", "controllerrevisions.apps"];
+
+/// The pods and revisions of all bundles at one moment.
+pub(super) struct Survey {
+    objects: Objects,
+    of_kubelet: Vec<husk_node::internal::Finding>,
+    /// The pods of workloads by the uid of their controller.
+    pods: BTreeMap<String, Vec<Object>>,
+    /// The ReplicaSets and ControllerRevisions, likewise.
+    revisions: BTreeMap<String, Vec<Object>>,
+    /// The mirror pods by the name of their bundle.
+    mirrors: BTreeMap<String, Vec<Object>>,
+}
+
+/// Returns whether a pod comes from a bundle.
+pub(super) fn is_from_bundle(pod: &Object) -> bool {
+    pod.meta().annotations().contains_key(IMAGES_ANNOTATION) || trial::is_restored(pod.meta())
+}
+
+impl Survey {
+    pub(super) async fn read(
+        objects: &Objects,
+        of_kubelet: Vec<husk_node::internal::Finding>,
+    ) -> Result<Self, StorageError> {
+        let controller = |object: &Object| object.meta().controller().map(|owner| owner.uid().to_owned());
+        let mut survey = Self {
+            objects: objects.clone(),
+            of_kubelet,
+            pods: BTreeMap::new(),
+            revisions: BTreeMap::new(),
+            mirrors: BTreeMap::new(),
+        };
+
+        for pod in objects.read_all(&PODS.scope(None)).await? {
+            if let Some(bundle) = pod.meta().annotations().get(FILE_ANNOTATION).and_then(name_of_file) {
+                survey.mirrors.entry(bundle.to_owned()).or_default().push(pod);
+            } else if let Some(owner) = controller(&pod) {
+                survey.pods.entry(owner).or_default().push(pod);
+            }
+        }
+        for resource in REVISIONS {
+            for revision in objects.read_all(&Scope { resource: resource.into(), namespace: None }).await? {
+                survey.revisions.entry(controller(&revision).unwrap_or_default()).or_default().push(revision);
+            }
+        }
+        Ok(survey)
+    }
+
+    pub(super) fn pods_of(&self, controller: &Object) -> &[Object] {
+        self.pods.get(controller.uid()).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn revisions_of(&self, workload: &Object) -> &[Object] {
+        self.revisions.get(workload.uid()).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the findings about a release.
+    pub(super) async fn findings(&self, release: &Release, applied: &Applied) -> Result<Vec<Finding>, StorageError> {
+        let mut findings = Vec::new();
+        let object = "its manifests".to_owned();
+        let mut subject =
+            Subject { object, verdict: release.state, of_kubelet: &self.of_kubelet, findings: &mut findings };
+
+        let snapshot = &applied.snapshot;
+        let file = snapshot.bundles.iter().find(|file| file.bundle == release.name);
+        let is_current =
+            file.map(|file| &file.digest) == release.has_manifests.then(|| release.digest.to_string()).as_ref();
+        if let Some(problem) = file.and_then(|file| file.problem.as_ref()) {
+            subject.add(ReleaseState::Stuck, CONFIRMATION_TIME, problem);
+            return Ok(findings);
+        } else if !is_current {
+            subject.add(ReleaseState::Stuck, BLOCKED_TIME, "the agent has not read them; if this lasts, import again");
+            return Ok(findings);
+        }
+
+        let wanted = file.map_or(&[][..], |file| &file.pods);
+        for pod in wanted {
+            subject.object.clone_from(&pod.object);
+            self.add_static_pod(&mut subject, pod).await?;
+        }
+        for mirror in self.mirrors.get(&release.name).into_iter().flatten() {
+            if wanted.iter().all(|pod| pod.key != PODS.key(mirror.namespace(), mirror.name())) {
+                subject.object = describe("Pod", mirror.namespace(), mirror.name());
+                subject.wait_for("it is stopping");
+            }
+        }
+
+        for object in snapshot.objects.iter().filter(|object| name_of_file(&object.file) == Some(&release.name)) {
+            self.add_object(&mut subject, object, applied).await?;
+        }
+        Ok(findings)
+    }
+
+    async fn add_static_pod(&self, subject: &mut Subject<'_>, pod: &BundlePod) -> Result<(), StorageError> {
+        if let Some(file) = &pod.rival {
+            subject.add(
+                ReleaseState::Stuck,
+                CONFIRMATION_TIME,
+                format!("it runs from {file}; remove it from one of them"),
+            );
+            return Ok(());
+        }
+
+        match self.objects.read(&pod.key).await? {
+            Some(mirror) if !mirror.meta().annotations().contains_key(trial::STATIC_HASH) => {
+                subject.add(ReleaseState::Stuck, CONFIRMATION_TIME, "a pod from the API has its name; delete that pod");
+            }
+            Some(mirror) if !mirror.is_terminating() && trial::version(mirror.meta()) == pod.content => {
+                subject.add_pod(&mirror, std::time::Duration::ZERO);
+            }
+            Some(mirror) if !mirror.is_terminating() => {
+                // A restored pod may stand for an earlier release.
+                let is_substitute = !trial::is_restored(mirror.meta())
+                    || has_failed_trial(&self.objects, &mirror, &pod.content).await?;
+                if !(is_substitute && subject.add_reverted(&mirror)) {
+                    subject.wait_for("its previous version is still running");
+                }
+            }
+            Some(_) | None => subject.wait_for("it is being replaced"),
+        }
+        Ok(())
+    }
+
+    async fn add_object(
+        &self,
+        subject: &mut Subject<'_>,
+        object: &FileObject,
+        applied: &Applied,
+    ) -> Result<(), StorageError> {
+        let Some(resource) = object.resource() else { return Ok(()) };
+        subject.object = describe(resource.kind, &object.key.namespace, &object.key.name);
+
+        let storage = self.objects.storage(&object.key.resource);
+        let stored = match object.images {
+            Some(_) => storage.read(&object.key).await?,
+            None => storage.read_summary(&object.key).await?,
+        };
+        let stored = stored.filter(|stored| !stored.is_terminating());
+        let is_applied = |stored: &Object| stored.meta().annotations().get(DIGEST_ANNOTATION) == Some(&object.digest);
+
+        match (applied.failure(object).filter(|_| !stored.as_ref().is_some_and(is_applied)), stored) {
+            (Some(cause), _) => subject.add(ReleaseState::Stuck, CONFIRMATION_TIME, cause),
+            (None, Some(stored)) => subject.add_workload(resource.kind, &stored, object.images.as_deref(), self),
+            (None, None) => subject.wait_for("it is being created"),
+        }
+        Ok(())
+    }
+}

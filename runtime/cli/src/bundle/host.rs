@@ -1,0 +1,98 @@
+//! The node whose bundles a subcommand manages: this machine's data directory, or a remote agent.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use husk_images::internal::{Effect, Release, Report};
+
+use crate::client::failure::Failure;
+
+/// Flags that select the node.
+#[derive(Args)]
+pub(super) struct HostArgs {
+    /// Use a remote agent instead of a data directory, with a file from `husk kubeconfig`
+    #[arg(long, value_name = "FILE")]
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    kubeconfig: Option<std::path::PathBuf>,
+    #[command(flatten)]
+    #[cfg(target_os = "linux")]
+    node: super::node::NodeArgs,
+}
+
+/// The operations on the bundles of a node.
+pub(crate) trait Host {
+    fn import(&self, path: &Path, options: ImportOptions) -> Result<Report, Error>;
+
+    fn list(&self) -> Result<Vec<Release>, Error>;
+
+    fn remove(&self, name: &str) -> Result<Effect, Error>;
+
+    /// Returns the interval at which `--wait` lists the bundles.
+    fn poll_interval(&self) -> Duration;
+
+    /// Returns the time after which `--wait` concludes that no agent is running, if that is possible.
+    fn agent_timeout(&self) -> Option<Duration> {
+        None
+    }
+}
+
+/// The flags of one import.
+#[derive(Clone, Copy)]
+pub(crate) struct ImportOptions {
+    pub(crate) signed_only: bool,
+    pub(crate) allow_downgrade: bool,
+    pub(crate) purpose: Purpose,
+}
+
+/// The extent of an import.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Compare,
+    Import,
+    /// The command will wait for the verdict.
+    Follow,
+    /// The node imports the bundle for itself, and reports the outcome as an event.
+    Unattended,
+}
+
+/// The failure of an operation.
+pub(crate) enum Error {
+    Local(anyhow::Error),
+    #[cfg_attr(not(all(feature = "cluster", feature = "tools")), expect(dead_code))]
+    Remote(Failure),
+}
+
+#[cfg(all(feature = "cluster", feature = "tools"))]
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        Self::Remote(failure)
+    }
+}
+
+impl HostArgs {
+    /// Runs a subcommand against the selected node. An error has the same exit code for either kind.
+    pub(super) fn run(&self, work: &dyn Fn(&dyn Host) -> Result<ExitCode, Error>) -> anyhow::Result<ExitCode> {
+        match work(&*self.host()?) {
+            Ok(code) => Ok(code),
+            Err(Error::Local(error)) => Err(error),
+            Err(Error::Remote(failure)) => {
+                failure.report();
+                Ok(ExitCode::from(crate::BAD_INPUT))
+            }
+        }
+    }
+
+    fn host(&self) -> anyhow::Result<Box<dyn Host>> {
+        #[cfg(all(feature = "cluster", feature = "tools"))]
+        if let Some(kubeconfig) = &self.kubeconfig {
+            return Ok(Box::new(crate::client::bundles::BundleClient::for_kubeconfig(kubeconfig.clone())?));
+        }
+
+        #[cfg(target_os = "linux")]
+        return Ok(Box::new(super::local::DataDir::open(self.node.settings()?)?));
+        #[cfg(not(target_os = "linux"))]
+        anyhow::bail!("only a Linux machine can be a node; select a remote one with --kubeconfig")
+    }
+}

@@ -1,0 +1,90 @@
+//! Manages the bundles in a data directory, whether or not its agent is running.
+
+use std::cell::OnceCell;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use husk_apiserver::ManifestKinds;
+use husk_images::bundle::{BundleError, Trust};
+use husk_images::internal::{Effect, Installer, ObjectId, Outcome, Release, Report, SavedStatus};
+
+use super::host::{Error, Host, ImportOptions, Purpose};
+use super::node::Settings;
+use crate::agent_user::act_as_agent;
+use crate::client::bundles::BundleClient;
+use crate::out::warn;
+
+/// Time within which a running agent notices an import, also on a slow board.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The data directory of an agent on this machine.
+pub(super) struct DataDir {
+    settings: Settings,
+    /// The trusted keys. They are read once, so that each invalid one causes one warning.
+    trust: OnceCell<Trust>,
+}
+
+impl DataDir {
+    /// Makes this process act as the directory's user.
+    pub(super) fn open(settings: Settings) -> anyhow::Result<Self> {
+        act_as_agent(&settings.data_dir)?;
+        Ok(Self { settings, trust: OnceCell::new() })
+    }
+
+    /// Calls `work` with an installer that asks the directory's agent for the objects that come from other sources.
+    fn with_installer<T>(&self, work: impl FnOnce(Installer<'_>) -> T) -> T {
+        let data_dir = &self.settings.data_dir;
+        let agent = SavedStatus::load(data_dir).socket.and_then(|socket| BundleClient::for_socket(socket.into()).ok());
+
+        let owner_of = |id: &ObjectId| agent.as_ref()?.owner_of(id);
+        work(Installer { data_dir, node: &self.settings.node(), catalog: Some(&ManifestKinds), owner_of: &owner_of })
+    }
+}
+
+impl Host for DataDir {
+    fn import(&self, path: &Path, options: ImportOptions) -> Result<Report, Error> {
+        let trust = self.trust.get_or_init(|| self.settings.trust()).clone().allow_downgrade(options.allow_downgrade);
+        let trust = if options.signed_only { trust.signed_only(true) } else { trust };
+
+        let result = self.with_installer(|installer| match options.purpose {
+            Purpose::Compare => installer.dry_run(path, &trust),
+            Purpose::Import | Purpose::Follow | Purpose::Unattended => installer.import(path, &trust),
+        });
+        let result = result.map(|(taken, effect)| Report::new(&taken, effect));
+
+        if options.purpose == Purpose::Unattended {
+            let outcome =
+                result.as_ref().map_or_else(|error| Outcome::refused(error), |it| Outcome::imported(path, it));
+            if let Err(error) = outcome.leave(&self.settings.data_dir) {
+                warn(format_args!("this import gets no event: {error}"));
+            }
+        }
+        Ok(result?)
+    }
+
+    fn list(&self) -> Result<Vec<Release>, Error> {
+        let data_dir = &self.settings.data_dir;
+        Ok(SavedStatus::load(data_dir).installed(data_dir).map_err(BundleError::from)?)
+    }
+
+    fn remove(&self, name: &str) -> Result<Effect, Error> {
+        let absent = || anyhow!("no bundle `{}`; list installed bundles with `husk bundle ls`", name.escape_debug());
+        self.with_installer(|installer| installer.remove(name, &Trust::default()))?
+            .ok_or_else(|| Error::Local(absent()))
+    }
+
+    fn poll_interval(&self) -> Duration {
+        Duration::from_millis(250)
+    }
+
+    fn agent_timeout(&self) -> Option<Duration> {
+        Some(AGENT_TIMEOUT)
+    }
+}
+
+impl From<BundleError> for Error {
+    fn from(error: BundleError) -> Self {
+        Self::Local(error.into())
+    }
+}
