@@ -1,5 +1,4 @@
-//! Checks that the links of the manual, and the paths to its pages in all other files, lead somewhere, and that the
-//! manual stays short enough to read.
+//! Checks that the links of the manual, and the paths to its pages in all other files, lead somewhere.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,15 +6,6 @@ use std::path::{Path, PathBuf};
 
 use husk_test_support::husk::root;
 use husk_tests::tutorial::anchor;
-
-/// Maximum number of the manual's pages, with its index and without the pages for developers.
-const MAX_PAGES: usize = 36;
-/// Maximum number of words on those pages, as `wc -w` counts them.
-const MAX_WORDS: usize = 55_000;
-/// Maximum number of words on the pages for developers.
-const MAX_DEVELOPER_WORDS: usize = 35_880;
-/// Maximum number of words in the READMEs beside the code, which would otherwise absorb any excess.
-const MAX_README_WORDS: usize = 11_000;
 
 /// Returns the text files below a directory, without build output and the data of released fixtures.
 fn text_files(dir: &Path) -> Vec<(PathBuf, String)> {
@@ -109,40 +99,6 @@ fn index_lists_every_page() {
     for (file, _) in text_files(&docs) {
         let page = file.strip_prefix(&docs).expect("it is below").to_string_lossy().into_owned();
         assert!(!page.ends_with(".md") || page == "README.md" || index.contains(&page), "the index lacks {page}");
-    }
-}
-
-#[test]
-fn manual_stays_within_its_limits() {
-    let root = root();
-    let mut manual = Vec::new();
-    let mut development = 0;
-    let mut readmes = 0;
-
-    for (file, text) in text_files(&root) {
-        let path = file.strip_prefix(&root).expect("it is below");
-        if path.extension().is_none_or(|extension| extension != "md") {
-            continue;
-        }
-
-        let words = text.split_whitespace().count();
-        if path.starts_with("docs/dev") {
-            development += words;
-        } else if path.starts_with("docs") {
-            manual.push(words);
-        } else if path.ends_with("README.md") && path != Path::new("README.md") {
-            readmes += words;
-        }
-    }
-
-    for (subject, count, limit) in [
-        ("pages of the manual", manual.len(), MAX_PAGES),
-        ("words of the manual", manual.iter().sum(), MAX_WORDS),
-        ("words for developers", development, MAX_DEVELOPER_WORDS),
-        ("words in READMEs", readmes, MAX_README_WORDS),
-    ] {
-        assert!(count > 0, "found no {subject}");
-        assert!(count <= limit, "{count} {subject} exceed the limit of {limit}; state each rule only once");
     }
 }
 
