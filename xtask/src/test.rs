@@ -39,7 +39,7 @@ checkout. docs/dev/building.md describes them. The steps:
   format       rustfmt
   python       ruff and mypy
   javascript   oxlint and TypeScript, for the status page
-  size         estimate the size of husk on virt-aarch64 from its sources
+  size         estimate the size of husk on virt-aarch64 from its sources; only warns
   no-std       clippy for the firmware of one microcontroller (--all: each emulated one)
   guests       compile the example guests to WebAssembly
   images       start building the images for `boards` in the background

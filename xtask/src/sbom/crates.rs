@@ -102,12 +102,24 @@ impl Inventory {
     }
 }
 
-/// Returns the crates of a program of the main workspace by package URL, with the directory of each of Husk's own.
-pub(crate) fn linked_crates(target: &str, program: &Program) -> Result<BTreeMap<String, Option<PathBuf>>> {
+/// A crate that is linked into a program.
+pub(crate) struct LinkedCrate {
+    /// The crate's directory, if it is one of Husk's own.
+    pub(crate) directory: Option<PathBuf>,
+    /// The enabled Cargo features.
+    pub(crate) features: Vec<String>,
+}
+
+/// Returns the crates of a program of the main workspace by package URL.
+pub(crate) fn linked_crates(target: &str, program: &Program) -> Result<BTreeMap<String, LinkedCrate>> {
     let entry = |line: &str| {
         let (_, id) = parse_line(line).with_context(|| format!("cargo tree printed the unknown line `{line}`"))?;
         let source = line.split_once(" (").and_then(|(_, rest)| rest.rsplit_once(")|"));
-        Ok((id, source.map(|(dir, _)| PathBuf::from(dir)).filter(|dir| dir.is_absolute())))
+        let directory = source.map(|(dir, _)| PathBuf::from(dir)).filter(|dir| dir.is_absolute());
+
+        // Cargo appends ` (*)` to a crate that it has already listed.
+        let features = line.trim_end_matches(" (*)").rsplit('|').next().unwrap_or_default();
+        Ok((id, LinkedCrate { directory, features: features.split_terminator(',').map(str::to_owned).collect() }))
     };
     tree(&root().join("Cargo.toml"), target, program)?.lines().map(entry).collect()
 }

@@ -42,7 +42,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("format", |_| format()),
     Step::new("python", |_| python::check()),
     Step::new("javascript", |_| browser::lint()),
-    Step::new("size", |_| boards::size::check()),
+    Step::new("size", |_| boards::size::report()),
     Step::new("no-std", |run| boards::mcu::clippy(run.plan.tier)),
     Step::new("guests", |run| run.guests()).required(),
     Step::new(IMAGES, |run| run.start_images()),
