@@ -103,6 +103,11 @@ fn bundle_of_release_4_runs_without_compilation() {
     assert_runs_without_compilation("../v4/bundle");
 }
 
+#[test]
+fn bundle_of_release_5_runs_without_compilation() {
+    assert_runs_without_compilation("../v5/bundle");
+}
+
 fn assert_runs_without_compilation(fixture: &str) {
     let mut world = World::without_agent(&[]);
     start(&mut world, fixture, "exit.tar", Form::Released, "");

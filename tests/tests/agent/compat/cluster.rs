@@ -31,6 +31,11 @@ fn hand_overs_of_release_4_resume() {
     assert_hand_overs_resume("../v4/cluster");
 }
 
+#[test]
+fn hand_overs_of_release_5_resume() {
+    assert_hand_overs_resume("../v5/cluster");
+}
+
 fn assert_hand_overs_resume(fixture: &str) {
     let mut world = offline_node(fixture);
     let kubeconfig = world.path("kubeconfig");
@@ -56,6 +61,11 @@ fn authorities_of_release_3_are_trusted() {
 #[test]
 fn authorities_of_release_4_are_trusted() {
     assert_authorities_are_trusted("../v4/cluster");
+}
+
+#[test]
+fn authorities_of_release_5_are_trusted() {
+    assert_authorities_are_trusted("../v5/cluster");
 }
 
 fn assert_authorities_are_trusted(fixture: &str) {

@@ -35,6 +35,11 @@ fn queue_of_release_4_is_exported() {
     assert_queue_is_exported("../v4/otlp");
 }
 
+#[test]
+fn queue_of_release_5_is_exported() {
+    assert_queue_is_exported("../v5/otlp");
+}
+
 fn assert_queue_is_exported(fixture: &str) {
     let mut world = World::without_agent(&[]);
     fixtures::unpack(fixture, &world.path(""));

@@ -20,6 +20,11 @@ fn packed_blobs_of_release_4_are_pulled() {
     assert_blobs_are_pulled("../v4/packed");
 }
 
+#[test]
+fn packed_blobs_of_release_5_are_pulled() {
+    assert_blobs_are_pulled("../v5/packed");
+}
+
 fn assert_blobs_are_pulled(fixture: &str) {
     let Some(registry) = Registry::start() else { return };
     fixtures::unpack(fixture, registry.dir());
