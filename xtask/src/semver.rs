@@ -2,6 +2,9 @@
 //!
 //! A release is recorded as text in `tests/fixtures/*/signatures`, so the check needs neither Git history nor the
 //! rustdoc of that time. Version numbers are ignored: no release may break an earlier one.
+//!
+//! A `#[doc(hidden)]` item is promised only if a release has recorded it. Releases up to 0.5.0 recorded all of theirs,
+//! and later ones add none.
 
 mod extract;
 mod render;
@@ -15,6 +18,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use pico_args::Arguments;
 
+use self::extract::Coverage;
 use self::rustdoc::Crates;
 use self::snapshot::Snapshot;
 use crate::run::{root, target_dir};
@@ -28,6 +32,9 @@ Usage: cargo xtask semver [--package NAME]...
        cargo xtask semver --record CHECKOUT --out DIRECTORY [--target-dir DIRECTORY] [--package NAME]...
 
 Compares the library crates in runtime/ and the guest SDK with tests/fixtures/*/signatures.
+
+Modules named `internal` are not promised, nor are #[doc(hidden)] items that were added after 0.5.0.
+--record omits every hidden item that no release in tests/fixtures has recorded.
 
   --package NAME           only this crate; name the Husk crates that it depends on too
   --record CHECKOUT        write the signatures of a checkout instead, one file per crate
@@ -52,7 +59,19 @@ fn semver(mut arguments: Arguments) -> Result<()> {
     reject_extra_args(arguments)?;
 
     let build = std::path::absolute(build.unwrap_or_else(target_dir))?;
-    take_snapshot(&std::path::absolute(checkout)?, &build, &packages)?.write(&out)
+    let releases = releases()?.iter().map(|directory| Snapshot::read(directory, &[])).collect::<Result<Vec<_>>>()?;
+    let crates = document(&std::path::absolute(checkout)?, &build, &packages)?;
+    promised(&crates, &releases)?.write(&out)
+}
+
+/// Returns the signatures that a new release promises: those of its documented items, and those of `releases`.
+fn promised(crates: &Crates, releases: &[Snapshot]) -> Result<Snapshot> {
+    let all = extract::snapshot(crates, Coverage::All)?;
+    let mut promised = extract::snapshot(crates, Coverage::Documented)?;
+    for released in releases {
+        promised.add_released(released, &all);
+    }
+    Ok(promised)
 }
 
 /// Checks all library crates and the guest SDK against every recorded release.
@@ -62,14 +81,9 @@ pub(crate) fn check() -> Result<()> {
 
 /// Checks `packages`, or all packages if the list is empty.
 fn check_packages(packages: &[String]) -> Result<()> {
-    let fixtures = root().join("tests/fixtures");
-    let entries = fixtures.read_dir().with_context(|| format!("cannot read {}", fixtures.display()))?;
-    let mut releases: Vec<_> = entries.flatten().map(|entry| entry.path().join("signatures")).collect();
-    releases.retain(|directory| directory.is_dir());
-    releases.sort();
-    ensure!(!releases.is_empty(), "{} contains no signatures; restore it from Git", fixtures.display());
+    let releases = releases()?;
+    let current = extract::snapshot(&document(&root(), &target_dir(), packages)?, Coverage::All)?;
 
-    let current = take_snapshot(&root(), &target_dir(), packages)?;
     let mut count = 0;
     for directory in releases {
         let released = Snapshot::read(&directory, packages)?;
@@ -89,8 +103,20 @@ fn check_packages(packages: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the signatures of `packages` in a checkout, or of all its libraries if the list is empty.
-fn take_snapshot(checkout: &Path, build: &Path, packages: &[String]) -> Result<Snapshot> {
+/// Returns the directory with the signatures of each recorded release.
+fn releases() -> Result<Vec<PathBuf>> {
+    let fixtures = root().join("tests/fixtures");
+    let entries = fixtures.read_dir().with_context(|| format!("cannot read {}", fixtures.display()))?;
+    let mut releases: Vec<_> = entries.flatten().map(|entry| entry.path().join("signatures")).collect();
+    releases.retain(|directory| directory.is_dir());
+    releases.sort();
+
+    ensure!(!releases.is_empty(), "{} contains no signatures; restore it from Git", fixtures.display());
+    Ok(releases)
+}
+
+/// Runs rustdoc on `packages` in a checkout, or on all its libraries if the list is empty.
+fn document(checkout: &Path, build: &Path, packages: &[String]) -> Result<Crates> {
     let manifest = checkout.join("Cargo.toml");
     let mut libraries = rustdoc::libraries(&manifest, &checkout.join("runtime"))?;
     for package in packages {
@@ -117,5 +143,5 @@ fn take_snapshot(checkout: &Path, build: &Path, packages: &[String]) -> Result<S
         let manifest = checkout.join("guest-sdk/Cargo.toml");
         crates.document(&manifest, &build.join("guests/build"), &["--package", SDK], &[SDK.to_owned()])?;
     }
-    extract::snapshot(&crates)
+    Ok(crates)
 }

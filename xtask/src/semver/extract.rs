@@ -18,17 +18,37 @@ const AUTO_TRAITS: [&str; 3] = ["Send", "Sync", "Unpin"];
 /// Unstable traits that derives implement.
 const INTERNAL_TRAITS: [&str; 2] = ["StructuralPartialEq", "TrivialClone"];
 
-/// Returns the signatures of all items that are reachable from the roots of `crates`.
-pub(super) fn snapshot(crates: &Crates) -> Result<Snapshot> {
-    let mut extractor = Extractor { crates, snapshot: Snapshot::default(), visited: HashSet::new(), stack: Vec::new() };
-    for root in crates.roots() {
+/// The items that a snapshot covers. Modules named `internal` are never covered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Coverage {
+    All,
+    /// Omits each `#[doc(hidden)]` item, and the items that are reachable only through one.
+    Documented,
+}
+
+impl Coverage {
+    fn includes(self, item: Item<'_>) -> bool {
+        self == Self::All || !item.is_hidden()
+    }
+}
+
+/// Returns the signatures of the covered items that are reachable from the roots of `crates`.
+pub(super) fn snapshot(crates: &Crates, coverage: Coverage) -> Result<Snapshot> {
+    let mut extractor =
+        Extractor { crates, coverage, snapshot: Snapshot::default(), visited: HashSet::new(), stack: Vec::new() };
+    for root in crates.roots().filter(|root| coverage.includes(*root)) {
         extractor.module(root.name(), root)?;
+    }
+
+    if coverage == Coverage::Documented {
+        extractor.snapshot.remove_impls_with_unlisted_types();
     }
     Ok(extractor.snapshot)
 }
 
 struct Extractor<'a> {
     crates: &'a Crates,
+    coverage: Coverage,
     snapshot: Snapshot,
     /// The types and traits whose members are recorded.
     visited: HashSet<String>,
@@ -53,6 +73,10 @@ impl<'a> Extractor<'a> {
 
     /// Records that `item` is available as `module::name`.
     fn item(&mut self, module: &str, name: &str, item: Item<'a>) -> Result<()> {
+        if !self.coverage.includes(item) {
+            return Ok(());
+        }
+
         let renderer = Renderer::new(self.crates, item.document);
         match item.inner() {
             ("use", import) => self.import(module, item.document, import)?,
@@ -67,7 +91,7 @@ impl<'a> Extractor<'a> {
                 // A type alias provides neither of these.
                 if kind == "enum" {
                     self.snapshot.insert(module, &format!("use {name}::*"));
-                } else if has_constructor(item, &data["kind"]) {
+                } else if has_constructor(item, &data["kind"], self.coverage) {
                     self.snapshot.insert(module, &format!("constructor {name}"));
                 }
             }
@@ -145,14 +169,16 @@ impl<'a> Extractor<'a> {
     }
 
     fn variants(&mut self, owner: &str, item: Item<'a>, renderer: &Renderer<'a>) -> Result<()> {
+        let ids = &item.inner().1["variants"];
+        let coverage = self.coverage;
         let mut names = Vec::new();
-        for variant in item.children(&item.inner().1["variants"]) {
+        for variant in item.children(ids).filter(|variant| coverage.includes(*variant)) {
             self.snapshot.insert(owner, &format!("variant {}", variant.name()));
             self.fields(owner, &format!("{}.", variant.name()), variant, renderer)?;
             names.push(variant.name());
         }
 
-        if !item.is_non_exhaustive() {
+        if !item.is_non_exhaustive() && names.len() == array(ids).len() {
             names.sort_unstable();
             self.snapshot.insert(owner, &format!("all variants: {}", names.join(", ")));
         }
@@ -163,8 +189,9 @@ impl<'a> Extractor<'a> {
     fn fields(&mut self, owner: &str, prefix: &str, item: Item<'a>, renderer: &Renderer<'a>) -> Result<()> {
         let (shape, data) = variant(&item.inner().1["kind"]);
         let ids = data.get("fields").unwrap_or(data);
+        let coverage = self.coverage;
         let mut names = Vec::new();
-        for field in item.children(ids) {
+        for field in item.children(ids).filter(|field| coverage.includes(*field)) {
             self.snapshot.insert(owner, &format!("field {prefix}{}: {}", field.name(), renderer.ty(field.inner().1)?));
             names.push(field.name());
         }
@@ -193,18 +220,22 @@ impl<'a> Extractor<'a> {
                 (_, associated) => !associated["type"].is_null(),
             };
             if !has_default {
-                required.push(member.name());
+                required.push(member);
             }
         }
 
-        required.sort_unstable();
-        self.snapshot.insert(owner, &format!("all required: [{}]", required.join(", ")));
+        // Users cannot implement a trait that requires an item which is not promised.
+        if required.iter().all(|member| self.coverage.includes(*member)) {
+            let mut names: Vec<_> = required.into_iter().map(Item::name).collect();
+            names.sort_unstable();
+            self.snapshot.insert(owner, &format!("all required: [{}]", names.join(", ")));
+        }
         Ok(())
     }
 
     fn implementation(&mut self, owner: &str, block: Item<'a>, renderer: &Renderer<'a>) -> Result<()> {
         let data = block.inner().1;
-        if !data["blanket_impl"].is_null() || data["is_negative"] == true {
+        if !data["blanket_impl"].is_null() || data["is_negative"] == true || !self.coverage.includes(block) {
             return Ok(());
         }
 
@@ -239,6 +270,10 @@ impl<'a> Extractor<'a> {
         renderer: &Renderer<'a>,
         condition: &str,
     ) -> Result<()> {
+        if !self.coverage.includes(item) {
+            return Ok(());
+        }
+
         let signature = match item.inner() {
             ("function", function) => {
                 if function["header"]["is_const"] == true {
@@ -260,7 +295,8 @@ impl<'a> Extractor<'a> {
 }
 
 /// Returns whether other crates can use the name of a struct as a value.
-fn has_constructor(item: Item<'_>, kind: &Value) -> bool {
+fn has_constructor<'a>(item: Item<'a>, kind: &'a Value, coverage: Coverage) -> bool {
     let (shape, fields) = variant(kind);
-    matches!(shape, "unit" | "tuple") && !item.is_non_exhaustive() && !array(fields).contains(&Value::Null)
+    let usable = item.children(fields).filter(|field| coverage.includes(*field)).count();
+    matches!(shape, "unit" | "tuple") && !item.is_non_exhaustive() && usable == array(fields).len()
 }

@@ -18,7 +18,7 @@ case " $* " in *" --crate-type bin "*) exit 0 ;; esac
 RUSTC_BOOTSTRAP=1 exec rustdoc "$@"
 "#;
 
-/// The aliases in `compat.rs` are hidden items.
+/// The aliases in `compat.rs` are hidden items, and so are some items that a release has recorded.
 const FLAGS: &str = "-Zunstable-options --output-format=json --document-hidden-items --cap-lints=allow";
 
 /// The rustdoc output of several crates.
@@ -113,6 +113,11 @@ impl<'a> Item<'a> {
 
     pub(super) fn is_non_exhaustive(self) -> bool {
         array(&self.value["attrs"]).iter().any(|attribute| attribute == "non_exhaustive")
+    }
+
+    /// Returns whether the item itself has `#[doc(hidden)]`.
+    pub(super) fn is_hidden(self) -> bool {
+        array(&self.value["attrs"]).iter().any(|attribute| attribute["other"] == "#[doc(hidden)]")
     }
 }
 

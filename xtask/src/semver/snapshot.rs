@@ -77,12 +77,36 @@ impl Snapshot {
         Ok(snapshot)
     }
 
+    /// Removes the trait implementations that name a type or trait of Husk whose definition is not in the snapshot.
+    pub(super) fn remove_impls_with_unlisted_types(&mut self) {
+        let owners: BTreeSet<_> = self.0.keys().cloned().collect();
+        let is_unlisted = |part: &str| part.rfind('{').is_some_and(|start| !owners.contains(&part[start..]));
+
+        for signatures in self.0.values_mut() {
+            signatures.retain(|signature| {
+                let is_impl = signature.starts_with("impl ") || signature.starts_with("associated ");
+                !is_impl || !signature.split_inclusive('}').any(is_unlisted)
+            });
+        }
+    }
+
+    /// Adds the signatures of `released` that `current` still has, with the paths that their types have in `current`.
+    pub(super) fn add_released(&mut self, released: &Self, current: &Self) {
+        let moves = released.moves_in(current);
+        for (owner, signatures) in &released.0 {
+            let owner = follow_moves(owner, &moves);
+            let Some(present) = current.0.get(&owner) else { continue };
+
+            let signatures = signatures.iter().map(|signature| follow_moves(signature, &moves));
+            for signature in signatures.filter(|signature| present.contains(signature)) {
+                self.insert(&owner, &signature);
+            }
+        }
+    }
+
     /// Returns a message for each signature that `current` lacks.
     pub(super) fn missing_from(&self, current: &Self) -> Vec<String> {
-        let names = current.type_names();
-        let moves: HashMap<_, _> =
-            self.type_names().into_iter().filter_map(|(name, old)| Some((old, *names.get(&name)?))).collect();
-
+        let moves = self.moves_in(current);
         let none = BTreeSet::new();
         let mut messages = Vec::new();
         for (owner, signatures) in &self.0 {
@@ -101,6 +125,12 @@ impl Snapshot {
             }
         }
         messages
+    }
+
+    /// Maps each definition to the one that has its public name in `current`.
+    fn moves_in<'a>(&'a self, current: &'a Self) -> HashMap<&'a str, &'a str> {
+        let names = current.type_names();
+        self.type_names().into_iter().filter_map(|(name, old)| Some((old, *names.get(&name)?))).collect()
     }
 
     /// Returns the definition behind each public name of a type or trait, by module and name.

@@ -2,12 +2,14 @@
 
 use std::fs;
 
+use super::extract::Coverage;
+use super::promised;
 use super::rustdoc::Crates;
 use super::snapshot::Snapshot;
 use crate::run::{cargo, output};
 
-/// Returns the signatures of the crate `husk-top` and of its dependency `husk-base`, after storing them as text.
-fn snapshot(top: &str, base: &str) -> Snapshot {
+/// Runs rustdoc on the crate `husk-top` and on its dependency `husk-base`.
+fn document(top: &str, base: &str) -> Crates {
     let directory = tempfile::tempdir().expect("a directory");
     let root = directory.path();
     let manifest = root.join("Cargo.toml");
@@ -27,10 +29,16 @@ fn snapshot(top: &str, base: &str) -> Snapshot {
     let packages = super::rustdoc::libraries(&manifest, root).expect("listed");
     let mut crates = Crates::default();
     crates.document(&manifest, &root.join("target"), &["--workspace", "--examples"], &packages).expect("documented");
-    let snapshot = super::extract::snapshot(&crates).expect("extracted");
+    crates
+}
 
-    snapshot.write(&root.join("signatures")).expect("written");
-    assert_eq!(Snapshot::read(&root.join("signatures"), &[]).expect("read"), snapshot);
+/// Returns all signatures of the two crates, including the hidden ones, after storing them as text.
+fn snapshot(top: &str, base: &str) -> Snapshot {
+    let snapshot = super::extract::snapshot(&document(top, base), Coverage::All).expect("extracted");
+
+    let directory = tempfile::tempdir().expect("a directory");
+    snapshot.write(directory.path()).expect("written");
+    assert_eq!(Snapshot::read(directory.path(), &[]).expect("read"), snapshot);
     snapshot
 }
 
@@ -109,4 +117,77 @@ fn moves_aliases_and_additions_are_compatible() {
     // A moved type is still checked.
     let messages = released.missing_from(&snapshot(top, &base.replace("B, A", "B, A, C")));
     assert_eq!(messages, ["husk_top::kinds::Kind: changed `all variants: A, B` to `all variants: A, B, C`"]);
+}
+
+#[test]
+fn new_hidden_items_are_not_recorded() {
+    let top = "
+        #[doc(hidden)] pub fn function() {}
+        #[doc(hidden)] pub const CONSTANT: u8 = 0;
+        #[doc(hidden)] #[macro_export] macro_rules! helper { () => {} }
+        #[doc(hidden)] pub mod module { pub struct Nested; pub struct Exported; }
+        pub use module::Exported;
+        mod private { pub fn imported() {} }
+        #[doc(hidden)] pub use private::*;
+        #[doc(hidden)] pub trait Extension { type Output; }
+
+        pub struct S { pub a: u8, #[doc(hidden)] pub b: u8 }
+        impl S { pub fn shown() {} #[doc(hidden)] pub const fn method() {} }
+        #[doc(hidden)] impl S { pub fn in_block() {} }
+        impl Extension for S { type Output = u8; }
+        impl From<module::Nested> for S { fn from(_: module::Nested) -> S { S { a: 0, b: 0 } } }
+        impl From<Exported> for S { fn from(_: Exported) -> S { S { a: 0, b: 0 } } }
+
+        pub struct Tuple(#[doc(hidden)] pub u8);
+        pub enum E { A, #[doc(hidden)] B }
+        pub trait Open { fn run(&self); #[doc(hidden)] fn provided(&self) {} }
+        pub trait Sealed { #[doc(hidden)] fn required(&self); }";
+    let recorded = promised(&document(top, "#![doc(hidden)] pub fn in_crate() {}"), &[]).expect("extracted");
+
+    let without_hidden = "
+        mod module { pub struct Exported; }
+        pub use module::Exported;
+
+        pub struct S { pub a: u8, b: u8 }
+        impl S { pub fn shown() {} }
+        impl From<Exported> for S { fn from(_: Exported) -> S { S { a: 0, b: 0 } } }
+
+        pub struct Tuple(u8);
+        #[non_exhaustive] pub enum E { A }
+        pub trait Open { fn run(&self); }
+        pub trait Sealed {}";
+    let expected = snapshot(without_hidden, "");
+
+    assert_eq!(recorded.missing_from(&expected), [""; 0]);
+    assert_eq!(expected.missing_from(&recorded), ["husk_top::Sealed: lost `all required: []`"]);
+}
+
+#[test]
+fn released_hidden_items_stay_recorded() {
+    let released = "
+        pub fn hidden_later() {}
+        #[doc(hidden)] pub struct Old;
+        impl Old { pub fn kept(&self) -> Old { Old } }";
+    let base = "
+        #![doc(hidden)]
+        pub struct Moved;
+        impl Moved { pub fn kept(&self) -> Moved { Moved } pub fn added() {} }";
+    let top = "
+        #[doc(hidden)] pub fn hidden_later() {}
+        #[doc(hidden)] pub use husk_base::Moved as Old;";
+    let released = [snapshot(released, "")];
+
+    let recorded = promised(&document(top, base), &released).expect("extracted");
+
+    assert_eq!(released[0].missing_from(&recorded), [""; 0]);
+    assert_eq!(recorded.len(), released[0].len(), "{recorded:#?}");
+}
+
+#[test]
+fn hidden_additions_can_break_released_types() {
+    let recorded = promised(&document("pub enum E { A }", ""), &[]).expect("extracted");
+
+    let messages = recorded.missing_from(&snapshot("pub enum E { A, #[doc(hidden)] B }", ""));
+
+    assert_eq!(messages, ["husk_top::E: changed `all variants: A` to `all variants: A, B`"]);
 }
