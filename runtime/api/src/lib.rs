@@ -35,6 +35,7 @@ mod problem;
 mod quote;
 mod raw;
 pub mod replica;
+mod rollout;
 mod scalar;
 pub mod schedule;
 pub mod scheduling;

@@ -12,6 +12,7 @@ pub use crate::defaults::{default_claim_json, default_pod_spec, default_service_
 pub use crate::gates::drop_disabled_in_spec;
 pub use crate::placement::selector;
 pub use crate::raw::review_pod;
+pub use crate::rollout::RolloutLimits;
 pub use crate::typed::normalize;
 
 /// Parsing of JSON that may be nested more deeply than `serde_json` accepts.
@@ -34,7 +35,7 @@ pub mod trial {
     pub use crate::trial::*;
 }
 
-/// The warnings that kube-apiserver returns for valid objects.
+/// Warnings about valid objects: those that kube-apiserver returns, and Husk's own about rollouts.
 pub mod warnings {
     pub use crate::manifest::warnings::for_manifest;
     pub use crate::validate::warnings::for_write;

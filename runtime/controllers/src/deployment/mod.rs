@@ -9,7 +9,7 @@ mod revisions;
 mod scaling;
 mod status;
 
-use husk_api::internal::view;
+use husk_api::internal::{RolloutLimits, view};
 use serde_json::Value;
 
 use self::conditions::Conditions;
@@ -123,15 +123,8 @@ impl<'a> Rollout<'a> {
 
         let spec = view::Deployment::new(deployment).spec();
         let replicas = spec.replicas().unwrap_or(1);
-        let strategy = spec.strategy();
-        let is_rolling = strategy.type_() != "Recreate";
-        let (mut max_surge, mut max_unavailable) = (0, 0);
-        if is_rolling {
-            max_surge = resolve(strategy.rolling_update().max_surge(), replicas, 99);
-            max_unavailable = resolve(strategy.rolling_update().max_unavailable(), replicas, 0);
-            // A percentage can round down to zero, and without any surge the rollout could then never start.
-            max_unavailable = max_unavailable.max((max_surge == 0).into()).min(replicas);
-        }
+        let is_rolling = spec.strategy().type_() != "Recreate";
+        let RolloutLimits { max_surge, max_unavailable } = RolloutLimits::new(spec);
         let mut rollout = Self {
             context,
             deployment,
@@ -172,13 +165,5 @@ impl<'a> Rollout<'a> {
     /// Returns the sum of a number over all sets.
     fn total(&self, number: fn(&Set<'a>) -> i64) -> i64 {
         self.sets.iter().map(number).sum()
-    }
-}
-
-/// Returns a count, or a percentage of `total`. `rounding` is 99 to round up and 0 to round down.
-fn resolve(value: view::Json<'_>, total: i64, rounding: i64) -> i64 {
-    match value.as_str().and_then(|text| text.strip_suffix('%')?.parse::<i64>().ok()) {
-        Some(percent) => percent.saturating_mul(total).saturating_add(rounding) / 100,
-        None => value.as_i64().unwrap_or(0),
     }
 }
