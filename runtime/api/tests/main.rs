@@ -11,6 +11,7 @@ mod files;
 mod network;
 mod pod_row;
 mod random_pods;
+mod rollouts;
 mod rows;
 mod rules;
 mod schedule;

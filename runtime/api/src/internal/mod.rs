@@ -37,6 +37,7 @@ pub mod trial {
 
 /// Warnings about valid objects: those that kube-apiserver returns, and Husk's own about rollouts.
 pub mod warnings {
+    pub use crate::manifest::rollouts::blocked_rollouts;
     pub use crate::manifest::warnings::for_manifest;
     pub use crate::validate::warnings::for_write;
 }

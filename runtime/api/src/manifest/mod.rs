@@ -6,6 +6,7 @@
 mod classes;
 mod entry;
 mod kinds;
+pub(crate) mod rollouts;
 mod saved;
 pub(crate) mod warnings;
 
