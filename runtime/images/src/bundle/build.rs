@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use super::error::BundleError;
 use super::pods::{ForNode, ImageUse, PodFile, check, join};
-use super::read::Bundle;
+use super::read::{Bundle, MAX_FILES, MAX_IMAGES};
 use super::version::VERSION;
 use super::write::{Content, Contents, write};
 use super::{NAME, PINNED_INDEX, is_bundle_name};
@@ -83,8 +83,18 @@ pub fn build_with_options(mut plan: Plan<'_>, options: &BuildOptions<'_>, to: &P
         let detail = format!("`{name}` is not a valid bundle name: use only lower case letters, digits, `-` and `.`");
         return Err(BundleError::refused(to, detail));
     }
+    if plan.pods.len() > MAX_FILES {
+        let count = plan.pods.len();
+        let detail = format!(
+            "{count} manifest files exceed a bundle's limit of {MAX_FILES}: join files with `---`, or build several bundles"
+        );
+        return Err(BundleError::refused(to, detail));
+    }
+
     plan.pods.sort_by(|a, b| a.0.name.cmp(&b.0.name));
     let images = plan.resolve_images(options.added)?;
+    check_image_count(images.len(), to)?;
+
     let staging = StagingStore::open().map_err(io_error_at(to))?;
     let mut contents = Contents::new();
     contents.insert("oci-layout".into(), Content::Bytes(br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()));
@@ -96,7 +106,10 @@ pub fn build_with_options(mut plan: Plan<'_>, options: &BuildOptions<'_>, to: &P
         Ok(())
     };
     images.values().try_for_each(&mut add)?;
-    plan.needed_toolbox(&images, &staging).iter().try_for_each(add)?;
+    if let Some(toolbox) = plan.needed_toolbox(&images, &staging) {
+        check_image_count(images.len() + 1, to)?;
+        add(&toolbox)?;
+    }
     let mut annotations = BTreeMap::from([(NAME.to_owned(), plan.name.to_owned())]);
     annotations.extend(options.version.map(|version| (VERSION.to_owned(), version.to_string())));
     let index = Index { schema_version: 2, media_type: INDEX.into(), manifests, annotations };
@@ -104,6 +117,15 @@ pub fn build_with_options(mut plan: Plan<'_>, options: &BuildOptions<'_>, to: &P
     write(&contents, to)?;
     // Read the bundle back, so that a defect is detected here and not on a node.
     Bundle::open(to)
+}
+
+/// Fails if a node would reject the bundle at `to` for its number of images.
+fn check_image_count(count: usize, to: &Path) -> Result<(), BundleError> {
+    if count <= MAX_IMAGES {
+        return Ok(());
+    }
+    let detail = format!("{count} images exceed a bundle's limit of {MAX_IMAGES}: build several bundles");
+    Err(BundleError::refused(to, detail))
 }
 
 /// An image reference that was resolved to a file.

@@ -21,8 +21,8 @@ use crate::store::layer_limit;
 use crate::{Digest, Reference, StoreError};
 
 /// Maximum numbers of images, pod files and signatures in a bundle.
-const MAX_IMAGES: usize = 500;
-const MAX_FILES: usize = 500;
+pub(super) const MAX_IMAGES: usize = 500;
+pub(super) const MAX_FILES: usize = 500;
 const MAX_SIGNATURES: usize = 50;
 
 /// Marker file of an OCI image layout, and the supported layout version.
@@ -109,7 +109,7 @@ impl Bundle {
         let mut bundle = Self { header, images: Vec::new(), pods: Vec::new(), blobs: BTreeSet::new() };
         let entries = bundle.layout().index().manifests.clone();
         let has_pods = |entry: &&Descriptor| entry.artifact_type.as_deref() == Some(PODS);
-        if entries.len() > MAX_IMAGES {
+        if entries.len() - usize::from(entries.iter().any(|entry| has_pods(&entry))) > MAX_IMAGES {
             return Err(bundle.refused(format!("contains more than {MAX_IMAGES} images")));
         }
         if entries.iter().filter(has_pods).count() > 1 {
