@@ -65,6 +65,7 @@ pub mod internal {
     pub use crate::bundle::settings::{Document, DocumentError, Extension, MAX_DOCUMENT_BYTES};
     pub use crate::bundle::trust::is_read_failure;
     pub use crate::host_paths::{Beneath, HostPathError, HostPaths, PathUse};
+    pub use crate::layout::archive_stem;
     pub use crate::paths::{MANAGED_KEYS, managed_keys_or};
     pub use crate::pin::ModulePin;
     pub use crate::pull::key_removal::KeyRemoval;

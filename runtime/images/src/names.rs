@@ -77,6 +77,12 @@ impl ImageTable {
         image.starts_with(['.', '/']) || names_module
     }
 
+    /// Returns whether a user-defined mapping applies to a name.
+    #[doc(hidden)]
+    pub fn is_mapped(&self, image: &str) -> bool {
+        self.user_mapping(image).is_some()
+    }
+
     /// Returns the user-defined mapping for a name.
     pub(crate) fn user_mapping(&self, image: &str) -> Option<&PathBuf> {
         [image, without_tag(image), short_name(image)].into_iter().find_map(|key| self.user_mappings.get(key))

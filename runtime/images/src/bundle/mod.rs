@@ -19,6 +19,7 @@ mod add_code;
 #[cfg(feature = "pull")]
 mod attestation;
 mod build;
+mod contents;
 mod error;
 mod import;
 pub(crate) mod keys;

@@ -154,7 +154,7 @@ fn invalid(path: &Path, error: io::Error) -> StoreError {
     if Shortage::from_error(&error).is_some() {
         return StoreError::Io { path: path.to_owned(), source: error };
     }
-    StoreError::refused(path, format!("invalid or truncated tar file: {}", tar_error(error)))
+    StoreError::refused(path, format!("invalid or truncated tar file: {}; copy it again", tar_error(error)))
 }
 
 /// Resolves a link's target to a member name.

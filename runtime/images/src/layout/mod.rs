@@ -70,7 +70,7 @@ pub fn is_layout(dir: &Path) -> bool {
 }
 
 /// Returns the file name of an archive without its suffix, or `None` if the name is not that of an archive.
-pub(crate) fn archive_stem(path: &Path) -> Option<&str> {
+pub fn archive_stem(path: &Path) -> Option<&str> {
     let name = path.file_name()?.to_str()?;
     ARCHIVE_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix))
 }
@@ -222,9 +222,10 @@ impl Layout {
     pub(crate) fn document(&self, name: &str) -> Result<Vec<u8>, StoreError> {
         let mut bytes = Vec::new();
         let member = self.member(name).map_err(|error| match error {
-            StoreError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-                StoreError::refused(&self.path, format!("not an OCI image layout: {name} is missing"))
-            }
+            StoreError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => StoreError::refused(
+                &self.path,
+                format!("not an OCI image layout: {name} is missing; if this is an incomplete copy, copy it again"),
+            ),
             error => error,
         })?;
         member.take(MAX_DOCUMENT + 1).read_to_end(&mut bytes).map_err(io_error_at(&self.path))?;
