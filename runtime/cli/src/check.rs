@@ -4,26 +4,30 @@
 mod configuration;
 mod forecast;
 #[cfg(feature = "compile")]
+mod images;
+#[cfg(feature = "compile")]
 mod maps;
 #[cfg(feature = "compile")]
 pub(crate) mod modules;
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+#[cfg(feature = "compile")]
+use std::rc::Rc;
 
 use clap::Args;
 use husk_api::Problem;
-use husk_api::manifest::{Audience, Classes};
+use husk_api::manifest::{Audience, Classes, Manifest};
 
-use crate::manifest::{self, Depth, Inputs};
+use crate::manifest::{self, Depth, InputBundle, Inputs, Purpose};
 use crate::out::{err, out};
 use crate::{BAD_INPUT, style};
 
 /// Arguments of `husk check`.
 #[derive(Args)]
 pub(crate) struct Check {
-    /// Manifests, directories of them, modules, an agent's configuration, or register maps of `modbus`; `-` reads standard input
+    /// Manifests, directories of them, modules, bundles, an agent's configuration, or register maps of `modbus`; `-` reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]
@@ -33,77 +37,35 @@ pub(crate) struct Check {
     quiet: bool,
 }
 
+/// The results for the inputs that have been read.
+#[derive(Default)]
+struct Report {
+    /// The objects, and the files that are not manifests.
+    names: Vec<String>,
+    warnings: Vec<Problem>,
+    errors: Vec<Problem>,
+    /// The file of each object, by kind, namespace and name. `None` unless the manifests are used together.
+    defined_in: Option<HashMap<(&'static str, String, String), PathBuf>>,
+    classes: Classes,
+    #[cfg(feature = "compile")]
+    objects: Vec<maps::Located>,
+    #[cfg(feature = "compile")]
+    register_maps: Vec<maps::Map>,
+}
+
 impl Check {
     /// Prints all problems that an agent would report. The exit code indicates whether any of them is an error.
     pub(crate) fn run(&self) -> ExitCode {
-        let Inputs { files, directories, mut warnings, mut errors, .. } = Inputs::find(&self.files, self.depth);
-        let mut names = Vec::new();
-        let mut defined_in = HashMap::new();
-        let mut classes = Classes::default();
-        #[cfg(feature = "compile")]
-        let mut objects = Vec::new();
-        #[cfg(feature = "compile")]
-        let mut register_maps = Vec::new();
+        let Inputs { files, bundles, directories, warnings, errors, .. } =
+            Inputs::find(&self.files, self.depth, Purpose::Try);
 
-        for path in &files {
-            #[cfg(feature = "compile")]
-            if let Some(map) = maps::from_file(path) {
-                register_maps.push(map);
-                names.push(path.display().to_string());
-                continue;
-            }
+        // The manifests of a directory or a bundle are used together.
+        let defined_in = (!directories.is_empty() || !bundles.is_empty()).then(HashMap::new);
+        let mut report = Report { warnings, errors, defined_in, ..Report::default() };
+        files.iter().for_each(|path| report.add_file(path));
+        bundles.iter().for_each(|path| report.add_bundle(path));
 
-            let Ok(text) = manifest::read_text(path).map_err(|error| errors.push(error)) else { continue };
-            #[cfg(target_os = "linux")]
-            if configuration::is_meant(&text) {
-                match configuration::check(&text, path) {
-                    Ok(found) => warnings.extend(found),
-                    Err(error) => errors.push(error),
-                }
-                names.push(path.display().to_string());
-                continue;
-            }
-
-            let read = manifest::reader(Audience::Agent).read(&text, &path.display().to_string());
-            warnings.extend(read.all_warnings());
-            warnings.extend(husk_api::internal::warnings::for_manifest(&read, &path.display().to_string()));
-            warnings.extend(forecast::warnings(&read, path));
-            classes.add(&read, &path.display().to_string());
-            #[cfg(feature = "compile")]
-            {
-                let findings = modules::check(&read, path);
-                warnings.extend(findings.warnings);
-                errors.extend(findings.errors);
-            }
-            errors.extend(read.errors);
-
-            // The manifests of a directory are used together.
-            for entry in read.entries.iter().filter(|_| !directories.is_empty()) {
-                if let Some(other) = defined_in.insert((entry.kind, entry.namespace.clone(), entry.name.clone()), path)
-                {
-                    let message = format!("{} defines the same object; use only one of the two", other.display());
-                    warnings.push(entry.written.problem(&path.display().to_string(), "metadata.name", message));
-                }
-            }
-
-            names.extend(read.entries.iter().map(|entry| match (&entry.pod, &*entry.namespace) {
-                (Some(_), namespace) => format!("{namespace}/{}", entry.name),
-                (None, "") => format!("{} {}", entry.kind, entry.name),
-                (None, namespace) => format!("{} {namespace}/{}", entry.kind, entry.name),
-            }));
-            #[cfg(feature = "compile")]
-            objects.extend(read.entries.into_iter().map(|entry| (path.as_path(), entry)));
-        }
-
-        #[cfg(feature = "compile")]
-        {
-            register_maps.extend(maps::from_objects(&objects));
-            let findings = maps::check(&register_maps);
-            warnings.extend(findings.warnings);
-            errors.extend(findings.errors);
-        }
-
-        classes.remove_warnings(&mut warnings);
+        let Report { names, warnings, mut errors, .. } = report.finish();
         if let ([first, ..], true) = (&*self.files, names.is_empty() && warnings.is_empty() && errors.is_empty()) {
             errors.push(manifest::file_problem(first, "contains no object: pass a manifest that has one".into()));
         }
@@ -117,6 +79,116 @@ impl Check {
             names.iter().for_each(|name| out(format_args!("{name} is valid")));
         }
         ExitCode::SUCCESS
+    }
+}
+
+impl Report {
+    fn add_file(&mut self, path: &Path) {
+        #[cfg(feature = "compile")]
+        if let Some(map) = maps::from_file(path) {
+            self.register_maps.push(map);
+            return self.names.push(path.display().to_string());
+        }
+
+        let Ok(text) = manifest::read_text(path).map_err(|error| self.errors.push(error)) else { return };
+        #[cfg(target_os = "linux")]
+        if configuration::is_meant(&text) {
+            match configuration::check(&text, path) {
+                Ok(found) => self.warnings.extend(found),
+                Err(error) => self.errors.push(error),
+            }
+            return self.names.push(path.display().to_string());
+        }
+
+        let read = self.read(&text, path);
+        #[cfg(feature = "compile")]
+        {
+            self.add_findings(modules::check(&read, path));
+            self.add_objects(&read, path, maps::Program::for_manifest(path));
+        }
+        self.add_manifest(read, path);
+    }
+
+    fn add_bundle(&mut self, path: &Path) {
+        let Ok(bundle) = InputBundle::open(path).map_err(|errors| self.errors.extend(errors)) else { return };
+        #[cfg(feature = "compile")]
+        let Ok(images) = images::BundleImages::check(&bundle).map_err(|error| self.errors.push(error)) else { return };
+        #[cfg(feature = "compile")]
+        let first_object = self.objects.len();
+
+        self.names.push(format!("bundle {}", bundle.name()));
+        for (file, text) in bundle.manifests() {
+            let read = self.read(text, &file);
+            #[cfg(feature = "compile")]
+            {
+                self.add_findings(images.used_by(&read, &file));
+                self.add_objects(&read, &file, images.modbus);
+            }
+            self.add_manifest(read, &file);
+        }
+
+        #[cfg(feature = "compile")]
+        {
+            let used = self.objects[first_object..].iter().flat_map(|(_, entry)| entry.images());
+            self.warnings.extend(images.unused_by(used.map(|(_, name)| name)));
+        }
+    }
+
+    /// Reads a manifest, and adds the warnings that do not depend on its images.
+    fn read(&mut self, text: &str, path: &Path) -> Manifest {
+        let file = path.display().to_string();
+        let read = manifest::reader(Audience::Agent).read(text, &file);
+
+        self.warnings.extend(read.all_warnings());
+        self.warnings.extend(husk_api::internal::warnings::for_manifest(&read, &file));
+        self.warnings.extend(husk_api::internal::warnings::blocked_rollouts(&read, &file));
+        self.warnings.extend(forecast::warnings(&read, path));
+        self.classes.add(&read, &file);
+        read
+    }
+
+    /// Adds the errors of a manifest, and the names of its objects.
+    fn add_manifest(&mut self, read: Manifest, path: &Path) {
+        self.errors.extend(read.errors);
+
+        for entry in &read.entries {
+            let key = (entry.kind, entry.namespace.clone(), entry.name.clone());
+            if let Some(other) = self.defined_in.as_mut().and_then(|known| known.insert(key, path.to_owned())) {
+                let message = format!("{} defines the same object; use only one of the two", other.display());
+                self.warnings.push(entry.written.problem(&path.display().to_string(), "metadata.name", message));
+            }
+
+            self.names.push(match (&entry.pod, &*entry.namespace) {
+                (Some(_), namespace) => format!("{namespace}/{}", entry.name),
+                (None, "") => format!("{} {}", entry.kind, entry.name),
+                (None, namespace) => format!("{} {namespace}/{}", entry.kind, entry.name),
+            });
+        }
+    }
+
+    #[cfg(feature = "compile")]
+    fn add_findings(&mut self, findings: modules::Findings) {
+        self.warnings.extend(findings.warnings);
+        self.errors.extend(findings.errors);
+    }
+
+    /// Keeps the objects of a manifest, because a pod's register map may be in another file.
+    #[cfg(feature = "compile")]
+    fn add_objects(&mut self, read: &Manifest, path: &Path, modbus: maps::Program) {
+        let file = Rc::new(maps::ManifestFile { path: path.to_owned(), modbus });
+        self.objects.extend(read.entries.iter().map(|entry| (file.clone(), entry.clone())));
+    }
+
+    /// Performs the checks that span several files.
+    fn finish(mut self) -> Self {
+        #[cfg(feature = "compile")]
+        {
+            self.register_maps.extend(maps::from_objects(&self.objects));
+            self.add_findings(maps::check(&self.register_maps));
+        }
+
+        self.classes.remove_warnings(&mut self.warnings);
+        self
     }
 }
 

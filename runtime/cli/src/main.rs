@@ -98,7 +98,7 @@ Getting started:
 
 #[derive(Subcommand)]
 enum Subcommands {
-    /// Run pods or a module locally, in the foreground
+    /// Run pods, a module or a bundle locally, in the foreground
     #[command(after_help = RUN_HELP)]
     #[cfg(all(target_os = "linux", feature = "tools"))]
     Run(run::Run),
@@ -139,7 +139,7 @@ enum Subcommands {
     /// Run as PID 1 of a board: set it up and supervise the agent
     #[cfg(target_os = "linux")]
     Init(init::Init),
-    /// Validate manifests, modules and an agent's configuration
+    /// Validate manifests, modules, bundles and an agent's configuration
     #[command(after_help = CHECK_HELP)]
     #[cfg(feature = "tools")]
     Check(check::Check),
@@ -199,6 +199,8 @@ const RUN_HELP: &str = "\
 An image is a file next to the manifest (`image: ./app.wasm`), a directory of modules and files, or a name: busybox and alpine
 are a Wasm shell with the usual commands, and nginx is a web server, regardless of registry and tag.
 
+A bundle runs its own images, compiled on this machine. It is not installed, and its signatures are not verified.
+
 Ctrl-C deletes the pods as `kubectl delete` would: preStop hooks, then TERM to the app containers, then to the sidecars. A second
 Ctrl-C shortens the grace period, and a third kills the containers.
 
@@ -207,6 +209,7 @@ Exit code: 0 all pods Succeeded, 1 one Failed, 2 bad input (nothing was started)
 Examples:
   husk run pod.yaml
   husk run app.wasm -- --verbose
+  husk run edge.tar
   husk run job.yaml --timeout 10m
   husk run web.yaml --image nginx=./my-server.wasm
   husk run pod.yaml -o raw > output.txt";
@@ -226,11 +229,15 @@ Examples:
 
 const CHECK_HELP: &str = "\
 Each problem is printed as `file:line: error: field: message`. Warnings point out Kubernetes fields that
-Husk does not support yet. Local modules are validated too. The exit code is 2 if there are errors.
+Husk does not support yet, and workloads that cannot roll on one node. Local modules are validated too. The exit code is 2
+if there are errors.
+
+A bundle is verified against its digests, and its manifests and images are checked. `husk bundle verify` checks its signatures.
 
 Examples:
   husk check pod.yaml
   husk check manifests/ /etc/husk/config.yaml
+  husk check edge.tar
   kubectl get pod web -o yaml | husk check -";
 
 const SIMULATE_HELP: &str = "\

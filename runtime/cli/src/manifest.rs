@@ -1,6 +1,9 @@
 //! Reads manifest files into runnable pods, and collects their errors and warnings.
 
+mod bundled;
+pub(crate) mod hidden;
 mod inputs;
+mod packed;
 mod replicas;
 
 use std::path::{Path, PathBuf};
@@ -13,7 +16,10 @@ use husk_api::{Gates, NetworkObjects, Object, Problem, Written};
 use husk_apiserver::ManifestKinds;
 use serde_json::Value;
 
-pub(crate) use self::inputs::{Depth, Inputs, is_module, label, read_text};
+pub(crate) use self::bundled::InputBundle;
+#[cfg(all(target_os = "linux", feature = "tools"))]
+pub(crate) use self::inputs::is_packed;
+pub(crate) use self::inputs::{Depth, Inputs, Purpose, is_module, label, read_text};
 
 /// The result of reading manifest files.
 #[derive(Default)]
@@ -28,6 +34,8 @@ pub(crate) struct Manifests {
     pub(crate) network: NetworkObjects,
     /// The PersistentVolumes and the claims, including those made from claim templates.
     pub(crate) claims: Vec<Value>,
+    /// The bundles that some of the pods come from.
+    pub(crate) bundles: Vec<InputBundle>,
     /// Number of objects of any kind.
     objects: usize,
     /// Problems that must be fixed before anything runs.
@@ -90,7 +98,7 @@ pub(crate) fn reader(audience: Audience) -> Reader<'static> {
 /// Reads the files for `husk run`, with one pod per replica. There may be no pod if there are other objects.
 pub(crate) fn read_for_run(inputs: &Inputs) -> Manifests {
     let mut manifests = read_all(inputs, true);
-    if manifests.objects == 0 {
+    if manifests.objects == 0 && inputs.bundles.is_empty() {
         manifests.require_pod(&inputs.files);
     }
     manifests
@@ -99,7 +107,7 @@ pub(crate) fn read_for_run(inputs: &Inputs) -> Manifests {
 /// Reads the files with one pod per workload. There must be at least one pod.
 #[cfg(feature = "tools")]
 pub(crate) fn read(files: &[PathBuf]) -> Manifests {
-    let mut manifests = read_all(&Inputs::find(files, Depth::default()), false);
+    let mut manifests = read_all(&Inputs::find(files, Depth::default(), Purpose::Simulate), false);
     manifests.require_pod(files);
     manifests
 }
@@ -109,22 +117,34 @@ fn read_all(inputs: &Inputs, with_replicas: bool) -> Manifests {
         Manifests { errors: inputs.errors.clone(), warnings: inputs.warnings.clone(), ..Manifests::default() };
     for path in &inputs.files {
         let Ok(text) = read_text(path).map_err(|error| manifests.errors.push(error)) else { continue };
-        let read = reader(Audience::Standalone).read(&text, &path.display().to_string());
-        let first_warning = manifests.warnings.len();
-        manifests.objects += read.entries.len() + read.skipped.len();
-        manifests.warnings.extend(read.all_warnings());
-        manifests.warnings.extend(husk_api::internal::warnings::for_manifest(&read, &path.display().to_string()));
-        manifests.network.extend(read.network);
-        manifests.errors.extend(read.errors);
-        for entry in read.entries {
-            manifests.add(path, entry, with_replicas);
-        }
-        manifests.warnings[first_warning..].sort_by_key(|warning| warning.line);
+        manifests.add_text(path, &text, with_replicas);
     }
     manifests
 }
 
 impl Manifests {
+    /// Adds the objects of a manifest, with one pod per replica. Problems are reported under `path`.
+    pub(crate) fn add_replicated(&mut self, path: &Path, text: &str) {
+        self.add_text(path, text, true);
+    }
+
+    fn add_text(&mut self, path: &Path, text: &str, with_replicas: bool) {
+        let file = path.display().to_string();
+        let read = reader(Audience::Standalone).read(text, &file);
+        let first_warning = self.warnings.len();
+
+        self.objects += read.entries.len() + read.skipped.len();
+        self.warnings.extend(read.all_warnings());
+        self.warnings.extend(husk_api::internal::warnings::for_manifest(&read, &file));
+        self.network.extend(read.network);
+        self.errors.extend(read.errors);
+
+        for entry in read.entries {
+            self.add(path, entry, with_replicas);
+        }
+        self.warnings[first_warning..].sort_by_key(|warning| warning.line);
+    }
+
     fn require_pod(&mut self, files: &[PathBuf]) {
         if let ([first, ..], true) = (files, self.pods.is_empty() && self.errors.is_empty()) {
             self.errors.push(file_problem(first, "contains no pod: pass a manifest that has one".into()));

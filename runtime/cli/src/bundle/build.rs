@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use husk_api::Problem;
-use husk_api::manifest::{Audience, Classes};
+use husk_api::manifest::{Audience, Classes, Entry};
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, BuildOptions, BundleError, Plan, PodFile, Trust, Version};
@@ -17,14 +17,14 @@ use super::cross::{compile, compile_with_husk_fuel};
 use super::paths::{PathImages, file_name};
 use super::text;
 use crate::compile::{Counter, Meter};
-use crate::manifest::{Depth, Inputs};
+use crate::manifest::{Depth, Inputs, Purpose, hidden};
 use crate::out::{err, out};
 use crate::{BAD_INPUT, check, manifest};
 
 /// Arguments of `husk bundle build`.
 #[derive(Args)]
 pub(crate) struct Build {
-    /// Manifests, directories of them, or modules; `-` reads standard input
+    /// Manifests, directories of them (without hidden files), or modules; `-` reads standard input
     #[arg(required_unless_present = "added", value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]
@@ -140,9 +140,16 @@ impl Build {
         let (mut warnings, mut errors) = (Vec::new(), Vec::new());
         let mut classes = Classes::with_static_pods();
         let (images, metering) = (ImageTable::new(self.images.clone()), Metering::from(self.metering));
+        let mut sources = BTreeSet::from_iter(self.added.iter().flat_map(|name| images.resolve(name, Path::new("."))));
         for file in &files {
             let read = manifest::reader(Audience::Agent).read(&file.text, &file.name);
             warnings.extend(read.all_warnings());
+            warnings.extend(husk_api::internal::warnings::blocked_rollouts(&read, &file.name));
+
+            let base = parent_dir(Path::new(&file.name));
+            let names = read.entries.iter().flat_map(Entry::images);
+            sources.extend(names.flat_map(|(_, name)| images.resolve(&name, base)));
+
             classes.add(&read, &file.name);
             #[cfg(feature = "compile")]
             {
@@ -198,6 +205,7 @@ impl Build {
             }
             Err(error) => return Err(error.into()),
         };
+        warnings.extend(sources.iter().filter_map(|image| hidden::packed_files(image)));
         check::problems(&warnings, &[]);
         #[cfg(feature = "cross")]
         native.warn_about_unused();
@@ -250,7 +258,7 @@ impl Build {
 
     /// Returns the manifests, named by their paths, and a problem for each that cannot be read.
     fn read_files(&self) -> (Vec<PodFile>, Vec<Problem>) {
-        let Inputs { files, warnings, mut errors, .. } = Inputs::find(&self.files, self.depth);
+        let Inputs { files, warnings, mut errors, .. } = Inputs::find(&self.files, self.depth, Purpose::Pack);
         check::problems(&warnings, &[]);
 
         let mut manifests = Vec::new();

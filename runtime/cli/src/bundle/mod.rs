@@ -83,6 +83,9 @@ const BUILD_HELP: &str = "\
 Image names resolve as for `husk run`: --image aliases, well-known names (busybox, nginx), or a file or directory of that name next to
 the manifest. A path is relative to its manifest, and a bundle for Linux includes that file.
 
+Hidden manifests and subdirectories are left out, with a warning, unless they are named. An image that is a directory is packed
+whole, with a warning about its hidden files. A bundle holds up to 500 manifest files and 500 images.
+
 Builds are reproducible: the same input gives the same bytes, and --native also needs the same version of clang and lld.
 Compiled code is cached in HUSK_CACHE (default: ~/.cache/husk/modules).
 

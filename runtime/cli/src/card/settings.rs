@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::Progress;
 use super::description::Description;
 use crate::bundle::Build;
+use crate::manifest::hidden;
 
 const CONFIG: &str = "config.yaml";
 const KEYS: &str = "trust.d/";
@@ -213,7 +214,7 @@ fn without_line(message: &str) -> String {
 fn pods(description: &Description, kit: &Kit, config: &Value, key: &PrivateKey) -> Result<Vec<u8>> {
     let mut files = Vec::new();
     for path in &description.pods {
-        files.extend(manifests(path)?);
+        files.extend(manifests(path, &description.pods)?);
     }
 
     let dir = tempfile::tempdir().context("cannot create a temporary directory")?;
@@ -227,15 +228,25 @@ fn pods(description: &Description, kit: &Kit, config: &Value, key: &PrivateKey) 
     Ok(read_file(&path)?)
 }
 
-/// Returns a file, or the manifests in a directory.
-fn manifests(path: &Path) -> Result<Vec<PathBuf>> {
-    let Ok(entries) = path.read_dir() else { return Ok(vec![path.to_owned()]) };
-    let is_manifest =
-        |name: &str| !name.starts_with('.') && [".yaml", ".yml", ".json"].iter().any(|end| name.ends_with(end));
+/// Returns a file, or the manifests in a directory. Prints a warning for each hidden one, which is left out
+/// unless it is among the `named` paths.
+fn manifests(path: &Path, named: &[PathBuf]) -> Result<Vec<PathBuf>> {
+    // The builder explains that a bundle is not a directory of manifests.
+    let entries = path.read_dir().ok().filter(|_| !husk_images::is_layout(path));
+    let Some(entries) = entries else { return Ok(vec![path.to_owned()]) };
+
+    let is_manifest = |name: &str| [".yaml", ".yml", ".json"].iter().any(|end| name.ends_with(end));
     let entries = entries.flatten().filter(|entry| is_manifest(&entry.file_name().to_string_lossy().to_lowercase()));
 
     let mut files: Vec<_> = entries.map(|entry| entry.path()).collect();
     files.sort();
+
+    let omitted = files
+        .extract_if(.., |file| hidden::is_hidden(file))
+        .filter(|file| !named.contains(file))
+        .map(|file| hidden::omitted_file(&file));
+    crate::check::problems(&Vec::from_iter(omitted), &[]);
+
     ensure!(!files.is_empty(), "pods: {} has no .yaml or .json file; name another directory", path.display());
     Ok(files)
 }

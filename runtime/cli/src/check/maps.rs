@@ -5,6 +5,7 @@ mod guest;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,12 +18,34 @@ use self::guest::validate;
 use super::modules::Findings;
 use crate::manifest::file_problem;
 
-const IMAGE: &str = "modbus";
+pub(super) const IMAGE: &str = "modbus";
 const DEFAULT_PATH: &str = "/etc/modbus/map.yaml";
 const DEFAULT_KEY: &str = "map.yaml";
 
 /// An object, and the file that contains it.
-pub(super) type Located<'a> = (&'a Path, Entry);
+pub(super) type Located = (Rc<ManifestFile>, Entry);
+
+/// A manifest on disk or in a bundle.
+pub(super) struct ManifestFile {
+    pub(super) path: PathBuf,
+    /// The program that its pods get under the name `modbus`.
+    pub(super) modbus: Program,
+}
+
+/// The program behind the image name `modbus`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Program {
+    Builtin,
+    /// The user's own module, or the built-in image of another release.
+    Other,
+}
+
+impl Program {
+    /// Returns the program for a manifest on disk. The user's own module beside it hides the built-in image.
+    pub(super) fn for_manifest(path: &Path) -> Self {
+        if husk_engine::Image::open(path.with_file_name(IMAGE)).is_ok() { Self::Other } else { Self::Builtin }
+    }
+}
 
 /// A register map to validate.
 #[derive(PartialEq)]
@@ -74,11 +97,11 @@ pub(super) fn from_file(path: &Path) -> Option<Map> {
 }
 
 /// Returns the maps in the ConfigMaps and Secrets among `objects`.
-pub(super) fn from_objects(objects: &[Located<'_>]) -> Vec<Map> {
+pub(super) fn from_objects(objects: &[Located]) -> Vec<Map> {
     let mut maps = Vec::new();
     let mut used = Vec::new();
 
-    for (path, entry) in objects {
+    for (manifest, entry) in objects {
         let Some(pod) = &entry.pod else { continue };
         let spec = json!(pod.spec);
         let sources = items(&spec["volumes"]).flat_map(sources);
@@ -93,7 +116,7 @@ pub(super) fn from_objects(objects: &[Located<'_>]) -> Vec<Map> {
 
             for file in map_files(objects, container) {
                 let Some(mut map) = mounted(objects, &entry.namespace, &spec, container, &file) else { continue };
-                if image != IMAGE || has_own_image(path) {
+                if image != IMAGE || manifest.modbus == Program::Other {
                     map.origin = Origin::Presumed;
                 }
                 if !maps.contains(&map) {
@@ -111,11 +134,6 @@ pub(super) fn from_objects(objects: &[Located<'_>]) -> Vec<Map> {
         }
     }
     maps
-}
-
-/// Returns whether the user's own module beside a manifest hides the built-in image.
-fn has_own_image(manifest: &Path) -> bool {
-    husk_engine::Image::open(manifest.with_file_name(IMAGE)).is_ok()
 }
 
 /// Validates maps.
@@ -140,7 +158,7 @@ pub(super) fn check(maps: &[Map]) -> Findings {
 }
 
 /// Returns the files from which a container may read its map. In a directory, each node can have its own.
-fn map_files(objects: &[Located<'_>], container: &Value) -> Vec<PathBuf> {
+fn map_files(objects: &[Located], container: &Value) -> Vec<PathBuf> {
     let variable = items(&container["env"]).rfind(|variable| variable["name"] == "MAP_FILE");
 
     match variable.map_or(Some(""), |variable| variable["value"].as_str()) {
@@ -158,7 +176,7 @@ fn map_files(objects: &[Located<'_>], container: &Value) -> Vec<PathBuf> {
 }
 
 /// Returns the map in a container's file, if the manifests contain it.
-fn mounted(objects: &[Located<'_>], namespace: &str, spec: &Value, container: &Value, file: &Path) -> Option<Map> {
+fn mounted(objects: &[Located], namespace: &str, spec: &Value, container: &Value, file: &Path) -> Option<Map> {
     // The innermost mount provides the file.
     let mounts = items(&container["volumeMounts"]);
     let mounts = mounts.filter_map(|mount| Some((mount, file.strip_prefix(mount["mountPath"].as_str()?).ok()?)));
@@ -200,7 +218,7 @@ fn sources(volume: &Value) -> Vec<Source<'_>> {
     found
 }
 
-fn read_key((path, entry): &Located<'_>, key: &str, origin: Origin) -> Option<Map> {
+fn read_key((manifest, entry): &Located, key: &str, origin: Origin) -> Option<Map> {
     let (plain, encoded) = if entry.kind == "Secret" { ("stringData", "data") } else { ("data", "binaryData") };
     let json = &entry.written.json;
     let (field, content) = match json[plain][key].as_str() {
@@ -208,7 +226,8 @@ fn read_key((path, entry): &Located<'_>, key: &str, origin: Origin) -> Option<Ma
         None => (encoded, STANDARD.decode(json[encoded][key].as_str()?).ok()?),
     };
 
-    let location = entry.written.problem(&path.display().to_string(), &format!("{field}[{key}]"), String::new());
+    let location =
+        entry.written.problem(&manifest.path.display().to_string(), &format!("{field}[{key}]"), String::new());
     Some(Map { content, location, origin })
 }
 

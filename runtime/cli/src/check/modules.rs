@@ -17,7 +17,8 @@ pub(crate) struct Findings {
 }
 
 /// The problem of one image.
-enum Finding {
+#[derive(Clone)]
+pub(super) enum Finding {
     Warning(String),
     Error(String),
 }
@@ -91,13 +92,17 @@ pub(crate) fn unsupported(manifest: &Manifest, path: &Path, images: &ImageTable)
     })
 }
 
-fn p3_warning(name: &str, image: &Image) -> Option<Finding> {
+pub(super) fn p3_warning(name: &str, image: &Image) -> Option<Finding> {
     let message = "uses WASI 0.3; to run it on a board, build the board's image with --wasi-p3";
     image.uses_p3().then(|| Finding::Warning(format!("{name} {message}")))
 }
 
 /// Calls `check` once with each image and the manifest's directory, and reports the result for each of its containers.
-fn for_each_image(manifest: &Manifest, path: &Path, check: &dyn Fn(&str, &Path) -> Option<Finding>) -> Findings {
+pub(super) fn for_each_image(
+    manifest: &Manifest,
+    path: &Path,
+    check: &dyn Fn(&str, &Path) -> Option<Finding>,
+) -> Findings {
     let base = path.parent().unwrap_or(Path::new("."));
     let file = path.display().to_string();
     let mut checked: HashMap<&str, Option<Finding>> = HashMap::new();

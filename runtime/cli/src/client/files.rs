@@ -13,7 +13,7 @@ use super::output::{name_of, text};
 use super::resources::{Resource, Resources};
 use super::target::{Namespace, Target};
 use crate::check;
-use crate::manifest::{self, Depth, Inputs};
+use crate::manifest::{self, Depth, Inputs, Purpose};
 
 /// Flags that select manifest files.
 #[derive(Args, Clone, Debug, Default)]
@@ -67,7 +67,7 @@ impl Files {
     }
 
     fn read(&self, validate: bool) -> Result<(Vec<ManifestObject>, Vec<String>), Failure> {
-        let Inputs { files, mut warnings, mut errors, .. } = Inputs::find(&self.filename, self.depth);
+        let Inputs { files, mut warnings, mut errors, .. } = Inputs::find(&self.filename, self.depth, Purpose::Send);
         let mut objects = Vec::new();
 
         for path in files {
@@ -86,6 +86,10 @@ impl Files {
             #[cfg(feature = "compile")]
             if validate {
                 warnings.extend(check::modules::for_agent(&read, &path));
+            }
+            #[cfg(feature = "tools")]
+            if validate {
+                warnings.extend(husk_api::internal::warnings::blocked_rollouts(&read, &file));
             }
 
             let first = objects.len();

@@ -1,5 +1,6 @@
 //! `husk run`: runs pods in the foreground until they have all finished.
 
+mod bundles;
 mod data;
 mod interrupts;
 mod json;
@@ -66,7 +67,7 @@ pub(crate) struct Run {
     /// Delete the pods after this time, such as 90s or 1h, and exit with 124
     #[arg(short, long, value_name = "TIME")]
     timeout: Option<HumanDuration>,
-    /// Restart a pod when its module or manifest changes, and keep running until Ctrl-C
+    /// Restart a pod when its module, manifest or bundle changes, and keep running until Ctrl-C
     #[arg(short, long)]
     watch: bool,
     /// Write a CPU profile of each container for speedscope when the run ends (default: husk.speedscope.json)
@@ -108,7 +109,7 @@ impl Run {
         }
 
         // With `--watch`, this first reading only sizes the view. The watcher reports errors and waits for a correction.
-        let (mut manifests, _) = self.sources.read();
+        let (mut manifests, _) = self.sources.read(&ImageTable::new(self.images.clone()));
         if !self.watch && !manifests.errors.is_empty() {
             return Ok(report_errors(&manifests));
         }
@@ -130,14 +131,18 @@ impl Run {
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         runtime.block_on(async {
             let mut interrupts = Interrupts::catch();
-            let data = DataDir::new(self.data_dir.clone())?;
+            let data = DataDir::new(self.data_dir.clone(), &self.sources)?;
             let references = Arc::new(MemoryReferences::default());
             if !self.watch {
-                install_references(&references, &mut manifests, data.path());
+                bundles::unpack(&mut manifests, data.private_store().as_ref());
+                if !manifests.errors.is_empty() {
+                    return Ok(report_errors(&manifests));
+                }
+                install_references(&references, &mut manifests, data.claims());
             }
 
             let profiler = profile.clone().map(|profile| profile as Arc<dyn Profiler>);
-            let node = self.node(data.path(), references.clone(), &file, Debugging { profiler })?;
+            let node = self.node(data.node(), references.clone(), &file, Debugging { profiler })?;
             if !self.watch
                 && let Some(code) = self.check_pods(&node, &mut manifests, &mut interrupts).await
             {
@@ -156,7 +161,7 @@ impl Run {
             let session = Session::new(&node, printer, interrupts, self.timeout);
             let outcome = if self.watch {
                 let environment =
-                    Environment { node: &node, references: &references, configuration: &file, data_dir: data.path() };
+                    Environment { node: &node, references: &references, configuration: &file, data: &data };
                 self.watch(session, environment).await
             } else {
                 session.run(manifests.pods).await

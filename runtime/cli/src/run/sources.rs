@@ -4,14 +4,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use husk_api::k8s::PodSpec;
+use husk_images::ImageTable;
 
-use crate::manifest::{self, Depth, Inputs, Manifests};
+use super::bundles;
+use crate::manifest::{self, Depth, Inputs, Manifests, Purpose};
 
 /// The arguments of `husk run` that define its pods.
 #[derive(Args, Clone)]
 pub(super) struct Sources {
-    /// Manifests with pods or workloads and the objects that they use, directories of them, or modules; `-` reads
-    /// standard input
+    /// Manifests with pods or workloads and the objects that they use, directories of them, modules, or bundles; `-`
+    /// reads standard input
     #[arg(required_unless_present = "args", value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Arguments for a single module
@@ -33,10 +35,17 @@ impl Sources {
         self.files.iter().cloned().chain(further).collect()
     }
 
-    /// Returns the objects, and the files and directories from which they were read.
-    pub(super) fn read(&self) -> (Manifests, Vec<PathBuf>) {
-        let inputs = Inputs::find(&self.paths(), self.depth);
+    /// Returns whether a path is meant as a bundle, even if it is not a valid one.
+    pub(super) fn has_bundle(&self) -> bool {
+        self.paths().iter().any(|path| manifest::is_packed(path))
+    }
+
+    /// Returns the objects, and the files and directories from which they were read. `aliases` has the mappings of
+    /// `--image`.
+    pub(super) fn read(&self, aliases: &ImageTable) -> (Manifests, Vec<PathBuf>) {
+        let inputs = Inputs::find(&self.paths(), self.depth, Purpose::Try);
         let mut manifests = manifest::read_for_run(&inputs);
+        bundles::read(&inputs.bundles, aliases, &mut manifests);
 
         for spec in manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()) {
             remove_placement(spec);
@@ -47,7 +56,10 @@ impl Sources {
                 publish_handler(container, &self.files[0]);
             }
         }
-        (manifests, [inputs.files, inputs.directories, inputs.skipped].concat())
+
+        // The index of a bundle that is a directory changes with any of its contents.
+        let indexes = inputs.bundles.iter().map(|bundle| bundle.join("index.json")).collect();
+        (manifests, [inputs.files, inputs.directories, inputs.skipped, indexes].concat())
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use self::files::WatchedFiles;
 use self::versions::{Snapshot, Version};
-use super::{SLOW_PREFLIGHT, Sources, install_references};
+use super::{DataDir, SLOW_PREFLIGHT, Sources, install_references};
 use crate::check;
 use crate::manifest::{ManifestPod, Manifests};
 
@@ -41,7 +41,7 @@ pub(super) struct Environment<'a> {
     pub(super) node: &'a LocalNode,
     pub(super) references: &'a MemoryReferences,
     pub(super) configuration: &'a Configuration,
-    pub(super) data_dir: &'a Path,
+    pub(super) data: &'a DataDir,
 }
 
 /// Follows the manifests and modules of a run.
@@ -95,7 +95,8 @@ impl<'a> Watcher<'a> {
 
             let sources = self.sources.clone();
             let table = ImageTable::new(self.images.iter().cloned());
-            let mut snapshot = blocking(move || Snapshot::read(&sources, &table)).await;
+            let store = self.environment.data.private_store();
+            let mut snapshot = blocking(move || Snapshot::read(&sources, &table, store.as_ref())).await;
 
             // A file that was not watched may have changed while it was read.
             if !files.add(std::mem::take(&mut snapshot.paths)) {
@@ -141,7 +142,7 @@ impl<'a> Watcher<'a> {
         let references = self.environment.references;
         let current = (manifests.config_maps.clone(), manifests.secrets.clone());
         let (config_maps, secrets) = std::mem::replace(&mut self.installed, current);
-        install_references(references, manifests, self.environment.data_dir);
+        install_references(references, manifests, self.environment.data.claims());
 
         for (namespace, name) in versions::removed(&config_maps, &self.installed.0, |object| &object.metadata) {
             references.remove_config_map(namespace, name);

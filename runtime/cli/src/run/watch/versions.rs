@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use husk_engine::Image;
-use husk_images::ImageTable;
+use husk_images::{ImageStore, ImageTable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::PodKey;
 use crate::manifest::{ManifestPod, Manifests};
-use crate::run::Sources;
+use crate::run::{Sources, bundles};
 
 /// The fields of a pod that refer to a ConfigMap.
 const CONFIG_MAP_FIELDS: [&str; 3] = ["configMap", "configMapKeyRef", "configMapRef"];
@@ -50,9 +50,10 @@ impl Version {
 }
 
 impl Snapshot {
-    /// Reads the manifests and their modules. This blocks.
-    pub(super) fn read(sources: &Sources, table: &ImageTable) -> Self {
-        let (manifests, paths) = sources.read();
+    /// Reads the manifests and their modules, and unpacks the bundles into the run's private store. This blocks.
+    pub(super) fn read(sources: &Sources, table: &ImageTable, store: Option<&ImageStore>) -> Self {
+        let (mut manifests, paths) = sources.read(table);
+        bundles::unpack(&mut manifests, store);
 
         let mut images = ImageReader { table, digests: HashMap::new(), paths: BTreeSet::from_iter(paths) };
         let mut occurrences = HashMap::<String, usize>::new();
