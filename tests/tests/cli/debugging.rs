@@ -2,7 +2,9 @@
 
 mod apply;
 mod backtraces;
+mod bundle_inputs;
 mod inputs;
+mod packing;
 mod profile;
 mod undo;
 mod watch;

@@ -13,12 +13,12 @@ use crate::agent::bundles::deliver;
 use crate::cli::agent::CommandOutput;
 
 impl Project {
-    fn husk(&self, line: &str) -> CommandOutput {
+    pub(super) fn husk(&self, line: &str) -> CommandOutput {
         CommandOutput::new(command().current_dir(&self.0).args(line.split(' ')).output().expect("husk starts"))
     }
 
     /// Creates a directory with `pod.yaml`, and `app.wasm`, which prints the directory's name.
-    fn add(&self, name: &str) {
+    pub(super) fn add(&self, name: &str) {
         fs::create_dir_all(self.path(name)).expect("created");
         self.write(&format!("{name}/app.wasm"), job(name));
         self.write(&format!("{name}/pod.yaml"), pod(name, "./app.wasm").to_string());
