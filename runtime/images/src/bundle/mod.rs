@@ -20,6 +20,7 @@ mod add_code;
 mod attestation;
 mod build;
 pub(crate) mod compare;
+mod contents;
 mod error;
 pub(crate) mod import;
 mod installed;
