@@ -139,3 +139,43 @@ pub fn times(count: u32, body: &str) -> String {
         "(global.set $n (i32.const 0)) (loop $again (call $next) {body} (br_if $again (i32.lt_u (global.get $n) (i32.const {count}))))"
     )
 }
+
+/// The way in which an [`announcer`] continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// It runs for an hour.
+    Serves,
+    /// It exits with 0.
+    Completes,
+    /// It exits with 1 after a second, for which it counts as ready.
+    Crashes,
+}
+
+/// Returns a guest that prints one line.
+pub fn announcer(line: &str, ending: Ending) -> String {
+    let (seconds, code): (u64, _) = match ending {
+        Ending::Serves => (3600, 1),
+        Ending::Completes => (0, 0),
+        Ending::Crashes => (1, 1),
+    };
+
+    let fields = format!(
+        r#"(import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+        (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
+        (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
+        (memory (export "memory") 1)
+        (data (i32.const 256) "{line}\n")"#
+    );
+    let body = format!(
+        "(i32.store (i32.const 200) (i32.const 256))
+        (i32.store (i32.const 204) (i32.const {}))
+        (drop (call $write (i32.const 1) (i32.const 200) (i32.const 1) (i32.const 208)))
+        (i32.store (i32.const 16) (i32.const 1))
+        (i64.store (i32.const 24) (i64.const {}))
+        (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 1) (i32.const 128)))
+        (call $exit (i32.const {code}))",
+        line.len() + 1,
+        seconds * 1_000_000_000,
+    );
+    module(&fields, &body)
+}

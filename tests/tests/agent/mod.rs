@@ -58,6 +58,7 @@ mod quotas;
 mod read_only;
 mod references;
 mod registry_access;
+mod releases;
 mod resize;
 mod run_once;
 mod salvage;

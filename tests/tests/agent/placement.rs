@@ -56,7 +56,7 @@ fn wait_until_pending(world: &mut World, name: &str, text: &str) {
 }
 
 /// Forwards a loopback port to the agent's socket, which `kubectl` cannot use directly.
-fn tcp_proxy(world: &World) -> SocketAddr {
+pub(crate) fn tcp_proxy(world: &World) -> SocketAddr {
     let (listener, socket) = (TcpListener::bind("127.0.0.1:0").expect("a port"), world.path("husk.sock"));
     let address = listener.local_addr().expect("bound");
     thread::spawn(move || {

@@ -22,7 +22,7 @@ fn husk(world: &World, arguments: &[&str]) -> CommandOutput {
 }
 
 /// Runs `husk` over TLS, with a token for a ClusterRole.
-fn remote(world: &World, role: &str, arguments: &[&str]) -> CommandOutput {
+pub(crate) fn remote(world: &World, role: &str, arguments: &[&str]) -> CommandOutput {
     let credentials = path(world, "credentials");
     let create = ["kubeconfig", "--credentials", &credentials, "--server", "https://127.0.0.1:6443", "--role", role];
     fs::write(world.path("kubeconfig"), world.husk_stdout(&create)).expect("written");

@@ -15,7 +15,7 @@ const LONG: &[Tests] = &[
     ("husk-store", "large", &[""]),
     ("husk-store", "power_loss", &[""]),
     ("husk-store", "unreadable", &["power_cut_"]),
-    ("husk-tests", "agent", &["compat::flags::", "usage::top_"]),
+    ("husk-tests", "agent", &["compat::flags::", "releases::", "usage::top_"]),
     ("husk-tests", "hostile", &[""]),
 ];
 
@@ -71,6 +71,7 @@ const SLOW: &[Tests] = &[
             "memory::",
             "neighbours::service_survives_(drawn|p3)_",
             "read_only::",
+            "releases::history::long_",
             "shortages::",
             "shutdown::clean_restart_resumes_a_thousand",
             "shutdown::shutdown_with_grace_period_recreates_a_thousand",

@@ -54,7 +54,8 @@ impl Subject<'_> {
         self.add(ReleaseState::Stuck, STEP_TIME, message);
     }
 
-    fn add_for_pod(&mut self, pod: &Object, tag: &str, state: ReleaseState, after: Duration, message: &str) {
+    /// Adds a finding that a pod and a tag identify.
+    pub(super) fn add_for_pod(&mut self, pod: &Object, tag: &str, state: ReleaseState, after: Duration, message: &str) {
         let key = format!("{} {tag}", pod.uid());
         let pod = Some(format!("{}/{}", pod.namespace(), pod.name()));
         self.findings.push(Finding { object: self.object.clone(), pod, key, state, after, message: message.into() });

@@ -51,6 +51,15 @@ impl Subject<'_> {
             }
         };
         self.add_rollout(workload, &rollout);
+
+        let is_ordered =
+            kind == "StatefulSet" && workload.spec().get("podManagementPolicy").as_str() != Some("Parallel");
+        for pod in rollout.outdated.iter().filter(|pod| is_ordered && !pod.is_terminating()) {
+            if !trial::is_ready(pod.pod_status()) {
+                let message = "it is outdated and not ready, and its StatefulSet waits for that; delete the pod";
+                self.add_for_pod(pod, "outdated", ReleaseState::Stuck, BLOCKED_TIME, message);
+            }
+        }
     }
 
     fn add_rollout(&mut self, workload: &Object, rollout: &Rollout<'_>) {

@@ -70,8 +70,8 @@ fn deployment_overlap(deployment: &Deployment, pod: &PodSpec) -> Option<Overlap>
         return None;
     }
 
-    // Server-side apply cannot switch to `Recreate`, because the stored object keeps its defaulted `rollingUpdate`.
-    let strategy = "`strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}`, or on a new Deployment \
+    // `apply` cannot switch to `Recreate`, because the stored object keeps its defaulted `rollingUpdate`.
+    let strategy = "`strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}`, or in a bundle or a new Deployment \
                     `strategy: {type: Recreate}`";
     let remedy = match unplaced {
         0 => format!("set {strategy}"),

@@ -15,7 +15,7 @@ use super::error::BundleError;
 use super::objects::{Contents, ObjectId, read_installed};
 use super::pods::{ForNode, check, images_lines, join};
 use super::pods_file::{ImportLock, PodsFile, notify_agent, recover_staged_files};
-use super::read::Bundle;
+use super::read::{Bundle, Image};
 use super::rebind::rebind;
 use super::status::SavedStatus;
 use super::trust::{Signed, Trust};
@@ -263,22 +263,25 @@ impl<'a> Installer<'a> {
         decision
     }
 
-    /// Returns a warning for each image whose name another bundle uses for other content.
+    /// Returns a warning for each bundle that has other content under the names of this one's images.
     fn shared_names(&self, bundle: &Bundle, index: &Index) -> Vec<String> {
         let store = ImageStore::of(self.data_dir);
         let mut warnings = Vec::new();
 
         for (other, record) in index.bundles.iter().filter(|(other, _)| *other != bundle.name()) {
             let names = index.names_of(record);
-            for image in &bundle.images {
-                let name = image.name.tagged();
-                let theirs = names.get(&name).and_then(|digest| store.manifest(*digest).ok());
-                if theirs.is_some_and(|(_, theirs)| describe_content(&theirs) != describe_content(&image.manifest)) {
-                    warnings.push(format!(
-                        "{name}: the bundle {other} has another image of this name. The pods of each bundle keep their \
-                         own, and any other pod gets the one that was imported last; rename one to keep them apart"
-                    ));
-                }
+            let differs = |image: &&Image| {
+                let theirs = names.get(&image.name.tagged()).and_then(|digest| store.manifest(*digest).ok());
+                theirs.is_some_and(|(_, theirs)| describe_content(&theirs) != describe_content(&image.manifest))
+            };
+
+            let shared = Vec::from_iter(bundle.images.iter().filter(differs).map(|image| image.name.tagged()));
+            if !shared.is_empty() {
+                warnings.push(format!(
+                    "{}: the bundle {other} has another image of this name. The pods of each bundle keep their own, and \
+                     any other pod gets the one that was imported last; rename one to keep them apart",
+                    shared.join(", ")
+                ));
             }
         }
         warnings

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::boards::api::app;
-use crate::boards::board::Board;
+use crate::boards::board::{Board, until};
 use crate::boards::kind::BOARD_SPEC;
 use crate::boards::workstation::{Workstation, idle_pod, manifest, script, stdout_of};
 
@@ -70,8 +70,44 @@ fn usb_drive_imports_only_intact_trusted_bundles_in_2038() {
     let pod = board.wait_until_ready("carried-husk");
     assert!(pod["status"]["startTime"].to_string().contains("2038-01-20"), "{pod}");
     assert!(!board.request("GET", crate::boards::api::PODS, None).body.contains("stranger"));
+
+    board.wait_for_console("of the bundle whole is committed");
+    until("the events", || {
+        let events = board.request("GET", "/api/v1/events", None).body;
+        ["BundleTaken", "BundleRefused", "BundleCommitted"].iter().all(|reason| events.contains(reason)).then_some(())
+    });
+
     board.cut();
     board.power_on();
     board.wait_for_console("safe to unplug");
     assert!(board.console().contains("whole.tar: seen before") && !board.console().contains("imported bundle"));
+    assert!(board.console().contains("unsigned.tar: seen before"));
+}
+
+#[test]
+fn usb_drive_is_tried_again_when_the_key_arrives() {
+    let workstation = Workstation::new();
+    workstation.bundle("husk/early.tar", &manifest(&[idle_pod("early")]), &BOARD_SPEC.code);
+    for command in ["mformat -C -T 32768 -i stick ::", "mcopy -s -i stick husk ::"] {
+        let (program, arguments) = command.split_once(' ').expect("a command");
+        stdout_of(Command::new(program).args(arguments.split(' ')).current_dir(workstation.path("")));
+    }
+
+    // A pod that another key has signed delivers the drive's key.
+    std::fs::rename(workstation.path("data/trust.d/key.pem"), workstation.path("data/later.pem")).expect("moved");
+    workstation.husk(&["bundle", "keygen", "first"]);
+    std::fs::rename(workstation.path("first.pem"), workstation.path("key.pem")).expect("moved");
+    std::fs::rename(workstation.path("first.pub.pem"), workstation.path("data/trust.d/first.pem")).expect("moved");
+    let courier = script("courier", "cp /books/later.pem /books/trust.d/later.pem");
+    workstation.bundle("courier.tar", &manifest(&[courier]), &BOARD_SPEC.code);
+
+    let mut board = Board::new(workstation);
+    board.add_args("-device qemu-xhci -drive file=stick,format=raw,if=none,id=stick -device usb-storage,drive=stick");
+    board.power_on();
+    board.wait_for_console("which is not trusted here");
+    board.request("GET", crate::boards::api::PODS, None).ok();
+
+    let kubeconfig = board.remote_kubeconfig();
+    board.workstation.husk(&["bundle", "import", "courier.tar", "--kubeconfig", &kubeconfig.to_string_lossy()]);
+    board.wait_until_ready("early-husk");
 }

@@ -30,6 +30,7 @@ mod neighbours;
 mod network;
 mod outage;
 mod power_loss;
+mod releases;
 mod remote;
 mod site;
 mod storage;

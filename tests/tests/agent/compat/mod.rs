@@ -13,6 +13,7 @@ mod journal;
 mod otlp;
 mod packed;
 mod saved_logs;
+mod stalled;
 mod trial;
 
 use husk_test_support::husk::container;

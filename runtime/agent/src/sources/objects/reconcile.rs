@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::placeholder;
+use husk_api::RawObject;
+use husk_api::internal::{placeholder, view};
 use husk_api::manifest::template_path;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions};
@@ -199,6 +200,10 @@ async fn apply(
     object["metadata"]["annotations"][DIGEST_ANNOTATION] = desired.digest.as_str().into();
     let target = ObjectRef::new(resource, &desired.key.namespace, &desired.key.name);
     let options = WriteOptions { field_manager: Some(MANAGER.into()), force: true, ..WriteOptions::default() };
+    if let Some(switched) = stored.and_then(|stored| with_new_strategy(stored, &object)) {
+        // The apply that follows reports any error.
+        let _ = registry.update_object(target, RawObject { value: switched, repeated: Vec::new() }, &options).await;
+    }
     match (registry.server_side_apply(target, object, &options).await, stored) {
         (Ok(_), _) => tracing::info!("applied {} from {}", describe(resource, &desired.key), desired.file),
         // The file is valid, so it changes an immutable field. The new Job is created when the old one is gone.
@@ -211,6 +216,22 @@ async fn apply(
         (Err(error), _) => return Err(error.message),
     }
     Ok(())
+}
+
+/// Returns a workload with the strategy `Recreate` or `OnDelete`, if its manifest switches to that. Server-side apply
+/// would keep the defaulted `rollingUpdate`, which those strategies forbid.
+fn with_new_strategy(stored: &Object, desired: &Value) -> Option<Value> {
+    ["strategy", "updateStrategy"].into_iter().find_map(|field| {
+        let strategy = view::Object::new(desired).spec().get(field);
+        let is_rolling = !matches!(strategy.get("type").as_str(), Some("Recreate" | "OnDelete"));
+        if is_rolling || stored.spec().get(field).get("type").as_str() != Some("RollingUpdate") {
+            return None;
+        }
+
+        let mut switched = stored.to_value();
+        switched["spec"][field] = strategy.to_value();
+        Some(switched)
+    })
 }
 
 /// Returns whether the agent creates the object by itself. A file may then take it over.

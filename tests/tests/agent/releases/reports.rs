@@ -1,0 +1,275 @@
+//! An import reports its effect, by every route.
+
+use std::fs;
+
+use husk_test_support::wat::Ending;
+use husk_test_support::world::World;
+use serde_json::{Value, json};
+
+use super::{build, husk, listed, object, plain, ship, start, template, wait_for_release};
+use crate::agent::bundles::deliver;
+use crate::agent::tokens;
+use crate::agent::uploads::remote;
+
+fn settings(value: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"value": value}})
+}
+
+fn stored_value(world: &World) -> Option<String> {
+    let response = world.get("/api/v1/namespaces/default/configmaps/settings").filter(|it| it.code == 200)?;
+    response.ok()["data"]["value"].as_str().map(str::to_owned)
+}
+
+#[test]
+fn dry_run_has_the_errors_of_an_import_and_creates_nothing() {
+    let world = World::without_agent(&[]);
+    let file = build(&world, "edge-1", Ending::Serves, &[plain("Pod", "web")], "");
+
+    let output = husk(&world, &format!("bundle import {file} --dry-run")).ok();
+    assert!(output.contains("Pod default/web added\ndry run: would import bundle edge"), "{output}");
+    assert_eq!(husk(&world, &format!("bundle import {file} --dry-run --signed-only")).code, 2);
+    assert!(!world.data.exists());
+}
+
+#[test]
+fn report_names_every_kind_and_what_stays() {
+    let world = World::without_agent(&[]);
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "plant"}});
+    let role =
+        json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "a: b"}});
+    ship(&world, "edge-1", &[namespace, role, settings("1"), plain("Pod", "web")], "").ok();
+
+    let output = ship(&world, "edge-2", &[settings("1"), plain("Pod", "web"), plain("DaemonSet", "set")], "").ok();
+    let expected = "ClusterRole a: b removed\nConfigMap default/settings unchanged\nDaemonSet default/set added\n\
+                    Namespace plant kept: it may hold data; delete it to free the space\nPod default/web replaced\n";
+    assert!(output.contains(expected), "{output}");
+}
+
+#[test]
+fn first_bundle_keeps_an_object_whatever_the_names() {
+    let mut world = World::without_agent(&[]);
+    ship(&world, "valve-1", &[settings("valve"), plain("Pod", "web")], "").ok();
+    let second = ship(&world, "pump-1", &[settings("pump"), plain("Pod", "web")], "");
+    assert!(
+        second.err.contains("Pod default/web is not applied, because it belongs to the bundle valve"),
+        "{second:?}"
+    );
+    assert!(second.ok().ends_with("; 2 objects not applied\n"));
+
+    world.start();
+    wait_for_release(&mut world, "web", "valve-1");
+    assert_eq!(stored_value(&world).as_deref(), Some("valve"));
+    world.event("edge-7", "BundleStuck", "of the bundle pump is stuck");
+
+    assert!(husk(&world, "bundle rm valve").ok().contains("Pod default/web replaced: the version of the bundle pump"));
+    wait_for_release(&mut world, "web", "pump-1");
+    world.event("edge-7", "BundleCommitted", "of the bundle pump");
+}
+
+#[test]
+fn identical_object_is_shared_until_one_bundle_changes_it() {
+    let world = start();
+    ship(&world, "pump-1", &[settings("1")], "--wait").ok();
+    let shared = ship(&world, "valve-1", &[settings("1")], "--wait");
+    assert!(!shared.err.contains("warning") && shared.ok().contains("unchanged: the bundle pump has it too"));
+
+    let changed = ship(&world, "pump-2", &[settings("2")], "--wait");
+    assert!(changed.code == 0 && changed.err.contains("the bundle valve defines it differently"), "{changed:?}");
+}
+
+#[test]
+fn card_gives_up_only_what_another_bundle_updates() {
+    let mut world = start();
+    ship(&world, "card-1", &[plain("Pod", "station"), plain("Pod", "other"), plain("DaemonSet", "set")], "").ok();
+    wait_for_release(&mut world, "station", "card-1");
+    let other = world.wait_until_running("other-edge-7")["metadata"]["uid"].clone();
+
+    let output = ship(&world, "station-2", &[plain("Pod", "station"), plain("DaemonSet", "set")], "--wait").ok();
+    assert!(output.contains("Pod default/station replaced: it moves here from the bundle card"), "{output}");
+    wait_for_release(&mut world, "set", "station-2");
+
+    husk(&world, "bundle rm station").ok();
+    world.wait_until_gone("station-edge-7");
+    world.kill();
+    world.start();
+    assert_eq!(world.wait_until_running("other-edge-7")["metadata"]["uid"], other);
+    assert_eq!((world.pod("station-edge-7"), &listed(&world, "card")["state"]), (None, &json!("Committed")));
+}
+
+#[test]
+fn objects_of_clients_and_files_are_conflicts() {
+    let mut world = start();
+    let mut from_file = plain("Pod", "web");
+    from_file["spec"]["containers"][0]["image"] = "pause".into();
+    fs::write(world.path("manifests/web.json"), from_file.to_string()).expect("written");
+    world.send("POST", "/api/v1/namespaces/default/configmaps", &settings("client")).ok();
+    world.wait_until_running("web-edge-7");
+
+    for (flag, code) in [("--dry-run", 0), ("--wait", 1)] {
+        let output = ship(&world, "edge-1", &[settings("edge"), plain("Pod", "web")], flag);
+        assert_eq!(output.code, code, "{output:?}");
+        assert!(output.err.contains("it comes from web.json in staticPodPath"), "{output:?}");
+        assert!(output.err.contains("annotate it with husk.dev/manifest=bundles/edge.yaml"), "{output:?}");
+    }
+    assert_eq!(stored_value(&world).as_deref(), Some("client"));
+}
+
+#[test]
+fn blocked_rollout_is_stuck_until_it_gets_the_strategy_recreate() {
+    let mut world = start();
+    let mut template = template("web");
+    let port = husk_test_support::ports::reserve_address().port();
+    template["spec"]["containers"][0]["ports"] =
+        json!([{"containerPort": 80, "hostPort": port, "hostIP": "127.0.0.1"}]);
+    let mut deployment = object("Deployment", "web", template);
+
+    ship(&world, "edge-1", std::slice::from_ref(&deployment), "").ok();
+    wait_for_release(&mut world, "web", "edge-1");
+    let stuck = ship(&world, "edge-2", std::slice::from_ref(&deployment), "--wait").failed();
+    assert!(stuck.contains("is stuck") && stuck.contains("Set spec.strategy.type to Recreate"), "{stuck}");
+    assert!(husk(&world, "bundle ls").err.contains("bundles/edge.yaml is stuck in Deployment default/web"));
+
+    deployment["spec"]["strategy"] = json!({"type": "Recreate"});
+    ship(&world, "edge-3", &[deployment], "--wait").ok();
+    assert!(husk(&world, "bundle ls -o wide").ok().trim_end().ends_with("Committed"));
+}
+
+#[test]
+fn ordered_stateful_set_names_the_pod_that_blocks_it() {
+    let world = start();
+    let mut set = plain("StatefulSet", "db");
+    set["spec"]["podManagementPolicy"] = "OrderedReady".into();
+    set["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 1}});
+    ship(&world, "edge-1", std::slice::from_ref(&set), "").ok();
+    husk_test_support::wait::until("the pod", || world.pod("db-0"));
+
+    set["spec"]["template"] = template("db");
+    let stuck = ship(&world, "edge-2", &[set], "--wait").failed();
+    assert!(stuck.contains("pod default/db-0: it is outdated and not ready"), "{stuck}");
+}
+
+#[test]
+fn job_decides_its_release() {
+    let world = start();
+    let mut template = template("migration");
+    template["spec"]["restartPolicy"] = "Never".into();
+    let spec = json!({"backoffLimit": 0, "template": template});
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "migration"}, "spec": spec});
+
+    for (release, ending, code) in [("edge-1", Ending::Completes, 0), ("edge-2", Ending::Crashes, 1)] {
+        let file = build(&world, release, ending, std::slice::from_ref(&job), "");
+        assert_eq!(husk(&world, &format!("bundle import {file} --wait")).code, code, "{}", world.log());
+    }
+
+    let endless = build(&world, "edge-3", Ending::Serves, &[job], "");
+    assert_eq!(husk(&world, &format!("bundle import {endless} --wait --timeout 3s")).code, 124);
+}
+
+#[test]
+fn bundle_with_only_images_is_committed() {
+    let world = start();
+    for _ in 0..2 {
+        husk(&world, "bundle build --add pause -o images.tar").ok();
+        assert!(husk(&world, "bundle import images.tar --wait").ok().ends_with("of the bundle images is committed\n"));
+    }
+}
+
+#[test]
+fn bundle_directory_reports_a_revert() {
+    let mut world = start();
+    let mut pod = plain("Pod", "web");
+    pod["metadata"]["annotations"] = json!({"husk.dev/trial": "3s"});
+
+    for (release, ending, reason, text) in [
+        ("edge-1", Ending::Serves, "BundleCommitted", "release 1.0.0 of the bundle edge is committed"),
+        ("edge-2", Ending::Crashes, "BundleReverted", "is reverted: pod default/web-edge-7: container app exited"),
+    ] {
+        let version = format!("--version {}.0.0", &release[5..]);
+        let file = build(&world, release, ending, std::slice::from_ref(&pod), &version);
+        deliver(&world, &world.path(&file), &file);
+        assert!(world.event("edge-7", reason, text).starts_with("release "));
+        world.until("the log", |world| world.log().contains(text).then_some(()));
+    }
+    world.event("edge-7", "BundleTaken", "; Pod default/web replaced");
+    wait_for_release(&mut world, "web", "edge-1");
+}
+
+#[test]
+fn unattended_import_becomes_an_event_at_the_next_start() {
+    let mut world = World::without_agent(&[]);
+    let file = build(&world, "edge-1", Ending::Serves, &[plain("Pod", "web")], "");
+    assert_eq!(husk(&world, &format!("bundle import {file} --unattended --signed-only")).code, 2);
+    husk(&world, &format!("bundle import {file} --unattended")).ok();
+
+    world.start();
+    world.event("edge-7", "BundleRefused", "edge-1.tar: not signed");
+    world.event("edge-7", "BundleTaken", "; Pod default/web added");
+}
+
+#[test]
+fn refused_bundle_is_imported_when_its_key_arrives() {
+    let mut world = World::configured("husk: {requireSignedBundles: true}");
+    fs::create_dir_all(world.data.join("trust.d")).expect("made");
+    let trust = |world: &World, key: &str| {
+        fs::copy(world.path(&format!("{key}.pub.pem")), world.data.join(format!("trust.d/{key}.pem"))).expect("copied");
+    };
+    let signed = |world: &World, release: &str, key: &str| {
+        let file = build(world, release, Ending::Serves, &[plain("Pod", &release[..4])], "");
+        husk(world, &format!("bundle sign --key {key}.pem {file}")).ok();
+        file
+    };
+    for key in ["old", "new"] {
+        husk(&world, &format!("bundle keygen {key}")).ok();
+    }
+    trust(&world, "old");
+
+    for release in ["pump-1", "tank-1"] {
+        let file = signed(&world, release, "new");
+        deliver(&world, &world.path(&file), &file);
+        world.event("edge-7", "BundleRefused", &file);
+    }
+    husk(&world, &format!("bundle import {}", signed(&world, "tank-2", "old"))).ok();
+
+    trust(&world, "new");
+    wait_for_release(&mut world, "pump", "pump-1");
+    world.event("edge-7", "FileIgnored", "tank-1.tar: a later bundle of its name has arrived");
+    wait_for_release(&mut world, "tank", "tank-2");
+}
+
+#[test]
+fn remote_commands_follow_roles_and_signatures() {
+    let Some((mut world, _)) = tokens::start() else { return };
+    for (name, verb) in [("courier", "post"), ("remover", "delete")] {
+        let role =
+            json!({"metadata": {"name": name}, "rules": [{"verbs": [verb], "nonResourceURLs": ["/husk/bundles"]}]});
+        world.send("POST", "/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).ok();
+    }
+    let run = |world: &World, role: &str, line: &str| remote(world, role, &Vec::from_iter(line.split(' ')));
+
+    husk(&world, "bundle keygen release").ok();
+    fs::create_dir_all(world.data.join("trust.d")).expect("made");
+    fs::copy(world.path("release.pub.pem"), world.data.join("trust.d/release.pem")).expect("copied");
+    ship(&world, "plain-1", &[settings("1")], "").ok();
+    build(&world, "edge-1", Ending::Serves, &[plain("Pod", "web")], "");
+    husk(&world, "bundle sign --key release.pem edge-1.tar").ok();
+
+    assert!(run(&world, "courier", "bundle import edge-1.tar --dry-run").ok().contains("Pod default/web added"));
+    assert_eq!(listed(&world, "edge"), Value::Null);
+    assert!(run(&world, "courier", "bundle import edge-1.tar --wait").ok().ends_with("is committed\n"));
+    assert_eq!(run(&world, "courier", "bundle ls").ok(), husk(&world, "bundle ls").ok());
+
+    for (role, line, cause) in [
+        ("admin", "bundle ls", "orbidden"),
+        ("courier", "bundle rm edge", "orbidden"),
+        ("remover", "bundle rm plain", "has no trusted signature"),
+        ("remover", "bundle rm absent", "no bundle `absent`"),
+    ] {
+        let output = run(&world, role, line);
+        assert!(output.code == 2 && output.err.contains(cause), "{role} {line}: {output:?}");
+    }
+
+    assert_eq!(run(&world, "remover", "bundle rm edge").ok(), "Pod default/web removed\nremoved edge\n");
+    run(&world, "cluster-admin", "bundle rm plain").ok();
+    world.wait_until_gone("web-edge-7");
+    world.event("edge-7", "BundleRemoved", "removed the bundle edge; Pod default/web removed");
+}
