@@ -517,6 +517,7 @@ fn start_trials(
         changes,
         config.node.data_dir.clone(),
         preparer,
+        state.health.clone(),
     );
 
     let substitutes = trials.substitutes();

@@ -25,6 +25,7 @@ mod workload;
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -46,6 +47,7 @@ pub(crate) use self::observation::{Activity, Observation};
 pub(crate) use self::preparation::{Preparation, Preparer, Stage};
 pub(crate) use self::record::key as record_key;
 use self::workload::{FORGET_AFTER_MS, Services, Workload, takes_part};
+use crate::health::Health;
 use crate::node::LocalNode;
 
 /// Maximum number of stopped pods without a trial that are remembered.
@@ -71,6 +73,7 @@ pub(crate) struct Trials {
     workloads: Vec<Workload>,
     /// Pods that were ready until the given time. The rollout that first asks for a trial returns to one of them.
     stopped: VecDeque<(u64, Object)>,
+    health: Arc<Health>,
     started: Instant,
     backoff: Backoff,
 }
@@ -83,6 +86,7 @@ impl Trials {
         references: watch::Receiver<u64>,
         data_dir: PathBuf,
         preparer: Preparer,
+        health: Arc<Health>,
     ) -> Self {
         let findings = node.findings();
         let trials = Self {
@@ -92,6 +96,7 @@ impl Trials {
             substitutes: watch::Sender::default(),
             workloads: Vec::new(),
             stopped: VecDeque::new(),
+            health,
             started: Instant::now(),
             backoff: RETRY_DELAYS,
         };
@@ -171,6 +176,11 @@ impl Trials {
 
     /// Reconciles every workload. Returns the time of the next pass, if one is due without a change.
     async fn pass(&mut self) -> Result<Option<u64>, StorageError> {
+        // The pods that a shutdown stops have not failed.
+        if self.health.is_shutting_down.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+
         let objects = self.services.registry.objects().clone();
         let now = millis(self.started.elapsed());
         self.stopped.retain(|(since, _)| now < since + FORGET_AFTER_MS);

@@ -179,3 +179,28 @@ fn stopping_static_pod_is_terminating() {
     wait_for_release(&mut world, "web", "edge-2");
     assert_eq!(pods(&world).len(), 1);
 }
+
+#[test]
+fn graceful_stops_never_excuse_a_crashing_release() {
+    let mut world = start();
+    let flush = json!({"preStop": {"sleep": {"seconds": 2}}});
+    let mut pod = plain("Pod", "web");
+    pod["metadata"]["annotations"] = json!({"husk.dev/trial": "3s"});
+    pod["spec"]["initContainers"] =
+        json!([{"name": "buffer", "image": "buffer:1.0", "restartPolicy": "Always", "lifecycle": flush}]);
+
+    ship(&world, "edge-1", std::slice::from_ref(&pod), "--wait").ok();
+    let bad = build(&world, "edge-2", Ending::Crashes, &[pod], "");
+    let verdict = husk(&world, &format!("bundle import {bad} --wait --timeout 3m")).failed();
+    assert!(verdict.contains("is reverted: pod default/web-edge-7: container app exited"), "{verdict}");
+
+    // The trial of a release that is excused is repeated once its predecessor has worked for 10 s.
+    assert_eq!(world.terminate(), Some(0));
+    world.start();
+    wait_for_release(&mut world, "web", "edge-1");
+    let uid = world.wait_until_running("web-edge-7")["metadata"]["uid"].clone();
+    std::thread::sleep(std::time::Duration::from_secs(13));
+
+    let restored = world.pod("web-edge-7").expect("the restored pod");
+    assert!(restored["metadata"]["uid"] == uid && restored["metadata"]["deletionTimestamp"].is_null(), "{restored}");
+}

@@ -54,6 +54,7 @@ impl Model {
     fn change_object(&mut self, object: &Object, bundle: &str, new: Option<&Release>) -> &'static str {
         let claims = self.claims.entry(object.clone()).or_default();
         let before = claims.first().map(Release::identity);
+        let was_bad = claims.first().is_some_and(|first| !first.is_good);
 
         if let Some(new) = new {
             let is_heir = claims.first().is_some_and(|first| first.bundle == "card");
@@ -76,7 +77,11 @@ impl Model {
         }
 
         let after = claims.first();
-        if after.is_none_or(|after| after.is_good && Some(&after.identity()) != self.proven.get(object)) {
+        // As in Kubernetes, a rollout that follows a stalled one first removes the oldest pod, unless that is available.
+        let is_unprotected = was_bad && !object.has_trial && before != after.map(Release::identity);
+        if is_unprotected
+            || after.is_none_or(|after| after.is_good && Some(&after.identity()) != self.proven.get(object))
+        {
             self.proven.remove(object);
         }
         match (before, after) {
