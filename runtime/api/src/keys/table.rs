@@ -71,7 +71,8 @@ keys! {
     Written {
         "manifest" | "manifest-digest" => "The file and the version of an object from a directory or a bundle. Set the \
             first yourself to hand an existing object over to a file.",
-        "config.file" | "config.images" | "config.uid" => "A static pod's file, the digest of its images, and its uid",
+        "config.file" | "config.uid" => "A static pod's file and its uid",
+        "config.images" => "The digest that binds a bundle's pod to the images that it was shipped with",
         "modules" => "The digests of the modules that `husk apply` has stored",
         "board-bundle" => "The bundle of a microcontroller's pod",
         "claim-deleted" => "The uid of a PersistentVolume's deleted claim",
