@@ -367,9 +367,10 @@ pub async fn verify_without(kubelet: &Kubelet, pod: &Pod, removal: &KeyRemoval) 
     let Some(spec) = &pod.spec else { return Ok(()) };
     for container in spec.init_containers.as_deref().unwrap_or_default().iter().chain(&spec.containers) {
         let name = container.image.as_deref().unwrap_or_default();
-        // The tag of a held or restored pod may have moved to another image.
+        // The tag of a held or restored pod, or of one from a bundle, may have moved to another image.
+        let shipped = kubelet.deps.images.for_pod(&pod.metadata, Some(spec)).shipped_id(name).await;
         let kept = crate::references::pinned_image(&pod.metadata, name);
-        for name in [Some(name), kept.as_deref()] {
+        for name in [Some(name), kept.as_deref(), shipped.as_deref()] {
             let Some(name) = name else { continue };
             let verified = kubelet.deps.images.verify_without(name, removal, kubelet.deps.pull_secrets(pod).0).await;
             verified.map_err(|failure| format!("image {name}: {failure}"))?;

@@ -251,7 +251,7 @@ impl Daemon {
                 data_dir: config.node.data_dir.clone(),
                 socket: std::path::absolute(&config.socket).unwrap_or_default(),
                 node_name: name.to_owned(),
-                objects: state.objects.clone(),
+                registry: api.registry().clone(),
                 applied,
                 findings: node.findings(),
                 retention,

@@ -3,6 +3,7 @@
 //! The loop only reports. Controllers and trials decide what runs. A verdict goes to the log, to an event, to the API and
 //! to a file for the commands that read only the data directory.
 
+mod edits;
 pub(crate) mod owners;
 mod pods;
 mod survey;
@@ -15,14 +16,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use husk_apiserver::{Objects, PODS, StorageError};
+use husk_apiserver::{PODS, Registry, StorageError};
 use husk_images::internal::{Outcome, Release, ReleaseState, SavedStatus};
 use husk_util::internal::{RestartableLoop, idle, progress, run_blocking};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::edits::Edits;
 use self::survey::{Survey, is_from_bundle};
-use self::verdict::Judge;
+use self::verdict::Tracker;
 use crate::health::Health;
 use crate::node_events::{self, NodeEvent};
 use crate::sources::bundles::to_node_event;
@@ -39,7 +41,7 @@ pub(crate) struct Releases {
     pub(crate) data_dir: PathBuf,
     pub(crate) socket: PathBuf,
     pub(crate) node_name: String,
-    pub(crate) objects: Objects,
+    pub(crate) registry: Registry,
     pub(crate) applied: watch::Receiver<Arc<Applied>>,
     pub(crate) findings: watch::Receiver<Vec<husk_node::internal::Finding>>,
     pub(crate) retention: Arc<Retention>,
@@ -51,7 +53,8 @@ pub(crate) struct Releases {
 /// The state of one run of the loop.
 struct Run {
     started: Instant,
-    judges: BTreeMap<String, Judge>,
+    trackers: BTreeMap<String, Tracker>,
+    edits: Edits,
     /// The content of the file.
     saved: SavedStatus,
 }
@@ -63,7 +66,7 @@ impl Releases {
         let saved = run_blocking(move || SavedStatus::load(&data_dir)).await.unwrap_or_default();
         self.status.send_replace(SavedStatus { socket: self.socket.to_str().map(str::to_owned), ..saved.clone() });
 
-        let mut run = Run { started: Instant::now(), judges: BTreeMap::new(), saved };
+        let mut run = Run { started: Instant::now(), trackers: BTreeMap::new(), edits: Edits::default(), saved };
         let mut supervised = RestartableLoop::new("releases");
         loop {
             if let Some(Err(error)) = supervised.run(self.follow(&mut run)).await {
@@ -73,14 +76,16 @@ impl Releases {
         }
     }
 
-    /// Reads the installed bundles, and judges them until the manifests change.
+    /// Reads the installed bundles, and evaluates them until the manifests change.
     async fn follow(&mut self, run: &mut Run) -> Result<(), StorageError> {
         let applied = self.applied.borrow_and_update().clone();
         let mut releases = self.read_installed().await?;
-        run.judges.retain(|name, _| releases.iter().any(|release| release.name == *name));
+        run.edits = Edits::default();
+        run.trackers.retain(|name, _| releases.iter().any(|release| release.name == *name));
 
         // A node without bundles does not pay for the changes of its pods.
-        let mut pods = (!releases.is_empty()).then(|| self.objects.watch_from_now(PODS.scope(None))).transpose()?;
+        let mut pods =
+            (!releases.is_empty()).then(|| self.registry.objects().watch_from_now(PODS.scope(None))).transpose()?;
         let mut has_changed = true;
         loop {
             let mut wake = self.pass(run, &mut releases, &applied).await?;
@@ -105,7 +110,7 @@ impl Releases {
 
             // The next pass covers the changes that happen meanwhile.
             idle(sleep(PASS_INTERVAL)).await;
-            pods = pods.map(|_| self.objects.watch_from_now(PODS.scope(None))).transpose()?;
+            pods = pods.map(|_| self.registry.objects().watch_from_now(PODS.scope(None))).transpose()?;
             if self.applied.has_changed().unwrap_or(false) {
                 return Ok(());
             }
@@ -128,11 +133,16 @@ impl Releases {
         });
         let (installed, outcomes) = read.await.map_err(|error| StorageError::Failed(error.to_string()))?;
 
-        node_events::record(&self.objects, &self.node_name, outcomes.into_iter().map(to_node_event).collect()).await;
+        node_events::record(
+            self.registry.objects(),
+            &self.node_name,
+            outcomes.into_iter().map(to_node_event).collect(),
+        )
+        .await;
         installed.map_err(|error| StorageError::Failed(error.to_string()))
     }
 
-    /// Judges and publishes all releases. Returns the time of the next pass, if one is due without a change.
+    /// Evaluates and publishes all releases. Returns the time of the next pass, if one is due without a change.
     async fn pass(
         &self,
         run: &mut Run,
@@ -145,15 +155,15 @@ impl Releases {
         // The pods that a shutdown stops have not failed.
         if !releases.is_empty() && !self.health.is_shutting_down.load(Ordering::Relaxed) {
             let of_kubelet = self.findings.borrow().clone();
-            let survey = Survey::read(&self.objects, of_kubelet).await?;
+            let survey = Survey::read(&self.registry, of_kubelet).await?;
 
             for release in releases.iter_mut() {
                 progress();
-                let findings = survey.findings(release, applied).await?;
+                let findings = survey.findings(release, applied, &mut run.edits).await?;
                 let before = release.state;
                 let now = run.started.elapsed();
 
-                wakes.extend(run.judges.entry(release.name.clone()).or_default().judge(release, &findings, now));
+                wakes.extend(run.trackers.entry(release.name.clone()).or_default().update(release, &findings, now));
                 wakes.extend((release.state == ReleaseState::Progressing).then_some(now + POLL_INTERVAL));
                 events.extend((release.state != before).then(|| announce(release)));
             }
@@ -161,7 +171,7 @@ impl Releases {
 
         let by_name = releases.iter().map(|release| (release.name.clone(), release.clone())).collect();
         self.status.send_modify(|status| status.releases = by_name);
-        node_events::record(&self.objects, &self.node_name, events).await;
+        node_events::record(self.registry.objects(), &self.node_name, events).await;
 
         if !self.save(&mut run.saved).await && !releases.is_empty() {
             wakes.push(run.started.elapsed() + POLL_INTERVAL);

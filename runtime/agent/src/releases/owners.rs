@@ -25,7 +25,7 @@ impl Owners {
         Self { objects, runtime: Handle::current() }
     }
 
-    /// Returns the source of an object, if it exists and a file cannot simply take it over.
+    /// Returns the source of an object, if it exists.
     pub(crate) fn owner_of(&self, id: &ObjectId, node: &ForNode) -> Option<Owner> {
         let resource = stored_resources().find(|resource| resource.kind == id.kind)?;
         let (name, annotation) = match resource.kind {
@@ -36,11 +36,12 @@ impl Owners {
         let key = resource.key(&id.namespace, &name);
         let stored = self.runtime.block_on(self.objects.storage(&key.resource).read_summary(&key)).ok()??;
         match stored.meta().annotations().get(annotation) {
-            _ if stored.is_terminating() || resource.kind == "Namespace" => None,
-            // Such an object outlasts its document.
-            Some(_) if is_kept(resource.kind, view::Json::default()) => None,
+            _ if stored.is_terminating() => None,
+            _ if resource.kind == "Namespace" => Some(Owner::Unclaimed),
+            Some(_) if is_kept(resource.kind, view::Json::default()) => Some(Owner::Unclaimed),
             Some(file) => Some(Owner::File(file.to_owned())),
-            None => (!is_built_in(resource, &key)).then_some(Owner::Client),
+            None if is_built_in(resource, &key) => Some(Owner::Unclaimed),
+            None => Some(Owner::Client),
         }
     }
 

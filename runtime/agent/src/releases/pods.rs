@@ -22,6 +22,8 @@ const UNREADY_TIME: Duration = Duration::from_secs(120);
 pub(super) const STEP_TIME: Duration = Duration::from_secs(600);
 /// Time for which a container of a release with a verdict must be down. Only the back-off of a crash loop is that long.
 const DOWN_TIME: Duration = Duration::from_secs(15);
+/// Time after an import within which trials reconsider an earlier failure.
+const RECONSIDERATION_TIME: Duration = Duration::from_secs(25);
 /// Number of restarts of a container that a new release may have, as in a trial.
 const MAX_RESTARTS: u64 = 2;
 
@@ -31,34 +33,60 @@ pub(super) struct Subject<'a> {
     pub(super) object: String,
     /// The latest verdict on the release.
     pub(super) verdict: ReleaseState,
+    /// The object's own `progressDeadlineSeconds`, which replaces the times for a step and for becoming ready.
+    pub(super) deadline: Option<Duration>,
     pub(super) of_kubelet: &'a [husk_node::internal::Finding],
     pub(super) findings: &'a mut Vec<Finding>,
+}
+
+/// The state of a pod, with the fields of a [`Finding`].
+struct PodFinding<'a> {
+    /// The identity of the state among those of the pod.
+    tag: String,
+    state: ReleaseState,
+    after: Duration,
+    after_import: Duration,
+    message: &'a str,
+}
+
+impl<'a> PodFinding<'a> {
+    fn new(tag: impl Into<String>, state: ReleaseState, after: Duration, message: &'a str) -> Self {
+        Self { tag: tag.into(), state, after, after_import: after, message }
+    }
+
+    fn stuck(tag: impl Into<String>, after: Duration, message: &'a str) -> Self {
+        Self::new(tag, ReleaseState::Stuck, after, message)
+    }
 }
 
 impl Subject<'_> {
     /// Adds a finding that its message identifies.
     pub(super) fn add(&mut self, state: ReleaseState, after: Duration, message: impl Into<String>) {
         let message = message.into();
+        let object = self.object.clone();
         self.findings.push(Finding {
-            object: self.object.clone(),
+            object,
             pod: None,
             key: message.clone(),
             state,
             after,
+            after_import: after,
             message,
         });
     }
 
     /// Adds a step that ends by itself.
     pub(super) fn wait_for(&mut self, message: impl Into<String>) {
-        self.add(ReleaseState::Stuck, STEP_TIME, message);
+        self.add(ReleaseState::Stuck, self.deadline.unwrap_or(STEP_TIME), message);
     }
 
-    /// Adds a finding that a pod and a tag identify.
-    pub(super) fn add_for_pod(&mut self, pod: &Object, tag: &str, state: ReleaseState, after: Duration, message: &str) {
+    fn add_for_pod(&mut self, pod: &Object, finding: PodFinding<'_>) {
+        let PodFinding { tag, state, after, after_import, message } = finding;
         let key = format!("{} {tag}", pod.uid());
         let pod = Some(format!("{}/{}", pod.namespace(), pod.name()));
-        self.findings.push(Finding { object: self.object.clone(), pod, key, state, after, message: message.into() });
+
+        let object = self.object.clone();
+        self.findings.push(Finding { object, pod, key, state, after, after_import, message: message.into() });
     }
 
     /// Adds a pod that runs in place of the release's version. Returns false if the pod is not marked as reverted.
@@ -73,7 +101,8 @@ impl Subject<'_> {
             (true, false) => ("restoring", BLOCKED_TIME),
             (false, _) => ("kept", CONFIRMATION_TIME),
         };
-        self.add_for_pod(pod, tag, ReleaseState::Reverted, after, condition.message());
+        let finding = PodFinding::new(tag, ReleaseState::Reverted, after, condition.message());
+        self.add_for_pod(pod, PodFinding { after_import: after.max(RECONSIDERATION_TIME), ..finding });
         true
     }
 
@@ -84,44 +113,77 @@ impl Subject<'_> {
         let condition = pod.pod_status().condition(CONDITION).unwrap_or_default();
         let is_scheduled = pod.pod_status().condition(reasons::POD_SCHEDULED).is_none_or(|it| it.status() == "True");
 
-        let (tag, state, after, message) = match (pod.phase(), seen.activity) {
+        let finding = match (pod.phase(), seen.activity) {
             ("Succeeded", _) => return,
-            ("Failed", _) => ("failed".into(), ReleaseState::Stuck, CONFIRMATION_TIME, &*seen.cause),
+            ("Failed", _) => PodFinding::stuck("failed", CONFIRMATION_TIME, &seen.cause),
             // A trial has its own deadlines, but does not start while the pod waits for its predecessor.
             _ if has_trial && is_scheduled && condition.status() != "True" => match condition.reason() {
-                "Failed" => ("trial failed".into(), ReleaseState::Stuck, Duration::ZERO, condition.message()),
-                _ => ("on trial".into(), ReleaseState::Progressing, Duration::ZERO, "it is on trial"),
+                "Failed" => PodFinding {
+                    after_import: RECONSIDERATION_TIME,
+                    ..PodFinding::stuck("trial failed", Duration::ZERO, condition.message())
+                },
+                _ => PodFinding::new("on trial", ReleaseState::Progressing, Duration::ZERO, "it is on trial"),
             },
             (_, Activity::Ready) => {
                 let after = if has_trial { Duration::ZERO } else { SETTLE_TIME.max(min_ready) };
-                (format!("ready {}", seen.restarts), ReleaseState::Committed, after, "it has to stay ready")
-            }
-            (_, Activity::Starting) => ("starting".into(), ReleaseState::Stuck, STEP_TIME, "it is starting"),
-            (_, Activity::Unready) => {
-                let after = UNREADY_TIME + Duration::from_millis(seen.startup_ms);
-                ("unready".into(), ReleaseState::Stuck, after, &*seen.cause)
-            }
-            (_, Activity::Exited) => {
-                let has_failed = self.verdict == ReleaseState::Progressing && seen.max_restarts >= MAX_RESTARTS;
-                (
-                    "exited".into(),
-                    ReleaseState::Stuck,
-                    if has_failed { Duration::ZERO } else { DOWN_TIME },
-                    &*seen.cause,
+                PodFinding::new(
+                    format!("ready {}", seen.restarts),
+                    ReleaseState::Committed,
+                    after,
+                    "it has to stay ready",
                 )
             }
-            (_, Activity::PullFailed | Activity::Blocked | Activity::Failed) => {
-                ("blocked".into(), ReleaseState::Stuck, BLOCKED_TIME, &*seen.cause)
-            }
+            _ => self.not_ready(pod, &seen),
         };
-        self.add_for_pod(pod, &tag, state, after, message);
+        self.add_for_pod(pod, finding);
     }
 
-    /// Adds a pod of a Job, whose exits the Job judges.
+    fn not_ready<'a>(&self, pod: &Object, seen: &'a Observation) -> PodFinding<'a> {
+        match seen.activity {
+            Activity::Exited => {
+                let has_failed = self.verdict == ReleaseState::Progressing && seen.max_restarts >= MAX_RESTARTS;
+                let after = if has_failed { Duration::ZERO } else { DOWN_TIME };
+
+                // A release may have repaired the configuration, so only an exit after its import counts.
+                let finding = PodFinding::stuck(format!("exited {}", seen.restarts), after, &seen.cause);
+                PodFinding { after_import: STEP_TIME, ..finding }
+            }
+            Activity::PullFailed | Activity::Blocked | Activity::Failed => {
+                PodFinding::stuck("blocked", BLOCKED_TIME, &seen.cause)
+            }
+            // A pod is Pending while its init containers run.
+            Activity::Unready if pod.phase() == "Running" => {
+                let delays =
+                    pod.pod_spec().all_containers().filter_map(|it| it.readiness_probe().initial_delay_seconds());
+                let delay = Duration::from_secs(delays.max().unwrap_or(0).unsigned_abs())
+                    + Duration::from_millis(seen.startup_ms);
+                PodFinding::stuck("unready", self.deadline.unwrap_or(UNREADY_TIME + delay), &seen.cause)
+            }
+            Activity::Unready | Activity::Starting | Activity::Ready => {
+                PodFinding::stuck("starting", self.deadline.unwrap_or(STEP_TIME), "it is starting")
+            }
+        }
+    }
+
+    /// Adds an outdated pod of a StatefulSet, which the controller replaces only once it is ready.
+    pub(super) fn add_blocking_pod(&mut self, pod: &Object) {
+        let seen = Observation::from_pod(pod, self.of_kubelet);
+        if seen.activity == Activity::Ready {
+            return;
+        }
+
+        // The states of a crash loop alternate.
+        let is_crashing = seen.max_restarts >= MAX_RESTARTS;
+        let after = if is_crashing { BLOCKED_TIME } else { self.not_ready(pod, &seen).after.max(BLOCKED_TIME) };
+        let message = "it is outdated, but its StatefulSet replaces only pods that are ready; delete it";
+        self.add_for_pod(pod, PodFinding::stuck("outdated", after, message));
+    }
+
+    /// Adds a pod of a Job, which counts the exits itself.
     pub(super) fn add_job_pod(&mut self, pod: &Object) {
         let seen = Observation::from_pod(pod, self.of_kubelet);
         if matches!(seen.activity, Activity::PullFailed | Activity::Blocked) {
-            self.add_for_pod(pod, "blocked", ReleaseState::Stuck, BLOCKED_TIME, &seen.cause);
+            self.add_for_pod(pod, self.not_ready(pod, &seen));
         }
     }
 }

@@ -6,9 +6,10 @@ use husk_api::internal::bundle::{DIGEST_ANNOTATION, IMAGES_ANNOTATION, describe,
 use husk_api::internal::trial;
 use husk_api::static_pod::FILE_ANNOTATION;
 use husk_apiserver::internal::Object;
-use husk_apiserver::{Objects, PODS, Scope, StorageError};
+use husk_apiserver::{PODS, Registry, Scope, StorageError};
 use husk_images::internal::{Release, ReleaseState};
 
+use super::edits::Edits;
 use super::pods::{BLOCKED_TIME, CONFIRMATION_TIME, Subject};
 use super::verdict::Finding;
 use crate::sources::objects::{Applied, BundlePod, FileObject};
@@ -19,7 +20,7 @@ const REVISIONS: [&str; 2] = ["replicasets.apps", "controllerrevisions.apps"];
 
 /// The pods and revisions of all bundles at one moment.
 pub(super) struct Survey {
-    objects: Objects,
+    registry: Registry,
     of_kubelet: Vec<husk_node::internal::Finding>,
     /// The pods of workloads by the uid of their controller.
     pods: BTreeMap<String, Vec<Object>>,
@@ -36,12 +37,13 @@ pub(super) fn is_from_bundle(pod: &Object) -> bool {
 
 impl Survey {
     pub(super) async fn read(
-        objects: &Objects,
+        registry: &Registry,
         of_kubelet: Vec<husk_node::internal::Finding>,
     ) -> Result<Self, StorageError> {
+        let objects = registry.objects();
         let controller = |object: &Object| object.meta().controller().map(|owner| owner.uid().to_owned());
         let mut survey = Self {
-            objects: objects.clone(),
+            registry: registry.clone(),
             of_kubelet,
             pods: BTreeMap::new(),
             revisions: BTreeMap::new(),
@@ -72,11 +74,21 @@ impl Survey {
     }
 
     /// Returns the findings about a release.
-    pub(super) async fn findings(&self, release: &Release, applied: &Applied) -> Result<Vec<Finding>, StorageError> {
+    pub(super) async fn findings(
+        &self,
+        release: &Release,
+        applied: &Applied,
+        edits: &mut Edits,
+    ) -> Result<Vec<Finding>, StorageError> {
         let mut findings = Vec::new();
         let object = "its manifests".to_owned();
-        let mut subject =
-            Subject { object, verdict: release.state, of_kubelet: &self.of_kubelet, findings: &mut findings };
+        let mut subject = Subject {
+            object,
+            verdict: release.state,
+            deadline: None,
+            of_kubelet: &self.of_kubelet,
+            findings: &mut findings,
+        };
 
         let snapshot = &applied.snapshot;
         let file = snapshot.bundles.iter().find(|file| file.bundle == release.name);
@@ -103,7 +115,7 @@ impl Survey {
         }
 
         for object in snapshot.objects.iter().filter(|object| name_of_file(&object.file) == Some(&release.name)) {
-            self.add_object(&mut subject, object, applied).await?;
+            self.add_object(&mut subject, object, applied, edits).await?;
         }
         Ok(findings)
     }
@@ -118,7 +130,7 @@ impl Survey {
             return Ok(());
         }
 
-        match self.objects.read(&pod.key).await? {
+        match self.registry.objects().read(&pod.key).await? {
             Some(mirror) if !mirror.meta().annotations().contains_key(trial::STATIC_HASH) => {
                 subject.add(ReleaseState::Stuck, CONFIRMATION_TIME, "a pod from the API has its name; delete that pod");
             }
@@ -128,7 +140,7 @@ impl Survey {
             Some(mirror) if !mirror.is_terminating() => {
                 // A restored pod may stand for an earlier release.
                 let is_substitute = !trial::is_restored(mirror.meta())
-                    || has_failed_trial(&self.objects, &mirror, &pod.content).await?;
+                    || has_failed_trial(self.registry.objects(), &mirror, &pod.content).await?;
                 if !(is_substitute && subject.add_reverted(&mirror)) {
                     subject.wait_for("its previous version is still running");
                 }
@@ -143,11 +155,14 @@ impl Survey {
         subject: &mut Subject<'_>,
         object: &FileObject,
         applied: &Applied,
+        edits: &mut Edits,
     ) -> Result<(), StorageError> {
         let Some(resource) = object.resource() else { return Ok(()) };
         subject.object = describe(resource.kind, &object.key.namespace, &object.key.name);
 
-        let storage = self.objects.storage(&object.key.resource);
+        subject.deadline = None;
+
+        let storage = self.registry.objects().storage(&object.key.resource);
         let stored = match object.images {
             Some(_) => storage.read(&object.key).await?,
             None => storage.read_summary(&object.key).await?,
@@ -157,6 +172,11 @@ impl Survey {
 
         match (applied.failure(object).filter(|_| !stored.as_ref().is_some_and(is_applied)), stored) {
             (Some(cause), _) => subject.add(ReleaseState::Stuck, CONFIRMATION_TIME, cause),
+            (None, Some(stored)) if edits.is_edited(&self.registry, object, &stored).await => {
+                let cause = "a client has changed its template, as `kubectl rollout undo` does";
+                let remedy = "change it back, or delete the object to have it created from the bundle";
+                subject.add(ReleaseState::Reverted, CONFIRMATION_TIME, format!("{cause}; {remedy}"));
+            }
             (None, Some(stored)) => subject.add_workload(resource.kind, &stored, object.images.as_deref(), self),
             (None, None) => subject.wait_for("it is being created"),
         }

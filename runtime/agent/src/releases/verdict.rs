@@ -8,8 +8,6 @@ use husk_images::internal::{Cause, Release, ReleaseState};
 
 /// Time for which a new import has no verdict, so that controllers and trials can react to it.
 const REACTION_TIME: Duration = Duration::from_secs(2);
-/// Time after an import within which trials reconsider a revert that preceded it.
-const RECONSIDERATION_TIME: Duration = Duration::from_secs(25);
 /// Maximum number of causes of one verdict.
 const MAX_CAUSES: usize = 10;
 
@@ -24,23 +22,25 @@ pub(super) struct Finding {
     pub(super) key: String,
     pub(super) state: ReleaseState,
     pub(super) after: Duration,
+    /// The time that applies if the state is older than the release, which may be about to end it.
+    pub(super) after_import: Duration,
     pub(super) message: String,
 }
 
 /// The times at which the present import of a bundle and its findings were first seen.
 #[derive(Debug, Default)]
-pub(super) struct Judge {
+pub(super) struct Tracker {
     import: Option<((Digest, u64), Duration)>,
     /// The time at which the bundle's digest was first seen. Repeating an import does not change it.
     content_since: Duration,
     findings: BTreeMap<(String, String), Duration>,
 }
 
-impl Judge {
+impl Tracker {
     /// Updates the verdict on a release. Returns the time at which the same findings would lead to another one.
     ///
     /// A verdict is replaced only by another verdict, so the restart of a pod or of the node does not withdraw it.
-    pub(super) fn judge(&mut self, release: &mut Release, findings: &[Finding], now: Duration) -> Option<Duration> {
+    pub(super) fn update(&mut self, release: &mut Release, findings: &[Finding], now: Duration) -> Option<Duration> {
         let earliest = self.follow_import(release, now) + REACTION_TIME;
         let known = std::mem::take(&mut self.findings);
 
@@ -51,8 +51,8 @@ impl Judge {
             let since = known.get(&key).copied().unwrap_or(now);
             self.findings.insert(key, since);
 
-            let is_inherited = finding.state == ReleaseState::Reverted && since < self.content_since;
-            let due = if is_inherited { self.content_since + RECONSIDERATION_TIME } else { since + finding.after };
+            let is_inherited = since <= self.content_since;
+            let due = if is_inherited { self.content_since + finding.after_import } else { since + finding.after };
             let state = if now < due { ReleaseState::Progressing } else { finding.state };
             wake = wake.into_iter().chain((now < due).then_some(due)).min();
             let Finding { object, pod, message, .. } = finding.clone();
@@ -122,59 +122,73 @@ mod tests {
 
     fn finding(key: &str, state: ReleaseState, after: u64) -> Finding {
         let after = Duration::from_secs(after);
-        Finding { object: format!("Pod {}", &key[..1]), pod: None, key: key.into(), state, after, message: key.into() }
+        Finding {
+            object: format!("Pod {}", &key[..1]),
+            pod: None,
+            key: key.into(),
+            state,
+            after,
+            after_import: after,
+            message: key.into(),
+        }
     }
 
-    fn at(judge: &mut Judge, release: &mut Release, seconds: u64, findings: &[Finding]) -> (ReleaseState, Option<u64>) {
-        let wake = judge.judge(release, findings, Duration::from_secs(seconds));
+    fn at(
+        tracker: &mut Tracker,
+        release: &mut Release,
+        seconds: u64,
+        findings: &[Finding],
+    ) -> (ReleaseState, Option<u64>) {
+        let wake = tracker.update(release, findings, Duration::from_secs(seconds));
         (release.state, wake.map(|wake| wake.as_secs()))
     }
 
     #[test]
     fn restart_postpones_the_commit() {
-        let mut judge = Judge::default();
+        let mut tracker = Tracker::default();
         let mut release = release("1");
         let first = [finding("a0", Committed, 10), finding("b0", Committed, 10)];
         let restarted = [finding("a0", Committed, 10), finding("b1", Committed, 10)];
 
-        assert_eq!(at(&mut judge, &mut release, 0, &first), (Progressing, Some(2)));
-        assert_eq!(at(&mut judge, &mut release, 9, &restarted), (Progressing, Some(10)));
-        assert_eq!(at(&mut judge, &mut release, 10, &restarted), (Progressing, Some(19)));
-        assert_eq!(at(&mut judge, &mut release, 19, &restarted), (Committed, None));
+        assert_eq!(at(&mut tracker, &mut release, 0, &first), (Progressing, Some(2)));
+        assert_eq!(at(&mut tracker, &mut release, 9, &restarted), (Progressing, Some(10)));
+        assert_eq!(at(&mut tracker, &mut release, 10, &restarted), (Progressing, Some(19)));
+        assert_eq!(at(&mut tracker, &mut release, 19, &restarted), (Committed, None));
     }
 
     #[test]
     fn verdict_lasts_until_the_next() {
-        let mut judge = Judge::default();
+        let mut tracker = Tracker::default();
         let mut release = Release { state: Committed, ..release("1") };
         let blocked = [finding("a", Stuck, 20), finding("b", Progressing, 0)];
 
-        assert_eq!(at(&mut judge, &mut release, 0, &blocked).0, Committed);
-        assert_eq!(at(&mut judge, &mut release, 19, &blocked), (Committed, Some(20)));
-        assert_eq!(at(&mut judge, &mut release, 20, &blocked), (Stuck, None));
+        assert_eq!(at(&mut tracker, &mut release, 0, &blocked).0, Committed);
+        assert_eq!(at(&mut tracker, &mut release, 19, &blocked), (Committed, Some(20)));
+        assert_eq!(at(&mut tracker, &mut release, 20, &blocked), (Stuck, None));
         assert_eq!(Vec::from_iter(release.causes.iter().map(|cause| &cause.object)), ["Pod a"]);
 
         let repaired = [finding("a0", Committed, 10)];
-        assert_eq!(at(&mut judge, &mut release, 21, &repaired).0, Stuck);
-        assert_eq!(at(&mut judge, &mut release, 31, &repaired).0, Committed);
+        assert_eq!(at(&mut tracker, &mut release, 21, &repaired).0, Stuck);
+        assert_eq!(at(&mut tracker, &mut release, 31, &repaired).0, Committed);
         assert_eq!(release.causes, []);
     }
 
     #[test]
     fn earlier_revert_is_not_blamed_on_a_correction_at_once() {
-        let mut judge = Judge::default();
-        let reverted = [finding("a", Reverted, 1)];
+        let mut tracker = Tracker::default();
+        let reverted = [Finding { after_import: Duration::from_secs(25), ..finding("a", Reverted, 1) }];
         let mut bad = release("bad");
-        at(&mut judge, &mut bad, 0, &reverted);
-        assert_eq!(at(&mut judge, &mut bad, 2, &reverted).0, Reverted);
+        at(&mut tracker, &mut bad, 0, &[]);
+        at(&mut tracker, &mut bad, 1, &reverted);
+        assert_eq!(at(&mut tracker, &mut bad, 2, &reverted).0, Reverted);
 
         let mut repeated = Release { imported: 2, ..release("bad") };
-        at(&mut judge, &mut repeated, 50, &reverted);
-        assert_eq!(at(&mut judge, &mut repeated, 52, &reverted).0, Reverted);
+        at(&mut tracker, &mut repeated, 50, &reverted);
+        assert_eq!(at(&mut tracker, &mut repeated, 52, &reverted).0, Reverted);
 
         let mut corrected = release("corrected");
-        at(&mut judge, &mut corrected, 100, &reverted);
-        assert_eq!(at(&mut judge, &mut corrected, 124, &reverted), (Progressing, Some(125)));
-        assert_eq!(at(&mut judge, &mut corrected, 125, &reverted).0, Reverted);
+        at(&mut tracker, &mut corrected, 100, &reverted);
+        assert_eq!(at(&mut tracker, &mut corrected, 124, &reverted), (Progressing, Some(125)));
+        assert_eq!(at(&mut tracker, &mut corrected, 125, &reverted).0, Reverted);
     }
 }

@@ -8,7 +8,7 @@ use husk_api::manifest::template_path;
 use husk_apiserver::internal::Object;
 use husk_images::internal::ReleaseState;
 
-use super::pods::{BLOCKED_TIME, CONFIRMATION_TIME, Subject};
+use super::pods::{BLOCKED_TIME, CONFIRMATION_TIME, STEP_TIME, Subject};
 use super::survey::Survey;
 
 const DEPLOYMENT_REVISION: &str = "deployment.kubernetes.io/revision";
@@ -27,17 +27,14 @@ struct Rollout<'a> {
 impl Subject<'_> {
     /// Adds an applied object. `images` is the digest of the images in its manifest.
     pub(super) fn add_workload(&mut self, kind: &str, workload: &Object, images: Option<&str>, survey: &Survey) {
-        let Some(path) = template_path(kind) else { return };
-        let mut fields = path.split('.');
-        let template = fields.next().map(|first| fields.fold(workload.field(first), view::Json::get));
-        if images_digest(template.unwrap_or_default().view::<view::PodTemplateSpec>().meta()) != images {
-            let message = "a client has rolled it back; undo that, or delete it to have it created again";
-            return self.add(ReleaseState::Reverted, CONFIRMATION_TIME, message);
-        }
+        let deadline = workload.spec().get("progressDeadlineSeconds");
+        self.deadline =
+            Some(Duration::from_secs(count(deadline) as u64)).filter(|it| deadline.is_set() && *it != STEP_TIME);
 
         let rollout = match kind {
             "Job" => return self.add_job(workload, survey),
             "CronJob" | "PodTemplate" => return,
+            _ if template_path(kind).is_none() => return,
             _ if workload.status().get("observedGeneration").as_i64() < workload.meta().generation() => {
                 return self.wait_for("its controller has not seen the change yet");
             }
@@ -55,10 +52,7 @@ impl Subject<'_> {
         let is_ordered =
             kind == "StatefulSet" && workload.spec().get("podManagementPolicy").as_str() != Some("Parallel");
         for pod in rollout.outdated.iter().filter(|pod| is_ordered && !pod.is_terminating()) {
-            if !trial::is_ready(pod.pod_status()) {
-                let message = "it is outdated and not ready, and its StatefulSet waits for that; delete the pod";
-                self.add_for_pod(pod, "outdated", ReleaseState::Stuck, BLOCKED_TIME, message);
-            }
+            self.add_blocking_pod(pod);
         }
     }
 

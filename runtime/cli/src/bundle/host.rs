@@ -23,7 +23,7 @@ pub(super) struct HostArgs {
 
 /// The operations on the bundles of a node.
 pub(crate) trait Host {
-    fn import(&self, path: &Path, options: ImportOptions) -> Result<Report, Error>;
+    fn import(&self, path: &Path, options: ImportOptions<'_>) -> Result<Report, Error>;
 
     fn list(&self) -> Result<Vec<Release>, Error>;
 
@@ -40,9 +40,12 @@ pub(crate) trait Host {
 
 /// The flags of one import.
 #[derive(Clone, Copy)]
-pub(crate) struct ImportOptions {
+pub(crate) struct ImportOptions<'a> {
     pub(crate) signed_only: bool,
     pub(crate) allow_downgrade: bool,
+    /// The digests of the bundles that a repeated, unattended import may replace.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
+    pub(crate) replaces_only: Option<&'a str>,
     pub(crate) purpose: Purpose,
 }
 

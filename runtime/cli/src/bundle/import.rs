@@ -39,6 +39,9 @@ pub(crate) struct Import {
     /// Also report the outcome as a node event, as a board does for its USB drives
     #[arg(long, hide = true)]
     unattended: bool,
+    /// Reject a bundle that would replace one whose digest is not in this list, because that has arrived since
+    #[arg(long, hide = true, value_name = "DIGESTS", requires = "unattended")]
+    replaces_only: Option<String>,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -57,7 +60,12 @@ impl Import {
             Self { unattended: true, .. } => Purpose::Unattended,
             Self { .. } => Purpose::Import,
         };
-        let options = ImportOptions { signed_only: self.signed_only, allow_downgrade: self.allow_downgrade, purpose };
+        let options = ImportOptions {
+            signed_only: self.signed_only,
+            allow_downgrade: self.allow_downgrade,
+            replaces_only: self.replaces_only.as_deref(),
+            purpose,
+        };
 
         let mut imported = BTreeMap::new();
         for path in &self.bundles {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use husk_apiserver::ManifestKinds;
-use husk_images::bundle::{BundleError, Trust};
+use husk_images::StoreError;
+use husk_images::bundle::{BundleError, BundleHeader, Trust, installed};
 use husk_images::internal::{Effect, Installer, ObjectId, Outcome, Release, Report, SavedStatus};
 
 use super::host::{Error, Host, ImportOptions, Purpose};
@@ -32,6 +33,20 @@ impl DataDir {
         Ok(Self { settings, trust: OnceCell::new() })
     }
 
+    /// Fails if a bundle would replace one whose digest is not among `digests`.
+    fn check_not_superseded(&self, path: &Path, digests: &str) -> Result<(), BundleError> {
+        let name = BundleHeader::open(path)?.name;
+        let installed = installed(&self.settings.data_dir)?;
+
+        match installed.iter().any(|bundle| bundle.name == name && !digests.contains(&bundle.digest.hex())) {
+            true => {
+                let detail = "a later bundle of its name has arrived since it was rejected: plug the drive in again to import it";
+                Err(StoreError::Refused { path: path.into(), detail: detail.into() }.into())
+            }
+            false => Ok(()),
+        }
+    }
+
     /// Calls `work` with an installer that asks the directory's agent for the objects that come from other sources.
     fn with_installer<T>(&self, work: impl FnOnce(Installer<'_>) -> T) -> T {
         let data_dir = &self.settings.data_dir;
@@ -43,13 +58,16 @@ impl DataDir {
 }
 
 impl Host for DataDir {
-    fn import(&self, path: &Path, options: ImportOptions) -> Result<Report, Error> {
+    fn import(&self, path: &Path, options: ImportOptions<'_>) -> Result<Report, Error> {
         let trust = self.trust.get_or_init(|| self.settings.trust()).clone().allow_downgrade(options.allow_downgrade);
         let trust = if options.signed_only { trust.signed_only(true) } else { trust };
 
         let result = self.with_installer(|installer| match options.purpose {
             Purpose::Compare => installer.dry_run(path, &trust),
-            Purpose::Import | Purpose::Follow | Purpose::Unattended => installer.import(path, &trust),
+            Purpose::Import | Purpose::Follow | Purpose::Unattended => {
+                options.replaces_only.map_or(Ok(()), |digests| self.check_not_superseded(path, digests))?;
+                installer.import(path, &trust)
+            }
         });
         let result = result.map(|(taken, effect)| Report::new(&taken, effect));
 

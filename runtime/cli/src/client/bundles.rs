@@ -51,6 +51,10 @@ impl BundleClient {
 
         let query = Query::default().with("kind", &id.kind).with("namespace", &id.namespace).with("name", &id.name);
         let response = self.call::<Response>(ApiRequest::get(ROUTE).query(query), LOCAL_TIMEOUT);
+        if let Err(Failure::Other(cause)) = &response {
+            crate::out::warn(format_args!("the objects of files and clients are not compared: {cause}"));
+        }
+
         self.has_failed.set(response.is_err());
         response.ok()?.owner
     }

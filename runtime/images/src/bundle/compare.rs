@@ -22,6 +22,8 @@ pub enum Owner {
     File(String),
     /// A client of the API.
     Client,
+    /// Any file may take the object over, because it outlasts its manifest or the agent has created it.
+    Unclaimed,
 }
 
 /// The effect of an import or a removal on one object.
@@ -128,17 +130,20 @@ impl<'a> Comparison<'a> {
         for id in BTreeSet::from_iter(old.chain(self.new.items.keys())) {
             let owner = (self.owner_of)(id);
             let definitions = self.definitions(id, owner.as_ref());
-            let outsider = owner.filter(|owner| !matches!(owner, Owner::File(file) if name_of_file(file).is_some()));
+            let outsider = owner.as_ref().and_then(|owner| self.outsider(id, owner));
 
             match (self.new.items.get(id), outsider) {
+                (Some(_), None) if owner == Some(Owner::Unclaimed) && definitions.is_empty() => {
+                    decision.add(id, Action::Replaced, "it is already on the node");
+                }
                 (Some(new), None) => self.define(id, new, definitions, &mut decision),
-                (Some(new), Some(outsider)) => {
+                (Some(new), Some((cause, remedy))) => {
                     // The rank among the bundles matters once the other source has gone.
                     let mut among_bundles = Decision::default();
                     self.define(id, new, definitions, &mut among_bundles);
                     decision.claims += &among_bundles.claims;
                     decision.card_claims += &among_bundles.card_claims;
-                    self.conflict_with_outsider(id, &outsider, &mut decision);
+                    conflict(id, &cause, &remedy, &mut decision);
                 }
                 (None, None) => self.withdraw(id, &definitions, &mut decision),
                 (None, Some(_)) => decision.add(id, Action::Kept, "it does not come from a bundle"),
@@ -151,7 +156,7 @@ impl<'a> Comparison<'a> {
     fn definitions(&self, id: &ObjectId, owner: Option<&Owner>) -> Vec<Definition<'a>> {
         let in_use = match owner {
             Some(Owner::File(file)) => name_of_file(file),
-            Some(Owner::Client) | None => None,
+            Some(Owner::Client | Owner::Unclaimed) | None => None,
         };
 
         // Earlier releases have recorded no ranks. Among equal ones, the agent prefers the definition in use.
@@ -221,16 +226,18 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn conflict_with_outsider(&self, id: &ObjectId, owner: &Owner, decision: &mut Decision) {
-        let (cause, remedy) = match owner {
+    /// Returns the cause and the remedy of a conflict, if an object belongs to a source other than a bundle.
+    fn outsider(&self, id: &ObjectId, owner: &Owner) -> Option<(String, String)> {
+        Some(match owner {
+            Owner::Unclaimed => return None,
+            Owner::File(file) if name_of_file(file).is_some() => return None,
             Owner::File(file) => (format!("it comes from {file} in staticPodPath"), "remove it from that file".into()),
             Owner::Client if id.kind == "Pod" => ("a pod from the API has its name".into(), "delete that pod".into()),
             Owner::Client => (
                 "it was created through the API".into(),
                 format!("delete it, or annotate it with {MANIFEST_ANNOTATION}={BUNDLE_PREFIX}{}.yaml", self.name),
             ),
-        };
-        conflict(id, &cause, &remedy, decision);
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use super::pods::{ForNode, check, images_lines, join};
 use super::pods_file::{ImportLock, PodsFile, notify_agent, recover_staged_files};
 use super::read::{Bundle, Image};
 use super::rebind::rebind;
-use super::status::SavedStatus;
+use super::status::{Cause, SavedStatus};
 use super::trust::{Signed, Trust};
 use crate::binding::{Binding, describe_content};
 use crate::index::{BundleRecord, Index};
@@ -238,9 +238,13 @@ impl<'a> Installer<'a> {
         // Repeating an object does not repair it.
         let release = SavedStatus::load(self.data_dir).releases.remove(bundle.name());
         let release = release.filter(|it| index.bundles.get(&it.name).is_some_and(|record| record.digest == it.digest));
-        let is_repeated = changes.iter().all(|change| change.action == Action::Unchanged);
-        if let Some(release) = release.filter(|release| is_repeated && release.state.is_failure()) {
-            warnings.push(format!("no object changes, and {}", release.verdict()));
+        let is_unchanged = |cause: &&Cause| {
+            changes.iter().any(|it| it.action == Action::Unchanged && it.object.to_string() == cause.object)
+        };
+        for cause in release.iter().flat_map(|it| &it.causes).filter(|it| it.state.is_failure()).filter(is_unchanged) {
+            let state = cause.state.as_str().to_ascii_lowercase();
+            warnings
+                .push(format!("{} is unchanged, and was {state} before this import: {}", cause.object, cause.message));
         }
 
         warnings.extend(self.shared_names(bundle, index));

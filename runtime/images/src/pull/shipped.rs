@@ -18,6 +18,17 @@ impl Images {
         Self { shipment: shipment.map(Arc::new), ..self.clone() }
     }
 
+    /// Returns the `imageID` of the image that the pod was shipped with under this name, if the store has it.
+    #[doc(hidden)]
+    pub async fn shipped_id(&self, name: &str) -> Option<String> {
+        let shipment = self.shipment.clone()?;
+        let reference: Reference = name.parse().ok()?;
+        let store = self.inner.store.clone();
+
+        let find = move || Some(reference.image_id(store.find_for_pod(Some(&shipment), &reference.to_string())?));
+        husk_engine::task::spawn_blocking(find).await.ok()?
+    }
+
     /// Returns the image that the pod was shipped with, or `None` if the name is resolved as for any other pod.
     pub(super) fn find_shipped(&self, request: &PullRequest) -> Result<Option<ResolvedImage>, ImageUnavailable> {
         let PullRequest { name, policy, .. } = request;

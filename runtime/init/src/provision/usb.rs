@@ -79,6 +79,30 @@ enum Occasion {
     KeysChanged,
 }
 
+/// The latest result for a file in [`SEEN_FILE`].
+#[derive(Clone, Copy)]
+enum Attempt<'a> {
+    Done,
+    /// A bundle was rejected under these keys, while these bundles were installed.
+    Rejected {
+        keys: &'a str,
+        installed: &'a str,
+    },
+}
+
+impl<'a> Attempt<'a> {
+    /// Parses a line, if it is about the file with this stamp.
+    fn parse(line: &'a str, stamp: &str) -> Option<Self> {
+        let rest = line.strip_prefix(stamp)?;
+        if rest.is_empty() {
+            return Some(Self::Done);
+        }
+
+        let (keys, installed) = rest.strip_prefix(' ')?.split_once(' ')?;
+        Some(Self::Rejected { keys, installed })
+    }
+}
+
 /// Returns a word that changes when a key is added to the board's own or by a settings document.
 fn keys_stamp() -> String {
     let dirs = [Path::new(DATA), Path::new("/etc/husk")].map(|dir| fs::read_dir(dir.join("trust.d")));
@@ -95,10 +119,17 @@ fn is_join_file(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.eq_ignore_ascii_case(join::FILE))
 }
 
-/// Imports a bundle, and returns whether that has succeeded. A rejection goes only to standard error.
-fn import_bundle(bundle: &Path, config: &Path) -> bool {
-    let arguments = ["bundle", "import", "--signed-only", "--unattended"];
-    child::run_for_output(child::husk_with_config(&arguments, config).arg(bundle))
+/// Returns the digests of the installed bundles, separated by commas.
+fn installed_digests() -> String {
+    let installed = husk_images::bundle::installed(&agent_data_dir()).unwrap_or_default();
+    String::from_iter(installed.iter().map(|bundle| format!("{},", bundle.digest.hex())))
+}
+
+/// Imports a bundle, and returns whether that has succeeded. A rejection goes only to standard error. With `replaces`,
+/// the bundle must not replace one that has another digest.
+fn import_bundle(bundle: &Path, config: &Path, replaces: Option<&str>) -> bool {
+    let mut command = child::husk_with_config(&["bundle", "import", "--signed-only", "--unattended"], config);
+    child::run_for_output(command.args(replaces.map(|digests| format!("--replaces-only={digests}"))).arg(bundle))
 }
 
 fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), occasion: Occasion, keys: &str) {
@@ -134,27 +165,26 @@ fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), occasion: Occas
         if seen != stored {
             let _ = fs::write(&seen_path, &seen);
         }
-        // A drive left plugged in would otherwise undo every later update at the next reboot. A rejected bundle is
-        // recorded with the keys of that time, so that it gets another attempt when they change.
-        let rejected = format!("{stamp} {keys}");
-        let is_seen = seen.lines().any(|line| line == stamp || line == rejected);
-        let was_rejected = seen.lines().any(|line| line.strip_prefix(&stamp).is_some_and(|keys| keys.starts_with(' ')));
-        match occasion {
-            Occasion::Boot if is_seen => {
+        // A drive left plugged in would otherwise undo every later update at the next reboot.
+        let earlier =
+            seen.lines().find_map(|line| Attempt::parse(line, &stamp)).filter(|_| occasion != Occasion::PluggedIn);
+        let installed = match (earlier, occasion) {
+            (Some(Attempt::Rejected { keys: known, installed }), _) if known != keys => installed.to_owned(),
+            (_, Occasion::KeysChanged) => continue,
+            (Some(_), _) => {
                 log(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
                 continue;
             }
-            Occasion::KeysChanged if is_seen || !was_rejected => continue,
-            _ => {}
-        }
+            (None, _) => installed_digests(),
+        };
 
         let mut stamp = stamp;
         match is_join_file(bundle) {
             true => join(bundle),
             false if update::is_update_file(bundle) => update::install_from_drive(bundle),
             false if document::is_settings_file(bundle) => documents.push(bundle.as_path()),
-            false if import_bundle(bundle, config) => {}
-            false => stamp = rejected,
+            false if import_bundle(bundle, config, earlier.map(|_| installed.as_str())) => {}
+            false => stamp = format!("{stamp} {keys} {installed}"),
         }
         let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();
         let _ = spare::update(&seen_path, || fs::write(&seen_path, lines.join("\n")));

@@ -33,13 +33,13 @@ fn undo_runs_the_earlier_release_after_collection_and_restart() {
         CommandOutput::from(kubectl.command(&["rollout", "undo", name, name]).output().expect("kubectl starts")).ok();
         wait_for_release(&mut world, name, "edge-1");
     }
-    world.event("edge-7", "BundleReverted", "a client has rolled it back");
+    world.event("edge-7", "BundleReverted", "a client has changed its template");
 
     // The unchanged manifests are not applied again, and the import does not claim otherwise.
     world.kill();
     world.start();
     let again = husk(&world, "bundle import edge-2.tar --wait");
-    assert!(again.failed().contains("warning: no object changes, and release"));
+    assert!(again.failed().contains("is unchanged, and was reverted before this import"));
     for name in names {
         world.until("the earlier release", |world| (serving(world, name) == ["edge-1"]).then_some(()));
     }
@@ -203,4 +203,21 @@ fn graceful_stops_never_excuse_a_crashing_release() {
 
     let restored = world.pod("web-edge-7").expect("the restored pod");
     assert!(restored["metadata"]["uid"] == uid && restored["metadata"]["deletionTimestamp"].is_null(), "{restored}");
+}
+
+#[test]
+fn pod_returns_after_a_power_cut_during_its_removal() {
+    let mut world = start();
+    let mut pod = plain("Pod", "web");
+    pod["spec"]["terminationGracePeriodSeconds"] = 600.into();
+    pod["spec"]["containers"][0]["lifecycle"] = json!({"preStop": {"sleep": {"seconds": 600}}});
+    ship(&world, "edge-1", &[pod], "").ok();
+    wait_for_release(&mut world, "web", "edge-1");
+
+    husk(&world, "bundle rm edge").ok();
+    world.pod_until("web-edge-7", |pod| pod["metadata"]["deletionTimestamp"].is_string());
+    world.kill();
+    husk(&world, "bundle import edge-1.tar").ok();
+    world.start();
+    wait_for_release(&mut world, "web", "edge-1");
 }

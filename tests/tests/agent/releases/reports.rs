@@ -3,7 +3,7 @@
 use std::fs;
 
 use husk_test_support::wat::Ending;
-use husk_test_support::world::World;
+use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
 use super::{build, husk, listed, object, plain, ship, start, template, wait_for_release};
@@ -140,12 +140,13 @@ fn ordered_stateful_set_names_the_pod_that_blocks_it() {
     let mut set = plain("StatefulSet", "db");
     set["spec"]["podManagementPolicy"] = "OrderedReady".into();
     set["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 1}});
-    ship(&world, "edge-1", std::slice::from_ref(&set), "").ok();
+    let bad = build(&world, "edge-1", Ending::Crashes, std::slice::from_ref(&set), "");
+    husk(&world, &format!("bundle import {bad}")).ok();
     husk_test_support::wait::until("the pod", || world.pod("db-0"));
 
     set["spec"]["template"] = template("db");
     let stuck = ship(&world, "edge-2", &[set], "--wait").failed();
-    assert!(stuck.contains("pod default/db-0: it is outdated and not ready"), "{stuck}");
+    assert!(stuck.contains("pod default/db-0: it is outdated, but"), "{stuck}");
 }
 
 #[test]
@@ -201,7 +202,10 @@ fn unattended_import_becomes_an_event_at_the_next_start() {
     assert_eq!(husk(&world, &format!("bundle import {file} --unattended --signed-only")).code, 2);
     husk(&world, &format!("bundle import {file} --unattended")).ok();
 
+    assert_eq!(husk(&world, &format!("bundle import {file} --unattended --replaces-only=")).code, 2);
+
     world.start();
+    world.event("edge-7", "BundleRefused", "edge-1.tar: a later bundle of its name has arrived");
     world.event("edge-7", "BundleRefused", "edge-1.tar: not signed");
     world.event("edge-7", "BundleTaken", "; Pod default/web added");
 }
@@ -272,4 +276,52 @@ fn remote_commands_follow_roles_and_signatures() {
     run(&world, "cluster-admin", "bundle rm plain").ok();
     world.wait_until_gone("web-edge-7");
     world.event("edge-7", "BundleRemoved", "removed the bundle edge; Pod default/web removed");
+}
+
+#[test]
+fn only_an_edit_of_a_shipped_field_is_a_revert() {
+    const WEB: &str = "/apis/apps/v1/namespaces/default/deployments/web";
+    let mut world = start();
+    let mut deployment = plain("Deployment", "web");
+    deployment["spec"]["template"]["spec"]["containers"][0]["args"] = json!(["shipped"]);
+    deployment["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": 0.5}});
+    let edit = |world: &World, pointer: &str, value: Value| {
+        let mut stored = world.get(WEB).expect("a response").ok();
+        *stored.pointer_mut(pointer).expect("a field") = value;
+        stored["metadata"]["resourceVersion"].take();
+        world.send("PUT", WEB, &stored).ok();
+    };
+
+    ship(&world, "edge-1", std::slice::from_ref(&deployment), "--wait").ok();
+    edit(&world, "/spec/template/metadata/labels", json!({"app": "web", "restarted": "yes"}));
+    husk(&world, "bundle import edge-1.tar --wait").ok();
+
+    edit(&world, "/spec/template/spec/containers/0/args", json!(["edited"]));
+    world.event("edge-7", "BundleReverted", "Deployment default/web: a client has changed its template");
+    world.until("the saved verdict", |world| (listed(world, "edge")["state"] == "Reverted").then_some(()));
+
+    let next = ship(&world, "edge-1", &[deployment, settings("1")], "--wait").failed();
+    assert!(next.contains("warning: Deployment default/web is unchanged, and was reverted"), "{next}");
+}
+
+#[test]
+fn corrected_configuration_gets_the_next_restart() {
+    let world = World::new(&[]);
+    let mut pod = plain("Pod", "web");
+    pod["spec"] = shell("test $(cat /settings/value) = right && sleep 1000");
+    pod["spec"]["volumes"] = json!([{"name": "settings", "configMap": {"name": "settings"}}]);
+    pod["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "settings", "mountPath": "/settings"}]);
+
+    ship(&world, "edge-1", &[pod.clone(), settings("wrong")], "--wait").failed();
+    ship(&world, "edge-2", &[pod, settings("right")], "--wait").ok();
+}
+
+#[test]
+fn progress_deadline_ends_the_wait_for_readiness() {
+    let world = start();
+    let mut deployment = plain("Deployment", "web");
+    deployment["spec"]["progressDeadlineSeconds"] = 5.into();
+    deployment["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 1}});
+
+    assert!(ship(&world, "edge-1", &[deployment], "--wait --timeout 100s").failed().contains("is stuck: pod"));
 }

@@ -199,7 +199,7 @@ async fn apply(
     object["metadata"]["annotations"][MANIFEST_ANNOTATION] = desired.file.as_str().into();
     object["metadata"]["annotations"][DIGEST_ANNOTATION] = desired.digest.as_str().into();
     let target = ObjectRef::new(resource, &desired.key.namespace, &desired.key.name);
-    let options = WriteOptions { field_manager: Some(MANAGER.into()), force: true, ..WriteOptions::default() };
+    let options = write_options();
     if let Some(switched) = stored.and_then(|stored| with_new_strategy(stored, &object)) {
         // The apply that follows reports any error.
         let _ = registry.update_object(target, RawObject { value: switched, repeated: Vec::new() }, &options).await;
@@ -216,6 +216,17 @@ async fn apply(
         (Err(error), _) => return Err(error.message),
     }
     Ok(())
+}
+
+/// Returns the object that applying a definition would produce, unless the API rejects it.
+pub(crate) async fn dry_run(registry: &Registry, desired: &FileObject) -> Option<Arc<Value>> {
+    let target = ObjectRef::new(desired.resource()?, &desired.key.namespace, &desired.key.name);
+    let options = WriteOptions { dry_run: true, ..write_options() };
+    Some(registry.server_side_apply(target, serde_json::from_str(&desired.json).ok()?, &options).await.ok()?.object)
+}
+
+fn write_options() -> WriteOptions {
+    WriteOptions { field_manager: Some(MANAGER.into()), force: true, ..WriteOptions::default() }
 }
 
 /// Returns a workload with the strategy `Recreate` or `OnDelete`, if its manifest switches to that. Server-side apply

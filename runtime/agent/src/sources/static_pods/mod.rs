@@ -211,6 +211,7 @@ impl StaticPodReconciler {
     async fn run(mut self) {
         let mut updates = self.node.watch();
         let mut preparations = self.substitutes.preparer.entries.subscribe();
+        self.drop_forgotten().await;
         // Scan immediately, because there is no notification after a restart. Files that are still being written are
         // debounced as usual.
         let mut next_scan = self.scan().await;
@@ -234,6 +235,16 @@ impl StaticPodReconciler {
                     }
                     Err(RecvError::Closed) => return,
                 },
+            }
+        }
+    }
+
+    /// Drops the restored pods that the node has removed before this task subscribed to its updates. They were already
+    /// stopping in the previous run, and their manifests may have returned since.
+    async fn drop_forgotten(&mut self) {
+        for (identity, pod) in std::mem::take(&mut self.running) {
+            if self.node.pod(&pod.uid).await.is_some() {
+                self.running.insert(identity, pod);
             }
         }
     }

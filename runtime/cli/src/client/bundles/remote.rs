@@ -34,7 +34,7 @@ impl BundleClient {
         Self::new(&Connection::from_kubeconfig(kubeconfig))
     }
 
-    async fn upload(&self, path: &Path, options: ImportOptions) -> Result<Report, Failure> {
+    async fn upload(&self, path: &Path, options: ImportOptions<'_>) -> Result<Report, Failure> {
         let query = Query::default()
             .with("name", upload_file_name(path))
             .flag("signedOnly", options.signed_only)
@@ -60,7 +60,7 @@ impl BundleClient {
 }
 
 impl Host for BundleClient {
-    fn import(&self, path: &Path, options: ImportOptions) -> Result<Report, Error> {
+    fn import(&self, path: &Path, options: ImportOptions<'_>) -> Result<Report, Error> {
         Ok(self.runtime.block_on(self.upload(path, options))?)
     }
 
