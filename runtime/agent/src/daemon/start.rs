@@ -1,5 +1,7 @@
 //! Starts the agent: opens the store, restores the pods, and spawns the background tasks.
 
+mod delivery;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,8 +9,7 @@ use std::time::Duration;
 
 use husk_apiserver::{Api, Listener, Memory, Objects, Registry, ServiceConfig, controllers, serve_connections};
 use husk_core::record::Interruption;
-use husk_images::bundle::{ForNode, pods_dir};
-use husk_images::internal::SavedStatus;
+use husk_images::bundle::pods_dir;
 use husk_node::host::clock::Clock;
 use husk_node::internal::{WriteBudget, cache_limits};
 use husk_node::pod::directory::remove;
@@ -17,6 +18,7 @@ use husk_store::{Opened, Store};
 use husk_util::internal::{Backoff, Supervisor, monitor};
 use tokio::sync::watch;
 
+use self::delivery::{bind_shipments, start_bundles, start_uploads};
 use super::listen::listen;
 use super::open::{STATE_FILE, open_store};
 use super::{Daemon, DaemonError, DaemonOptions, DaemonSettings, grace};
@@ -30,10 +32,7 @@ use crate::node_events::{self, NodeEvent};
 use crate::pod_sync::PodSync;
 use crate::pod_sync::scheduling::SchedulingSync;
 use crate::releases::Releases;
-use crate::releases::owners::Owners;
 use crate::restart::Restarts;
-use crate::sources::bundles;
-use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::objects::{Publisher, Subscriber};
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
 use crate::state::boot::boot;
@@ -53,8 +52,6 @@ use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events, stalls};
 use crate::tasks::{Tasks, named, restartable};
 use crate::trials::{Preparer, Substitutes, Trials};
-use crate::uploads::NodeUploads;
-use crate::uploads::retention::Retention;
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
@@ -359,54 +356,6 @@ fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardS
     tasks.spawn(named("the objects of pods", monitor("resident-objects", loading)));
 }
 
-/// Binds the pods of bundles that an earlier release has imported to their images, before any of them starts.
-async fn bind_shipments(config: &DaemonConfig, state: &State) -> Arc<Retention> {
-    let retention = Arc::new(Retention::new(&state.store, config.node.data_dir.clone(), bundle_target(config)));
-    let binding = retention.clone();
-
-    // The retention's loop logs an error, and tries again.
-    let _ = husk_engine::task::spawn_blocking(move || binding.bind_shipments()).await;
-    retention
-}
-
-/// Serves the uploads of modules and bundles, and starts to retain the modules that objects refer to. Returns the channel
-/// for the verdicts that the API serves.
-fn start_uploads(
-    config: &DaemonConfig,
-    state: &State,
-    api: &Api,
-    node: &LocalNode,
-    retention: &Arc<Retention>,
-    tasks: &mut Tasks,
-) -> watch::Sender<SavedStatus> {
-    let data_dir = config.node.data_dir.clone();
-    let releases = watch::Sender::default();
-    let retaining = retention.clone().run(state.version.clone());
-    tasks.spawn(named("the retention of modules", monitor("module-retention", retaining)));
-
-    let bundles = config.bundles.clone();
-    let uploads = NodeUploads {
-        data_dir,
-        node: bundle_target(config),
-        signed_only: config.node.images_config.signed_only || bundles.as_ref().is_some_and(|it| it.signed_only),
-        bundles,
-        objects: state.objects.clone(),
-        owners: Owners::new(state.objects.clone()),
-        releases: releases.subscribe(),
-        retention: retention.clone(),
-        host_paths: node.images().host_paths().clone(),
-        claimed: 0.into(),
-    };
-    husk_apiserver::internal::set_uploads(api, Arc::new(uploads));
-    releases
-}
-
-/// Returns the properties of the node that a bundle is checked against.
-fn bundle_target(config: &DaemonConfig) -> ForNode {
-    let name = config.node.node_name.clone();
-    ForNode { name, gates: config.gates, metering: config.node.limits.metering, ..ForNode::default() }
-}
-
 /// Adds the resources of `metrics.k8s.io`, which are computed from the node's measurements.
 fn with_resource_metrics(objects: Objects, node: &LocalNode) -> Objects {
     let source = NodeMetrics { measures: node.measures().clone(), node_name: node.node_name().to_owned() };
@@ -484,20 +433,6 @@ async fn serve_api(api: Api, listeners: Vec<Listener>) {
 async fn try_create_namespaces(registry: &Registry) -> bool {
     let created = registry.create_default_namespaces().await;
     created.inspect_err(|error| tracing::warn!(%error, "cannot create the default namespaces yet")).is_ok()
-}
-
-/// Starts importing bundles, if a directory is configured for them.
-async fn start_bundles(
-    config: &DaemonConfig,
-    objects: &Objects,
-    node: &LocalNode,
-    tasks: &mut Tasks,
-) -> Option<RescanHandle> {
-    let source = config.bundles.clone()?;
-    let target = bundle_target(config);
-    let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects, node.images()).await;
-    tasks.spawn(named("the bundles", monitor("bundles", importer)));
-    Some(inbox)
 }
 
 /// Starts the trials of pods.

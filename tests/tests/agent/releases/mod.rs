@@ -1,4 +1,4 @@
-//! What was shipped in a bundle is what runs, and each command reports the truth about it.
+//! Pods run the images that their bundle has shipped, and each command reports its true effect.
 
 mod binding;
 mod history;
