@@ -69,11 +69,13 @@ impl StaticPod {
         Some(self.pod.metadata.annotations.as_ref()?.get(FILE_ANNOTATION)?.into())
     }
 
-    /// Returns whether this pod can keep running as `other`. The images are compared too, because an explicit UID does
-    /// not reflect them.
+    /// Returns whether this pod can keep running as `other`. An explicit UID does not reflect changes, so the images are
+    /// compared too, and for a pod from a bundle its whole content.
     pub fn can_continue_as(&self, other: &Self) -> bool {
         let [own, others] = [self, other].map(|pod| pod.pod.metadata.annotations.as_ref()?.get(IMAGES_ANNOTATION));
-        self.uid == other.uid && own == others
+        let is_bundled = other.file().is_some_and(|file| file.to_string_lossy().starts_with(BUNDLE_PREFIX));
+
+        self.uid == other.uid && own == others && (self.content == other.content || !is_bundled)
     }
 
     /// Returns the same pod with the manifest file of `to`.

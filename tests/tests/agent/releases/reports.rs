@@ -32,6 +32,20 @@ fn dry_run_has_the_errors_of_an_import_and_creates_nothing() {
 }
 
 #[test]
+fn changed_pod_with_an_explicit_uid_is_replaced_and_committed() {
+    let world = start();
+    let mut pod = plain("Pod", "web");
+    pod["metadata"]["uid"] = "fixed".into();
+
+    // Both bundles have the same programs.
+    for argument in ["first", "second"] {
+        pod["spec"]["containers"][0]["args"] = json!([argument]);
+        ship(&world, "edge-1", std::slice::from_ref(&pod), "--wait --timeout 90s").ok();
+        assert_eq!(super::pods(&world)[0]["spec"]["containers"][0]["args"], json!([argument]));
+    }
+}
+
+#[test]
 fn report_names_every_kind_and_what_stays() {
     let world = World::without_agent(&[]);
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "plant"}});
