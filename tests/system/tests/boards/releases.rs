@@ -66,7 +66,8 @@ fn card_survives_a_good_release_a_crashing_one_and_a_power_cut() {
     let workstation = Workstation::new();
     let description = workstation.describe(&[station(&workstation, "1.0.0", Ending::Serves)]);
     let mut board = Board::from_description(workstation, &description);
-    board.use_u_boot();
+    // U-Boot for `virt` loads the initramfs beyond this machine's RAM, so QEMU loads the system itself.
+    board.kernel_args = "husk.slot=a";
     board.memory = &BOARD_SPEC.budget.memory;
     board.power_on();
     board.wait_for_console("of the bundle card is committed");
@@ -86,9 +87,9 @@ fn card_survives_a_good_release_a_crashing_one_and_a_power_cut() {
     board.cut();
     board.power_on();
     board.wait_for_version("2.0.0");
-    assert!(
-        board.remote_output("bundle ls").1.contains("bundles/station.yaml is reverted in pod default/station-husk")
-    );
+    // The cut may have lost the saved verdict, which the agent then derives again.
+    let warning = "bundles/station.yaml is reverted in pod default/station-husk";
+    until(warning, || board.remote_output("bundle ls").1.contains(warning).then_some(()));
 
     // The command outlasts a power cut during the trial.
     board.build_release("4.0.0", Ending::Serves);
