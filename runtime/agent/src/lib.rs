@@ -58,6 +58,7 @@ cfg_if::cfg_if! {
         mod provisioning;
         mod releases;
         mod restart;
+        mod shipments;
         mod sources;
         mod state;
         mod status;

@@ -13,12 +13,10 @@ use crate::k8s::{Pod, Toleration};
 use crate::manifest::{Entry, Manifest, template_path};
 use crate::{DEFAULT_NAMESPACE, Document, Gates, Object, Problem};
 
+pub use crate::internal::bundle::{BUNDLE_PREFIX, images_line};
+
 /// Maximum number of warnings that are logged per file. `husk check` shows all of them.
 const MAX_WARNINGS: usize = 20;
-
-/// Prefix that distinguishes a file in the directory of bundle pods from one in the static pod directory. It contains a
-/// slash, so no real file name starts with it.
-pub const BUNDLE_PREFIX: &str = "bundles/";
 
 /// The identity of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -328,12 +326,6 @@ const HASH_ANNOTATION: &str = "kubernetes.io/config.hash";
 
 /// The annotation that holds the file name. After a restart, it identifies the pod of a file that cannot be read.
 pub const FILE_ANNOTATION: &str = "husk.dev/config.file";
-
-/// Returns the comment line with which a bundle sets the images annotation on the pod `namespace/name` without changing
-/// its manifest.
-pub fn images_line(pod: &str, digest: &str) -> String {
-    format!("# {IMAGES_ANNOTATION} {pod} {digest}")
-}
 
 /// Marks a pod as static with upstream's annotations.
 fn mark_as_static(pod: &mut Pod, uid: &str, content: &str) {

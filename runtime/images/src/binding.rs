@@ -7,9 +7,8 @@
 use husk_api::internal::bundle::IMAGES_ANNOTATION;
 use husk_api::k8s::PodSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde::{Deserialize, Serialize};
 
-use crate::index::Index;
+use crate::index::{Binding, Index};
 use crate::oci::Manifest;
 use crate::{Digest, Reference};
 
@@ -36,16 +35,6 @@ impl Shipment {
 
         Self::new(content, &Vec::from_iter(containers.chain(volumes).flatten().cloned()))
     }
-}
-
-/// The stored images of one shipment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Binding {
-    pub(crate) content: Digest,
-    /// The bundle that brought the images. It is empty if that is unknown.
-    pub(crate) bundle: String,
-    /// The full names and the manifest digests, in the pod's order.
-    pub(crate) images: Vec<(String, Digest)>,
 }
 
 /// The meaning of an image name for a pod with a shipment.

@@ -9,7 +9,6 @@ use husk_util::internal::spare::{self, Removal};
 use husk_util::internal::{Durability, FileMode, Replacement, lost_found};
 use serde::{Deserialize, Serialize};
 
-use crate::binding::Binding;
 use crate::code::AcceptedCode;
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
@@ -45,6 +44,16 @@ pub(crate) struct Index {
     /// The digests of the shipments for which a search has found no images.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) lost: BTreeSet<Digest>,
+}
+
+/// The stored images of one shipment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Binding {
+    pub(crate) content: Digest,
+    /// The bundle that brought the images. It is empty if that is unknown.
+    pub(crate) bundle: String,
+    /// The full names and the manifest digests, in the pod's order.
+    pub(crate) images: Vec<(String, Digest)>,
 }
 
 /// The most recently imported bundle of a given name.

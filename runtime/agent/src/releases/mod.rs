@@ -4,7 +4,6 @@
 //! to a file for the commands that read only the data directory.
 
 mod edits;
-pub(crate) mod owners;
 mod pods;
 mod survey;
 mod verdict;

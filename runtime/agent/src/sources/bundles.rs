@@ -13,8 +13,8 @@ use husk_images::internal::Outcome;
 use husk_images::{ImageStore, Images, files};
 
 use crate::node_events::{self, NodeEvent};
-use crate::releases::owners::Owners;
 use crate::sources::bundles::inbox::{BundlesConfig, Inbox, InboxEvent, RescanHandle};
+use crate::sources::owners::Owners;
 
 /// Recovers the bundle state of the previous run, and returns a rescan handle and the task that watches the directory.
 /// Disk errors are only logged, so that they do not prevent other pods from running.

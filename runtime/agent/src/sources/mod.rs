@@ -3,4 +3,5 @@
 pub(crate) mod bundles;
 mod dir_watcher;
 pub(crate) mod objects;
+pub(crate) mod owners;
 pub(crate) mod static_pods;

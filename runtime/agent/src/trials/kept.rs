@@ -16,7 +16,7 @@ use husk_util::internal::run_blocking;
 use serde_json::{Value, json};
 
 use super::record;
-use crate::uploads::shipments::shipment_of;
+use crate::shipments::shipment_of;
 
 /// The present versions of the objects that a pod refers to, by `RESOURCE/NAME`.
 pub(super) struct Live(Vec<Source>);

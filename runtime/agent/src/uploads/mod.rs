@@ -1,7 +1,6 @@
 //! Imports the modules and bundles that arrive through the API.
 
 pub(crate) mod retention;
-pub(crate) mod shipments;
 
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -22,9 +21,9 @@ use tokio::sync::watch;
 
 use self::retention::Retention;
 use crate::node_events::{self, NodeEvent};
-use crate::releases::owners::Owners;
 use crate::sources::bundles::inbox::{BundlesConfig, InboxEvent};
 use crate::sources::bundles::to_node_event;
+use crate::sources::owners::Owners;
 use crate::tasks::named;
 
 /// Disk space that uploads leave to the node's state.

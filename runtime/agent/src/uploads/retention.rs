@@ -44,7 +44,7 @@ impl Retention {
 
     /// Binds the pods of an earlier release to their images. Blocks on disk I/O.
     pub(crate) fn bind_shipments(&self) -> Result<(), StoreError> {
-        self.objects.upgrade().map_or(Ok(()), |objects| super::shipments::bind(&objects, &self.data_dir, &self.node))
+        self.objects.upgrade().map_or(Ok(()), |objects| crate::shipments::bind(&objects, &self.data_dir, &self.node))
     }
 
     /// Follows the changes of the objects, for the lifetime of the agent.

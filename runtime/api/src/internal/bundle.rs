@@ -7,8 +7,11 @@
 //! # husk.dev/claim ConfigMap/default/settings 1
 //! ```
 
-use crate::static_pod::BUNDLE_PREFIX;
 use crate::view;
+
+/// Prefix that distinguishes a file in the directory of bundle pods from one in the static pod directory. It contains a
+/// slash, so no real file name starts with it.
+pub const BUNDLE_PREFIX: &str = "bundles/";
 
 /// The annotation of a bundle's pod with a digest of the content of its images. It makes a pod with other content a
 /// different pod, and is the key under which the image store finds that content.
@@ -79,7 +82,7 @@ impl<'a> Head<'a> {
 
     /// Returns the value of [`IMAGES_ANNOTATION`] for a pod or a workload.
     pub fn images_digest(self, key: &str) -> Option<&'a str> {
-        let start = crate::static_pod::images_line(key, "");
+        let start = images_line(key, "");
         self.0.lines().find_map(|line| line.strip_prefix(&start))
     }
 
@@ -98,6 +101,12 @@ impl<'a> Head<'a> {
         let lines = String::from_iter(lines.lines().flat_map(|line| ["\n", line]));
         format!("{head}{lines}{documents}")
     }
+}
+
+/// Returns the comment line with which a bundle sets the images annotation on the pod `namespace/name` without changing
+/// its manifest.
+pub fn images_line(pod: &str, digest: &str) -> String {
+    format!("# {IMAGES_ANNOTATION} {pod} {digest}")
 }
 
 /// Returns the name of a bundle, given the value of a file annotation.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use husk_images::internal::{Effect, Release, Report};
 
+use crate::client::bundles::ImportOptions;
 use crate::client::failure::Failure;
 
 /// Flags that select the node.
@@ -22,7 +23,7 @@ pub(super) struct HostArgs {
 }
 
 /// The operations on the bundles of a node.
-pub(crate) trait Host {
+pub(super) trait Host {
     fn import(&self, path: &Path, options: ImportOptions<'_>) -> Result<Report, Error>;
 
     fn list(&self) -> Result<Vec<Release>, Error>;
@@ -38,30 +39,8 @@ pub(crate) trait Host {
     }
 }
 
-/// The flags of one import.
-#[derive(Clone, Copy)]
-pub(crate) struct ImportOptions<'a> {
-    pub(crate) signed_only: bool,
-    pub(crate) allow_downgrade: bool,
-    /// The digests of the bundles that a repeated, unattended import may replace.
-    #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
-    pub(crate) replaces_only: Option<&'a str>,
-    pub(crate) purpose: Purpose,
-}
-
-/// The extent of an import.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    Compare,
-    Import,
-    /// The command will wait for the verdict.
-    Follow,
-    /// The node imports the bundle for itself, and reports the outcome as an event.
-    Unattended,
-}
-
 /// The failure of an operation.
-pub(crate) enum Error {
+pub(super) enum Error {
     Local(anyhow::Error),
     #[cfg_attr(not(all(feature = "cluster", feature = "tools")), expect(dead_code))]
     Remote(Failure),
@@ -71,6 +50,25 @@ pub(crate) enum Error {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         Self::Remote(failure)
+    }
+}
+
+#[cfg(all(feature = "cluster", feature = "tools"))]
+impl Host for crate::client::bundles::BundleClient {
+    fn import(&self, path: &Path, options: ImportOptions<'_>) -> Result<Report, Error> {
+        Ok(self.install(path, options)?)
+    }
+
+    fn list(&self) -> Result<Vec<Release>, Error> {
+        Ok(self.installed()?)
+    }
+
+    fn remove(&self, name: &str) -> Result<Effect, Error> {
+        Ok(self.uninstall(name)?)
+    }
+
+    fn poll_interval(&self) -> Duration {
+        Duration::from_secs(1)
     }
 }
 

@@ -8,10 +8,11 @@ use anyhow::Result;
 use clap::Args;
 use husk_images::internal::{Effect, Report};
 
-use super::host::{Error, Host, HostArgs, ImportOptions, Purpose};
+use super::host::{Error, Host, HostArgs};
 use super::text::count;
 use super::wait::wait;
 use crate::cells::NO_NAME;
+use crate::client::bundles::{ImportOptions, Purpose};
 use crate::client::duration::DurationArg;
 use crate::out::{out, printable, warn};
 

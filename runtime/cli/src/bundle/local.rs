@@ -10,10 +10,10 @@ use husk_images::StoreError;
 use husk_images::bundle::{BundleError, BundleHeader, Trust, installed};
 use husk_images::internal::{Effect, Installer, ObjectId, Outcome, Release, Report, SavedStatus};
 
-use super::host::{Error, Host, ImportOptions, Purpose};
+use super::host::{Error, Host};
 use super::node::Settings;
 use crate::agent_user::act_as_agent;
-use crate::client::bundles::BundleClient;
+use crate::client::bundles::{BundleClient, ImportOptions, Purpose};
 use crate::out::warn;
 
 /// Time within which a running agent notices an import, also on a slow board.

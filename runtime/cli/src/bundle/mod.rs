@@ -2,7 +2,7 @@
 
 mod build;
 mod cross;
-pub(crate) mod host;
+mod host;
 mod import;
 mod inspect;
 mod installed;

@@ -18,6 +18,28 @@ const ROUTE: &str = "/husk/bundles";
 /// Timeout for a question to the agent on this machine. An import does not depend on the answer.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The flags of one import.
+#[derive(Clone, Copy)]
+pub(crate) struct ImportOptions<'a> {
+    pub(crate) signed_only: bool,
+    pub(crate) allow_downgrade: bool,
+    /// The digests of the bundles that a repeated, unattended import may replace.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
+    pub(crate) replaces_only: Option<&'a str>,
+    pub(crate) purpose: Purpose,
+}
+
+/// The extent of an import.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Compare,
+    Import,
+    /// The command will wait for the verdict.
+    Follow,
+    /// The node imports the bundle for itself, and reports the outcome as an event.
+    Unattended,
+}
+
 /// A blocking client for one agent.
 pub(crate) struct BundleClient {
     runtime: Runtime,

@@ -19,8 +19,8 @@ use super::read::{Bundle, Image};
 use super::rebind::rebind;
 use super::status::{Cause, SavedStatus};
 use super::trust::{Signed, Trust};
-use crate::binding::{Binding, describe_content};
-use crate::index::{BundleRecord, Index};
+use crate::binding::describe_content;
+use crate::index::{Binding, BundleRecord, Index};
 use crate::store::import::{Imported, Origin, Staged};
 use crate::{Digest, ImageStore, StoreError};
 

@@ -15,7 +15,8 @@ use husk_engine::internal::can_compile;
 use serde_json::Value;
 
 use super::read::Image;
-use crate::binding::{Binding, describe_content, full_name};
+use crate::binding::{describe_content, full_name};
+use crate::index::Binding;
 use crate::{Digest, ImageTable};
 
 /// Maximum number of problems reported, since a file may consist entirely of errors.

@@ -12,8 +12,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::objects::{Contents, read_installed};
 use super::pods::ForNode;
-use crate::binding::{Binding, Shipment, describe_content};
-use crate::index::{BundleRecord, Index};
+use crate::binding::{Shipment, describe_content};
+use crate::index::{Binding, BundleRecord, Index};
 use crate::{Digest, ImageStore, StoreError};
 
 /// Maximum number of combinations for one pod, which take about a second on a slow board.

@@ -17,8 +17,8 @@ use tokio::sync::Notify;
 
 use super::listing::{Fingerprint, age, is_archive, list, stamp};
 use super::retry::Retry;
-use crate::releases::owners::Owners;
 use crate::sources::dir_watcher::DirWatcher;
+use crate::sources::owners::Owners;
 
 /// Maximum number of ignored entries that one scan reports.
 const MAX_IGNORED: usize = 20;

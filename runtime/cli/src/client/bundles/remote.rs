@@ -8,8 +8,7 @@ use std::time::Duration;
 use husk_images::internal::{Effect, Release, Report, pack_directory, upload_file_name};
 use serde::Deserialize;
 
-use super::{BundleClient, ROUTE};
-use crate::bundle::host::{Error, Host, ImportOptions, Purpose};
+use super::{BundleClient, ImportOptions, Purpose, ROUTE};
 use crate::client::connection::{ApiRequest, Connection};
 use crate::client::failure::Failure;
 use crate::client::query::Query;
@@ -57,14 +56,12 @@ impl BundleClient {
 
         serde_json::from_value(upload.send(&self.agent).await?).map_err(Failure::other)
     }
-}
 
-impl Host for BundleClient {
-    fn import(&self, path: &Path, options: ImportOptions<'_>) -> Result<Report, Error> {
-        Ok(self.runtime.block_on(self.upload(path, options))?)
+    pub(crate) fn install(&self, path: &Path, options: ImportOptions<'_>) -> Result<Report, Failure> {
+        self.runtime.block_on(self.upload(path, options))
     }
 
-    fn list(&self) -> Result<Vec<Release>, Error> {
+    pub(crate) fn installed(&self) -> Result<Vec<Release>, Failure> {
         #[derive(Deserialize)]
         struct List {
             items: Vec<Release>,
@@ -74,13 +71,9 @@ impl Host for BundleClient {
         Ok(list.items)
     }
 
-    fn remove(&self, name: &str) -> Result<Effect, Error> {
+    pub(crate) fn uninstall(&self, name: &str) -> Result<Effect, Failure> {
         let request = ApiRequest { method: "DELETE", ..ApiRequest::get(ROUTE) };
-        Ok(self.call(request.query(Query::default().with("name", name)), REMOVAL_TIMEOUT).map_err(explain_age)?)
-    }
-
-    fn poll_interval(&self) -> Duration {
-        Duration::from_secs(1)
+        self.call(request.query(Query::default().with("name", name)), REMOVAL_TIMEOUT).map_err(explain_age)
     }
 }
 
