@@ -51,6 +51,15 @@ pub const CONDITION: &str = "husk.dev/Committed";
 pub const REVERTED: &str = "Reverted";
 /// The start of that condition's message while a version is not blamed, because its predecessor fails too.
 pub const WAITING: &str = "waiting: ";
+/// The pod condition that is true while the message of [`CONDITION`] starts with [`WAITING`], and otherwise absent.
+pub const WAITING_CONDITION: &str = "husk.dev/Waiting";
+/// The reason of the cluster's pod while the node runs an earlier version in its place, to compare the two.
+pub const COMPARING: &str = "Comparing";
+/// The pod condition that is false while a guest reports a failing duty, and otherwise absent. Its message names them.
+pub const WORKING_CONDITION: &str = "husk.dev/Working";
+/// The pod condition that is false while a container runs with variables that its ConfigMaps and Secrets no longer have,
+/// and otherwise absent. Its message names the objects.
+pub const VARIABLES_CONDITION: &str = "husk.dev/VariablesCurrent";
 /// The annotation in which a Node lists its held and restored pods, in JSON.
 pub const HELD_PODS: &str = "husk.dev/held-pods";
 /// The annotation with the digest of a static pod's manifest.
