@@ -5,8 +5,8 @@ use std::time::Duration;
 use husk_core::Input;
 use husk_core::io::{InstanceRef, PodUid, ProbeOutcome};
 use husk_core::spec::ProbeKind;
-use husk_engine::Log;
-use husk_engine::internal::WorkReport;
+use husk_engine::internal::{WorkReport, tls_attempt};
+use husk_engine::{Container, Log};
 use tokio::sync::watch;
 
 /// Minimum interval at which the reports of one guest are published.
@@ -34,6 +34,8 @@ pub enum FindingKind {
     ProbeFailed(ProbeKind),
     /// The guest's latest report.
     Report(WorkReport),
+    /// The instance has tried to connect to a destination of `husk.dev/tls`, with or without success.
+    UsesTls,
 }
 
 /// The findings about all pods. Clones share them.
@@ -83,6 +85,13 @@ impl Findings {
             );
             tokio::time::sleep(REPORT_INTERVAL).await;
         }
+    }
+
+    /// Publishes an instance's first attempt to connect to a TLS destination. Never returns.
+    pub(crate) async fn follow_tls(&self, instance: &InstanceRef, container: &Container) -> std::convert::Infallible {
+        tls_attempt(container).await;
+        self.replace(&instance.pod, &instance.container, &|_| false, Some(FindingKind::UsesTls));
+        std::future::pending().await
     }
 
     /// Removes the findings about a pod that is gone.

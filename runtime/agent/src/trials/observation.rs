@@ -149,7 +149,7 @@ impl Observation {
                 };
                 self.failing_probe = Some(format!("container {} fails its {probe} probe", finding.container));
             }
-            FindingKind::Report(_) => {}
+            FindingKind::Report(_) | FindingKind::UsesTls => {}
         }
     }
 

@@ -46,7 +46,7 @@ fn finding(container: &str, kind: FindingKind) -> Finding {
 }
 
 fn report(working: u32, failing: u32) -> FindingKind {
-    FindingKind::Report(WorkReport { working, failing, cause: "timeout".into() })
+    FindingKind::Report(WorkReport { working, failing, cause: "timeout".into(), duties: Vec::new() })
 }
 
 /// A node on which version `1` is committed.

@@ -18,7 +18,7 @@ pub use crate::host::peripherals::{Drain, can_driver as can, serial_with_hang_up
 use crate::host::stdio::log::{Line, Log};
 pub use crate::host::stdio::log::{RawLine, next_raw_line, raw_lines};
 pub use crate::host::stdio::pipe::PipeReader;
-pub use crate::host::stdio::work_report::WorkReport;
+pub use crate::host::stdio::work_report::{DutyReport, WorkReport};
 pub use crate::host::wall_clock::report_clock_with;
 use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
@@ -93,6 +93,14 @@ pub fn ready_flag(container: &Container) -> Option<bool> {
 /// differ from those of another `seed`.
 pub fn remote_dialer(engine: &Engine, attachment: &Attachment, ip: std::net::Ipv4Addr, seed: u16) -> Dialer {
     crate::instance::network::remote_dialer(&engine.0, attachment, ip, seed)
+}
+
+/// Waits until a container has tried to connect to one of its TLS destinations. Only one caller is woken.
+pub async fn tls_attempt(container: &Container) {
+    match &container.0.context.interface.tls {
+        Some(tls) => tls.attempted.notified().await,
+        None => std::future::pending().await,
+    }
 }
 
 /// Subscribes to the warnings of a container. The list only grows.

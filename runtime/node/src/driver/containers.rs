@@ -317,6 +317,9 @@ impl Driver {
                 let _ = sender.send(TaskResult::Input(event));
             };
             let outcome = tokio::select! {
+                // An attempt just before the exit must not be missed.
+                biased;
+                never = findings.follow_tls(&instance, &container) => match never {},
                 outcome = instance::wait_with_warnings(&container, report) => outcome,
                 never = findings.follow_reports(&instance, &log, container.first_line()) => match never {},
             };

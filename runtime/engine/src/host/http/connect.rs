@@ -98,7 +98,7 @@ impl Connector {
         let (host, port) = host_and_port(uri)?;
 
         match uri.scheme() == Some(&Scheme::HTTPS) {
-            true => Ok(tls.destinations.get(unbracketed(host), port)),
+            true => Ok(tls.select_exact(unbracketed(host), port)),
             false => tls.select(unbracketed(host), port).map_err(|_| Error::HttpRequestDenied),
         }
     }

@@ -6,6 +6,7 @@ mod failure;
 mod session;
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use rustix::io::Errno;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
@@ -53,6 +54,8 @@ pub(crate) struct TlsClient {
     files: FileThreads,
     /// Admits one reader of credentials at a time, because files are charged only after they are read.
     loading: Arc<Mutex<()>>,
+    /// Has a permit once the container has tried to connect to a destination.
+    pub(crate) attempted: Notify,
 }
 
 /// A connection whose server is verified. In TLS 1.3, the server may still reject the client.
@@ -75,30 +78,62 @@ impl TlsClient {
     ) -> Option<Arc<Self>> {
         (!destinations.is_empty()).then(|| {
             let destinations = Destinations::new(destinations);
-            Arc::new(Self { destinations, network, http, memory, cpu, threads, files, loading: Arc::default() })
+            let attempted = Notify::new();
+            Arc::new(Self {
+                destinations,
+                network,
+                http,
+                memory,
+                cpu,
+                threads,
+                files,
+                loading: Arc::default(),
+                attempted,
+            })
         })
     }
 
     /// Resolves a name, and records the addresses if it is a declared host.
     pub(crate) fn resolve(self: &Arc<Self>, name: &str) -> Resolution {
         match self.network.resolve(name) {
-            Resolution::Ready(found) => Resolution::Ready(found.inspect(|ips| self.destinations.record(name, ips))),
+            Resolution::Ready(found) => {
+                self.record_lookup(name, found.as_deref().ok());
+                Resolution::Ready(found)
+            }
             Resolution::Pending(query) => {
                 let this = self.clone();
                 let name = name.to_owned();
-                Resolution::Pending(Box::pin(
-                    async move { query.await.inspect(|ips| this.destinations.record(&name, ips)) },
-                ))
+                Resolution::Pending(Box::pin(async move {
+                    let found = query.await;
+                    this.record_lookup(&name, found.as_deref().ok());
+                    found
+                }))
             }
         }
     }
 
+    fn record_lookup(&self, name: &str, found: Option<&[IpAddr]>) {
+        match found {
+            Some(addresses) => self.destinations.record(name, addresses),
+            // The attempt to connect ends here.
+            None if self.destinations.has_host(name) => self.attempted.notify_one(),
+            None => {}
+        }
+    }
+
+    /// Returns the declaration of exactly this host and port, for a request that uses HTTPS.
+    #[cfg(feature = "network")]
+    pub(crate) fn select_exact(&self, host: &str, port: u16) -> Option<Arc<TlsDestination>> {
+        self.destinations.get(host, port).inspect(|_| self.attempted.notify_one())
+    }
+
     /// Returns the declaration for a connection to a name or an address, or `None` if it stays plain.
     pub(crate) fn select(&self, host: &str, port: u16) -> Result<Option<Arc<TlsDestination>>, Refused> {
-        self.destinations.select(host, port).map_err(|mismatch| {
+        let destination = self.destinations.select(host, port).map_err(|mismatch| {
             self.network.warn(failure::REASON, format_args!("{mismatch}"));
             Refused::Denied
-        })
+        })?;
+        Ok(destination.inspect(|_| self.attempted.notify_one()))
     }
 
     /// Completes a connection attempt and its handshake on the container's CPU share, until the result is dropped.

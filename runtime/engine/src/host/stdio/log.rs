@@ -8,10 +8,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::pipe::Pipe;
-use super::work_report::WorkReport;
+use super::work_report::{ReportLine, ReportLines, WorkReport};
 
 /// Burst allowance of the rate limit, as a duration at the configured rate.
 const BURST: Duration = Duration::from_secs(1);
+/// Time for which a list of duties waits for the line with their counts, so that the two are read as one report.
+const COUNTS_TIMEOUT: Duration = Duration::from_millis(250);
 /// Bytes that the allocation of a line needs besides its text.
 const ALLOCATION_OVERHEAD: usize = 32;
 
@@ -125,8 +127,8 @@ struct Ring {
     /// The unterminated line of each stream.
     pending: [PendingLine; 2],
     closed: bool,
-    /// The latest work report and the sequence number of its line, until it is read.
-    report: Option<Box<(u64, WorkReport)>>,
+    /// The latest lines that are work reports.
+    reports: Option<Box<ReportLines>>,
     /// The destination of a copy of each line.
     pipe: Option<Arc<Pipe>>,
 }
@@ -167,7 +169,7 @@ impl Log {
             }
         }
         let next = ring.next;
-        let has_report = ring.report.is_some();
+        let has_report = ring.reports.as_ref().is_some_and(|reports| reports.has_line_from(before));
         drop(ring);
         if has_report {
             self.0.reported.notify_waiters();
@@ -180,12 +182,24 @@ impl Log {
     /// Waits for an unread work report from the line `first` on, and returns the latest one.
     #[doc(hidden)]
     pub async fn next_work_report(&self, first: u64) -> WorkReport {
+        let mut deadline = None;
         loop {
             let reported = self.0.reported.notified();
-            if let Some(report) = self.ring().report.take().filter(|report| report.0 >= first) {
-                return report.1;
+            if let Some(reports) = &mut self.ring().reports {
+                if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                    reports.stop_awaiting_counts();
+                }
+                if let Some(report) = reports.take(first) {
+                    return report;
+                }
+                deadline = reports.awaits_counts().then(|| deadline.unwrap_or(Instant::now() + COUNTS_TIMEOUT));
             }
-            reported.await;
+
+            match deadline {
+                // Boxed, because the future of each running container would otherwise have room for the timer.
+                Some(deadline) => _ = Box::pin(tokio::time::timeout_at(deadline, reported)).await,
+                None => reported.await,
+            }
         }
     }
 
@@ -312,8 +326,8 @@ impl Ring {
         let text: Arc<[u8]> = pending.bytes.into();
         self.bytes[stream as usize] += text.len();
         let time = pending.since.unwrap_or_else(SystemTime::now);
-        if let Some(report) = WorkReport::parse(&text) {
-            self.report = Some(Box::new((self.next, report)));
+        if ReportLines::accepts(&text) {
+            self.reports.get_or_insert_default().push(ReportLine { seq: self.next, text: text.clone(), partial });
         }
 
         let line = RawLine { seq: self.next, stream, time, text, partial };

@@ -96,6 +96,11 @@ impl Destinations {
         }
     }
 
+    /// Returns whether a host is declared.
+    pub(super) fn has_host(&self, host: &str) -> bool {
+        self.0.iter().any(|entry| entry.is_named(host))
+    }
+
     /// Returns the declaration of exactly this host and port.
     #[cfg(feature = "network")]
     pub(crate) fn get(&self, host: &str, port: u16) -> Option<Arc<TlsDestination>> {
