@@ -54,53 +54,9 @@ impl Alarm {
     }
 }
 
-/// The guest's reports of how many of its duties it fulfils, by which the node judges a trial.
-#[derive(Default)]
-pub struct Work {
-    /// The numbers of fulfilled and of all duties in the last report.
-    reported: Option<[usize; 2]>,
-    due: Option<Duration>,
-}
-
-impl Work {
-    /// Logs a change of the counts. A decrease must last for `delay`, so that one lost packet fails no trial.
-    pub fn update(&mut self, now: Duration, counts: [usize; 2], delay: Duration, cause: fmt::Arguments<'_>) {
-        let [working, total] = counts;
-        let is_worse = self.reported.is_some_and(|[before, _]| working < before);
-        self.due = Some(self.due.unwrap_or(Duration::MAX).min(now + delay)).filter(|due| is_worse && now < *due);
-
-        if self.due.is_none() && self.reported.replace(counts) != Some(counts) {
-            match working == total {
-                true => husk_guest::info!("husk.dev/working: {working}/{total}"),
-                false => husk_guest::info!("husk.dev/working: {working}/{total} {cause}"),
-            }
-        }
-    }
-
-    /// Returns the counts of the last report.
-    pub fn reported(&self) -> Option<[usize; 2]> {
-        self.reported
-    }
-
-    /// Returns the time at which [`Self::update`] must be called again.
-    pub fn due(&self) -> Option<Duration> {
-        self.due
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_lasting_decrease_of_work_is_reported() {
-        let mut work = Work::default();
-        for second in 0..200 {
-            let working = usize::from(!matches!(second, ..3 | 10..29 | 100..150));
-            work.update(Duration::from_secs(second), [working, 1], LASTING, format_args!("cause"));
-            assert_eq!(work.reported(), Some([usize::from(!matches!(second, ..3 | 120..150)), 1]), "{second}");
-        }
-    }
 
     #[test]
     fn failure_is_reported_only_while_it_lasts() {

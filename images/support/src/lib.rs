@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod alarm;
 pub mod duration;
+#[doc(hidden)]
+pub mod duties;
 pub mod http;
 pub mod net;
 pub mod node;

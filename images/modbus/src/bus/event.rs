@@ -75,6 +75,17 @@ impl Failure {
         !matches!(self, Self::Interrupted | Self::Value(DecodeError::NotAvailable | DecodeError::NotFinite))
     }
 
+    /// Returns the word for a duty that fails in this way. A gateway's exceptions describe an outage behind it.
+    pub(crate) fn symptom(&self) -> &'static str {
+        match self {
+            Self::Link(_) | Self::Exception(10) => "unreachable",
+            Self::Timeout | Self::Interrupted | Self::Exception(11) => "timeout",
+            Self::Exception(5 | 6) => "busy",
+            Self::Exception(_) => "refused",
+            Self::Invalid | Self::Busy | Self::Value(_) => "invalid",
+        }
+    }
+
     pub(crate) fn remedy(&self) -> &'static str {
         match self {
             Self::Timeout | Self::Exception(10 | 11) => "check the wiring, the baud rate, `unit` and `timeout`",

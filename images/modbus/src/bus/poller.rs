@@ -6,6 +6,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use guest_support::alarm::LASTING;
+use guest_support::duties::{Debounced, State};
 use husk_guest::{info, warn};
 
 use super::faults::Faults;
@@ -81,6 +83,10 @@ pub(crate) struct Poller {
     pub(super) answered: Option<Span>,
     /// Whether every register has been polled, and the next poll has sent nothing yet.
     pub(super) is_between_polls: bool,
+    /// The state of each register in the polls to which the device has responded.
+    duties: Vec<Debounced>,
+    /// The symptom of the unanswered requests, until the device has completed a poll.
+    silence: Option<&'static str>,
     health: Health,
     /// Number of consecutive failures in the current state of health.
     failures: u32,
@@ -103,6 +109,8 @@ impl Poller {
             failing_since: None,
             answered: None,
             is_between_polls: false,
+            duties: vec![Debounced::default(); device.registers.len()],
+            silence: None,
             health: Health::Alive,
             failures: 0,
             probes: 0,
@@ -129,6 +137,38 @@ impl Poller {
             Some(Err(failure)) if failure.is_loss() => Some((register, failure)),
             _ => None,
         })
+    }
+
+    /// Returns whether every readable register has a result, or the device has failed as a whole.
+    pub(crate) fn is_tried(&self) -> bool {
+        let mut results = self.device.registers.iter().zip(&self.latest);
+        let is_dead = matches!(self.health, Health::Dead) && self.is_up == Some(false);
+        is_dead || results.all(|(register, result)| result.is_some() || !register.is_readable)
+    }
+
+    /// Returns the state of the device as a duty, or `None` if no read has ended yet.
+    pub(crate) fn state(&self) -> Option<State> {
+        if self.latest.iter().all(Option::is_none) {
+            return if self.answered.is_some() { Some(State::Ok) } else { self.silence.map(State::Failing) };
+        }
+        if self.is_up == Some(true) {
+            return Some(State::Ok);
+        }
+
+        let symptom = self.silence.or_else(|| self.failure().map(|(_, failure)| failure.symptom()));
+        symptom.map(State::Failing)
+    }
+
+    /// Returns the registers that keep failing while the device responds.
+    pub(crate) fn failing_registers(&self, now: Duration) -> impl Iterator<Item = (&Register, State)> {
+        let duties = self.device.registers.iter().zip(&self.duties);
+        duties.filter_map(move |(register, duty)| Some((register, duty.get(now).filter(|state| *state != State::Ok)?)))
+    }
+
+    /// Returns the number of registers that are read, apart from brief failures.
+    pub(crate) fn working_registers(&self, now: Duration) -> usize {
+        let working = self.duties.iter().filter(|duty| duty.get(now) == Some(State::Ok));
+        if self.is_up == Some(true) { working.count() } else { 0 }
     }
 
     pub(crate) fn is_write_only(&self) -> bool {
@@ -239,6 +279,7 @@ impl Poller {
     }
 
     fn process_silence(&mut self, current: Span, failure: Failure, now: Duration) {
+        self.silence.get_or_insert(failure.symptom());
         self.probes = self.probes.wrapping_add(usize::from(!matches!(self.health, Health::Alive)));
         match self.health {
             Health::Alive if self.failures < self.retries(current) => self.retry(&failure, now),
@@ -311,6 +352,7 @@ impl Poller {
         self.not_before = now + (self.device.timeout * timeouts).min(MAX_BACKOFF);
         self.failures = self.failures.saturating_add(1);
 
+        self.silence = Some(failure.symptom());
         poll.is_worth_repeating = true;
         poll.fail_rest(failure, now);
     }
@@ -321,6 +363,12 @@ impl Poller {
         for (index, result) in readings.iter().flat_map(|reading| &reading.results) {
             self.counters.missing_values += u64::from(result.as_ref().is_err_and(Failure::is_loss));
 
+            if is_alive {
+                let failure = result.as_ref().err().filter(|failure| failure.is_loss());
+                let state = failure.map_or(State::Ok, |failure| State::Failing(failure.symptom()));
+                self.duties[*index].update(now, state, LASTING);
+            }
+
             let previous = self.latest[*index].replace(result.clone());
             if let Err(failure) = result
                 && is_alive
@@ -330,6 +378,7 @@ impl Poller {
             }
         }
 
+        self.silence.take_if(|_| is_alive);
         let has_data = self.latest.iter().any(|result| matches!(result, Some(Ok(_) | Err(Failure::Value(_)))));
         let is_up = is_alive && has_data;
         if self.is_up.replace(is_up) != Some(true) && is_up {

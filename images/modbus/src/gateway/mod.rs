@@ -3,6 +3,8 @@
 mod alarms;
 #[cfg(test)]
 mod simulation;
+#[cfg(test)]
+mod tests;
 mod work;
 
 use std::error::Error;
@@ -12,7 +14,6 @@ use std::net::TcpListener;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use guest_support::alarm::Work;
 use guest_support::server::Server;
 use guest_support::{net, node};
 use husk_guest::{info, signals, warn};
@@ -21,6 +22,7 @@ use mqtt_client::link::Wakeup;
 use mqttbytes::v4::Publish;
 
 use self::alarms::Alarms;
+use self::work::Work;
 use crate::bus::{Event, Outcome, Reading, WriteError};
 use crate::buses::Buses;
 use crate::command::{Clocks, Commands};
@@ -42,6 +44,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time for delivering the buffered messages after a stop signal.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The part of that time for connecting to the broker. No device is polled meanwhile.
+const LAST_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until a stop signal arrives.
 pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
@@ -65,7 +70,6 @@ pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
     let mut last_reload = Instant::now();
     while signals::stop_requested().is_none() {
         gateway.step((RELOAD_INTERVAL + RELOAD_SLACK).saturating_sub(last_reload.elapsed()))?;
-        gateway.report_work(gateway.host.uptime());
 
         if last_reload.elapsed() + RELOAD_SLACK >= RELOAD_INTERVAL {
             last_reload = Instant::now();
@@ -92,8 +96,6 @@ struct Gateway {
     server: Option<Server>,
     alarms: Alarms,
     work: Work,
-    /// The time at which the registers of the present map were last counted for `work`.
-    counted_at: Option<Duration>,
     totals: Totals,
 }
 
@@ -113,7 +115,6 @@ impl Gateway {
             server: None,
             alarms: Alarms::default(),
             work: Work::default(),
-            counted_at: None,
             totals: Totals::default(),
             host,
         }
@@ -138,7 +139,7 @@ impl Gateway {
         self.buses.configure(&map);
         self.streams.configure(&map);
         self.map = map;
-        self.counted_at = None;
+        self.work.map_loaded(self.host.uptime());
     }
 
     /// Advances every part, and waits until one of them can continue or `timeout` expires.
@@ -171,6 +172,7 @@ impl Gateway {
 
         self.alarms.update(&self.buses, began);
         self.client.iter_mut().for_each(|client| client.report(began));
+        self.report_work(began);
 
         wakeup.timeout = wakeup.timeout.saturating_sub(self.host.uptime() - began);
         self.host.wait(&wakeup)
@@ -240,6 +242,7 @@ impl Gateway {
     /// Finishes the requests in progress, and delivers the buffered messages.
     fn stop(&mut self) -> io::Result<()> {
         self.control = None;
+        self.work.stop();
         self.map.clear();
         self.buses.configure(&self.map);
         self.client.iter_mut().for_each(Client::retry_now);
@@ -249,8 +252,8 @@ impl Gateway {
             self.step(net::CHECK_PERIOD)?;
         }
 
-        let deadline = self.host.uptime() + FLUSH_TIMEOUT;
-        while self.undelivered() > 0 && self.host.uptime() < deadline {
+        let began = self.host.uptime();
+        while self.undelivered() > 0 && self.may_deliver(began) {
             self.step(net::CHECK_PERIOD)?;
         }
 
@@ -261,6 +264,15 @@ impl Gateway {
             count => node::warn(&format!("stopped with {count} messages that the broker has not acknowledged")),
         }
         Ok(())
+    }
+
+    /// Returns whether the flush that started at `began` can still succeed. It ends with the first failed connection.
+    fn may_deliver(&self, began: Duration) -> bool {
+        let now = self.host.uptime();
+        self.client.as_ref().is_some_and(|client| {
+            let timeout = if client.is_connected() { FLUSH_TIMEOUT } else { LAST_CONNECT_TIMEOUT };
+            now < began + timeout && !client.is_backing_off(now)
+        })
     }
 
     fn undelivered(&self) -> usize {

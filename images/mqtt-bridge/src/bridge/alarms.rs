@@ -1,22 +1,19 @@
-//! Reports the bridge's lasting failures and its losses as events of the pod, and whether it does its job.
+//! Reports the bridge's lasting failures and its losses as events of the pod.
 
 use std::fmt;
 use std::time::Duration;
 
-use guest_support::alarm::{Alarm, LASTING, Work};
+use guest_support::alarm::Alarm;
 
 use super::Bridge;
-
-/// Time for which the bridge may reconnect without a report.
-const RECONNECTION: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Alarms {
     broker: Alarm,
     parked: Alarm,
     blocked: Alarm,
+    unmatched: Alarm,
     loss: Alarm,
-    work: Work,
 }
 
 impl Bridge {
@@ -37,25 +34,15 @@ impl Bridge {
         };
         self.alarms.blocked.failure(now, !self.queue.has_room(), format_args!("the queue {cause}"));
 
+        let topic = self.local.forwarding.unmatched(now);
+        let message = format_args!(
+            "nothing is forwarded, and messages on {:.200} are discarded: they match no filter and have no local \
+             subscriber; correct MQTT_FORWARD or MQTT_MAP_OUT, or the publisher's topic",
+            topic.unwrap_or("")
+        );
+        self.alarms.unmatched.failure(now, topic.is_some(), message);
+
         self.report_losses(now);
-        self.report_work(now);
-    }
-
-    /// Reports two duties: to reach the broker, and to lose no topic, subscription or write to the queue.
-    fn report_work(&mut self, now: Duration) {
-        let is_delivering = self.upstream.is_delivering(now);
-        if !is_delivering && self.upstream.counters.failures == 0 && now < LASTING {
-            return;
-        }
-
-        let parked =
-            self.upstream.backlog.breakers.topics().next().map(|_| "messages are parked; see the pod's events");
-        let unwritable = self.queue.is_failing().then_some("the queue cannot be written");
-        let problem = self.upstream.problem(now).or(parked).or(unwritable);
-
-        let working = usize::from(is_delivering) + usize::from(problem.is_none());
-        let delay = if self.upstream.is_rejected { Duration::ZERO } else { RECONNECTION };
-        self.alarms.work.update(now, [working, 2], delay, format_args!("{}", problem.unwrap_or_default()));
     }
 
     pub(super) fn report_losses(&mut self, now: Duration) {
@@ -72,7 +59,7 @@ impl Bridge {
 
 impl Alarms {
     pub(super) fn next_timer(&self) -> Duration {
-        let alarms = [&self.broker, &self.parked, &self.blocked, &self.loss];
-        alarms.into_iter().filter_map(Alarm::due).chain(self.work.due()).fold(Duration::MAX, Duration::min)
+        let alarms = [&self.broker, &self.parked, &self.blocked, &self.unmatched, &self.loss];
+        alarms.into_iter().filter_map(Alarm::due).fold(Duration::MAX, Duration::min)
     }
 }

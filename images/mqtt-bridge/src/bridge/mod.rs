@@ -1,6 +1,7 @@
 //! Connects the local server, the queues and the upstream client. Times are durations since the start.
 
 mod alarms;
+mod duties;
 
 use std::io;
 use std::rc::Rc;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use mqtt_proto::TopicFilter;
 
 use self::alarms::Alarms;
+use self::duties::Duties;
 use crate::backlog::{Backlog, Parked};
 use crate::budget::Budget;
 use crate::local::Server;
@@ -40,6 +42,7 @@ pub(crate) struct Bridge {
     pub(crate) local: Server,
     pub(crate) upstream: Upstream,
     pub(crate) queue: Queue,
+    pub(crate) duties: Duties,
     commits: Budget,
     alarms: Alarms,
 }
@@ -63,6 +66,7 @@ impl Bridge {
             local: Server::new(settings.clone(), Snapshot::new(storage.snapshots, Subject::Sessions)),
             upstream: Upstream::new(settings.clone(), backlog, storage.obsolete_filters, seed),
             queue,
+            duties: Duties::default(),
             commits: Budget::new(COMMIT_BURST),
             alarms: Alarms::default(),
             settings,
@@ -113,6 +117,7 @@ impl Bridge {
         }
 
         self.raise_alarms(now);
+        self.report_duties(now);
     }
 
     /// Returns the time after which [`Self::poll`] must be called even without input.
@@ -128,6 +133,7 @@ impl Bridge {
             self.upstream.next_timer(&self.queue, &self.local),
             backlog.next_timer(),
             self.alarms.next_timer(),
+            self.duties.next_timer(),
         ];
         let timer = if is_busy { now } else { timers.into_iter().fold(Duration::MAX, Duration::min) };
 

@@ -74,7 +74,7 @@ impl Driver {
         let deadline = self.started.elapsed() + DRAIN_TIMEOUT;
         self.bridge.queue.commit(self.started.elapsed());
         self.step();
-        while self.bridge.upstream.has_work(&self.bridge.queue) && self.started.elapsed() < deadline {
+        while self.is_draining() && self.started.elapsed() < deadline {
             self.wait();
             self.step();
         }
@@ -82,6 +82,12 @@ impl Driver {
         self.bridge.stop(self.started.elapsed());
         self.write_uplink();
         info!("stopped with {} queued messages", self.bridge.queue.len());
+    }
+
+    /// Returns whether messages are left, and the broker acknowledges them.
+    fn is_draining(&self) -> bool {
+        let upstream = &self.bridge.upstream;
+        upstream.has_work(&self.bridge.queue) && upstream.is_delivering(self.started.elapsed())
     }
 
     /// Serves every socket once. Input precedes the timeouts, so a slow commit is not mistaken for a silent peer.

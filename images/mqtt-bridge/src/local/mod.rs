@@ -2,6 +2,7 @@
 
 mod access;
 mod client;
+mod forwarding;
 mod inbound;
 mod retained;
 mod session;
@@ -19,6 +20,7 @@ use mqtt_proto::v3::{Connack, Connect, ConnectReturnCode, Packet, Publish, Subac
 use mqtt_proto::{Error, QoS, QosPid};
 
 use self::client::{Client, Close};
+use self::forwarding::Forwarding;
 use self::inbound::Mirror;
 use self::retained::Retained;
 pub(crate) use self::session::{AckGuard, Delivery};
@@ -65,6 +67,7 @@ pub(crate) struct Server {
     pub(crate) store: Store,
     /// IDs of the latest clients that have disconnected instead of waiting for a commit.
     impatient: VecDeque<String>,
+    pub(crate) forwarding: Forwarding,
     unrouted: Alarm,
     rejection: Alarm,
     pub(crate) counters: Counters,
@@ -85,6 +88,7 @@ impl Server {
             last_tick: 0,
             store: Store::new(snapshot),
             impatient: VecDeque::new(),
+            forwarding: Forwarding::default(),
             unrouted: Alarm::default(),
             rejection: Alarm::default(),
             counters: Counters::default(),
@@ -132,6 +136,10 @@ impl Server {
             self.counters.no_subscriber += std::mem::take(&mut self.unclaimed).len() as u64;
         }
 
+        if self.forwarding.is_resolved(|topic| self.has_subscriber(topic), now) {
+            self.forwarding = Forwarding::Unproven;
+        }
+
         let mut ids = Vec::from_iter(self.clients.keys().copied());
         ids.retain(|&id| {
             self.client(id).check_timeouts(now).map_err(|reason| self.close(id, reason, queue, now)).is_ok()
@@ -146,7 +154,8 @@ impl Server {
     /// Returns the time at which [`Self::poll`] and [`Self::transmit`] are next due without further input.
     pub(crate) fn next_timer(&self, now: Duration) -> Duration {
         let grace = if self.unclaimed.is_empty() { Duration::MAX } else { STARTUP_GRACE };
-        self.clients.values().map(|client| client.next_timer(now)).fold(grace.min(self.store.due()), Duration::min)
+        let own = grace.min(self.store.due()).min(self.forwarding.next_timer(now));
+        self.clients.values().map(|client| client.next_timer(now)).fold(own, Duration::min)
     }
 
     pub(crate) fn transmit(&mut self, queue: &Queue, now: Duration) {
@@ -391,6 +400,7 @@ impl Server {
     fn publish(&mut self, mut delivery: Delivery, queue: &mut Queue, now: Duration) {
         self.counters.received += 1;
         if self.settings.topics.is_forwarded(&delivery.message.topic) {
+            self.forwarding = Forwarding::Proven;
             if queue.has_room() {
                 queue.push(delivery.message.clone(), now);
             } else {
@@ -408,8 +418,11 @@ impl Server {
         self.route(delivery, &EVERYONE);
     }
 
-    /// Reports a message on a `$` topic that is not forwarded and has no subscriber, which is rarely intended.
+    /// Records a message that is not forwarded and has no subscriber. On a `$` topic, that is rarely intended.
     fn report_unrouted(&mut self, message: &Message, now: Duration) {
+        if !message.retain {
+            self.forwarding.discarded(&message.topic, now);
+        }
         if !message.topic.starts_with('$') {
             return;
         }

@@ -4,6 +4,7 @@ mod alarms;
 mod clouds;
 mod commands;
 mod commits;
+mod duties;
 mod field;
 mod idle;
 mod local;

@@ -1,6 +1,6 @@
 //! The reasons that a connection to the broker ends.
 
-use std::fmt;
+use std::{fmt, io};
 
 use guest_support::net;
 use mqtt_proto::v3::ConnectReturnCode;
@@ -18,6 +18,25 @@ pub(crate) enum Failure {
     Rejected(ConnectReturnCode),
     Undecodable(DecodeError),
     UnexpectedPacket,
+}
+
+impl Failure {
+    /// Returns the word for the duty `broker`.
+    pub(super) fn symptom(&self) -> &'static str {
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
+
+        match self {
+            Self::Network(net::Error::NameNotFound) => "unresolved",
+            // The node aborts a connection whose TLS handshake fails.
+            Self::Network(net::Error::Io(error)) if error.kind() == ConnectionAborted => "tls",
+            Self::Network(net::Error::Io(error)) if matches!(error.kind(), ConnectionReset | BrokenPipe) => "closed",
+            Self::Network(_) | Self::Rejected(ConnectReturnCode::ServerUnavailable) => "unreachable",
+            Self::Closed | Self::LoginChanged => "closed",
+            Self::Silent | Self::Unacknowledged => "timeout",
+            Self::Rejected(_) => "rejected",
+            Self::Undecodable(_) | Self::UnexpectedPacket => "invalid",
+        }
+    }
 }
 
 impl fmt::Display for Failure {

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use guest_support::alarm::Alarm;
+use guest_support::duties::State;
 use husk_guest::{info, warn};
 use mqtt_proto::v3::{Connect, ConnectReturnCode, LastWill, Packet, Publish};
 use mqtt_proto::{QoS, QosPid, TopicFilter};
@@ -62,6 +63,8 @@ pub(crate) struct Upstream {
     retry_at: Duration,
     /// The latest failure of the current outage, which is not logged again.
     last_failure: String,
+    /// The symptom of that failure.
+    symptom: Option<&'static str>,
     /// Whether the broker has rejected the latest attempt.
     pub(crate) is_rejected: bool,
     check_login_at: Duration,
@@ -85,6 +88,7 @@ impl Upstream {
             backoff: Duration::ZERO,
             retry_at: Duration::ZERO,
             last_failure: String::new(),
+            symptom: None,
             is_rejected: false,
             check_login_at: Duration::ZERO,
             rng: fastrand::Rng::with_seed(seed),
@@ -137,6 +141,26 @@ impl Upstream {
     /// Returns whether the broker is connected and acknowledges messages.
     pub(crate) fn is_delivering(&self, now: Duration) -> bool {
         self.is_connected() && self.outbox.waiting_since().is_none_or(|since| now - since < UNRESPONSIVE_AFTER)
+    }
+
+    /// Returns the state of the duty `broker`.
+    pub(crate) fn state(&self, now: Duration) -> State {
+        match self.symptom {
+            _ if self.is_delivering(now) => State::Ok,
+            Some(symptom) => State::Failing(symptom),
+            None if self.connection.is_some() => State::Failing("timeout"),
+            None => State::Failing("unreachable"),
+        }
+    }
+
+    /// Returns whether the broker has denied a subscription.
+    pub(crate) fn is_denied(&self) -> bool {
+        self.subscriptions.is_denied
+    }
+
+    /// Returns whether the broker does not acknowledge the message of `MQTT_STATUS_TOPIC`.
+    pub(crate) fn is_status_failing(&self) -> bool {
+        self.presence.is_failing()
     }
 
     /// Returns the current failure of the broker, with its remedy.
@@ -241,6 +265,7 @@ impl Upstream {
             warn!("{message}");
         }
         self.last_failure = text;
+        self.symptom = Some(failure.symptom());
 
         match self.connection.take() {
             Some(connection) => self.diagnose(&connection, failure, now),
@@ -334,6 +359,7 @@ impl Upstream {
                 if phase == Phase::AwaitingPing {
                     info!("connected to the broker {}:{}", self.settings.host, self.settings.port);
                     self.last_failure.clear();
+                    self.symptom = None;
                     self.is_rejected = false;
                 }
                 connection.phase = Phase::Established;

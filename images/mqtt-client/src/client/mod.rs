@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use guest_support::alarm::Alarm;
+use guest_support::duties::State;
 use husk_guest::{info, warn};
 use mqttbytes::QoS;
 use mqttbytes::v4::{self, ConnectReturnCode, Packet, Publish, SubscribeReasonCode};
@@ -117,6 +118,8 @@ pub struct Client {
     logged: Option<Error>,
     /// Whether a connection has ended with messages in flight, and none has been acknowledged since.
     is_stuck: bool,
+    /// Number of consecutive connections that the broker has accepted, and then closed without an acknowledgement.
+    closures: u32,
     outage: Alarm,
     loss: Alarm,
 }
@@ -141,6 +144,7 @@ impl Client {
             backoff: MIN_BACKOFF,
             logged: None,
             is_stuck: false,
+            closures: 0,
             outage: Alarm::default(),
             loss: Alarm::default(),
         }
@@ -164,6 +168,32 @@ impl Client {
     /// Returns whether the broker has accepted the current connection.
     pub fn is_connected(&self) -> bool {
         self.session.phase == Phase::Connected
+    }
+
+    /// Returns whether the broker has rejected the latest login.
+    #[doc(hidden)]
+    pub fn is_rejected(&self) -> bool {
+        matches!(self.logged, Some(Error::Refused(code)) if code != ConnectReturnCode::ServiceUnavailable)
+    }
+
+    /// Returns whether an attempt has failed, and the next one is not due yet.
+    #[doc(hidden)]
+    pub fn is_backing_off(&self, now: Duration) -> bool {
+        now < self.retry_at
+    }
+
+    /// Returns the state of the duty to reach the broker.
+    #[doc(hidden)]
+    pub fn state(&self) -> State {
+        State::Failing(match self.logged {
+            // A broker that denies a topic accepts each connection, and closes it at the first message.
+            _ if self.closures > 1 => "closed",
+            _ if self.is_connected() => return State::Ok,
+            _ if self.is_rejected() => "rejected",
+            Some(Error::Protocol | Error::Password(_)) => "invalid",
+            Some(Error::Timeout) => "timeout",
+            Some(Error::Link(_) | Error::Refused(_)) | None => "unreachable",
+        })
     }
 
     /// Buffers a message for delivery at QoS 1. A full buffer drops its oldest message.
@@ -202,6 +232,8 @@ impl Client {
             if error == Error::Timeout && self.is_connected() {
                 self.backoff = self.timing.min_backoff;
             }
+            let is_closure = matches!(error, Error::Link(_)) && self.buffer.has_in_flight();
+            self.closures = if is_closure { self.closures.saturating_add(1) } else { 0 };
             self.logged = Some(error);
             self.is_stuck |= self.buffer.has_in_flight();
 
@@ -321,6 +353,7 @@ impl Client {
             (Phase::Connected, Packet::PubAck(ack)) => {
                 self.buffer.acknowledge(ack.pkid);
                 self.is_stuck = false;
+                self.closures = 0;
                 self.backoff = self.timing.min_backoff;
             }
             (Phase::Connected, Packet::SubAck(ack)) if ack.return_codes.contains(&SubscribeReasonCode::Failure) => {
