@@ -175,17 +175,20 @@ impl Gateway {
         tasks.spawn(named("the controllers", husk_apiserver::controllers::run(registry.clone())));
         let updates = firmware::run(handle.clone(), objects, entry.name.clone(), dir.clone(), self.uplink.clone());
         tasks.spawn(named("the firmware", updates));
+
+        let board = handle.clone();
+        let prepare = move |pod, _| -> husk_apiserver::BoxFuture<_> {
+            let board = board.clone();
+            Box::pin(async move { board.prepare_and_hold(pod).await })
+        };
+        let preparer = crate::trials::Preparer::new(Arc::new(prepare), dir.clone(), changes);
         if let Some(gateway) = &self.cluster {
-            let member = cluster::Member { entry: &entry, position, dir: &dir, api: &api, handle: &handle };
+            let member =
+                cluster::Member { entry: &entry, position, dir: &dir, api: &api, handle: &handle, preparer: &preparer };
             member.start(&self, gateway, &mut tasks);
         }
 
         let mut firmware = handle.firmware();
-        let prepare = move |pod, _| -> husk_apiserver::BoxFuture<_> {
-            let handle = handle.clone();
-            Box::pin(async move { handle.prepare_and_hold(pod).await })
-        };
-        let preparer = crate::trials::Preparer::new(Arc::new(prepare), dir, changes);
         let workloads = crate::controllers::run(registry, store.clone(), wear, entry.name.clone(), preparer);
         tasks.spawn(named("the workload controllers", async move {
             // A finished pod without a status would count as active.

@@ -23,6 +23,7 @@ mod http;
 mod manifests;
 mod metadata;
 mod objects;
+mod preparation;
 mod quota;
 mod registry;
 mod resource;
@@ -75,6 +76,11 @@ pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageErro
 /// Items for Husk's other crates. They are not covered by the compatibility promise.
 #[doc(hidden)]
 pub mod internal {
+    /// The preparation of a pod's successor.
+    pub mod preparation {
+        pub use crate::preparation::{Entry, Preparation, Preparer, Stage};
+    }
+
     pub use crate::controllers::runner::{Controller, Next, Watches, run_controller};
     pub use crate::storage::LAST_APPLIED;
     pub use husk_api::internal::object::Object;

@@ -6,6 +6,7 @@ pub(crate) mod event_queue;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use husk_apiserver::internal::preparation::Preparer;
 use husk_apiserver::{BoxFuture, Involved, Objects, Registry, Resource, StorageError, Watch};
 use husk_core::event::EventKind;
 use husk_core::spec::ResourceList;
@@ -18,9 +19,6 @@ pub use self::config::ReplicaConfig;
 use self::event_queue::EventQueue;
 use crate::json::Name;
 use crate::{Client, Error, KubeletEndpoint, Watcher};
-
-/// A function that gets a replica ready to start without the network. It stays ready until the result is dropped.
-pub type Preparer = Arc<dyn Fn(Value) -> BoxFuture<Result<Box<dyn Send>, String>> + Send + Sync>;
 
 /// The state that the tasks share while the node is a member of a cluster.
 pub(crate) struct Context {

@@ -54,7 +54,6 @@ pub mod internal {
     pub use crate::certificates::authorities::{describe_authorities, follow_authorities};
     pub use crate::certificates::dependent::follow_gateway;
     pub use crate::client::{apply, get_bytes};
-    pub use crate::context::Preparer;
     pub use crate::k0s::is_k0s_token;
     pub use crate::kubeconfig::plugin::resolve as run_plugin;
     pub use crate::kubeconfig::read_context;

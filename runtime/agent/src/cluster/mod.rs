@@ -11,8 +11,9 @@ use std::sync::Arc;
 use husk_api::Gates;
 use husk_api::replica::is_replica;
 use husk_apiserver::Api;
+use husk_apiserver::internal::preparation::Preparer;
 use husk_apiserver::internal::set_restarter;
-use husk_cluster::internal::{Preparer, follow_authorities, node_annotations, set_preparer};
+use husk_cluster::internal::{follow_authorities, node_annotations, set_preparer};
 use husk_cluster::{
     CertificateManager, JoinConfig, KubeletApiConfig, Membership, ReplicaConfig, Replicator, serve_kubelet_api,
 };
@@ -39,6 +40,14 @@ pub struct ClusterConfig {
     pub join: JoinConfig,
     /// How the node presents itself to the cluster.
     pub settings: ClusterSettings,
+}
+
+/// The parts of the agent that run the cluster's pods.
+#[derive(Clone, Copy)]
+pub(crate) struct Member<'a> {
+    pub(crate) node: &'a Arc<LocalNode>,
+    pub(crate) gates: Gates,
+    pub(crate) preparer: &'a Preparer,
 }
 
 /// The parts of the agent that the cluster's administrators can act on.
@@ -98,8 +107,7 @@ impl ClusterConfig {
     pub(crate) fn start(
         &self,
         api: &Api,
-        node: &Arc<LocalNode>,
-        gates: Gates,
+        Member { node, gates, preparer }: Member<'_>,
         administered: Administered,
         leftovers: &mut Vec<PathBuf>,
         tasks: &mut Tasks,
@@ -110,7 +118,7 @@ impl ClusterConfig {
         let (config, services) = (self.replica_config(name, gates), node.network().remote_services());
         let mut replicator =
             Replicator::new(config, client.clone(), api.registry().clone(), endpoint.clone(), services);
-        set_preparer(&mut replicator, preparer(node.clone(), administered.keys.data_dir.clone()));
+        set_preparer(&mut replicator, preparer);
 
         let Administered { keys, managed, restarts, is_listening } = administered;
         let (status, settings) = watch::channel(serde_json::Value::Null);
@@ -187,13 +195,4 @@ pub fn join_config(settings: &ClusterSettings, data_dir: &Path) -> JoinConfig {
 /// Returns the name of the node in the stored certificate.
 pub fn certified_name(config: &JoinConfig) -> Option<String> {
     config.credentials()?.identity?.info().node_name().map(str::to_owned)
-}
-
-fn preparer(node: Arc<LocalNode>, data_dir: PathBuf) -> Preparer {
-    Arc::new(move |replica| {
-        let preparation =
-            husk_api::from_json(&replica).map(|pod| husk_node::internal::prepare(&node, pod, data_dir.clone()));
-        let preparation = preparation.map_err(|error| error.to_string());
-        Box::pin(async move { Ok(Box::new(preparation?.await?) as Box<dyn Send>) })
-    })
 }

@@ -51,7 +51,7 @@ use crate::status::state_loss::LossMonitor;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events, stalls};
 use crate::tasks::{Tasks, named, restartable};
-use crate::trials::{Preparer, Substitutes, Trials};
+use crate::trials::{Preparer, Substitutes, Trials, kubelet_preparer};
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
@@ -160,7 +160,7 @@ impl Daemon {
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         let changes = husk_node::References::changes(&*state.references);
-        let preparer = Preparer::for_kubelet(&node, config.node.data_dir.clone(), changes);
+        let preparer = kubelet_preparer(&node, config.node.data_dir.clone(), changes);
         #[cfg(feature = "controllers")]
         {
             let wear = state.records.wear.clone();
@@ -226,9 +226,10 @@ impl Daemon {
                 restarts: restarts.clone(),
                 is_listening: listeners.secure.is_some(),
             };
+            let member = crate::cluster::Member { node: &node, gates: config.gates, preparer: &preparer };
             #[cfg_attr(not(feature = "microcontrollers"), expect(unused_variables))]
             let (report, membership) =
-                cluster.start(&api, &node, config.gates, administered, &mut recovery.leftovers, &mut cluster_tasks);
+                cluster.start(&api, member, administered, &mut recovery.leftovers, &mut cluster_tasks);
             let _ = inspector.cluster.set(report);
             #[cfg(feature = "microcontrollers")]
             gateway.cluster.replace((cluster, membership));

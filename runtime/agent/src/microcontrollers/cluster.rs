@@ -1,12 +1,12 @@
 //! The tasks that make a board a node of its gateway's cluster.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::k8s::Taint;
 use husk_apiserver::Api;
-use husk_cluster::internal::{Preparer, follow_authorities, follow_gateway, set_preparer};
+use husk_apiserver::internal::preparation::Preparer;
+use husk_cluster::internal::{follow_authorities, follow_gateway, set_preparer};
 use husk_cluster::{CertificateManager, JoinConfig, Membership, Replicator, serve_kubelet_api};
 use husk_mcu_node::Handle;
 use tokio::sync::watch;
@@ -33,6 +33,7 @@ pub(super) struct Member<'a> {
     pub(super) dir: &'a Path,
     pub(super) api: &'a Api,
     pub(super) handle: &'a Handle,
+    pub(super) preparer: &'a Preparer,
 }
 
 impl Member<'_> {
@@ -57,7 +58,7 @@ impl Member<'_> {
 
         let replica_config = config.replica_config(name, gateway.gates);
         let registry = self.api.registry().clone();
-        let preparer = preparer(self.handle.clone());
+        let preparer = self.preparer.clone();
         let mut firmware = self.handle.firmware();
         tasks.spawn(named("the replication", async move {
             while firmware.wait_for(Option::is_some).await.is_ok() {
@@ -70,7 +71,7 @@ impl Member<'_> {
                     endpoint.clone(),
                     services,
                 );
-                set_preparer(&mut replicator, preparer.clone());
+                set_preparer(&mut replicator, &preparer);
 
                 let silence = async {
                     while firmware.wait_for(Option::is_none).await.is_ok() {
@@ -112,11 +113,4 @@ impl Member<'_> {
         join.rotate = gateway.join.rotate;
         ClusterConfig::new(join, settings).with_uplink(gateway.join.uplink.clone())
     }
-}
-
-fn preparer(handle: Handle) -> Preparer {
-    Arc::new(move |replica| {
-        let handle = handle.clone();
-        Box::pin(async move { handle.prepare_and_hold(replica).await })
-    })
 }

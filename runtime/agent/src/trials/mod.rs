@@ -44,7 +44,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use self::decision::millis;
 pub(crate) use self::observation::{Activity, Observation};
-pub(crate) use self::preparation::{Preparation, Preparer, Stage};
+pub(crate) use self::preparation::{Preparation, Preparer, Stage, kubelet_preparer};
 pub(crate) use self::record::key as record_key;
 use self::workload::{FORGET_AFTER_MS, Services, Workload, takes_part};
 use crate::health::Health;

@@ -7,7 +7,6 @@
 
 pub(super) mod exchange;
 mod owner;
-pub(super) mod preparation;
 pub(super) mod report;
 mod rules;
 pub(super) mod trials;
@@ -19,11 +18,11 @@ use husk_api::internal::{trial, view};
 use husk_api::replica::{HAND_OVER, HELD, is_replica};
 use husk_apiserver::PODS;
 use husk_apiserver::internal::Object;
+use husk_apiserver::internal::preparation::{Preparation, Stage};
 use husk_util::internal::SmallMap;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use self::preparation::{Preparations, Stage};
 use self::rules::{is_held, is_other_of_same_workload, is_sibling, is_successor, may_hold, patience};
 use super::plan::{Step, delete, has_ended, new_replica};
 use super::pods::PodLoop;
@@ -49,7 +48,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct HandOvers {
     /// The held replicas, each with its wait if it has no successor.
     held: SmallMap<Name, Option<Wait>>,
-    pub(super) preparations: Preparations,
+    /// The preparations of successors. Dropping one ends it.
+    preparations: Vec<Preparation>,
     /// The names whose removal from the cluster the node has seen, and not yet acted on. A pod that is merely missing
     /// from a list may have been lost in the restore of a backup.
     pub(super) deleted: BTreeSet<Name>,
@@ -144,8 +144,7 @@ impl PodLoop {
     /// Returns the time for which a replica waits for a successor, if it is to be held from now on.
     async fn patience_for(&mut self, name: &Name, remote: &Value, local: &Value, record: &Value) -> Option<Duration> {
         // A replica on trial either starts or is replaced by one that does.
-        let is_prepared = self.hand_overs.preparations.stage(uid_of(local)) == Some(Stage::Ready)
-            || trials::is_on_trial(record, local);
+        let is_prepared = self.stage_of(local) == Some(Stage::Ready) || trials::is_on_trial(record, local);
         if !self.can_hand_over() || is_held(local) || !rules::is_worth_holding(local, is_prepared) {
             return None;
         }
@@ -239,7 +238,7 @@ impl PodLoop {
         let record = trials::record(&self.context, &replica).await?;
         if trial::is_rejected(&record, view::meta(&replica)) {
             self.waiting.insert(name.clone());
-            self.hand_overs.preparations.cancel(uid_of(remote));
+            self.hand_overs.preparations.retain(|it| uid_of(&it.pod) != uid_of(remote));
             self.report(name, remote, &trials::reverted_status(&record, remote)).await?;
             return Ok(Succession::Waiting);
         }
@@ -251,7 +250,7 @@ impl PodLoop {
         };
 
         let running = format!("{} keeps running on the node in its place", name_of(&held).1);
-        match self.hand_overs.preparations.start(&self.context, replica) {
+        match self.prepare(name, replica) {
             Stage::Ready => return Ok(Succession::Ready(held)),
             Stage::Running => {
                 let state = Refusal::pending("Preparing", format!("The node is fetching the pod's images; {running}"));
@@ -264,6 +263,31 @@ impl PodLoop {
         }
         self.waiting.insert(name.clone());
         Ok(Succession::Waiting)
+    }
+
+    /// Starts to prepare a replica, unless that has begun for the same spec. Returns the stage.
+    fn prepare(&mut self, name: &Name, replica: Value) -> Stage {
+        let is_outdated = |pod: &Value| uid_of(pod) == uid_of(&replica) && pod["spec"] != replica["spec"];
+        self.hand_overs.preparations.retain(|it| !is_outdated(&it.pod));
+        if let Some(stage) = self.stage_of(&replica) {
+            return stage;
+        }
+
+        let started = self.context.preparer.as_ref().map(|it| it.start(PODS.key(&name.0, &name.1), replica, None));
+        self.hand_overs.preparations.extend(started);
+        Stage::Running
+    }
+
+    fn stage_of(&self, pod: &Value) -> Option<Stage> {
+        self.hand_overs.preparations.iter().find(|it| uid_of(&it.pod) == uid_of(pod)).map(Preparation::stage)
+    }
+
+    /// Ends the preparations of all pods except those that are pending in the cluster.
+    pub(super) fn retain_preparations(&mut self) {
+        self.hand_overs.preparations.retain(|it| {
+            let remote = self.remote.get(&name_of(&it.pod)).filter(|pod| uid_of(pod) == uid_of(&it.pod));
+            remote.is_some_and(|pod| view::Pod::new(pod).status().phase() == "Pending")
+        });
     }
 
     fn can_hand_over(&self) -> bool {

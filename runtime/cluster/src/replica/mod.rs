@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use husk_apiserver::Registry;
+use husk_apiserver::internal::preparation::Preparer;
 use husk_util::internal::idle;
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
@@ -30,7 +31,7 @@ pub use self::handover::exchange::restore_replica;
 use self::pods::PodLoop;
 use crate::client::MAX_WATCHES;
 use crate::context::event_queue::EventQueue;
-use crate::context::{Context, Preparer, ReplicaConfig, Task, publish};
+use crate::context::{Context, ReplicaConfig, Task, publish};
 use crate::json::Name;
 use crate::report::events;
 use crate::{Client, KubeletEndpoint, Membership, lease, node};
@@ -49,8 +50,8 @@ pub struct Replicator {
 }
 
 /// Enables the hand-over of pods.
-pub fn set_preparer(replicator: &mut Replicator, preparer: Preparer) {
-    replicator.preparer = Some(preparer);
+pub fn set_preparer(replicator: &mut Replicator, preparer: &Preparer) {
+    replicator.preparer = Some(preparer.for_link(replicator.client.connections()));
 }
 
 /// Returns a receiver for the annotations through which the Node is administered. It holds `None` without a Node.

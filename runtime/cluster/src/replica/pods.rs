@@ -115,7 +115,7 @@ impl PodLoop {
         let (mut node, mut connections) = (context.node.subscribe(), context.client.connections());
         let mut services = context.namespaces_with_services.subscribe();
         let mut references = self.dependencies.states.subscribe();
-        let mut preparations = self.hand_overs.preparations.changes.subscribe();
+        let mut preparations = context.preparer.as_ref().map(|it| it.entries.clone()).unwrap_or_default().subscribe();
         if self.is_leaving {
             exchange::cancel_all(&context).await?;
         }
@@ -155,7 +155,7 @@ impl PodLoop {
     async fn work(&mut self) -> Result<(), StorageError> {
         if std::mem::take(&mut self.has_new_references) {
             self.update_dependencies();
-            self.hand_overs.preparations.retain(self.remote.values());
+            self.retain_preparations();
             // Any change may be the arrival or the end of a successor.
             self.hand_overs.held().for_each(|name| self.queue.add(name.clone()));
         }

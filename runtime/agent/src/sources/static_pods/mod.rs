@@ -41,7 +41,7 @@ use self::spares::Spares;
 use crate::node::LocalNode;
 use crate::sources::dir_watcher::DirWatcher;
 use crate::sources::objects::Publisher;
-use crate::trials::{Preparation, Preparer, Stage, Substitutes, record_key};
+use crate::trials::{Preparation, Stage, Substitutes, kubelet_preparer, record_key};
 
 pub use self::problem::ManifestProblem;
 pub use self::scan::check_pod_file;
@@ -120,7 +120,7 @@ impl StaticPods {
     /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
     /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
     pub fn restore(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
-        let preparer = Preparer::for_kubelet(&node, PathBuf::new(), watch::Sender::default().subscribe());
+        let preparer = kubelet_preparer(&node, PathBuf::new(), watch::Sender::default().subscribe());
         let substitutes = Substitutes { pods: watch::Sender::default().subscribe(), preparer };
         Self::restore_with(config, node, pods, leftovers, None, None, substitutes)
     }
