@@ -1,36 +1,22 @@
 //! The annotations and records of the trial of pods, which the agent, the kubelet and the replication share.
-//!
-//! A workload has one record in [`RECORDS`], with these fields:
-//!
-//! | Field | Contents |
-//! |---|---|
-//! | `good` | The `version` to return to, its `pod`, and its configuration as `kept`. See [`KEPT`]. |
-//! | `candidate` | The `version` on trial, the `uid` of its pod, its `kept` configuration and the agent's `starts` |
-//! | `failed` | The `version` that was reverted last, its `pod`, the `uids` of its pods and the `cause` |
-//!
-//! The following fields are optional. A *level* is the number of a container's failing duties, 2^32 if it is unready or
-//! fulfils none, and one more if it does not run.
-//!
-//! | Field | Contents |
-//! |---|---|
-//! | `good.reports` | The levels that its guests reported at the commit |
-//! | `good.started` | Its configuration before the edits with which it has not started yet |
-//! | `good.swaps` | The number of times that `good.started` and `good.kept` were exchanged because it did not start |
-//! | `candidate.before` | The levels of the good version just before the change |
-//! | `failed.levels`, `failed.logs` | The levels that failed the trial, and the end of each container's log |
-//! | `failed.waiting`, `failed.blamed` | Whether the good version fails too, or has worked since the revert |
-//! | `failed.repeat`, `failed.repeated` | Whether the trial is to be repeated although it is blamed, or has been |
-//! | `failed.retries`, `failed.turns` | The number of further trials in place of a working, and of a failing, version |
-//! | `failed.lastTurn` | The limit of `failed.turns`, once it has failed alone |
+
+mod format;
+mod record;
+mod references;
+mod report;
 
 use std::time::Duration;
 
 use husk_core::reasons;
-use serde_json::Value;
 
+pub use self::record::{
+    Candidate, Comparison, Displaced, Duty, Fault, Good, Kept, Origin, Record, Retry, Standing, Subject, Tally, Task,
+    Visit,
+};
+pub use self::references::{Place, Reference, Usage, references, visit_configuration};
+pub use self::report::Report;
 use crate::duration::parse_signed;
 use crate::replica::{CONFIG_SOURCE, HAND_OVER, HELD, has_replica_mark};
-use crate::untyped::items;
 use crate::view;
 
 /// The annotation with the time for which a new version must stay ready, or `true` or `false`.
@@ -42,14 +28,15 @@ pub const WORKLOAD: &str = "husk.dev/workload";
 /// The label of a pod that runs the last good version in place of a failed one. On a replica, its value is the uid of
 /// the original pod. The annotation of the same name holds the cause.
 pub const RESTORED: &str = "husk.dev/restored";
-/// The annotation that pins a held or restored pod. In its JSON, `images` maps names to image IDs, and `objects` maps
-/// `RESOURCE/NAME` to a name in [`KEPT_OBJECTS`], which is empty if the object did not exist.
+/// The annotation that pins a pod to images and to versions of its objects. Its JSON is a [`Kept`].
 pub const KEPT: &str = "husk.dev/kept";
 /// The pod condition that reports the state of the trial.
 pub const CONDITION: &str = "husk.dev/Committed";
 /// The reason of that condition, and of the cluster's pod, after a return to the last good version.
 pub const REVERTED: &str = "Reverted";
-/// The start of that condition's message while a version is not blamed, because its predecessor fails too.
+/// The reason of that condition before the verdict.
+pub const ON_TRIAL: &str = "OnTrial";
+/// The start of that condition's message while a version does not work, but its predecessor does no better.
 pub const WAITING: &str = "waiting: ";
 /// The pod condition that is true while the message of [`CONDITION`] starts with [`WAITING`], and otherwise absent.
 pub const WAITING_CONDITION: &str = "husk.dev/Waiting";
@@ -65,7 +52,7 @@ pub const HELD_PODS: &str = "husk.dev/held-pods";
 /// The annotation with the digest of a static pod's manifest.
 pub const STATIC_HASH: &str = "kubernetes.io/config.hash";
 
-/// The resource of the records. The API does not serve it.
+/// The resource of the [records](Record). The API does not serve it.
 pub const RECORDS: &str = "trials.husk.dev";
 /// The resource of the kept versions of ConfigMaps and Secrets. Its prefix makes the store encrypt it.
 pub const KEPT_OBJECTS: &str = "secrets.trials.husk.dev";
@@ -97,12 +84,6 @@ pub fn has_hand_over(old: view::ObjectMeta<'_>, new: view::ObjectMeta<'_>) -> bo
         meta.annotations().get(HAND_OVER).map(|value| !is_off(value)).or(policy(meta).map(|_| true))
     };
     setting(old).or(setting(new)).unwrap_or(false)
-}
-
-/// Returns the message about the failed version of a record.
-pub fn cause(record: &Value) -> String {
-    let prefix = if record["failed"]["waiting"] == true { WAITING } else { "" };
-    format!("{prefix}{}", record["failed"]["cause"].as_str().unwrap_or_default())
 }
 
 /// Returns the terms for a pod or a template. A mistyped value counts as the default, which is safer than
@@ -194,60 +175,6 @@ pub fn is_ready(status: view::PodStatus<'_>) -> bool {
 /// Returns whether the node has rejected or evicted a pod. A deletion or a shutdown is not the pod's fault.
 pub fn has_failed(status: view::PodStatus<'_>) -> bool {
     status.phase() == "Failed" && !matches!(status.reason(), "" | reasons::TERMINATED | reasons::NODE_SHUTDOWN)
-}
-
-/// Returns whether a record has a version that is worth returning to.
-pub fn has_fallback(record: &Value) -> bool {
-    record["good"].is_object() && record["good"]["broken"] != true
-}
-
-/// Returns whether the pod with this uid has failed a trial.
-pub fn was_reverted(record: &Value, uid: &str) -> bool {
-    items(&record["failed"]["uids"]).iter().any(|failed| failed == uid)
-}
-
-/// Returns whether a pod must not run. In a cluster each new pod gets a trial. The node's own controllers would create
-/// pods without end, so there the verdict covers the version.
-pub fn is_rejected(record: &Value, meta: view::ObjectMeta<'_>) -> bool {
-    let failed = &record["failed"];
-    let is_covered =
-        if has_replica_mark(meta) { was_reverted(record, meta.uid()) } else { failed["version"] == version(meta) };
-    is_covered && failed["retry"] != true && !is_restored(meta)
-}
-
-/// The way in which a pod uses a ConfigMap or a Secret.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usage {
-    /// A container reads it when it starts.
-    Environment,
-    /// Changes reach the running containers.
-    Volume,
-}
-
-/// Calls `visit` with the resource and the name of each ConfigMap and Secret in a pod's variables and volumes.
-pub fn visit_configuration(spec: view::PodSpec<'_>, visit: &mut dyn FnMut(&'static str, &str, Usage)) {
-    let mut add = |config_map: &str, secret: &str, usage: Usage| {
-        for (resource, name) in [("configmaps", config_map), ("secrets", secret)] {
-            if !name.is_empty() {
-                visit(resource, name, usage);
-            }
-        }
-    };
-
-    for container in spec.all_containers() {
-        for source in container.env_from() {
-            add(source.config_map_ref().name(), source.secret_ref().name(), Usage::Environment);
-        }
-        for source in container.env().map(|variable| variable.value_from()) {
-            add(source.config_map_key_ref().name(), source.secret_key_ref().name(), Usage::Environment);
-        }
-    }
-    for volume in spec.volumes() {
-        add(volume.config_map().name(), volume.secret().secret_name(), Usage::Volume);
-        for source in volume.projected().sources() {
-            add(source.config_map().name(), source.secret().name(), Usage::Volume);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -2,42 +2,47 @@
 //!
 //! The workload itself is never changed, so the next `apply` or `rollout undo` finds what the last one has left.
 
-use husk_api::internal::{trial, view};
+use husk_api::internal::trial::{self, Record, Retry};
+use husk_api::internal::view;
 use husk_apiserver::{Key, Objects, PODS, StorageError};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::decision::is_unfinished;
 use super::kept::Live;
-use super::record;
+use super::subject::is_unfinished;
+use super::{machine, record};
 
 /// Number of rejected creations at which a version fails. The controllers' back-off spreads them over 15 s.
 const MAX_REFUSALS: u64 = 5;
 
 /// Returns the pod to create in place of one whose version has failed.
 pub(crate) async fn substitute(objects: &Objects, pod: &Value) -> Option<Value> {
-    let record = objects.read(&key(pod)?).await.ok()??.to_value();
-    if !trial::is_rejected(&record, view::meta(pod)) {
-        return None;
-    }
+    let stored = objects.read(&key(pod)?).await.ok()?;
+    in_place_of(&record::read(stored.as_ref()), pod)
+}
+
+pub(super) fn in_place_of(record: &Record, pod: &Value) -> Option<Value> {
+    let meta = view::meta(pod);
+    let mut restored = record::restored(record).filter(|_| record.rejects(meta))?;
 
     // The name, the owner and the labels make the controller count the pod as the one that it wanted.
-    let mut restored = record::restored(&record);
-    let mut old = std::mem::replace(&mut restored["metadata"], pod["metadata"].clone());
-    for (key, value) in view::meta(pod).labels().iter() {
-        old["labels"][key] = value.into();
+    let mut own = meta.to_value();
+    let old = view::meta(&restored);
+    own["annotations"] = old.annotations().json().to_value();
+    for (key, value) in old.labels().iter().filter(|(key, _)| !meta.labels().contains_key(key)) {
+        own["labels"][key] = value.into();
     }
-    for field in ["labels", "annotations"] {
-        restored["metadata"][field] = old[field].take();
-    }
+    restored["metadata"] = own;
 
     // Admission sets these again, from classes that may have changed.
-    let spec = &mut restored["spec"];
-    if spec["priorityClassName"].is_string() {
-        record::remove(spec, &["priority", "preemptionPolicy"]);
+    let spec = view::Pod::new(&restored).spec();
+    let mut admitted = Vec::new();
+    if !spec.priority_class_name().is_empty() {
+        admitted.extend(["priority", "preemptionPolicy"]);
     }
-    if spec["runtimeClassName"].is_string() {
-        record::remove(spec, &["overhead"]);
+    if !spec.runtime_class_name().is_empty() {
+        admitted.push("overhead");
     }
+    record::remove(&mut restored["spec"], &admitted);
     Some(restored)
 }
 
@@ -49,19 +54,23 @@ pub(crate) async fn note_refusal(objects: &Objects, pod: &Value, cause: &str) ->
         return Ok(());
     }
 
-    let stored = objects.read(&key).await?.map(|it| it.to_value()).unwrap_or_default();
-    let ids = Live::read(objects, pod, &stored).await?.ids();
-    let mut count = |record: &mut Value| {
+    let ids = Live::read(objects, pod, &record::read(objects.read(&key).await?.as_ref())).await?.ids();
+    let mut count = |stored: &mut Value| {
         let meta = view::meta(pod);
         let version = trial::version(meta);
-        if !trial::has_fallback(record) || record["good"]["version"] == version || trial::is_rejected(record, meta) {
+        let mut record = record::decode(stored.clone());
+        if record.fallback().is_none_or(|good| good.version == version) || record.rejects(meta) {
             return false;
         }
 
-        match record["refused"][version].as_u64().unwrap_or(0) + 1 {
-            MAX_REFUSALS.. => record::set_failed(record, pod, &ids, cause),
-            count => record["refused"] = json!({version: count}),
+        let count = record.refused.get(version).unwrap_or(&0) + 1;
+        record.refused.clear();
+        record.refused.insert(version.into(), count);
+        if count >= MAX_REFUSALS {
+            record.candidate = None;
+            machine::displace(&mut record, pod, &ids, cause.into(), Retry::WithEdit);
         }
+        *stored = record::encode(&mut record, &key);
         true
     };
     objects.modify(&key, &mut count).await.map(drop)

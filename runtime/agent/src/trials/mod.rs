@@ -1,40 +1,42 @@
 //! Keeps the last good version of each workload that asks for a trial, and returns to it if a new version fails.
 //!
-//! The loop uses only the node's store, so it works offline, and in the same way for every source of pods. A verdict is
-//! one write to the workload's record. Everything after it follows from the record, and so resumes after a power cut:
+//! The loop uses only the node's store, so it works offline. The rules in [`machine`] are the same for every source of pods,
+//! and each of their decisions is one write to the workload's record. Everything after it follows from the record, and so
+//! resumes after a power cut:
 //!
-//! | Source | Return to the last good version |
+//! | Source | Start of an earlier version |
 //! |---|---|
 //! | A cluster | The failed replica is exchanged for a held one. |
 //! | The node's controllers | The failed pods are deleted, and `creation` substitutes their replacements. |
 //! | A manifest or a bundle | The source of static pods substitutes the pod from [`Substitutes`]. |
 
-mod baseline;
 #[cfg(feature = "controllers")]
 pub(crate) mod creation;
-mod decision;
+mod enforcement;
 mod evidence;
 mod kept;
+mod machine;
 mod observation;
 mod preparation;
 mod record;
+mod subject;
 #[cfg(test)]
 mod tests;
 mod workload;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use husk_api::internal::json::text;
-use husk_api::internal::trial::{self, RECORDS, STATIC_HASH};
+use husk_api::internal::trial::{self, Kept, RECORDS, STATIC_HASH};
 use husk_api::internal::view;
 use husk_apiserver::internal::{Object, Update};
 use husk_apiserver::{Key, Objects, PODS, Registry, Scope, StorageError};
 use husk_images::ImageStore;
+use husk_node::internal::Finding;
 use husk_store::Store;
 use husk_store::internal::is_incomplete;
 use husk_util::internal::{Backoff, RestartableLoop, idle, progress};
@@ -42,11 +44,12 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::decision::millis;
+use self::machine::millis;
 pub(crate) use self::observation::{Activity, Observation};
 pub(crate) use self::preparation::{Preparation, Preparer, Stage, kubelet_preparer};
 pub(crate) use self::record::key as record_key;
-use self::workload::{FORGET_AFTER_MS, Services, Workload, takes_part};
+use self::subject::takes_part;
+use self::workload::{FORGET_AFTER_MS, Workload};
 use crate::health::Health;
 use crate::node::LocalNode;
 
@@ -61,6 +64,15 @@ pub(crate) struct Substitutes {
     /// A JSON object with the pods that run in place of failed static pods, by the content digests of those.
     pub(crate) pods: watch::Receiver<Value>,
     pub(crate) preparer: Preparer,
+}
+
+/// The parts of the agent that trials use.
+struct Services {
+    registry: Registry,
+    node: Arc<LocalNode>,
+    images: ImageStore,
+    preparer: Preparer,
+    findings: watch::Receiver<Vec<Finding>>,
 }
 
 /// The loop that runs all trials.
@@ -200,11 +212,7 @@ impl Trials {
             }
 
             match workload.reconcile(&self.services, stopped, now).await {
-                Ok(record) => {
-                    for kept in [&record["good"]["kept"], &record["good"]["started"], &record["candidate"]["kept"]] {
-                        kept::mark(kept, &mut used);
-                    }
-                }
+                Ok(record) => used.extend(kept::all_objects(&record).into_iter().flat_map(|ids| ids.values().cloned())),
                 Err(error) => result = Err(error),
             }
         }
@@ -219,7 +227,7 @@ impl Trials {
     }
 
     /// Passes the pods to their workloads. Returns the kept objects to which they are pinned.
-    fn assign(&mut self, records: &[Object], pods: Vec<Object>) -> BTreeSet<String> {
+    fn assign(&mut self, records: &[Object], pods: Vec<Object>) -> Vec<String> {
         let stored = records.iter().map(|record| Key::new(RECORDS, record.namespace(), record.name()));
         let wanted = pods.iter().filter(|pod| takes_part(pod)).filter_map(|it| record::key(it.meta(), it.pod_spec()));
         let prepared = Vec::from_iter(self.services.preparer.entries.borrow().iter().map(|entry| entry.key.clone()));
@@ -229,12 +237,12 @@ impl Trials {
             }
         }
 
-        let mut used = BTreeSet::new();
+        let mut used = Vec::new();
         self.workloads.iter_mut().for_each(|workload| workload.pods.clear());
         for pod in pods {
             let key = record::key(pod.meta(), pod.pod_spec());
             if let Some(workload) = self.workloads.iter_mut().find(|workload| Some(&workload.key) == key.as_ref()) {
-                kept::mark(&record::pinned(pod.meta()).unwrap_or_default(), &mut used);
+                used.extend(Kept::pinned(pod.meta()).unwrap_or_default().objects.into_values());
                 workload.pods.push(pod);
             }
         }
@@ -244,10 +252,11 @@ impl Trials {
     fn publish_substitutes(&self) {
         let mut all = Value::Null;
         for stored in self.store.list(husk_store::Scope { resource: RECORDS, namespace: None }).objects {
-            let record: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
-            let is_static = record["good"]["pod"]["metadata"]["annotations"][STATIC_HASH].is_string();
-            if is_static && record::is_reverted(&record) {
-                all[text(&record["failed"]["version"])] = record::restored(&record);
+            let record = record::decode(serde_json::from_slice(&stored.body).unwrap_or_default());
+            let restored =
+                record::restored(&record).filter(|pod| view::meta(pod).annotations().contains_key(STATIC_HASH));
+            if let (Some(failed), Some(restored)) = (&record.failed, restored) {
+                all[&failed.version] = restored;
             }
         }
 
@@ -266,7 +275,7 @@ pub(crate) async fn read_owner(objects: &Objects, pod: view::ObjectMeta<'_>) -> 
 /// Returns whether this version of a pod's workload has failed its trial, and is not due for another.
 pub(crate) async fn has_failed_trial(objects: &Objects, pod: &Object, version: &str) -> Result<bool, StorageError> {
     let Some(key) = record::key(pod.meta(), pod.pod_spec()) else { return Ok(false) };
-    Ok(objects.read(&key).await?.is_some_and(|stored| record::is_reverted_version(&stored.to_value(), version)))
+    Ok(record::read(objects.read(&key).await?.as_ref()).displaced().is_some_and(|failed| failed.version == version))
 }
 
 fn records() -> Scope {
@@ -276,13 +285,19 @@ fn records() -> Scope {
 /// Returns the pods to which a trial in progress would return, or has returned.
 #[cfg(feature = "cluster")]
 pub(crate) async fn last_good_pods(objects: &Objects) -> Result<Vec<Value>, StorageError> {
-    let mut all = Vec::from_iter(objects.read_all(&records()).await?.iter().map(Object::to_value));
-    all.retain(|it| trial::has_fallback(it) && (it["candidate"].is_object() || it["failed"].is_object()));
+    let mut all = Vec::new();
+    for stored in objects.read_all(&records()).await? {
+        let record = record::read(Some(&stored));
+        if record.fallback().is_none()
+            || (record.good.len() == 1 && record.candidate.is_none() && record.failed.is_none())
+        {
+            continue;
+        }
 
-    for record in &mut all {
-        let mut pod = record["good"]["pod"].take();
-        pod["metadata"]["annotations"][trial::KEPT] = record["good"]["kept"].to_string().into();
-        *record = pod;
+        for mut good in record.good {
+            good.pod["metadata"]["annotations"][trial::KEPT] = good.kept.to_value().to_string().into();
+            all.push(good.pod);
+        }
     }
     Ok(all)
 }

@@ -1,27 +1,23 @@
 //! Reads the inputs of a trial from a pod's status, and from the kubelet's findings about it.
 
-use husk_api::internal::json::items;
 use husk_api::internal::{trial, view};
 use husk_apiserver::internal::Object;
 use husk_core::reasons;
 use husk_core::spec::ProbeKind;
+use husk_engine::internal::WorkReport;
 use husk_node::internal::{Finding, FindingKind};
-use serde_json::Value;
 
 use crate::pod_object::node_uid;
 
 /// Maximum number of characters of a cause.
 const MAX_CAUSE: usize = 300;
-/// The level of a container that is unready, or fulfils none of its duties. A lower level counts the failing duties.
-pub(super) const IDLE: u64 = 1 << 32;
-/// The level of a container that has exited, or cannot be created.
-pub(super) const DOWN: u64 = IDLE + 1;
 
 /// The state of a pod, ordered by how well it explains a failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Activity {
     Ready,
     /// The pod is being set up, or downloads or compiles an image.
+    #[default]
     Starting,
     /// A container runs, but the pod is not ready.
     Unready,
@@ -35,6 +31,7 @@ pub(crate) enum Activity {
 }
 
 /// The summary of one status.
+#[derive(Default)]
 pub(crate) struct Observation {
     pub(crate) activity: Activity,
     /// The reason why the pod is not ready.
@@ -54,59 +51,72 @@ pub(crate) struct Observation {
     pub(super) failing_probe: Option<String>,
 }
 
-/// The measure of how well a container does its job.
+/// The state of one container.
+#[derive(Default)]
 pub(super) struct ContainerState {
     pub(super) name: String,
-    /// The number of its failing duties, or [`IDLE`] or [`DOWN`].
-    pub(super) level: u64,
-    /// The level according to the guest's report alone.
-    pub(super) reported: Option<u64>,
-    /// The explanation, if the report shows a failure or is missing.
-    pub(super) cause: Option<String>,
+    pub(super) run: Run,
+    pub(super) restarts: u64,
+    /// The latest report of the running instance.
+    pub(super) report: Option<WorkReport>,
+    /// Whether the node adds TLS to one of its connections.
+    pub(super) uses_tls: bool,
 }
 
-/// Returns the entries of a JSON object with the levels of containers.
-pub(super) fn entries(levels: &Value) -> impl Iterator<Item = (&str, u64)> {
-    levels.as_object().into_iter().flatten().map(|(name, level)| (name.as_str(), level.as_u64().unwrap_or(0)))
+/// The state of a container's instance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Run {
+    /// It has not started, or has exited.
+    #[default]
+    Stopped,
+    Unready,
+    Ready,
+    /// The init container has succeeded.
+    Completed,
 }
 
-/// Returns one level of such an object. An unknown container counts as working.
-pub(super) fn level(levels: &Value, name: &str) -> u64 {
-    levels[name].as_u64().unwrap_or(0)
+impl Activity {
+    /// Returns whether the node has admitted the pod and has its images, so that it can be compared with another.
+    pub(super) fn can_run(self) -> bool {
+        !matches!(self, Self::Starting | Self::PullFailed | Self::Failed)
+    }
 }
 
 impl Observation {
-    /// Summarises a pod. A container that has reported in the last good version of `record` must do so again.
-    pub(super) fn new(pod: &Value, findings: &[Finding], record: &Value) -> Self {
-        let status = view::Pod::new(pod).status();
-        let mut seen = Self {
-            activity: Activity::Starting,
-            cause: "the pod did not start in time".into(),
-            restarts: 0,
-            max_restarts: 0,
-            containers: Vec::new(),
-            is_starting_up: false,
-            startup_ms: startup_ms(pod),
-            is_unprobed: false,
-            failing_probe: None,
-        };
+    /// Summarises a pod. `findings` may be about any pod.
+    pub(crate) fn from_pod(pod: &Object, findings: &[Finding]) -> Self {
+        let uid = node_uid(pod);
+        let findings = Vec::from_iter(findings.iter().filter(|finding| finding.pod == uid));
+        let status = pod.pod_status();
+
+        let mut seen =
+            Self { cause: "the pod did not start in time".into(), startup_ms: startup_ms(pod), ..Self::default() };
         findings.iter().for_each(|finding| seen.add_finding(finding));
         let has_sandbox = seen.activity != Activity::Blocked;
 
-        for container in status.init_container_statuses().chain(status.container_statuses()) {
-            let count = container.restart_count().unwrap_or(0).unsigned_abs();
-            seen.restarts = seen.restarts.saturating_add(count);
-            seen.max_restarts = seen.max_restarts.max(count);
+        for name in pod.pod_spec().all_containers().map(|container| container.name()) {
+            let mut statuses = status.init_container_statuses().chain(status.container_statuses());
+            let container = statuses.find(|container| container.name() == name).unwrap_or_default();
+            let is_running = container.state().running().is_set();
 
-            let level = match container.ready() {
-                _ if !has_sandbox => DOWN,
-                Some(true) => 0,
+            let restarts = container.restart_count().unwrap_or(0).unsigned_abs();
+            seen.restarts = seen.restarts.saturating_add(restarts);
+            seen.max_restarts = seen.max_restarts.max(restarts);
+            seen.is_starting_up |= is_running && container.started() == Some(false);
+
+            let run = match container.ready() {
+                _ if !has_sandbox => Run::Stopped,
+                Some(true) if is_running => Run::Ready,
+                Some(true) => Run::Completed,
                 _ => seen.add_unready(container),
             };
-            let mut state = ContainerState { name: container.name().into(), level, reported: None, cause: None };
-            if container.state().running().is_set() {
-                seen.is_starting_up |= container.started() == Some(false);
-                state.add_report(findings, &record["good"]["reports"]);
+            let mut state = ContainerState { name: name.into(), run, restarts, ..ContainerState::default() };
+            for finding in findings.iter().filter(|finding| finding.container == name) {
+                match &finding.kind {
+                    FindingKind::Report(report) if is_running => state.report = Some(report.clone()),
+                    FindingKind::UsesTls => state.uses_tls = true,
+                    _ => {}
+                }
             }
             seen.containers.push(state);
         }
@@ -125,16 +135,14 @@ impl Observation {
         seen
     }
 
-    /// Summarises a pod without regard to a trial. `findings` may be about any pod.
-    pub(crate) fn from_pod(pod: &Object, findings: &[Finding]) -> Self {
-        let uid = node_uid(pod);
-        let own = Vec::from_iter(findings.iter().filter(|finding| finding.pod == uid).cloned());
-        Self::new(&pod.without_managed_fields(), &own, &Value::Null)
-    }
-
     /// Returns whether the pod is ready, and each container does at least a part of its job.
     pub(super) fn works(&self) -> bool {
-        self.activity == Activity::Ready && self.containers.iter().all(|container| container.level < IDLE)
+        self.activity == Activity::Ready && !self.containers.iter().any(ContainerState::is_idle)
+    }
+
+    /// Returns whether each probe has a result, and the latest one is a success.
+    pub(super) fn has_passed_probes(&self) -> bool {
+        !self.is_unprobed && self.failing_probe.is_none()
     }
 
     fn add_finding(&mut self, finding: &Finding) {
@@ -153,8 +161,8 @@ impl Observation {
         }
     }
 
-    /// Notes why a container is not ready, and returns its level.
-    fn add_unready(&mut self, container: view::ContainerStatus<'_>) -> u64 {
+    /// Notes why a container is not ready.
+    fn add_unready(&mut self, container: view::ContainerStatus<'_>) -> Run {
         let name = container.name();
         let state = container.state();
         let waiting = state.waiting();
@@ -162,16 +170,16 @@ impl Observation {
         let activity = match waiting.reason() {
             _ if state.running().is_set() => {
                 self.add(Activity::Unready, format!("container {name} is not ready"));
-                return IDLE;
+                return Run::Unready;
             }
             reason if state.terminated().is_set() || reason == reasons::CRASH_LOOP_BACK_OFF => {
                 let exit = state.terminated().if_set().unwrap_or(container.last_state().terminated());
                 let code = exit.exit_code().unwrap_or(0);
                 let cause = format!("container {name} exited with code {code} ({}) {}", exit.reason(), exit.message());
                 self.add(Activity::Exited, cause);
-                return DOWN;
+                return Run::Stopped;
             }
-            "" | reasons::CONTAINER_CREATING | reasons::POD_INITIALIZING | reasons::COMPILING => return IDLE,
+            "" | reasons::CONTAINER_CREATING | reasons::POD_INITIALIZING | reasons::COMPILING => return Run::Stopped,
             reasons::ERR_IMAGE_PULL
             | reasons::IMAGE_PULL_BACK_OFF
             | reasons::ERR_IMAGE_NEVER_PULL
@@ -179,7 +187,7 @@ impl Observation {
             _ => Activity::Blocked,
         };
         self.add(activity, format!("container {name}: {}: {}", waiting.reason(), waiting.message()));
-        DOWN
+        Run::Stopped
     }
 
     fn add(&mut self, activity: Activity, cause: String) {
@@ -191,39 +199,23 @@ impl Observation {
 }
 
 impl ContainerState {
-    fn add_report(&mut self, findings: &[Finding], expected: &Value) {
-        let name = &self.name;
-        let report = findings.iter().find_map(|finding| match &finding.kind {
-            FindingKind::Report(report) if finding.container == *name => Some(report),
-            _ => None,
-        });
-
-        if let Some(report) = report {
-            let level = if report.working == 0 && report.failing > 0 { IDLE } else { report.failing.into() };
-            let total = report.working + report.failing;
-            let cause = format!("container {name} reports {}/{total} working: {}", report.working, report.cause);
-
-            self.level = self.level.max(level);
-            self.reported = Some(level);
-            self.cause = (level > 0).then(|| cause.trim_end_matches([':', ' ']).into());
-        } else if self.level == 0 && !expected[name].is_null() {
-            self.level = IDLE;
-            self.cause = Some(format!("container {name} has not logged husk.dev/working, as its predecessor did"));
-        }
+    /// Returns whether the guest reports that it fulfils none of its duties.
+    pub(super) fn is_idle(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.working == 0 && report.failing > 0)
     }
 }
 
 /// Returns the time that the startup probes of a pod allow, unless it has a deadline of its own.
-fn startup_ms(pod: &Value) -> u64 {
-    if view::meta(pod).annotations().contains_key(trial::DEADLINE) {
+fn startup_ms(pod: &Object) -> u64 {
+    if pod.meta().annotations().contains_key(trial::DEADLINE) {
         return 0;
     }
 
-    let containers = items(&pod["spec"]["initContainers"]).iter().chain(items(&pod["spec"]["containers"]));
-    let seconds = containers.map(|container| {
-        let number = |field: &str| container["startupProbe"][field].as_u64().unwrap_or(0);
-        let period = number("periodSeconds").max(number("timeoutSeconds"));
-        (number("initialDelaySeconds") + period * number("failureThreshold")).min(u32::MAX.into())
+    let number = |field: Option<i64>| field.unwrap_or(0).clamp(0, i32::MAX.into()).unsigned_abs();
+    let seconds = pod.pod_spec().all_containers().map(|container| {
+        let probe = container.startup_probe();
+        let period = number(probe.period_seconds()).max(number(probe.timeout_seconds()));
+        (number(probe.initial_delay_seconds()) + period * number(probe.failure_threshold())).min(u32::MAX.into())
     });
     seconds.sum::<u64>() * 1000
 }

@@ -1,25 +1,42 @@
-//! Reads and changes the record of a workload. See [`trial`] for its fields.
+//! Stores the record of a workload, and derives from it the pods that run in place of a displaced version.
 
-use husk_api::internal::json::{items, uid};
-use husk_api::internal::trial::{self, KEPT, RECORDS, RESTORED, STATIC_HASH};
+use husk_api::internal::trial::{self, Displaced, KEPT, Kept, Origin, RECORDS, RESTORED, Record, STATIC_HASH};
 use husk_api::internal::view;
+use husk_apiserver::internal::Object;
 use husk_apiserver::{Key, STATIC_POD_UID};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::observation::{IDLE, entries};
-
-/// Maximum number of failed pods that a record names.
-const MAX_UIDS: usize = 128;
-/// Maximum number of times that a failed version is tried again in place of a working one.
-pub(super) const MAX_RETRIES: u64 = 3;
+/// The field of a restored pod's annotation [`KEPT`] that tells it from the other pods of one comparison.
+const RUN: &str = "run";
 
 /// Returns the key of a pod's record.
 pub(crate) fn key(meta: view::ObjectMeta<'_>, spec: view::PodSpec<'_>) -> Option<Key> {
     Some(Key::new(RECORDS, meta.namespace(), &trial::record_name(meta, spec)?))
 }
 
-pub(super) fn new(key: &Key) -> Value {
-    json!({"metadata": {"namespace": key.namespace, "name": key.name, "uid": key.name}})
+/// Reads a record. One that is unreadable counts as empty, so that the workload runs and gets a new one.
+pub(super) fn decode(stored: Value) -> Record {
+    Record::decode(stored).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read the record of a trial; the workload has no last good version");
+        Record::default()
+    })
+}
+
+/// Like [`decode`], for a record that may not exist.
+pub(super) fn read(stored: Option<&Object>) -> Record {
+    stored.map(|stored| decode(stored.to_value())).unwrap_or_default()
+}
+
+/// Fills in the time and the uid that the rules cannot know, and returns the stored form.
+pub(super) fn encode(record: &mut Record, key: &Key) -> Value {
+    if let Some(failed) = &mut record.failed {
+        // The kubelet may still know the uid of the original pod.
+        failed.restored_uid.get_or_insert_with(|| uuid::Uuid::new_v4().to_string());
+        if failed.at.is_empty() {
+            failed.at = format!("{:.0}", jiff::Timestamp::now());
+        }
+    }
+    record.encode(&key.namespace, &key.name)
 }
 
 pub(super) fn remove(object: &mut Value, fields: &[&str]) {
@@ -28,156 +45,60 @@ pub(super) fn remove(object: &mut Value, fields: &[&str]) {
     }
 }
 
-/// Returns the `version` of a pod, and the `pod` without the fields that belong to one run of it.
-fn entry(pod: &Value) -> Value {
-    let mut entry = json!({"version": trial::version(view::meta(pod)), "pod": pod});
-
-    let pod = &mut entry["pod"];
-    remove(pod, &["status"]);
-    remove(&mut pod["spec"], &["ephemeralContainers"]);
-    remove(&mut pod["metadata"], &["resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds"]);
-    entry
-}
-
-/// Makes a pod the one to return to.
-pub(super) fn set_good(record: &mut Value, pod: &Value, kept: &Value) {
-    let before = std::mem::replace(&mut record["good"], entry(pod));
-    record["good"]["kept"] = kept.clone();
-
-    if before["version"] != record["good"]["version"] {
-        record["previous"] = before["version"].clone();
-    }
-}
-
-/// Records the failure of a pod. `objects` are the versions of its ConfigMaps and Secrets.
-pub(super) fn set_failed(record: &mut Value, pod: &Value, objects: &Value, cause: &str) {
-    let before = record["failed"].take();
-    let mut failed = entry(pod);
-
-    let mut uids = vec![Value::from(uid(pod))];
-    if before["version"] == failed["version"] {
-        uids.extend(items(&before["uids"]).iter().take(MAX_UIDS - 1).cloned());
-
-        // Each edit is a change of its own.
-        if before["objects"] == *objects || failed["version"] != record["good"]["version"] {
-            ["retries", "turns", "lastTurn", "repeated"]
-                .into_iter()
-                .for_each(|field| failed[field] = before[field].clone());
-        }
-    }
-    failed["uids"] = uids.into();
-    failed["objects"] = objects.clone();
-    failed["cause"] = cause.into();
-    // The kubelet may still know the uid of the original pod.
-    failed["restoredUid"] = uuid::Uuid::new_v4().to_string().into();
-    failed["at"] = format!("{:.0}", jiff::Timestamp::now()).into();
-
-    record["failed"] = failed;
-    remove(record, &["candidate", "refused"]);
-}
-
-/// Returns whether the last good version runs in place of a failed one.
-pub(super) fn is_reverted(record: &Value) -> bool {
-    record["failed"].is_object() && record["failed"]["retry"] != true
-}
-
-/// Like [`is_reverted`], for one version.
-pub(super) fn is_reverted_version(record: &Value, version: &str) -> bool {
-    is_reverted(record) && record["failed"]["version"] == version
-}
-
-/// Returns whether the failed version differs from the good one only in its configuration.
-pub(super) fn is_failed_edit(record: &Value) -> bool {
-    record["failed"]["version"] == record["good"]["version"]
-}
-
-/// Gives the failed version another trial. Each one interrupts the service, so their number is limited.
-pub(super) fn retry(record: &mut Value) -> bool {
-    let retries = record["failed"]["retries"].as_u64().unwrap_or(0);
-    if !is_reverted(record) || retries >= MAX_RETRIES {
-        return false;
-    }
-
-    record["failed"]["retries"] = (retries + 1).into();
-    record["failed"]["retry"] = true.into();
-    true
-}
-
-/// Exchanges the good configuration for the one with which the good version has last started, and back if that
-/// is no better. Returns whether it did.
-pub(super) fn swap_started(record: &mut Value) -> bool {
-    let good = &mut record["good"];
-    let swaps = good["swaps"].as_u64().unwrap_or(0);
-    if !good["started"].is_object() || swaps >= 2 {
-        return false;
-    }
-
-    good["swaps"] = (swaps + 1).into();
-    let started = good["started"].take();
-    good["started"] = std::mem::replace(&mut good["kept"], started);
-
-    // A static pod cannot be updated, only replaced.
-    if let Some(failed) = record.get_mut("failed") {
-        failed["restoredUid"] = uuid::Uuid::new_v4().to_string().into();
-        remove(failed, &["waiting"]);
-    }
-    true
-}
-
-/// Withdraws the commits of the edited objects with suspect paths. Returns whether there were any.
-pub(super) fn return_to_started(record: &mut Value, is_suspect: &dyn Fn(&str) -> bool) -> bool {
-    let before = record["good"].clone();
-    let good = &mut record["good"];
-    for (path, id) in before["started"]["objects"].as_object().into_iter().flatten() {
-        if is_suspect(path) {
-            good["kept"]["objects"][path] = id.clone();
-        }
-    }
-
-    if good["kept"] == good["started"] {
-        remove(good, &["started"]);
-    }
-    good["kept"] != before["kept"]
-}
-
-/// Returns the pinned configuration of a held or restored pod.
-pub(super) fn pinned(meta: view::ObjectMeta<'_>) -> Option<Value> {
-    serde_json::from_slice(meta.annotations().get(KEPT)?.as_bytes()).ok().filter(Value::is_object)
-}
-
-/// Returns the configuration to which a held or restored pod should be pinned.
-pub(super) fn pin_for(record: &Value, meta: view::ObjectMeta<'_>) -> Option<Value> {
-    let good = &record["good"];
-    if let Some(pin) = pinned(meta) {
-        return Some(if pin == good["started"] { good["kept"].clone() } else { pin });
-    }
+/// Returns the configuration to which a held pod should be pinned.
+pub(super) fn pin_for(record: &Record, meta: view::ObjectMeta<'_>) -> Option<Kept> {
+    let version = trial::version(meta);
+    let good = record.good.iter().find(|good| good.version == version).map(|good| &good.kept);
+    let candidate = record.candidate.as_ref().filter(|candidate| candidate.version == version);
 
     // An edit that is still on trial probably belongs to the successor, unless it may be a repair.
-    let is_repair = entries(&record["candidate"]["before"]).any(|(_, level)| level >= IDLE);
-    let order = if is_repair { ["candidate", "good"] } else { ["good", "candidate"] };
-    let entry = order.into_iter().find(|entry| record[*entry]["version"] == trial::version(meta))?;
-    Some(record[entry]["kept"].clone())
+    let candidate = candidate.filter(|candidate| good.is_none() || candidate.origin == Origin::Repair);
+    let mut pin = candidate.map(|candidate| &candidate.kept).or(good).cloned();
+
+    if let Some(present) = Kept::pinned(meta) {
+        let pin = pin.get_or_insert_default();
+        pin.images.extend(present.images);
+        pin.objects.extend(present.objects);
+    }
+    pin
 }
 
-/// Returns a new pod of the last good version, which is pinned to its images and configuration.
-pub(super) fn restored(record: &Value) -> Value {
-    let kept = &record["good"]["kept"];
-    let new_uid = &record["failed"]["restoredUid"];
-    let mut pod = record["good"]["pod"].clone();
+/// Returns whether a restored pod is the one that a record asks for.
+pub(super) fn is_current(failed: &Displaced, meta: view::ObjectMeta<'_>) -> bool {
+    let pin: Option<Value> = meta.annotations().get(KEPT).and_then(|pin| serde_json::from_slice(pin.as_bytes()).ok());
 
-    let mark = if husk_api::replica::is_replica(&pod) { uid(&pod) } else { "true" }.to_owned();
-    pod["metadata"]["labels"][RESTORED] = mark.into();
-    pod["metadata"]["uid"] = new_uid.clone();
-    pod["metadata"]["creationTimestamp"] = record["failed"]["at"].clone();
+    match pin.as_ref().and_then(|pin| pin.get(RUN)) {
+        Some(run) => run.as_str() == failed.restored_uid.as_deref(),
+        // Earlier releases have restored only one version.
+        None => failed.comparison.is_none(),
+    }
+}
 
-    let annotations = &mut pod["metadata"]["annotations"];
-    annotations[KEPT] = kept.to_string().into();
-    annotations[RESTORED] = record["failed"]["cause"].clone();
+/// Returns a new pod of the version that runs in place of the wanted one. It is pinned to its images and configuration.
+pub(super) fn restored(record: &Record) -> Option<Value> {
+    let failed = record.displaced()?;
+    let visit = failed.comparison.as_ref().and_then(|comparison| comparison.visits.first());
+    let good = record.good.get(visit.and_then(|visit| visit.good).unwrap_or(0))?;
+    let uid = failed.restored_uid.as_deref()?;
+
+    let mut pin = visit.map_or(&good.kept, |visit| &visit.kept).to_value();
+    pin[RUN] = uid.into();
+    let mark = if husk_api::replica::is_replica(&good.pod) { view::meta(&good.pod).uid() } else { "true" };
+
+    let mut pod = good.pod.clone();
+    let meta = &mut pod["metadata"];
+    meta["labels"][RESTORED] = mark.into();
+    meta["uid"] = uid.into();
+    meta["creationTimestamp"] = failed.at.as_str().into();
+
+    let annotations = &mut meta["annotations"];
+    annotations[KEPT] = pin.to_string().into();
+    annotations[RESTORED] = failed.cause.as_str().into();
     remove(annotations, &[STATIC_POD_UID]);
     for key in [STATIC_HASH, "kubernetes.io/config.mirror"] {
         if let Some(hash) = annotations.get_mut(key) {
-            hash.clone_from(new_uid);
+            *hash = uid.into();
         }
     }
-    pod
+    Some(pod)
 }

@@ -14,7 +14,8 @@ pub(super) mod trials;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use husk_api::internal::{trial, view};
+use husk_api::internal::trial::{self, Record};
+use husk_api::internal::view;
 use husk_api::replica::{HAND_OVER, HELD, is_replica};
 use husk_apiserver::PODS;
 use husk_apiserver::internal::Object;
@@ -93,7 +94,7 @@ impl PodLoop {
 
         let is_same = uid_of(remote) == uid_of(local);
         let has_record = self.can_hand_over() && is_replica(local);
-        let record = if has_record { trials::record(&self.context, local).await? } else { Value::Null };
+        let record = if has_record { trials::record(&self.context, local).await? } else { Record::default() };
         if self.hide_failure(name, local, &record).await? == Handling::Done
             || (!is_same && self.drain(name, remote).await? == Handling::Done)
         {
@@ -142,7 +143,7 @@ impl PodLoop {
     }
 
     /// Returns the time for which a replica waits for a successor, if it is to be held from now on.
-    async fn patience_for(&mut self, name: &Name, remote: &Value, local: &Value, record: &Value) -> Option<Duration> {
+    async fn patience_for(&mut self, name: &Name, remote: &Value, local: &Value, record: &Record) -> Option<Duration> {
         // A replica on trial either starts or is replaced by one that does.
         let is_prepared = self.stage_of(local) == Some(Stage::Ready) || trials::is_on_trial(record, local);
         if !self.can_hand_over() || is_held(local) || !rules::is_worth_holding(local, is_prepared) {
@@ -171,9 +172,9 @@ impl PodLoop {
     }
 
     /// Withholds the final status of a replica that fails its trial. Its controller would send the same version again.
-    async fn hide_failure(&mut self, name: &Name, local: &Value, record: &Value) -> Result<Handling, Error> {
-        let is_reverted = trial::is_rejected(record, view::meta(local))
-            || (is_terminating(local) && trial::was_reverted(record, uid_of(local)));
+    async fn hide_failure(&mut self, name: &Name, local: &Value, record: &Record) -> Result<Handling, Error> {
+        let is_reverted =
+            record.rejects(view::meta(local)) || (is_terminating(local) && record.has_displaced(uid_of(local)));
         let awaits_verdict = trial::has_failed(view::Pod::new(local).status())
             && !is_terminating(local)
             && trials::is_on_trial(record, local);
@@ -236,10 +237,10 @@ impl PodLoop {
 
         let replica = new_replica(remote);
         let record = trials::record(&self.context, &replica).await?;
-        if trial::is_rejected(&record, view::meta(&replica)) {
+        if record.rejects(view::meta(&replica)) {
             self.waiting.insert(name.clone());
             self.hand_overs.preparations.retain(|it| uid_of(&it.pod) != uid_of(remote));
-            self.report(name, remote, &trials::reverted_status(&record, remote)).await?;
+            self.report(name, remote, &trials::displaced_status(&record, remote)).await?;
             return Ok(Succession::Waiting);
         }
 

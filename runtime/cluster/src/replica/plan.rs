@@ -1,5 +1,6 @@
 //! Decides what to do about one pod name, from the cluster's object and the node's. It does no I/O and reads no clock.
 
+use husk_api::internal::trial::KEPT;
 use husk_api::internal::{node_marks, view};
 use husk_api::replica::{ANNOTATION, FINALIZER, RESTART_IF_EVICTED, is_replica};
 use husk_apiserver::PODS;
@@ -172,6 +173,10 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
 
     node_marks::reset(replica, &Value::Null);
     replica["metadata"]["annotations"][ANNOTATION] = "true".into();
+    // The agent removes a pin when the pod no longer needs it.
+    if let Some(pin) = view::meta(&before).annotations().get(KEPT) {
+        replica["metadata"]["annotations"][KEPT] = pin.into();
+    }
     if spec.restart_policy() == "Always" && !has_finished(remote) {
         replica["metadata"]["annotations"][RESTART_IF_EVICTED] = "true".into();
     }

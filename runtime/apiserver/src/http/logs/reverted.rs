@@ -1,9 +1,8 @@
 //! Serves the end of the log of a pod that has failed its trial. The pod is gone, and its workload's record has the log.
 
-use husk_api::internal::json::{name, text, uid};
-use husk_api::internal::trial::{self, RECORDS};
+use husk_api::internal::json::{name, uid};
+use husk_api::internal::trial::{self, RECORDS, Record};
 use husk_api::internal::view;
-use serde_json::Value;
 
 use crate::backend::{LogLine, LogSource, Target};
 use crate::http::api::Api;
@@ -22,18 +21,16 @@ pub(super) async fn log(api: &Api, target: Target<'_>, previous: bool) -> Option
     let mut containers = pod.status().init_container_statuses().chain(pod.status().container_statuses());
     let is_crashing = !trial::is_ready(pod.status()) && containers.any(|it| it.last_state().terminated().is_set());
     let is_stand_in = previous && trial::is_restored(pod.meta()) && !is_crashing;
-    if !is_stand_in && !target.pod["status"].is_null() {
+    if !is_stand_in && pod.status().is_set() {
         return None;
     }
 
     let key = Key::new(RECORDS, pod.meta().namespace(), &trial::record_name(pod.meta(), pod.spec())?);
-    let failed: Value = api.objects().read(&key).await.ok()??.field("failed").to_value();
-    let log =
-        failed["logs"][target.container].as_str().filter(|_| is_stand_in || uid(&failed["pod"]) == uid(target.pod))?;
+    let failed = Record::decode(api.objects().read(&key).await.ok()??.to_value()).ok()?.failed?;
+    let log = failed.logs.get(target.container).filter(|_| is_stand_in || uid(&failed.pod) == uid(target.pod))?;
 
-    let note =
-        format!("husk: this is the log of the reverted pod {}: {}", name(&failed["pod"]), text(&failed["cause"]));
-    let time = text(&failed["at"]).parse().unwrap_or_default();
+    let note = format!("husk: this is the log of the reverted pod {}: {}", name(&failed.pod), failed.cause);
+    let time = failed.at.parse().unwrap_or_default();
     let lines =
         log.lines().chain([note.as_str()]).map(|line| LogLine { time, text: line.to_owned().into(), partial: false });
     Some(LogSource { lines: lines.collect(), more: None })

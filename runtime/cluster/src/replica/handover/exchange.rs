@@ -32,22 +32,24 @@ pub(in crate::replica) async fn begin(context: &Context, held: &Value, replica: 
     record(context.objects(), held, replica).await.map_err(store_error)
 }
 
-/// Replaces a replica that has failed its trial. The cluster has no pod for `restored`, so it is held from the start.
+/// Replaces a replica with another version of its workload, also offline. The new one is held from the start, because the
+/// cluster may have no pod for it.
 ///
 /// # Errors
 /// Fails if the store rejects the record of the exchange.
-pub async fn restore_replica(objects: &Objects, failed: &Value, mut restored: Value) -> Result<(), StorageError> {
-    let seconds = patience(&restored).unwrap_or(DEFAULT_PATIENCE).as_secs();
-    restored["metadata"]["annotations"][HELD] = seconds.to_string().into();
+pub async fn restore_replica(objects: &Objects, old: &Value, mut new: Value) -> Result<(), StorageError> {
+    let seconds = patience(&new).unwrap_or(DEFAULT_PATIENCE).as_secs();
+    new["metadata"]["annotations"][HELD] = seconds.to_string().into();
 
-    for volume in restored["spec"].get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten() {
+    let is_restored = trial::is_restored(view::meta(&new));
+    for volume in new["spec"].get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten() {
         // Its claim was deleted with the original pod.
-        if volume["ephemeral"].is_object() {
+        if is_restored && volume["ephemeral"].is_object() {
             *volume = json!({"name": volume["name"], "emptyDir": {}});
         }
     }
-    (PODS.strategy.prepare_create)(&mut restored);
-    record(objects, failed, restored).await
+    (PODS.strategy.prepare_create)(&mut new);
+    record(objects, old, new).await
 }
 
 async fn record(objects: &Objects, held: &Value, replica: Value) -> Result<(), StorageError> {

@@ -1,0 +1,505 @@
+//! The rules of trials, for every source of pods. They do no I/O, and the caller passes in the time.
+//!
+//! ```text
+//!              fulfils its duties
+//! on trial ─────────────────────────────────────────────▶ good
+//!   ▲  │ fails one                                        ▲  │ fails one that it has never fulfilled
+//!   │  └─────────▶ compared ─── no version does better ───┘  │
+//!   │                │  ▲                                    │
+//!   │ one does better▼  └────────────────────────────────────┘
+//!   └──────────── reverted
+//! ```
+//!
+//! Each transition changes only the [`Record`], and the pods follow that. Time without power proves nothing, so the
+//! timers in [`Progress`] are not stored.
+
+mod duties;
+mod timers;
+mod versions;
+
+use husk_api::internal::trial::{
+    self, Candidate, Comparison, Displaced, Duty, Fault, Good, Kept, Origin, Policy, Record, Report, Retry, Standing,
+    Subject, Tally, Visit,
+};
+use husk_api::internal::view;
+use husk_core::internal::Starts;
+use serde_json::Value;
+
+use self::duties::{Answer, covers, includes};
+use self::timers::Timers;
+pub(super) use self::timers::millis;
+pub(super) use self::versions::{displace, entry, promote, reconsider};
+use super::observation::{Activity, Observation};
+
+/// Maximum number of runs of the agent in one trial, in case the new version crashes the node.
+pub(super) const MAX_STARTS: u32 = 8;
+/// Maximum number of comparisons that one version causes outside its trials. The interval doubles with each.
+pub(super) const MAX_COMPARISONS: u32 = 12;
+/// The delays before the further trials of a reverted version. An outage may have ended just as it was compared.
+const RETRY_DELAYS_MS: [u64; 2] = [1_800_000, 14_400_000];
+/// Time for which a compared version must fulfil or fail a duty, unless the trial's time is shorter.
+const GLANCE_MS: u64 = 5000;
+
+/// A pod at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct Sample<'a> {
+    pub(super) pod: &'a Value,
+    pub(super) seen: &'a Observation,
+    /// The configuration with which the pod would start now.
+    pub(super) live: &'a Kept,
+    /// The objects whose changes reach the running pod, as `RESOURCE/NAME`.
+    pub(super) mounted: &'a [String],
+}
+
+/// The knowledge about the observed pod that is not stored.
+#[derive(Clone, Default)]
+pub(super) struct Progress {
+    pub(super) uid: String,
+    /// The images and objects that the pod has.
+    pub(super) kept: Kept,
+    /// The configuration with which it has last started.
+    started: Kept,
+    /// The restart count of each container at the last observation.
+    restarts: Vec<u64>,
+    /// Whether the pod was working at the last observation, and before its last edit.
+    latest: Origin,
+    origin: Origin,
+    /// Whether the record counts this run of the agent.
+    is_counted: bool,
+    timers: Timers,
+}
+
+/// The state of one observation.
+struct Step<'a> {
+    progress: &'a mut Progress,
+    record: &'a mut Record,
+    pod: &'a Value,
+    seen: &'a Observation,
+    version: &'a str,
+    policy: Policy,
+    /// Everything that the pod fails now.
+    faults: Vec<Fault>,
+}
+
+impl Progress {
+    /// Evaluates a pod and updates its record. Returns the state of the pod's own version, if it has one.
+    pub(super) fn observe(&mut self, record: &mut Record, sample: Sample<'_>, now: u64) -> Option<Report> {
+        let Sample { pod, seen, .. } = sample;
+        let meta = view::meta(pod);
+        let restarted = self.follow(sample);
+        self.timers.begin(now);
+
+        if !restarted.is_empty() {
+            self.timers.repeat();
+        }
+
+        // A rolling update may keep the old pod, which then serves as the restored one.
+        let version = trial::version(meta);
+        let is_restored = trial::is_restored(meta);
+        let is_left = |failed: &Displaced| failed.version != version && meta.creation_timestamp() < Some(&failed.at);
+        let displaced = record.displaced().filter(|it| is_restored || (is_left(it) && self.is_good(record, version)));
+        let is_old = record.good.iter().any(|good| good.version == version);
+        if displaced.is_none() && is_old && record.displaced().is_some_and(|it| is_left(it) && it.is_compared()) {
+            // It shares the configuration of the compared version, so it proves nothing.
+            return None;
+        }
+
+        // The terms are those of the wanted version, because its predecessor may have had no trial.
+        let own_policy = trial::policy(meta);
+        let policy = displaced.and_then(|failed| trial::policy(view::meta(&failed.pod))).or(own_policy);
+        let is_stand_in = is_restored || displaced.is_some();
+        let faults = seen.faults(record.fallback(), &restarted);
+        let mut step = Step { progress: self, record, pod, seen, version, policy: policy.unwrap_or_default(), faults };
+
+        let report = if is_stand_in {
+            step.stand_in();
+            own_policy.filter(|_| !is_restored).map(|_| Report::Committed)
+        } else if policy.is_some() {
+            step.wanted()
+        } else {
+            step.without_trial();
+            None
+        };
+
+        self.latest = if seen.works() { Origin::Change } else { Origin::Repair };
+        report
+    }
+
+    /// Forgets the timers, because there is no pod to observe.
+    pub(super) fn pause(&mut self) {
+        self.timers = Timers::default();
+    }
+
+    /// Returns the time at which the pod must be observed again, even if it has not changed.
+    pub(super) fn next_wake_ms(&self) -> Option<u64> {
+        self.timers.wake
+    }
+
+    /// Notes all objects whenever a container starts or tries to, and the mounted ones at once. A change restarts the
+    /// timers. Returns the positions of the containers that have restarted.
+    fn follow(&mut self, Sample { pod, seen, live, mounted }: Sample<'_>) -> Vec<usize> {
+        let uid = view::meta(pod).uid();
+        let is_other = self.uid != uid;
+        let counts = Vec::from_iter(seen.containers.iter().map(|container| container.restarts));
+        let before = std::mem::replace(&mut self.restarts, counts);
+        let has_restarted = |index: &usize| !is_other && self.restarts.get(*index) != before.get(*index);
+        let restarted = Vec::from_iter((0..before.len()).filter(has_restarted));
+
+        let mut kept = self.kept.clone();
+        let is_starting = matches!(seen.activity, Activity::Starting | Activity::PullFailed | Activity::Blocked);
+        if is_other || is_starting || !restarted.is_empty() {
+            kept.clone_from(live);
+            self.started.clone_from(live);
+        }
+        // A volume keeps the files of a deleted object.
+        for (path, id) in live.objects.iter().filter(|(path, id)| mounted.contains(path) && !id.is_empty()) {
+            kept.objects.insert(path.clone(), id.clone());
+        }
+        for (name, id) in &live.images {
+            kept.images.entry(name.clone()).or_insert_with(|| id.clone());
+        }
+
+        if is_other || kept.objects != self.kept.objects {
+            self.origin = if is_other { Origin::Change } else { self.latest };
+            self.pause();
+        }
+        self.kept = kept;
+        uid.clone_into(&mut self.uid);
+        restarted
+    }
+
+    /// Returns whether the pod has the last good version, with the same images and configuration.
+    fn is_good(&self, record: &Record, version: &str) -> bool {
+        record.good.first().is_some_and(|good| {
+            let has_image = |(name, id)| good.kept.images.get(name).is_none_or(|own| own == id);
+            good.version == version && good.kept.objects == self.kept.objects && self.kept.images.iter().all(has_image)
+        })
+    }
+}
+
+impl Step<'_> {
+    /// A pod with only a hand-over is never reverted, but needs its configuration while it is held.
+    fn without_trial(&mut self) {
+        if self.is_good() {
+            self.record.candidate = None;
+        } else if self.seen.activity == Activity::Ready && self.has_read_all() {
+            promote(self.record, Good { doubts: Vec::new(), ..self.entry() });
+            self.record.failed = None;
+        } else {
+            self.count_start();
+        }
+    }
+
+    /// Evaluates a pod of the version that the workload asks for.
+    fn wanted(&mut self) -> Option<Report> {
+        if self.is_good() && self.record.failed.as_ref().is_some_and(|failed| failed.version != self.version) {
+            if self.record.displaced().is_none() {
+                // This pod is left from before, and the failed version is about to run again.
+                return Some(Report::Committed);
+            }
+            versions::withdraw(self.record);
+        }
+
+        let objects = &self.progress.kept.objects;
+        if self.record.tally.version != self.version || self.record.tally.objects != *objects {
+            self.record.tally = Tally { version: self.version.into(), objects: objects.clone(), ..Tally::default() };
+        }
+
+        if let Some(failed) = self.record.failed.as_mut().filter(|failed| failed.comparison.is_some()) {
+            if failed.retry == Retry::Now && failed.version == self.version && failed.objects == *objects {
+                return self.visit();
+            }
+            // Another change has overtaken the comparison, so the compared version has no verdict.
+            versions::resume(failed);
+        }
+
+        // Without a predecessor, any version that is ready is better than none.
+        if self.record.fallback().is_none() && self.seen.activity == Activity::Ready && !self.is_good() {
+            promote(self.record, Good { doubts: Vec::new(), ..self.entry() });
+        }
+
+        if !self.is_good() {
+            return self.candidate();
+        }
+        self.record.candidate = None;
+        self.record.good.first_mut()?.kept.images.extend(self.progress.kept.images.clone());
+        Some(self.good(Subject::Wanted))
+    }
+
+    /// Evaluates a pod that runs in place of the wanted version.
+    fn stand_in(&mut self) {
+        let Some(failed) = self.record.displaced() else { return };
+        if failed.comparison.is_some() {
+            self.visit();
+            return;
+        }
+
+        let blamed = Vec::from_iter(failed.duties.iter().filter(|duty| !failed.shared.contains(duty)));
+        let fails_too = self.faults.iter().any(|fault| blamed.iter().any(|duty| includes(duty, &fault.duty)));
+        let delay = RETRY_DELAYS_MS.get(self.record.tally.retries as usize).filter(|_| failed.retry == Retry::Later);
+
+        if !fails_too && delay.is_some_and(|delay| self.progress.timers.has_run_for(*delay)) {
+            versions::retry(self.record);
+        } else {
+            self.good(Subject::Restored);
+        }
+    }
+
+    /// Runs the trial of a version that is not the good one.
+    fn candidate(&mut self) -> Option<Report> {
+        let fallback = self.record.fallback().map(|good| good.version != self.version);
+        if !self.count_start() && fallback == Some(true) {
+            self.revert(format!("the node restarted {MAX_STARTS} times during the trial"), Retry::WithEdit);
+            return None;
+        }
+
+        let faults = self.faults.clone();
+        self.prove_secrets();
+        if self.has_settled(&faults, &faults) {
+            promote(self.record, self.entry());
+            self.settle(Subject::Wanted, &faults);
+            return Some(Report::Committed);
+        }
+
+        let has_failed = !faults.is_empty() && self.progress.timers.has_failed(self.seen);
+        if fallback.is_none() {
+            return Some(self.first_version(has_failed, &faults));
+        } else if !has_failed {
+            return Some(Report::OnTrial);
+        }
+
+        if !self.seen.activity.can_run() {
+            // The node has not admitted the pod or lacks its images, so there is nothing to compare.
+            let awaits_images = self.seen.activity != Activity::Failed && self.record.tally.retries == 0;
+            self.revert(self.seen.cause.clone(), if awaits_images { Retry::WithImages } else { Retry::Later });
+        } else if !self.compare(Subject::Wanted, &faults, 0) {
+            promote(self.record, self.entry());
+            return Some(self.good(Subject::Wanted));
+        }
+        None
+    }
+
+    /// Follows the good version while it has doubts, or runs in place of a reverted one.
+    fn good(&mut self, subject: Subject) -> Report {
+        let Some(good) = self.record.good.first() else { return Report::OnTrial };
+        let is_first = subject == Subject::Wanted && good.standing != Standing::Proven && self.record.good.len() == 1;
+        let reverted = self.record.displaced().filter(|_| subject == Subject::Restored);
+
+        let is_doubtful = |duty: &Duty| good.doubts.iter().any(|doubt| covers(doubt, duty));
+        let is_disputed = |duty: &Duty| reverted.is_some_and(|it| it.duties.iter().any(|own| includes(own, duty)));
+        let is_shared = |duty: &Duty| reverted.is_some_and(|it| it.shared.iter().any(|own| includes(own, duty)));
+        let is_suspect =
+            |duty: &Duty| is_doubtful(duty) || is_disputed(duty) || (is_first && duties::is_essential(duty));
+
+        let suspects = Vec::from_iter(self.faults.iter().filter(|fault| is_suspect(&fault.duty)).cloned());
+        let is_repeated = suspects.iter().any(|fault| is_doubtful(&fault.duty) || !is_shared(&fault.duty));
+        let count = self.record.tally.comparisons;
+        let may_compare = count < MAX_COMPARISONS;
+        let open = if may_compare { duties::uncompared(&suspects, &self.record.tally.compared) } else { Vec::new() };
+
+        if self.has_settled(&suspects, &open) {
+            self.settle(subject, &suspects);
+        }
+        let is_proven = self.record.good.first().is_some_and(|good| good.standing == Standing::Proven);
+        let has_failed = !open.is_empty() && self.progress.timers.has_failed(self.seen);
+        if is_first && !is_proven {
+            return self.first_version(has_failed, &suspects);
+        }
+
+        // The end of an outage may be invisible to a version that fails the same duty by its own mistake.
+        let interval = millis(self.policy.deadline) << count.min(MAX_COMPARISONS);
+        let is_due = self.progress.timers.has_waited(is_repeated && may_compare, interval);
+        if (has_failed || is_due && open.is_empty())
+            && self.seen.activity.can_run()
+            && !self.compare(subject, &suspects, 1)
+        {
+            self.progress.timers.restart();
+            return self.good(subject);
+        }
+
+        let obstacles = self.obstacles(&suspects);
+        match duties::uncompared(&obstacles, &self.record.tally.compared).len() < obstacles.len() {
+            _ if is_proven => Report::Committed,
+            true => Report::Waiting(self.progress.timers.first_cause(self.seen.explain(&suspects))),
+            false => Report::OnTrial,
+        }
+    }
+
+    /// Returns the state of a version without a predecessor, which keeps trying.
+    fn first_version(&mut self, has_failed: bool, faults: &[Fault]) -> Report {
+        if !has_failed && !self.progress.timers.has_cause() {
+            return Report::OnTrial;
+        }
+
+        if self.is_good()
+            && let Some(good) = self.record.good.first_mut()
+        {
+            good.standing = Standing::Broken;
+        }
+        Report::Failed(self.progress.timers.first_cause(self.seen.explain(faults)))
+    }
+
+    /// Returns whether no fault is `open`, and the `suspects` have been the same for the trial's time.
+    fn has_settled(&mut self, suspects: &[Fault], open: &[Fault]) -> bool {
+        let timers = &mut self.progress.timers;
+        timers.note_faults(suspects);
+        if open.is_empty() && timers.is_steady_for(millis(self.policy.settle)) && self.seen.has_passed_probes() {
+            timers.end_attempt();
+            return true;
+        }
+
+        if !open.is_empty() || self.record.candidate.is_some() {
+            timers.follow_attempt(self.seen, self.policy);
+        }
+        false
+    }
+
+    /// Records what the good version has fulfilled for the trial's time. `suspects` still fail.
+    fn settle(&mut self, subject: Subject, suspects: &[Fault]) {
+        let is_proven = self.obstacles(suspects).is_empty();
+        let has_read_all = self.has_read_all();
+        let record = &mut *self.record;
+        record.tally.compared.retain(|fault| suspects.contains(fault));
+        let Some(good) = record.good.first_mut() else { return };
+
+        if good.standing != Standing::Proven || !good.doubts.is_empty() {
+            self.seen.describe(good);
+        }
+        // A guest may read its files late, so an edit stays in doubt until the pod has started with it.
+        if has_read_all {
+            good.doubts = self.seen.remaining_doubts(&good.doubts, suspects);
+        }
+
+        let is_new = is_proven && std::mem::replace(&mut good.standing, Standing::Proven) != Standing::Proven;
+        if good.standing == Standing::Proven && record.tally.comparisons >= MAX_COMPARISONS {
+            good.doubts.clear();
+        }
+        record.failed.take_if(|failed| subject == Subject::Wanted && (is_new || failed.retry == Retry::Now));
+        versions::prune(record);
+    }
+
+    /// Returns the faults that prevent a commit: a container does nothing, or a duty that the change adds has never worked.
+    fn obstacles(&self, suspects: &[Fault]) -> Vec<Fault> {
+        let is_added = |duty: &Duty| self.record.good.get(1).is_some_and(|earlier| !duties::is_known(earlier, duty));
+        suspects.iter().filter(|fault| duties::is_essential(&fault.duty) || is_added(&fault.duty)).cloned().collect()
+    }
+
+    /// Starts to try the good versions from the position `first` on, and a reverted one that may be the repair. Returns
+    /// false if none of them can decide anything.
+    fn compare(&mut self, subject: Subject, suspects: &[Fault], first: usize) -> bool {
+        let record = &mut *self.record;
+        record.tally.comparisons += 1;
+        let new = duties::uncompared(suspects, &record.tally.compared);
+        record.tally.compared.extend(new);
+
+        let disputed = self.seen.disputed(suspects);
+        let mut visits = versions::visits(record, first, self.pod, &self.progress.kept, self.seen, &disputed);
+        visits.extend(versions::visit_to_wanted(record, &disputed).filter(|_| subject == Subject::Restored));
+        if visits.is_empty() {
+            return false;
+        }
+
+        if subject == Subject::Wanted {
+            displace(record, self.pod, &self.progress.kept.objects, self.seen.explain(suspects), Retry::Later);
+        }
+        if let Some(failed) = &mut record.failed {
+            if subject == Subject::Wanted {
+                failed.duties = disputed;
+            }
+            failed.comparison = Some(Comparison { subject, visits, causes: self.seen.causes(suspects) });
+            versions::begin_visit(failed);
+        }
+        true
+    }
+
+    /// Decides whether the version that a comparison runs does better than the one that has failed.
+    fn visit(&mut self) -> Option<Report> {
+        let comparison = self.record.failed.as_ref()?.comparison.as_ref()?;
+        let visit: &Visit = comparison.visits.first()?;
+        let visited = self.record.good.get(visit.good.unwrap_or(0));
+        let answers = Vec::from_iter(visit.duties.iter().map(|duty| self.seen.answer(duty, &visit.duties, visited)));
+
+        let timers = &mut self.progress.timers;
+        timers.note_answers(&answers, self.seen.restarts);
+        timers.follow_attempt(self.seen, self.policy);
+
+        let settle = millis(self.policy.settle);
+        let glance = settle.min(GLANCE_MS);
+        let is_better = match answers.iter().max() {
+            Some(Answer::Fulfilled) => timers.is_steady_for(glance),
+            Some(Answer::Silent) => timers.is_steady_for(settle),
+            Some(Answer::Failed) if timers.is_steady_for(glance) => return self.end_visit(),
+            _ if timers.has_failed(self.seen) => return self.end_visit(),
+            _ => false,
+        };
+
+        if is_better {
+            let fulfilled = visit.duties.iter().zip(answers).filter(|(_, answer)| *answer >= Answer::Silent);
+            let fulfilled = Vec::from_iter(fulfilled.map(|(duty, _)| duty.clone()));
+            let is_wanted = visit.good.is_none();
+
+            versions::prefer_visited(self.record, &fulfilled);
+            if is_wanted {
+                return self.wanted();
+            }
+            self.stand_in();
+        }
+        Some(Report::OnTrial)
+    }
+
+    fn end_visit(&mut self) -> Option<Report> {
+        versions::end_visit(self.record, self.pod, self.seen);
+        self.progress.pause();
+        None
+    }
+
+    /// Returns to the good version without a comparison.
+    fn revert(&mut self, cause: String, retry: Retry) {
+        displace(self.record, self.pod, &self.progress.kept.objects, cause, retry);
+        self.record.candidate = None;
+        self.progress.pause();
+    }
+
+    /// Notes the containers that have fulfilled all their duties since their start, for the trial's time.
+    fn prove_secrets(&mut self) {
+        let settle = millis(self.policy.settle);
+        let proved = self.progress.timers.faultless_for(settle, self.seen, &self.faults);
+        let has_read_all = self.has_read_all();
+
+        if let Some(candidate) = self.record.candidate.as_mut().filter(|_| has_read_all && !self.faults.is_empty()) {
+            let new = Vec::from_iter(proved.into_iter().filter(|name| !candidate.proved.contains(name)));
+            candidate.proved.extend(new);
+        }
+    }
+
+    /// Records the pod as the candidate. Returns false if the agent has started too often during its trial.
+    fn count_start(&mut self) -> bool {
+        let progress = &mut *self.progress;
+        let known = self.record.candidate.take().filter(|known| known.uid == progress.uid);
+        let before = known.as_ref().map(|known| Starts(known.starts));
+        let starts = before.filter(|_| progress.is_counted).or(before.unwrap_or_default().next(MAX_STARTS));
+        progress.is_counted = true;
+
+        let same = known.filter(|known| known.kept.objects == progress.kept.objects);
+        self.record.candidate = Some(Candidate {
+            version: self.version.into(),
+            uid: progress.uid.clone(),
+            kept: progress.kept.clone(),
+            starts: starts.map_or(MAX_STARTS, |starts| starts.0),
+            ..same.unwrap_or(Candidate { origin: progress.origin, ..Candidate::default() })
+        });
+        starts.is_some()
+    }
+
+    fn is_good(&self) -> bool {
+        self.progress.is_good(self.record, self.version)
+    }
+
+    fn has_read_all(&self) -> bool {
+        self.progress.started.objects == self.progress.kept.objects
+    }
+
+    fn entry(&self) -> Good {
+        entry(self.record, self.pod, &self.progress.kept)
+    }
+}

@@ -1,0 +1,327 @@
+//! The transitions of a record between its versions.
+
+use std::collections::BTreeMap;
+
+use husk_api::internal::trial::{
+    self, Displaced, Duty, Good, Kept, Place, Record, Reference, Retry, Standing, Subject, Task, Visit,
+};
+use husk_api::internal::view;
+use serde_json::Value;
+
+use super::duties::{covers, duty, includes, is_known};
+use crate::trials::observation::{Activity, Observation};
+
+/// Maximum number of good versions in a record.
+const MAX_GOOD: usize = 3;
+/// Maximum number of displaced pods that a record names.
+const MAX_UIDS: usize = 128;
+/// Time after the return of the good objects within which a rollback also restores the template.
+const ROLLBACK_MS: u64 = 20_000;
+
+type Objects = BTreeMap<String, String>;
+
+/// Returns a version that has proved nothing yet.
+pub(in crate::trials) fn entry(record: &Record, pod: &Value, kept: &Kept) -> Good {
+    Good {
+        version: trial::version(view::meta(pod)).into(),
+        pod: template(pod),
+        kept: kept.clone(),
+        reports: record.fallback().map(|good| good.reports.clone()).unwrap_or_default(),
+        doubts: all_duties(pod),
+        ..Good::default()
+    }
+}
+
+/// Makes a version the one to return to.
+pub(in crate::trials) fn promote(record: &mut Record, good: Good) {
+    if let Some(before) = record.good.first().filter(|before| before.version != good.version) {
+        record.previous = Some(before.version.clone());
+    }
+
+    let is_same = |other: &Good| other.version == good.version && other.kept == good.kept;
+    record.good.retain(|other| other.standing != Standing::Broken && !is_same(other));
+    record.good.insert(0, good);
+    record.candidate = None;
+    record.refused.clear();
+    prune(record);
+}
+
+/// Removes the versions that no doubt needs. Beyond the limit, the oldest stays, because it alone has no doubts.
+pub(super) fn prune(record: &mut Record) {
+    let needed = record.good.iter().take_while(|good| !good.doubts.is_empty()).count() + 1;
+    record.good.truncate(needed);
+
+    if record.good.len() > MAX_GOOD {
+        record.good.remove(MAX_GOOD - 1);
+    }
+    if let Some(oldest) = record.good.last_mut() {
+        oldest.doubts.clear();
+    }
+}
+
+/// Asks for an earlier version in place of a pod that has these objects.
+pub(in crate::trials) fn displace(record: &mut Record, pod: &Value, objects: &Objects, cause: String, retry: Retry) {
+    let version = trial::version(view::meta(pod)).into();
+    let uids = record.failed.take().filter(|before| before.version == version).map(|before| before.uids);
+
+    let objects = objects.clone();
+    let mut failed =
+        Displaced { version, objects, cause, retry, uids: uids.unwrap_or_default(), ..Displaced::default() };
+    add_pod(&mut failed, pod);
+    record.failed = Some(failed);
+    record.refused.clear();
+}
+
+/// Lets a displaced version run again, without a verdict on its comparison.
+pub(super) fn resume(failed: &mut Displaced) {
+    failed.comparison = None;
+    failed.retry = Retry::Now;
+}
+
+/// Ends the trials of a version that the workload no longer asks for.
+pub(super) fn withdraw(record: &mut Record) {
+    // A cluster may still have its pods, which must stay rejected.
+    record.failed.take_if(|failed| !husk_api::replica::is_replica(&failed.pod));
+
+    if let Some(failed) = &mut record.failed {
+        failed.comparison = None;
+        failed.retry = Retry::WithEdit;
+        failed.duties.clear();
+    }
+}
+
+/// Repeats the trial of a reverted version.
+pub(super) fn retry(record: &mut Record) {
+    record.tally.retries += 1;
+    record.failed.iter_mut().for_each(resume);
+}
+
+/// Gives a displaced version another trial if its objects have new values, or its images have arrived. `due` holds the
+/// time until which the rest of a rollback is awaited.
+pub(in crate::trials) fn reconsider(
+    record: &mut Record,
+    live: &Objects,
+    has_images: bool,
+    due: &mut Option<u64>,
+    now: u64,
+) {
+    let before = due.take();
+    let Some(failed) = record.failed.as_mut().filter(|failed| failed.retry != Retry::Now) else { return };
+
+    // The removal of an object repairs nothing.
+    let changed =
+        Vec::from_iter(live.iter().filter(|(path, id)| !id.is_empty() && failed.objects.get(*path) != Some(id)));
+    let was_good =
+        |(path, id): &(&String, &String)| record.good.iter().any(|it| it.kept.objects.get(*path) == Some(id));
+    let is_edit = record.good.first().is_some_and(|good| good.version == failed.version);
+
+    if changed.is_empty() {
+        if has_images && failed.retry == Retry::WithImages {
+            retry(record);
+        }
+    } else if is_edit || failed.is_compared() || !changed.iter().all(was_good) {
+        resume(failed);
+    } else if husk_api::replica::is_replica(&failed.pod) {
+        // The release was rolled back. Under `OnDelete`, its pod stays in the cluster nevertheless.
+        withdraw(record);
+    } else {
+        *due = before.or(Some(now + ROLLBACK_MS)).filter(|due| now < *due);
+        if due.is_none() {
+            resume(failed);
+        }
+    }
+}
+
+/// Returns the good versions from the position `first` on that may fulfil one of the duties that `pod` fails.
+pub(super) fn visits(
+    record: &Record,
+    first: usize,
+    pod: &Value,
+    kept: &Kept,
+    seen: &Observation,
+    disputed: &[Duty],
+) -> Vec<Visit> {
+    let proved = record.candidate.as_ref().map_or(&[][..], |candidate| &candidate.proved);
+    let has_passed = first > 0 && record.good.first().is_some_and(|good| good.standing == Standing::Proven);
+    // A restored pod of a controller has the labels of the version that it replaces.
+    let running = record.good.first().filter(|_| first > 0).map_or(trial::version(view::meta(pod)), |it| &it.version);
+
+    let mut open = disputed.to_vec();
+    let mut newer = (pod, kept.clone());
+    let mut tried = vec![(running, kept.clone())];
+    let mut visits = Vec::new();
+
+    for (index, good) in record.good.iter().enumerate() {
+        if index >= first {
+            let is_suspect =
+                |name: &str| !proved.iter().any(|it| it == name) && open.iter().any(|it| it.container == name);
+            let kept = with_working_secrets(good, newer.0, &newer.1, seen, &is_suspect);
+
+            // A new duty that has never worked may be the mistyped successor of a dropped one.
+            let mut duties = Vec::from_iter(open.iter().filter(|duty| is_known(good, duty)).cloned());
+            if duties.len() < open.len() && !has_passed {
+                duties.extend(good.duties.iter().filter(|duty| seen.has_dropped(duty)).cloned());
+            }
+            // A count decides only against a version without names.
+            let has_names = |count: &Duty| {
+                good.duties.iter().any(|own| own.container == count.container)
+                    && open.iter().any(|it| it.container == count.container && matches!(it.task, Task::Named(_)))
+            };
+            duties.retain(|duty| !matches!(duty.task, Task::Count(_)) || !has_names(duty));
+
+            if !duties.is_empty() && !tried.iter().any(|(version, other)| *version == good.version && *other == kept) {
+                tried.push((&good.version, kept.clone()));
+                visits.push(Visit { good: Some(index), kept: kept.clone(), duties });
+            }
+            newer = (&good.pod, kept);
+        }
+
+        // A duty that this version has fulfilled needs no older one.
+        let is_doubtful = |container: &str| good.doubts.iter().any(|doubt| doubt.container == container);
+        open.retain(|duty| match duty.task {
+            Task::Count(_) => is_doubtful(&duty.container),
+            _ => good.doubts.iter().any(|doubt| covers(doubt, duty)),
+        });
+    }
+    visits
+}
+
+/// Returns the visit to a reverted version, if the restored one now fails a duty on which the two were compared.
+pub(super) fn visit_to_wanted(record: &Record, disputed: &[Duty]) -> Option<Visit> {
+    let compared = &record.displaced()?.duties;
+    if !disputed.iter().any(|duty| compared.iter().any(|own| includes(own, duty))) {
+        return None;
+    }
+
+    let added = compared.iter().filter(|duty| record.good.first().is_some_and(|good| !is_known(good, duty)));
+    Some(Visit { duties: disputed.iter().chain(added).cloned().collect(), ..Visit::default() })
+}
+
+/// Asks for the pod of the first visit of a comparison.
+pub(super) fn begin_visit(failed: &mut Displaced) {
+    match failed.comparison.as_ref().and_then(|comparison| comparison.visits.first()) {
+        Some(Visit { good: None, .. }) => failed.retry = Retry::Now,
+        _ => failed.restored_uid = None,
+    }
+}
+
+/// Continues after a visit to `pod` that has done no better, with the next version or with the one that had failed.
+pub(super) fn end_visit(record: &mut Record, pod: &Value, seen: &Observation) {
+    let Some(failed) = &mut record.failed else { return };
+    let Some(comparison) = failed.comparison.as_mut().filter(|it| !it.visits.is_empty()) else { return };
+    let subject = comparison.subject;
+    let visit = comparison.visits.remove(0);
+
+    // An old template may be unable to start with a newer Secret.
+    let own = visit.good.and_then(|index| record.good.get(index)).map(|good| &good.kept);
+    if let Some(own) = own.filter(|own| seen.activity > Activity::Unready && **own != visit.kept) {
+        comparison.visits.insert(0, Visit { kept: own.clone(), ..visit.clone() });
+    }
+
+    if comparison.visits.is_empty() {
+        failed.comparison = None;
+    }
+    if visit.good.is_none() {
+        add_pod(failed, pod);
+        failed.retry = Retry::Later;
+    }
+
+    if failed.comparison.is_some() || subject == Subject::Restored {
+        return begin_visit(failed);
+    }
+    resume(failed);
+    if let Some(candidate) = record.candidate.take() {
+        let pod = failed.pod.clone();
+        promote(record, entry(record, &pod, &candidate.kept));
+    }
+}
+
+/// Ends a comparison in favour of the visited version, which has fulfilled these duties.
+pub(super) fn prefer_visited(record: &mut Record, fulfilled: &[Duty]) {
+    let Some(failed) = &mut record.failed else { return };
+    let Some(mut comparison) = failed.comparison.take() else { return };
+    let Some(Visit { good: Some(index), kept, duties }) = comparison.visits.into_iter().next() else { return };
+
+    if comparison.subject == Subject::Wanted {
+        let cause = fulfilled.iter().find_map(|duty| comparison.causes.remove(&duty.container));
+        failed.cause = cause.unwrap_or(std::mem::take(&mut failed.cause));
+
+        let dropped = Vec::from_iter(duties.into_iter().filter(|duty| !failed.duties.contains(duty)));
+        failed.duties.extend(dropped);
+        failed.shared = failed.duties.iter().filter(|duty| !fulfilled.contains(duty)).cloned().collect();
+    }
+
+    record.candidate = None;
+    record.good.drain(..index.min(record.good.len()));
+    if let Some(good) = record.good.first().filter(|good| good.kept != kept) {
+        let good = Good { kept, doubts: all_duties(&good.pod), ..good.clone() };
+        promote(record, good);
+    }
+}
+
+/// Returns the configuration of a good version, with the Secrets of a `newer` pod that no suspect container uses.
+fn with_working_secrets(
+    good: &Good,
+    newer: &Value,
+    newer_kept: &Kept,
+    seen: &Observation,
+    is_suspect: &dyn Fn(&str) -> bool,
+) -> Kept {
+    let spec = view::Pod::new(newer).spec();
+    let secrets = Vec::from_iter(trial::references(spec).into_iter().filter(|it| it.resource == "secrets"));
+    let is_doubtful = |secret: &Reference<'_>| match secret.place {
+        Place::Source(container, _) | Place::Variable(container, _) => is_suspect(container),
+        Place::Volume(volume, _) => users(spec, volume, seen).into_iter().any(is_suspect),
+    };
+
+    let mut kept = good.kept.clone();
+    for old in trial::references(view::Pod::new(&good.pod).spec()).iter().filter(|it| it.resource == "secrets") {
+        // Tools give each version of a Secret another name.
+        let new = secrets.iter().find(|new| new.name == old.name).or(secrets.iter().find(|new| new.place == old.place));
+        let new = new.filter(|new| !secrets.iter().any(|other| other.name == new.name && is_doubtful(other)));
+
+        if let Some(id) = new.and_then(|new| newer_kept.objects.get(&new.path())).filter(|id| !id.is_empty()) {
+            kept.objects.insert(old.path(), id.clone());
+        }
+    }
+    kept
+}
+
+/// Returns the containers that use a volume. The node reads one that none of them mounts for their TLS connections.
+fn users<'a>(spec: view::PodSpec<'a>, volume: &str, seen: &'a Observation) -> Vec<&'a str> {
+    let mounts = |container: &view::Container<'_>| container.volume_mounts().any(|mount| mount.name() == volume);
+    let mut users = Vec::from_iter(spec.all_containers().filter(mounts).map(|container| container.name()));
+
+    if users.is_empty() {
+        let is_known = seen.containers.iter().any(|container| container.uses_tls);
+        users.extend(seen.containers.iter().filter(|it| it.uses_tls || !is_known).map(|it| it.name.as_str()));
+    }
+    users
+}
+
+fn all_duties(pod: &Value) -> Vec<Duty> {
+    view::Pod::new(pod).spec().all_containers().map(|container| duty(container.name(), Task::Run)).collect()
+}
+
+fn add_pod(failed: &mut Displaced, pod: &Value) {
+    let uid = view::meta(pod).uid();
+    failed.uids.retain(|known| known != uid);
+    failed.uids.insert(0, uid.into());
+    failed.uids.truncate(MAX_UIDS);
+    failed.pod = template(pod);
+}
+
+/// Returns a pod without the fields that belong to one run of it.
+fn template(pod: &Value) -> Value {
+    let mut pod = pod.clone();
+    for (parent, field) in [
+        ("", "status"),
+        ("/spec", "ephemeralContainers"),
+        ("/metadata", "resourceVersion"),
+        ("/metadata", "deletionTimestamp"),
+        ("/metadata", "deletionGracePeriodSeconds"),
+    ] {
+        pod.pointer_mut(parent).and_then(Value::as_object_mut).map(|object| object.remove(field));
+    }
+    pod
+}

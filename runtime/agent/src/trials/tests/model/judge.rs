@@ -1,0 +1,254 @@
+//! Holds the node to its promises, from the truth about the site and from what a user can see.
+
+use super::history::{Event, History};
+use super::site::{BROKER, Container, Parts, Pod, REPORT_TIME, Site};
+use super::{DEADLINE, SETTLE};
+
+/// Seconds that one replacement of a pod may add to a loss.
+const RESTART: u64 = REPORT_TIME + 1;
+/// Seconds that a comparison with two earlier versions may take.
+const COMPARISON: u64 = 2 * (DEADLINE + RESTART);
+/// Maximum number of starts of one bad change while nothing else fails, and in all.
+const QUIET_ATTEMPTS: u32 = 3;
+const ATTEMPTS: u32 = 16;
+
+/// The state of the trial in the pod's status.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Shown {
+    #[default]
+    Nothing,
+    OnTrial,
+    Committed,
+    Reverted,
+    Failed,
+}
+
+#[derive(Default)]
+pub(super) struct Status {
+    pub(super) shown: Shown,
+    /// The message about the failing duties.
+    pub(super) duties: String,
+}
+
+/// A time in which one pod of a bad change fails a duty that could work.
+struct Loss {
+    since: u64,
+    allowed: u64,
+}
+
+pub(super) struct Judge<'a> {
+    history: &'a History,
+    /// The last good release that the node has shown as committed, and the newest login that has worked for a trial's time.
+    baseline: Parts,
+    worked: usize,
+    connected: Option<(usize, u64)>,
+    /// The state at the previous check.
+    wanted: Parts,
+    pod: Option<Pod>,
+    containers: [Container; 2],
+    /// The number of starts of the wanted parts, and whether something else has failed since they arrived.
+    attempts: u32,
+    has_had_outage: bool,
+    loss: Option<Loss>,
+    /// The time since which a good change does not run, and whether something has recovered meanwhile.
+    absent_since: Option<u64>,
+    has_recovered: bool,
+    /// Whether the bridge was connected when the wanted parts last stopped.
+    was_connected: bool,
+}
+
+impl<'a> Judge<'a> {
+    pub(super) fn new(history: &'a History) -> Self {
+        let first = Parts { template: 0, map: 0, login: 0 };
+        Self {
+            history,
+            baseline: first,
+            worked: 0,
+            connected: None,
+            wanted: first,
+            pod: None,
+            containers: Default::default(),
+            attempts: 0,
+            has_had_outage: false,
+            loss: None,
+            absent_since: None,
+            has_recovered: false,
+            was_connected: false,
+        }
+    }
+
+    pub(super) fn note(&mut self, event: Event, site: &Site<'_>) {
+        match event {
+            // Time without power proves nothing, so each start of the node is another attempt.
+            Event::PowerCut => {
+                self.loss = None;
+                self.absent_since = self.absent_since.map(|_| site.now);
+            }
+            Event::Meter(_, -1) | Event::Broker(-1) | Event::Link(-1) | Event::Admit(_) => {
+                self.has_recovered |= self.absent_since.is_some();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn check(&mut self, site: &Site<'_>, status: &Status) -> Result<(), String> {
+        let pod = site.pod.ok_or("there is no pod")?;
+        let containers = site.containers();
+        let previous = self.pod.filter(|previous| previous.serial != pod.serial);
+
+        if std::mem::replace(&mut self.wanted, site.wanted) != site.wanted {
+            self.attempts = 0;
+            self.has_had_outage = false;
+            self.loss = None;
+            self.absent_since = None;
+        }
+        self.attempts += u32::from(previous.is_some() && !pod.is_pinned);
+        self.has_had_outage |= site.possible(self.fallback()) != site.intended(self.baseline);
+
+        self.check_status(site, status, &containers)?;
+        self.check_loss(site, pod, previous.is_some(), &containers)?;
+        self.check_absence(site, pod, previous)?;
+        self.check_login(site, pod, previous)?;
+
+        if status.shown == Shown::Committed && self.is_good(pod.parts) && site.accepts(pod.parts.login) {
+            self.baseline = pod.parts;
+        }
+        self.pod = Some(pod);
+        self.containers = containers;
+        Ok(())
+    }
+
+    /// Checks the state in which the node has come to rest.
+    pub(super) fn finish(&self, site: &Site<'_>, status: &Status) -> Result<(), String> {
+        let pod = site.pod.ok_or("there is no pod")?;
+        if self.lost(site) != 0 && !self.is_good(site.wanted) {
+            return Err(format!("the duties {:#x} are lost for good to {pod:?}", self.lost(site)));
+        }
+
+        let is_complete = site.possible(site.wanted) == site.intended(site.wanted);
+        let does_better = site.possible(pod.parts) & !site.possible(site.wanted) != 0;
+        match status.shown {
+            _ if !self.is_good(site.wanted) => Ok(()),
+            _ if pod.is_pinned && (is_complete || !does_better) => {
+                Err(format!("the good change does not run, but {pod:?}"))
+            }
+            shown if is_complete && shown != Shown::Committed => Err(format!("the good change is {shown:?}")),
+            _ => Ok(()),
+        }
+    }
+
+    fn is_good(&self, parts: Parts) -> bool {
+        let releases = &self.history.releases;
+        let mut combined = releases[parts.map].clone();
+        combined.code = releases[parts.template].code;
+        combined.has_wrong_login = releases[parts.login].has_wrong_login;
+        combined.is_good()
+    }
+
+    fn fallback(&self) -> Parts {
+        Parts { login: self.worked.max(self.baseline.login), ..self.baseline }
+    }
+
+    /// Returns the duties that are still wanted and that the last good release would fulfil, but the pod does not.
+    fn lost(&self, site: &Site<'_>) -> u32 {
+        site.possible(self.fallback()) & site.intended(site.wanted) & !site.delivered()
+    }
+
+    /// The status names each failing duty, and tells which version runs.
+    fn check_status(&self, site: &Site<'_>, status: &Status, containers: &[Container; 2]) -> Result<(), String> {
+        for (container, state) in ["bridge", "poller"].into_iter().zip(containers) {
+            let duties = state.report.iter().flat_map(|(_, _, duties)| duties);
+            for (duty, _) in duties.filter(|(_, symptom)| symptom.is_some()) {
+                if !status.duties.contains(if self.history.has_names { duty } else { container }) {
+                    return Err(format!("the status {:?} omits {duty}", status.duties));
+                }
+            }
+        }
+
+        let is_pinned = site.pod.is_some_and(|pod| pod.is_pinned);
+        match status.shown {
+            Shown::Reverted if !is_pinned => Err("the wanted version runs, and is shown as reverted".into()),
+            Shown::Committed | Shown::Failed if is_pinned => {
+                Err(format!("a restored pod is shown as {:?}", status.shown))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A bad change costs a duty one deadline and one restart per attempt, and its attempts are bounded.
+    fn check_loss(
+        &mut self,
+        site: &Site<'_>,
+        pod: Pod,
+        is_new: bool,
+        containers: &[Container; 2],
+    ) -> Result<(), String> {
+        if let Some(loss) = self.loss.as_ref().filter(|loss| site.now - loss.since > loss.allowed) {
+            return Err(format!("{:?} has cost a duty {} s in one attempt", self.pod, site.now - loss.since));
+        }
+
+        let limit = if self.has_had_outage { ATTEMPTS } else { QUIET_ATTEMPTS };
+        if self.attempts > limit && !self.is_good(site.wanted) && self.lost(site) != 0 && !pod.is_pinned {
+            return Err(format!("the bad change gets attempt {}", self.attempts));
+        }
+
+        if is_new {
+            self.loss = None;
+        }
+        if self.lost(site) == 0 || self.is_good(pod.parts) {
+            self.loss = None;
+        } else if self.loss.is_none() {
+            // An outage has hidden the mistake, and has ended without any change in what the guests report. Only another
+            // comparison can reveal that, and the intervals between them grow.
+            let is_invisible = !is_new && self.containers[0].report == containers[0].report;
+            let allowed = if is_invisible { DEADLINE << (self.attempts + 1) } else { DEADLINE + RESTART };
+            self.loss = Some(Loss { since: site.now, allowed });
+        }
+        Ok(())
+    }
+
+    /// A good change is replaced only while it fails a duty, and only for a comparison.
+    fn check_absence(&mut self, site: &Site<'_>, pod: Pod, previous: Option<Pod>) -> Result<(), String> {
+        let since = self.absent_since.filter(|_| !self.has_recovered);
+        if since.is_some_and(|since| site.now - since > COMPARISON) {
+            return Err(format!("the good change has not run since {since:?}"));
+        }
+
+        if let Some(stopped) = previous.filter(|it| pod.is_pinned && it.parts == site.wanted && self.is_good(it.parts))
+        {
+            let lacks = site.intended(stopped.parts) & !site.possible(stopped.parts);
+            if lacks == 0
+                && site.now > stopped.created + RESTART
+                && self.containers.iter().all(|it| it.report.as_ref().is_some_and(|it| it.1 == 0))
+            {
+                return Err("a pod that works is restarted".into());
+            }
+            self.absent_since = Some(site.now);
+            self.has_recovered = false;
+        }
+
+        // A change may arrive before the login or the meter that it needs.
+        let does_better = site.possible(pod.parts) & !site.possible(site.wanted) != 0;
+        self.has_recovered |= does_better;
+        self.absent_since = self.absent_since.filter(|_| pod.is_pinned);
+        Ok(())
+    }
+
+    /// A login that has worked is not withdrawn while it works.
+    fn check_login(&mut self, site: &Site<'_>, pod: Pod, previous: Option<Pod>) -> Result<(), String> {
+        if let Some((login, _)) = self.connected.filter(|(_, since)| site.now - since > SETTLE) {
+            self.worked = self.worked.max(login);
+        }
+        let connected = self.connected.filter(|(login, _)| pod.connection == Some(*login));
+        self.connected = connected.or(pod.connection.map(|login| (login, site.now)));
+
+        if let Some(stopped) = previous.filter(|stopped| !stopped.is_pinned) {
+            self.was_connected = stopped.connection == Some(self.worked) && stopped.parts.login == self.worked;
+            self.was_connected &= site.possible(stopped.parts) & BROKER != 0;
+        }
+        if previous.is_some() && pod.is_pinned && self.was_connected && pod.parts.login < self.worked {
+            return Err(format!("the login {} has worked, and is withdrawn from {pod:?}", self.worked));
+        }
+        Ok(())
+    }
+}
