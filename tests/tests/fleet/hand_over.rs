@@ -38,6 +38,12 @@ fn wait_for_reason(plant: &Plant, tag: &str, reason: &str) -> Value {
     wait_for(reason, || plant.pods(tag).pop().filter(|pod| pod["status"]["reason"] == reason))
 }
 
+fn wait_for_no_pods(device: &Device) {
+    wait_for("the end of the pod", || {
+        device.world.get(PODS).map(|list| list.ok()).filter(|list| list["items"][0].is_null())
+    });
+}
+
 /// Polls the host port until it serves `version`, and returns the time from the last answer of its predecessor.
 fn downtime(version: u32) -> Duration {
     let mut last_answer = Instant::now();
@@ -127,28 +133,56 @@ fn real_deletions_are_honoured() {
 
     plant.fleet.plane.delete(&format!("{DAEMON_SETS}/meter"));
     wait_for("the hand-over", || has_hand_over(&second).then_some(()));
-    wait_for("the end of the pod", || {
-        device.world.get(PODS).map(|list| list.ok()).filter(|list| list["items"][0].is_null())
-    });
+    wait_for_no_pods(&device);
     assert_eq!(served_version(PORT), None);
 }
 
 #[test]
-fn stateful_set_hands_over_under_the_same_name() {
-    let Some(plant) = Plant::start(Options::default()) else { return };
+fn deleted_pod_stops_on_a_tainted_node() {
+    let Some((plant, device)) = running("3s") else { return };
+
+    plant.fleet.kubectl().ok(&["taint", "node", "pump-1", "retired=yes:NoSchedule"]);
+    plant.fleet.kubectl().ok(&["delete", "pod", "-l", "app=meter"]);
+    wait_for_no_pods(&device);
+    assert_eq!(served_version(PORT), None);
+}
+
+#[test]
+fn deleted_pod_of_a_stateful_set_stops_on_a_cordoned_node() {
+    let Some((plant, device)) = running_stateful_set("3s") else { return };
+
+    plant.fleet.kubectl().ok(&["cordon", "pump-1"]);
+    plant.fleet.kubectl().ok(&["delete", "pod", "meter-0"]);
+    wait_for_no_pods(&device);
+    assert_eq!(served_version(PORT), None);
+
+    plant.fleet.kubectl().ok(&["uncordon", "pump-1"]);
+    plant.wait_for_ready("1", 1);
+}
+
+/// Starts a device on which a StatefulSet runs version 1.
+fn running_stateful_set(patience: &str) -> Option<(Plant, Device)> {
+    let plant = Plant::start(Options::default())?;
     plant.release(1, &["old"]);
-    let _device = plant.add_device("pump-1", &json!({}));
+    let device = plant.add_device("pump-1", &json!({}));
+
     let labels = json!({"app": "meter"});
     let container =
         json!({"name": "meter", "image": plant.image("1"), "ports": [{"containerPort": 8080, "hostPort": PORT}]});
     let template = json!({
-        "metadata": {"labels": labels, "annotations": {"husk.dev/hand-over": "true"}},
+        "metadata": {"labels": labels, "annotations": {"husk.dev/hand-over": patience}},
         "spec": {"runtimeClassName": "husk-offline", "containers": [container]},
     });
     let set =
         json!({"metadata": {"name": "meter"}, "spec": {"selector": {"matchLabels": labels}, "template": template}});
     plant.fleet.plane.create("/apis/apps/v1/namespaces/default/statefulsets", &set);
     plant.wait_for_ready("1", 1);
+    Some((plant, device))
+}
+
+#[test]
+fn stateful_set_hands_over_under_the_same_name() {
+    let Some((plant, _device)) = running_stateful_set("true") else { return };
 
     plant.fleet.kubectl().ok(&["set", "image", "statefulset/meter", &format!("meter={}", plant.image("2"))]);
     wait_for_reason(&plant, "2", "PreparationFailed");

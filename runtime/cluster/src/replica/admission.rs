@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use husk_api::internal::view;
-use husk_api::k8s::Pod;
+use husk_api::k8s::{Pod, PodSpec};
 use husk_core::scheduling::{Taint, Toleration, first_untolerated};
 use serde_json::Value;
 
@@ -45,14 +45,18 @@ pub(super) fn check_node(pod: &Pod, node_name: &str, node: &Value) -> Result<(),
         let message = "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";
         return Err(Refusal::rejected("NodeAffinity", message));
     }
-    let taints = node.spec().taints().filter(|taint| taint.effect() == "NoExecute");
-    let taints: Vec<Taint> = taints.map(core_taint).collect();
-    let tolerations: Vec<Toleration> = spec.tolerations.iter().flatten().map(husk_api::toleration).collect();
-    if first_untolerated(&taints, &tolerations).is_some() {
+    if !tolerates(spec, node, "NoExecute") {
         let message = "Predicate TaintToleration failed: node(s) had taints that the pod didn't tolerate";
         return Err(Refusal::rejected("TaintToleration", message));
     }
     Ok(())
+}
+
+/// Returns whether a pod tolerates each taint of the node that has this effect.
+pub(super) fn tolerates(spec: &PodSpec, node: view::Node<'_>, effect: &str) -> bool {
+    let taints: Vec<Taint> = node.spec().taints().filter(|taint| taint.effect() == effect).map(core_taint).collect();
+    let tolerations: Vec<Toleration> = spec.tolerations.iter().flatten().map(husk_api::toleration).collect();
+    first_untolerated(&taints, &tolerations).is_none()
 }
 
 fn core_taint(taint: view::Taint<'_>) -> Taint {

@@ -7,11 +7,22 @@ use husk_api::k8s::Pod;
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::json::{is_terminating, items, pick};
+use crate::json::pick;
 use crate::replica::admission;
 use crate::{Error, encode};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
+/// The taints that reflect the node's conditions. They end without an operator, so they never stop a held pod.
+const CONDITION_TAINTS: [&str; 6] = [
+    "node.kubernetes.io/not-ready",
+    "node.kubernetes.io/unreachable",
+    "node.kubernetes.io/network-unavailable",
+    "node.kubernetes.io/memory-pressure",
+    "node.kubernetes.io/disk-pressure",
+    "node.kubernetes.io/pid-pressure",
+];
+/// The taint of a cordoned node.
+const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
 /// Returns the DaemonSet, StatefulSet or Deployment of a pod, or null if it has none.
 pub(super) async fn read(context: &Context, pod: &Value) -> Result<Value, Error> {
@@ -26,14 +37,14 @@ pub(super) async fn is_rollout_blocked(context: &Context, held: &Value) -> Resul
     let owner = read(context, held).await?;
     let Some(node) = context.node.borrow().clone() else { return Ok(owner.is_object()) };
     let is_wanted = wants_pod(&owner, held, &context.config.node_name, &node);
-    if !is_wanted || owner["kind"] != "Deployment" {
+    if !is_wanted || view::Object::new(&owner).kind() != "Deployment" {
         return Ok(is_wanted);
     }
 
     // Without a newer revision, the Deployment was scaled down.
     let name = view::meta(held).controller().unwrap_or_default().name();
     let set = get(context, held, "ReplicaSet", name).await?;
-    Ok(set["metadata"]["annotations"][REVISION] != owner["metadata"]["annotations"][REVISION])
+    Ok(view::meta(&set).annotations().get(REVISION) != view::meta(&owner).annotations().get(REVISION))
 }
 
 async fn get(context: &Context, pod: &Value, kind: &str, name: &str) -> Result<Value, Error> {
@@ -47,32 +58,50 @@ async fn get(context: &Context, pod: &Value, kind: &str, name: &str) -> Result<V
 }
 
 fn wants_pod(owner: &Value, held: &Value, node_name: &str, node: &Value) -> bool {
-    let spec = &owner["spec"];
-    let replicas = spec["replicas"].as_u64().unwrap_or(0);
-    let lacks_pod = owner["status"]["readyReplicas"].as_u64().unwrap_or(0) < replicas;
+    let held = view::Pod::new(held);
+    let kind = view::Object::new(owner).kind();
+    // The other kinds have their template and their counts in the same fields.
+    let set = view::StatefulSet::new(owner);
+    let replicas = set.spec().replicas().unwrap_or(0);
+    let lacks_pod = set.status().ready_replicas().unwrap_or(0) < replicas;
 
-    let is_wanted = match owner["kind"].as_str() {
-        Some("DaemonSet") => true,
-        Some("StatefulSet") => {
-            let ordinal = view::meta(held).name().rsplit('-').next().and_then(|it| it.parse::<u64>().ok());
-            let index = ordinal.and_then(|it| it.checked_sub(spec["ordinals"]["start"].as_u64().unwrap_or(0)));
-            lacks_pod && index.is_some_and(|index| index < replicas)
+    let is_wanted = match kind {
+        "DaemonSet" => true,
+        "StatefulSet" => {
+            let first = set.spec().ordinals().start().unwrap_or(0);
+            let ordinal = held.meta().name().rsplit('-').next().and_then(|it| it.parse().ok());
+            lacks_pod && ordinal.is_some_and(|ordinal| (first..first.saturating_add(replicas)).contains(&ordinal))
         }
         _ => lacks_pod,
     };
-    is_wanted && !is_terminating(owner) && selects(&spec["template"]["spec"], held, node_name, node)
+    is_wanted && !set.meta().is_terminating() && fits(kind, set.spec().template().spec(), held, node_name, node)
 }
 
-/// Returns whether a template is meant for this node.
-fn selects(template: &Value, held: &Value, node_name: &str, node: &Value) -> bool {
-    let mut spec = pick(template, &["nodeSelector", "affinity", "containers"]);
-    // Controllers and admission have added tolerations to the pod.
-    spec["tolerations"] =
-        items(&template["tolerations"]).iter().chain(items(&held["spec"]["tolerations"])).cloned().collect();
+/// Returns whether the name, the labels and the taints of this node allow a new pod from the template of a workload.
+fn fits(kind: &str, template: view::PodSpec<'_>, held: view::Pod<'_>, node_name: &str, node: &Value) -> bool {
+    let tolerate = |key| json!({"key": key, "operator": "Exists"});
+    let mut tolerations = Vec::from(CONDITION_TAINTS.map(tolerate));
+    tolerations.extend(template.tolerations().map(view::Toleration::to_value));
+    if kind == "DaemonSet" {
+        // Its controller selects the nodes before admission can add a toleration.
+        tolerations.push(tolerate(CORDON_TAINT));
+    } else {
+        // Admission may have added any of these, for example from the RuntimeClass, and would do so again.
+        tolerations.extend(held.spec().tolerations().map(view::Toleration::to_value));
+    }
 
-    let pod: Option<Pod> = husk_api::from_json(&json!({"spec": spec})).ok();
-    template["nodeName"].as_str().is_none_or(|name| name == node_name)
-        && pod.is_none_or(|pod| admission::check_node(&pod, node_name, node).is_ok())
+    let mut spec = pick(&template.json().tree(), &["nodeSelector", "affinity", "containers"]);
+    spec["tolerations"] = tolerations.into();
+    let pod: Pod = husk_api::from_json(&json!({"spec": spec})).unwrap_or_default();
+
+    // A pod that names its node bypasses the scheduler, but a DaemonSet's controller checks the taints itself.
+    let is_bound = !template.node_name().is_empty();
+    let is_schedulable = (is_bound && kind != "DaemonSet")
+        || pod.spec.as_ref().is_none_or(|spec| admission::tolerates(spec, view::Node::new(node), "NoSchedule"));
+
+    (!is_bound || template.node_name() == node_name)
+        && is_schedulable
+        && admission::check_node(&pod, node_name, node).is_ok()
 }
 
 #[cfg(test)]
@@ -102,6 +131,44 @@ mod tests {
             (scaled("StatefulSet", 1, 0), false),
         ] {
             assert_eq!(wants_pod(&owner, &held, "edge", &node), expected, "{owner}");
+        }
+    }
+
+    #[test]
+    fn taints_apply_as_for_a_new_pod() {
+        let tolerating = json!({"tolerations": [{"key": "site", "operator": "Exists"}]});
+        let bound = json!({"nodeName": "edge"});
+        let none = json!({});
+
+        // The results are those for a DaemonSet, a Deployment and a StatefulSet.
+        let mut cases = vec![
+            ("site", "NoSchedule", &none, &none, [false; 3]),
+            ("site", "NoExecute", &none, &none, [false; 3]),
+            ("site", "PreferNoSchedule", &none, &none, [true; 3]),
+            ("site", "NoSchedule", &tolerating, &none, [true; 3]),
+            ("site", "NoExecute", &tolerating, &none, [true; 3]),
+            ("site", "NoSchedule", &none, &tolerating, [false, true, true]),
+            ("site", "NoSchedule", &bound, &none, [false, true, true]),
+            ("site", "NoExecute", &bound, &none, [false; 3]),
+            (CORDON_TAINT, "NoSchedule", &none, &none, [true, false, false]),
+            (CORDON_TAINT, "NoSchedule", &bound, &none, [true; 3]),
+            ("node.kubernetes.io/out-of-service", "NoExecute", &none, &none, [false; 3]),
+        ];
+        for effect in ["NoSchedule", "NoExecute"] {
+            cases.extend(CONDITION_TAINTS.map(|key| (key, effect, &none, &none, [true; 3])));
+        }
+
+        for (key, effect, template, held, expected) in cases {
+            let node = json!({"spec": {"taints": [{"key": key, "effect": effect}]}});
+            let held = json!({"metadata": {"name": "db-0"}, "spec": held});
+            let mut template = template.clone();
+            template["containers"] = json!([]);
+
+            let wanted = ["DaemonSet", "Deployment", "StatefulSet"].map(|kind| {
+                let owner = json!({"kind": kind, "spec": {"replicas": 1, "template": {"spec": template}}});
+                wants_pod(&owner, &held, "edge", &node)
+            });
+            assert_eq!(wanted, expected, "{key}:{effect} with {template} for {held}");
         }
     }
 }
