@@ -1,5 +1,7 @@
 //! Good and bad releases of a tiny guest, for the DaemonSet `meter` with a trial and the strategy `OnDelete`.
 
+use std::time::Duration;
+
 use husk_test_support::wat::guest;
 use serde_json::{Value, json};
 
@@ -68,7 +70,7 @@ impl Release {
     }
 
     /// Adds the guest to the manifest of the template `fleet`. The topics of its readings start with the release's number.
-    pub(crate) fn with_gateway(self, plant: &Plant, manifest: &str) -> String {
+    pub(crate) fn with_gateway(self, plant: &Plant, manifest: &str, deadline: Duration) -> String {
         let manifest = manifest.replace("\"meter/", &format!("\"{}/", self.number));
         let manifest = match self.flaw {
             Some(Flaw::WrongPassword) => manifest.replace("change-me", "mistyped"),
@@ -87,7 +89,7 @@ impl Release {
 
         let annotations = &mut template["metadata"]["annotations"];
         annotations["husk.dev/trial"] = "10s".into();
-        annotations["husk.dev/trial-deadline"] = if self.flaw.is_some() { "30s" } else { "10m" }.into();
+        annotations["husk.dev/trial-deadline"] = format!("{}s", deadline.as_secs()).into();
         json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string()
     }
 

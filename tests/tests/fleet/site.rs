@@ -24,7 +24,9 @@ pub(crate) struct Site {
     dir: PathBuf,
     code: PathBuf,
     meter: Option<Process>,
-    _servers: [Process; 3],
+    /// The broker, and the subscriber that records the readings.
+    broker: Option<[Process; 2]>,
+    _names: Process,
 }
 
 /// A message of `modbus` that has reached the broker.
@@ -39,8 +41,7 @@ pub(crate) struct Reading {
 impl Site {
     /// Starts the servers, and issues a certificate for each node.
     pub(crate) fn start(plant: &Plant, nodes: &[impl AsRef<str>]) -> Option<Self> {
-        let mut broker = program(MOSQUITTO, "mosquitto")?;
-        let mut subscriber = program(MOSQUITTO, "mosquitto_sub")?;
+        program(MOSQUITTO, "mosquitto")?;
         let mut names = program(DNSMASQ, "dnsmasq")?;
         program(OPENSSL, "openssl")?;
 
@@ -57,18 +58,9 @@ impl Site {
         names.arg(format!("--host-record=broker.example.com,{BROKER}"));
         let names = Process::spawn(names, &dir.join("dnsmasq.log"));
 
-        broker.current_dir(&dir).args(["-c", "mosquitto.conf"]);
-        let mut broker = Process::spawn(broker, &dir.join("broker.log"));
-        wait_for("the broker", || {
-            broker.assert_running();
-            std::os::unix::net::UnixStream::connect(dir.join("broker.sock")).ok()
-        });
-        subscriber.current_dir(&dir).args(["--unix", "broker.sock", "-v", "-t", "+/+/meter"]);
-        let subscriber = Process::spawn(subscriber, &dir.join("readings"));
-
         let manifest = fs::read_to_string(dir.join("fleet.yaml")).expect("created");
-        let mut site =
-            Self { manifest, dir, code: compiled_images(), meter: None, _servers: [names, broker, subscriber] };
+        let mut site = Self { manifest, dir, code: compiled_images(), meter: None, broker: None, _names: names };
+        site.start_broker();
         site.start_meter();
         Some(site)
     }
@@ -97,6 +89,24 @@ impl Site {
 
     pub(crate) fn stop_meter(&mut self) {
         self.meter = None;
+    }
+
+    pub(crate) fn start_broker(&mut self) {
+        let mut broker = program(MOSQUITTO, "mosquitto").expect("the broker is installed");
+        broker.current_dir(&self.dir).args(["-c", "mosquitto.conf"]);
+        let mut broker = Process::spawn(broker, &self.dir.join("broker.log"));
+        wait_for("the broker", || {
+            broker.assert_running();
+            std::os::unix::net::UnixStream::connect(self.dir.join("broker.sock")).ok()
+        });
+
+        let mut subscriber = program(MOSQUITTO, "mosquitto_sub").expect("the broker's clients are installed");
+        subscriber.current_dir(&self.dir).args(["--unix", "broker.sock", "-v", "-t", "+/+/meter"]);
+        self.broker = Some([broker, Process::spawn(subscriber, &self.dir.join("readings"))]);
+    }
+
+    pub(crate) fn stop_broker(&mut self) {
+        self.broker = None;
     }
 
     /// Returns the messages of the nodes whose names start with `node`, newest first.

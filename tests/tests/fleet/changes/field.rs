@@ -13,8 +13,9 @@ use husk_test_support::wait::Wait;
 use husk_test_support::world::PODS;
 use serde_json::Value;
 
-use super::generator::Fault;
+use super::generator::{Fault, Outage};
 use crate::fleet::plant::{Device, Plant, SLOW, report};
+use crate::fleet::releases::{node_of, release_of};
 use crate::fleet::site::Site;
 
 /// The wait for the whole fleet. A poll is expensive.
@@ -27,6 +28,10 @@ pub(super) struct Field {
     pub(super) site: Site,
     pub(super) plant: Plant,
     offline: Vec<usize>,
+    /// The outage that accompanies the next command, with the number and the deadline of the release.
+    outage: Option<(Outage, u64, Duration)>,
+    /// The offline devices that have lost their link in a trial, each with the earliest time of its return.
+    cut_off: Vec<(usize, Instant)>,
     rng: Rng,
     started: Instant,
     /// The directory that outlives a failed run, with the output of the commands, the logs and the objects.
@@ -66,6 +71,8 @@ impl Field {
             site,
             plant,
             offline: Vec::new(),
+            outage: None,
+            cut_off: Vec::new(),
             rng: Rng::with_seed(seed),
             started,
             evidence,
@@ -89,12 +96,60 @@ impl Field {
         self.wait_for_links();
     }
 
-    /// Restores the links of all other devices.
+    /// Restores the links of all other devices, unless their [`Outage::Link`] is not over yet.
     pub(super) fn reconnect_except(&mut self, indices: &[usize]) {
-        for index in self.offline.iter().filter(|index| !indices.contains(index)) {
+        self.cut_off.retain(|(_, until)| Instant::now() < *until);
+        let offline = Vec::from_iter(indices.iter().copied().chain(self.cut_off.iter().map(|(index, _)| *index)));
+
+        for index in self.offline.iter().filter(|index| !offline.contains(index)) {
             self.devices[*index].link.restore();
         }
-        self.offline = indices.to_vec();
+        self.offline = offline;
+    }
+
+    /// Waits until each [`Outage::Link`] is over, and restores all links.
+    pub(super) fn reconnect_all(&mut self) {
+        for (_, until) in &self.cut_off {
+            thread::sleep(until.saturating_duration_since(Instant::now()));
+        }
+        self.reconnect_except(&[]);
+    }
+
+    /// Begins an outage for the rollout of a release. A link is cut only once the next command has started a trial.
+    pub(super) fn begin_outage(&mut self, outage: Outage, release: u64, deadline: Duration) {
+        match outage {
+            Outage::Meter => self.site.stop_meter(),
+            Outage::Broker => self.site.stop_broker(),
+            Outage::Link => {}
+        }
+        self.outage = Some((outage, release, deadline));
+    }
+
+    /// Ends the outage of the meter or the broker. Returns whether there was one.
+    pub(super) fn end_site_outage(&mut self) -> bool {
+        match self.outage.take() {
+            Some((Outage::Meter, ..)) => self.site.start_meter(),
+            Some((Outage::Broker, ..)) => self.site.start_broker(),
+            Some((Outage::Link, ..)) | None => return false,
+        }
+
+        self.note("the outage ends");
+        true
+    }
+
+    /// Cuts the link of the first device that starts a release.
+    fn cut_off_canary(&mut self, release: u64, length: Duration) {
+        let has_started = |pod: &&Value| release_of(pod) == Some(release) && pod["status"]["phase"] == "Running";
+        let index = FLEET.interval(Duration::from_secs(1)).until("a canary starts the release", || {
+            let pods = self.plant.fleet.pods("meter");
+            let node = node_of(pods.iter().find(has_started)?);
+            self.devices.iter().position(|device| device.name == node)
+        });
+
+        self.note(&format!("  {} loses its link for at least {length:?}", self.devices[index].name));
+        self.devices[index].link.cut();
+        self.offline.push(index);
+        self.cut_off.push((index, Instant::now() + length));
     }
 
     pub(super) fn wait_for_links(&self) {
@@ -148,6 +203,9 @@ impl Field {
         self.commands += 1;
         self.note(&format!("command {}: husk {line}", self.commands));
         let mut command = self.spawn(line);
+        if let Some((Outage::Link, release, deadline)) = self.outage {
+            self.cut_off_canary(release, 2 * deadline);
+        }
         let mut unharmed = Vec::from_iter((0..self.devices.len()).filter(|index| !self.offline.contains(index)));
 
         for (delay, fault) in faults {
@@ -156,6 +214,8 @@ impl Field {
             }
 
             match fault {
+                Fault::PowerCut | Fault::LinkOutage(_) if unharmed.is_empty() => {}
+                Fault::MeterOutage(_) if matches!(self.outage, Some((Outage::Meter, ..))) => {}
                 Fault::PowerCut => {
                     let device = self.victim(&mut unharmed, *fault);
                     device.world.kill();

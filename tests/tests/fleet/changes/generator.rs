@@ -37,13 +37,32 @@ pub(super) enum Fault {
     Interruption,
 }
 
+/// An outage that lasts beyond the deadline of a release's trial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outage {
+    /// The meter of every site is off, from before the rollout until that has ended.
+    Meter,
+    /// The broker is away for the same time.
+    Broker,
+    /// The first device that starts the release loses its link for two deadlines, which may reach into later steps.
+    Link,
+}
+
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) change: Change,
+    pub(super) outage: Option<Outage>,
     /// The indices of the devices that are offline throughout the step.
     pub(super) offline: Vec<usize>,
     /// The faults, each with the time since the previous one.
     pub(super) faults: Vec<(Duration, Fault)>,
+}
+
+impl Step {
+    /// Returns the deadline for the trial of this step's release.
+    pub(super) fn deadline(&self) -> Duration {
+        Duration::from_secs(if self.change == Change::Release(None) { 60 } else { 30 })
+    }
 }
 
 pub(super) fn steps(rng: &mut Rng, count: usize, devices: usize) -> Vec<Step> {
@@ -64,26 +83,31 @@ pub(super) fn steps(rng: &mut Rng, count: usize, devices: usize) -> Vec<Step> {
         }
 
         let faults = (0..3 + devices / 10).map(|_| (Duration::from_secs(rng.u64(2..14)), fault(rng))).collect();
-        steps.push(Step { change: changes.remove(0), offline: order[..absent].to_vec(), faults });
+        let (change, outage) = changes.remove(0);
+        steps.push(Step { change, outage, offline: order[..absent].to_vec(), faults });
     }
     steps
 }
 
-fn round(rng: &mut Rng) -> Vec<Change> {
+fn round(rng: &mut Rng) -> Vec<(Change, Option<Outage>)> {
     let after_hand_over = [Flaw::Crash, Flaw::NeverReady, Flaw::TinyMemoryLimit];
     let before_hand_over =
         [Flaw::MistypedTag, Flaw::MissingConfigMap, Flaw::MisspeltPeripheral, Flaw::MissingServiceAccount];
 
-    let mut changes: [Change; ROUND] = [
-        Change::Release(None),
-        Change::Release(rng.choice(after_hand_over)),
-        Change::Release(rng.choice(before_hand_over)),
-        Change::Release(Some(Flaw::WrongPassword)),
-        Change::Release(Some(Flaw::WrongMap)),
-        Change::Settings,
-        Change::BadDocument(if rng.u8(..3) > 0 { Mistake::EvictsEveryPod } else { Mistake::UnreachableRelay }),
-        Change::KeyRotation,
-        Change::BadDocument(if rng.u8(..3) > 0 { Mistake::RemovesKeyInUse } else { Mistake::ForeignSigner }),
+    // The meter's outage masks a wrong map, and the broker's a wrong password.
+    let mut outages = [Outage::Meter, Outage::Broker, Outage::Link];
+    rng.shuffle(&mut outages);
+
+    let mut changes: [_; ROUND] = [
+        (Change::Release(None), Some(outages[0])),
+        (Change::Release(Some(Flaw::WrongPassword)), Some(outages[1])),
+        (Change::Release(Some(Flaw::WrongMap)), Some(outages[2])),
+        (Change::Release(rng.choice(after_hand_over)), None),
+        (Change::Release(rng.choice(before_hand_over)), None),
+        (Change::Settings, None),
+        (Change::BadDocument(if rng.u8(..3) > 0 { Mistake::EvictsEveryPod } else { Mistake::UnreachableRelay }), None),
+        (Change::KeyRotation, None),
+        (Change::BadDocument(if rng.u8(..3) > 0 { Mistake::RemovesKeyInUse } else { Mistake::ForeignSigner }), None),
     ];
     rng.shuffle(&mut changes);
     changes.into()

@@ -3,6 +3,9 @@
 //! The devices run the template `fleet`, with a signed guest beside it. The readings at the broker must show that no bad
 //! change passes the canaries, that no good one stays reverted, and that every site ends up delivering. `HUSK_SEED`,
 //! `HUSK_FLEET_SIZE` and `HUSK_FLEET_STEPS` select the run.
+//!
+//! Three releases of each round meet an outage that outlasts their deadline. While the meter or the broker is away, a
+//! rollout must not get past its canaries. Afterwards, those must reach the right verdict without a command.
 
 mod field;
 mod generator;
@@ -17,11 +20,14 @@ use serde_json::{Value, json};
 use self::field::Field;
 use self::generator::{Change, Fault, Mistake, ROUND, Step};
 use crate::fleet::releases::{Release, node_of, release_of, running_releases};
+use crate::fleet::trials::state;
 
 const ROLLOUT: &str = "fleet rollout -f release.json --wave 50% --timeout 6m";
 const CONFIGURE: &str = "fleet configure settings.json --wave 50% --timeout 6m";
 /// Number of nodes that a bad change may reach: the canary, and its replacement if it goes offline.
 const MAX_CANARIES: usize = 2;
+/// The deadline of the first release, which all devices download and start at once.
+const FIRST_DEADLINE: Duration = Duration::from_secs(600);
 /// The key that no device trusts, and that signs no image.
 const STRAY_KEY: &str = "new";
 
@@ -62,7 +68,7 @@ impl Operator {
         let keys = vec!["old".to_owned()];
         let first = Release { number: 0, flaw: None };
         first.publish(&field.plant, &keys);
-        field.plant.write("release.json", &first.with_gateway(&field.plant, &field.site.manifest));
+        field.plant.write("release.json", &first.with_gateway(&field.plant, &field.site.manifest, FIRST_DEADLINE));
 
         field.wait_for_links();
         let (code, output) = field.run(ROLLOUT, &[]);
@@ -75,15 +81,19 @@ impl Operator {
     }
 
     fn perform(&mut self, number: u64, step: &Step) {
-        self.field.note(&format!("step {number}: {:?}, with {:?} offline", step.change, step.offline));
+        let Step { change, outage, offline, .. } = step;
+        self.field.note(&format!("step {number}: {change:?}, with the outage {outage:?} and {offline:?} offline"));
         self.field.disconnect(&step.offline);
-        self.prepare(number, step.change);
+        self.prepare(number, step);
         // These devices catch up on earlier changes while this one is untried.
         self.field.reconnect_except(&step.offline);
+        if let Some(outage) = step.outage {
+            self.field.begin_outage(outage, number, step.deadline());
+        }
 
         match step.change {
-            Change::Release(None) => self.roll_out_good(ROLLOUT, &step.faults),
-            Change::Settings | Change::KeyRotation => self.roll_out_good(CONFIGURE, &step.faults),
+            Change::Release(None) => self.roll_out_good(number, ROLLOUT, &step.faults),
+            Change::Settings | Change::KeyRotation => self.roll_out_good(number, CONFIGURE, &step.faults),
             Change::Release(Some(_)) => self.roll_out_bad(number, ROLLOUT, &step.faults),
             Change::BadDocument(_) => self.roll_out_bad(number, CONFIGURE, &step.faults),
         }
@@ -106,14 +116,14 @@ impl Operator {
     }
 
     /// Writes the manifest or signs the document of a change.
-    fn prepare(&mut self, number: u64, change: Change) {
+    fn prepare(&mut self, number: u64, step: &Step) {
         let plant = &self.field.plant;
 
-        match change {
+        match step.change {
             Change::Release(flaw) => {
                 let release = Release { number, flaw };
                 release.publish(plant, &self.keys);
-                plant.write("release.json", &release.with_gateway(plant, &self.field.site.manifest));
+                plant.write("release.json", &release.with_gateway(plant, &self.field.site.manifest, step.deadline()));
                 self.releases.extend(flaw.is_none().then_some(release));
             }
             Change::Settings => {
@@ -157,35 +167,57 @@ impl Operator {
         self.field.plant.sign_settings(&description.to_string(), &signers);
     }
 
-    /// Runs a rollout, and repeats it once if it asks for that because its canaries have gone offline.
-    fn roll_out(&mut self, line: &str, faults: &[(Duration, Fault)]) -> (Option<i32>, String) {
+    /// Runs a rollout, and repeats it once if it asks for that because its canaries were offline or could not judge.
+    fn roll_out(&mut self, number: u64, line: &str, faults: &[(Duration, Fault)]) -> (Option<i32>, String) {
         let (code, output) = self.field.run(line, faults);
+        let had_outage = self.field.end_site_outage();
+        self.field.require(
+            !had_outage || (code == Some(1) && !output.contains("wave:")),
+            &format!("no release passes its canaries while no site works:\n{output}"),
+        );
         if !output.contains("run this again later") {
             return (code, output);
         }
 
-        self.field.wait_for_links();
-        let (code, rest) = self.field.run(line, &[]);
+        self.wait_for_verdicts(number);
+        // The waves have had no faults yet.
+        let (code, rest) = self.field.run(line, if had_outage { faults } else { &[] });
         (code, output + &rest)
     }
 
-    fn roll_out_good(&mut self, line: &str, faults: &[(Duration, Fault)]) {
-        let (code, output) = self.roll_out(line, faults);
+    /// Waits until each device that has a link is online, and has ended any trial of this change in the right way.
+    fn wait_for_verdicts(&self, number: u64) {
+        let is_good = self.latest().number == number;
+        let is_open = |pod: &Value| if is_good { state(pod) != "True" } else { state(pod) == "OnTrial" };
+
+        self.field.wait_for_all("the canaries reach the right verdict without help", |device, row| {
+            let selector = format!("fieldSelector=spec.nodeName%3D{}", device.name);
+            let pods = self.field.plant.fleet.plane.get(&format!("/api/v1/pods?{selector}"));
+            let mut tried =
+                pods["items"].as_array().into_iter().flatten().filter(|pod| release_of(pod) == Some(number));
+
+            self.field.is_offline(device) || (row["status"] != "Offline" && !tried.any(is_open))
+        });
+    }
+
+    fn roll_out_good(&mut self, number: u64, line: &str, faults: &[(Duration, Fault)]) {
+        let (code, output) = self.roll_out(number, line, faults);
         self.field.require(code == Some(0), &format!("a good change does not stall:\n{output}"));
     }
 
     fn roll_out_bad(&mut self, number: u64, line: &str, faults: &[(Duration, Fault)]) {
-        let (code, output) = self.roll_out(&format!("{line} --retry-time 20s"), faults);
+        let offline = self.field.devices.iter().filter(|device| self.field.is_offline(device));
+        let offline: BTreeSet<String> = offline.map(|device| device.name.clone()).collect();
+
+        let (code, output) = self.roll_out(number, &format!("{line} --retry-time 20s"), faults);
         let lists = output.lines().filter_map(|line| line.split_once("; canaries: "));
         let canaries: BTreeSet<String> = lists.flat_map(|(_, names)| names.split(", ")).map(String::from).collect();
 
         let has_stopped = code == Some(1) && output.contains("a canary has failed: 0 of") && !output.contains("wave:");
         // A command that is interrupted after it has restored the template begins a new rollout.
         let attempts = output.matches("a canary has failed").count();
-        let has_offline_canary =
-            self.field.devices.iter().any(|device| self.field.is_offline(device) && canaries.contains(&device.name));
         self.field.require(
-            has_stopped && canaries.len() <= attempts * MAX_CANARIES && !has_offline_canary,
+            has_stopped && canaries.len() <= attempts * MAX_CANARIES && canaries.is_disjoint(&offline),
             &format!("a bad change stops at its online canaries:\n{output}"),
         );
         self.canaries.insert(number, canaries);
@@ -205,6 +237,9 @@ impl Operator {
         }
         for pod in plant.fleet.pods("meter") {
             check(node_of(&pod), release_of(&pod));
+
+            let is_bad = release_of(&pod).is_some_and(|number| self.canaries.contains_key(&number));
+            self.field.require(!is_bad || state(&pod) != "True", &format!("no node commits a bad release: {pod}"));
         }
         for (node, version) in self.requested_documents() {
             check(&node, version);
@@ -229,7 +264,7 @@ impl Operator {
 
     fn finish(&mut self, number: u64) {
         self.field.note("all devices return");
-        self.field.reconnect_except(&[]);
+        self.field.reconnect_all();
         let latest = self.latest().number;
 
         // On its canary, a bad document replaces the request for a good one, which the node may not have applied yet.
@@ -248,7 +283,7 @@ impl Operator {
 
         if self.field.plant.status().iter().any(|row| row["settings"] != self.document) {
             self.sign_document(number, None);
-            self.roll_out_good(CONFIGURE, &[]);
+            self.roll_out_good(number, CONFIGURE, &[]);
         }
         self.field.wait_for_all("the last good document is in force", |device, row| {
             let node = self.field.plant.fleet.node(&device.name).expect("a Node");

@@ -105,7 +105,7 @@ fn local_pods(world: &World, name: &str) -> Vec<Value> {
 }
 
 /// Returns `True` for a committed pod, and otherwise the reason of its condition.
-fn state(pod: &Value) -> &str {
+pub(super) fn state(pod: &Value) -> &str {
     let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
     let condition = conditions.find(|it| it["type"] == "husk.dev/Committed").unwrap_or(&Value::Null);
     condition["reason"].as_str().or(condition["status"].as_str()).unwrap_or_default()
