@@ -25,18 +25,18 @@ use husk_api::internal::view;
 use husk_core::internal::Starts;
 use serde_json::Value;
 
-use self::duties::{Answer, covers, includes};
+use self::duties::{Answer, covers};
 use self::timers::Timers;
 pub(super) use self::timers::millis;
 pub(super) use self::versions::{displace, entry, promote, reconsider};
-use super::observation::{Activity, Observation};
+use super::observation::{Activity, ContainerState, Observation};
 
 /// Maximum number of runs of the agent in one trial, in case the new version crashes the node.
 pub(super) const MAX_STARTS: u32 = 8;
 /// Maximum number of comparisons that one version causes outside its trials. The interval doubles with each.
 pub(super) const MAX_COMPARISONS: u32 = 12;
 /// The delays before the further trials of a reverted version. An outage may have ended just as it was compared.
-const RETRY_DELAYS_MS: [u64; 2] = [1_800_000, 14_400_000];
+const RETRY_DELAYS_MS: [u64; 3] = [1_800_000, 4 * 3_600_000, 24 * 3_600_000];
 /// Time for which a compared version must fulfil or fail a duty, unless the trial's time is shorter.
 const GLANCE_MS: u64 = 5000;
 
@@ -234,8 +234,7 @@ impl Step<'_> {
             return;
         }
 
-        let blamed = Vec::from_iter(failed.duties.iter().filter(|duty| !failed.shared.contains(duty)));
-        let fails_too = self.faults.iter().any(|fault| blamed.iter().any(|duty| includes(duty, &fault.duty)));
+        let fails_too = self.faults.iter().any(|fault| duties::is_disputed(failed, fault));
         let delay = RETRY_DELAYS_MS.get(self.record.tally.retries as usize).filter(|_| failed.retry == Retry::Later);
 
         if !fails_too && delay.is_some_and(|delay| self.progress.timers.has_run_for(*delay)) {
@@ -281,18 +280,18 @@ impl Step<'_> {
 
     /// Follows the good version while it has doubts, or runs in place of a reverted one.
     fn good(&mut self, subject: Subject) -> Report {
+        self.prove_secrets();
         let Some(good) = self.record.good.first() else { return Report::OnTrial };
         let is_first = subject == Subject::Wanted && good.standing != Standing::Proven && self.record.good.len() == 1;
         let reverted = self.record.displaced().filter(|_| subject == Subject::Restored);
 
-        let is_doubtful = |duty: &Duty| good.doubts.iter().any(|doubt| covers(doubt, duty));
-        let is_disputed = |duty: &Duty| reverted.is_some_and(|it| it.duties.iter().any(|own| includes(own, duty)));
-        let is_shared = |duty: &Duty| reverted.is_some_and(|it| it.shared.iter().any(|own| includes(own, duty)));
-        let is_suspect =
-            |duty: &Duty| is_doubtful(duty) || is_disputed(duty) || (is_first && duties::is_essential(duty));
+        let is_suspect = |fault: &&Fault| {
+            good.doubts.iter().any(|doubt| covers(doubt, &fault.duty))
+                || reverted.is_some_and(|failed| duties::is_disputed(failed, fault))
+                || (is_first && duties::is_essential(&fault.duty))
+        };
+        let suspects = Vec::from_iter(self.faults.iter().filter(is_suspect).cloned());
 
-        let suspects = Vec::from_iter(self.faults.iter().filter(|fault| is_suspect(&fault.duty)).cloned());
-        let is_repeated = suspects.iter().any(|fault| is_doubtful(&fault.duty) || !is_shared(&fault.duty));
         let count = self.record.tally.comparisons;
         let may_compare = count < MAX_COMPARISONS;
         let open = if may_compare { duties::uncompared(&suspects, &self.record.tally.compared) } else { Vec::new() };
@@ -308,7 +307,7 @@ impl Step<'_> {
 
         // The end of an outage may be invisible to a version that fails the same duty by its own mistake.
         let interval = millis(self.policy.deadline) << count.min(MAX_COMPARISONS);
-        let is_due = self.progress.timers.has_waited(is_repeated && may_compare, interval);
+        let is_due = self.progress.timers.has_waited(!suspects.is_empty() && may_compare, interval);
         if (has_failed || is_due && open.is_empty())
             && self.seen.activity.can_run()
             && !self.compare(subject, &suspects, 1)
@@ -362,9 +361,7 @@ impl Step<'_> {
         record.tally.compared.retain(|fault| suspects.contains(fault));
         let Some(good) = record.good.first_mut() else { return };
 
-        if good.standing != Standing::Proven || !good.doubts.is_empty() {
-            self.seen.describe(good);
-        }
+        self.seen.describe(good);
         // A guest may read its files late, so an edit stays in doubt until the pod has started with it.
         if has_read_all {
             good.doubts = self.seen.remaining_doubts(&good.doubts, suspects);
@@ -394,7 +391,7 @@ impl Step<'_> {
 
         let disputed = self.seen.disputed(suspects);
         let mut visits = versions::visits(record, first, self.pod, &self.progress.kept, self.seen, &disputed);
-        visits.extend(versions::visit_to_wanted(record, &disputed).filter(|_| subject == Subject::Restored));
+        visits.extend(versions::visit_to_wanted(record, suspects, &disputed).filter(|_| subject == Subject::Restored));
         if visits.is_empty() {
             return false;
         }
@@ -417,7 +414,7 @@ impl Step<'_> {
         let comparison = self.record.failed.as_ref()?.comparison.as_ref()?;
         let visit: &Visit = comparison.visits.first()?;
         let visited = self.record.good.get(visit.good.unwrap_or(0));
-        let answers = Vec::from_iter(visit.duties.iter().map(|duty| self.seen.answer(duty, &visit.duties, visited)));
+        let answers = Vec::from_iter(visit.duties.iter().map(|duty| self.seen.answer(duty, visited)));
 
         let timers = &mut self.progress.timers;
         timers.note_answers(&answers, self.seen.restarts);
@@ -438,7 +435,7 @@ impl Step<'_> {
             let fulfilled = Vec::from_iter(fulfilled.map(|(duty, _)| duty.clone()));
             let is_wanted = visit.good.is_none();
 
-            versions::prefer_visited(self.record, &fulfilled);
+            versions::prefer_visited(self.record, &fulfilled, &self.faults);
             if is_wanted {
                 return self.wanted();
             }
@@ -460,15 +457,19 @@ impl Step<'_> {
         self.progress.pause();
     }
 
-    /// Notes the containers that have fulfilled all their duties since their start, for the trial's time.
+    /// Notes the containers that work with the Secrets of their start.
     fn prove_secrets(&mut self) {
         let settle = millis(self.policy.settle);
-        let proved = self.progress.timers.faultless_for(settle, self.seen, &self.faults);
-        let has_read_all = self.has_read_all();
+        let span = |container: &ContainerState| if container.report.is_some() { settle.min(GLANCE_MS) } else { settle };
+        let working = self.progress.timers.faultless_for(&span, self.seen, &self.faults);
+        if !self.has_read_all() {
+            return;
+        }
 
-        if let Some(candidate) = self.record.candidate.as_mut().filter(|_| has_read_all && !self.faults.is_empty()) {
-            let new = Vec::from_iter(proved.into_iter().filter(|name| !candidate.proved.contains(name)));
-            candidate.proved.extend(new);
+        let good = self.record.good.first_mut().filter(|good| !good.doubts.is_empty()).map(|good| &mut good.proved);
+        if let Some(proved) = self.record.candidate.as_mut().map(|candidate| &mut candidate.proved).or(good) {
+            let new = Vec::from_iter(working.into_iter().filter(|name| !proved.contains(name)));
+            proved.extend(new);
         }
     }
 

@@ -55,6 +55,8 @@ pub struct Good {
     pub duties: Vec<Duty>,
     /// The duties that it has not fulfilled since it was started with this configuration.
     pub doubts: Vec<Duty>,
+    /// As [`Candidate::proved`], while it has doubts.
+    pub proved: Vec<String>,
 }
 
 /// The result of a good version's own trial.
@@ -121,8 +123,8 @@ pub struct Displaced {
     pub retry: Retry,
     /// The duties on which it was compared.
     pub duties: Vec<Duty>,
-    /// Those of them that the good version did not fulfil either.
-    pub shared: Vec<Duty>,
+    /// Its faults in those of them that the good version did not fulfil either.
+    pub shared: Vec<Fault>,
     /// The comparison in progress.
     pub comparison: Option<Comparison>,
 }
@@ -207,6 +209,8 @@ pub enum Task {
     Run,
     /// To pass its probes
     Ready,
+    /// To report its work, as its predecessor did
+    Report,
     /// To report that it fulfils at least one duty
     Work,
     /// To fail fewer than this number of duties, if they have no names

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::trial::{Duty, Fault, Good, Task};
+use husk_api::internal::trial::{Displaced, Duty, Fault, Good, Standing, Task};
 use husk_engine::internal::{DutyReport, WorkReport};
 
 use crate::trials::observation::{Activity, ContainerState, Observation, Run};
 
 /// Maximum number of duties that one message names.
 const MAX_NAMED: usize = 5;
+/// Maximum number of names that a version has in its record.
+const MAX_KNOWN: usize = 512;
 
 /// The result of a compared version for one duty, from the worst to the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +28,7 @@ pub(super) fn duty(container: &str, task: Task) -> Duty {
 }
 
 /// Returns whether a duty is the same as another, or named below it.
-pub(super) fn includes(outer: &Duty, inner: &Duty) -> bool {
+fn includes(outer: &Duty, inner: &Duty) -> bool {
     outer.container == inner.container
         && match (&outer.task, &inner.task) {
             (Task::Named(outer), Task::Named(inner)) => is_below(inner, outer),
@@ -41,13 +43,18 @@ pub(super) fn covers(doubt: &Duty, duty: &Duty) -> bool {
 
 /// Returns whether a container that fails this duty does nothing at all.
 pub(super) fn is_essential(duty: &Duty) -> bool {
-    matches!(duty.task, Task::Run | Task::Ready | Task::Work)
+    matches!(duty.task, Task::Run | Task::Ready | Task::Report | Task::Work)
 }
 
 /// Returns false if a version's container names its duties, and this is not one of them.
 pub(super) fn is_known(good: &Good, duty: &Duty) -> bool {
     let mut own = good.duties.iter().filter(|own| own.container == duty.container).peekable();
     !matches!(duty.task, Task::Named(_)) || own.peek().is_none() || own.any(|own| includes(own, duty))
+}
+
+/// Returns whether a fault of the restored version is a reason to try the reverted one, which may be the repair.
+pub(super) fn is_disputed(reverted: &Displaced, fault: &Fault) -> bool {
+    reverted.duties.iter().any(|duty| includes(duty, &fault.duty)) && !reverted.shared.contains(fault)
 }
 
 /// Returns the faults that no comparison has covered. A container that keeps exiting shows all kinds in turn.
@@ -90,7 +97,7 @@ impl Observation {
                 None if good.is_some_and(|good| good.reports.contains_key(&container.name))
                     && container.run != Run::Completed =>
                 {
-                    add(Task::Work, "silent");
+                    add(Task::Report, "silent");
                 }
                 None => {}
                 Some(report) => {
@@ -118,15 +125,12 @@ impl Observation {
 
             // The other version might work only through a duty that this one has dropped.
             disputed.extend(own.filter(|duty| !(has_names && container.is_idle() && is_essential(duty))).cloned());
-            // It might also have no names.
-            let failing = container.report.as_ref().filter(|_| has_names).map(|report| report.failing);
-            disputed.extend(failing.map(|count| duty(&container.name, Task::Count(count))));
         }
         disputed
     }
 
-    /// Returns this pod's result for one of the `disputed` duties. `good` is its version.
-    pub(super) fn answer(&self, duty: &Duty, disputed: &[Duty], good: Option<&Good>) -> Answer {
+    /// Returns this pod's result for a duty. `good` is its version.
+    pub(super) fn answer(&self, duty: &Duty, good: Option<&Good>) -> Answer {
         let verdict = |is_fulfilled| if is_fulfilled { Answer::Fulfilled } else { Answer::Failed };
         let Some(container) = self.container(duty) else {
             // The change has added or renamed the container.
@@ -142,18 +146,33 @@ impl Observation {
             (_, None) if container.run == Run::Unready => Answer::Unknown,
             (_, None) if good.is_some_and(|good| good.reports.contains_key(&container.name)) => Answer::Unknown,
             (_, None) => Answer::Silent,
+            (Task::Report, Some(_)) => Answer::Fulfilled,
             (Task::Work, Some(_)) => verdict(!container.is_idle()),
             (Task::Named(name), Some(report)) => verdict(find(report, name).is_some_and(|it| it.symptom.is_none())),
-            (Task::Count(count), Some(report)) => {
-                let is_named = |other: &Duty| other.container == duty.container && matches!(other.task, Task::Named(_));
-                let have_names = !report.duties.is_empty() && disputed.iter().any(is_named);
-                verdict(!have_names && report.failing < *count && !container.is_idle())
-            }
+            (Task::Count(count), Some(report)) => verdict(report.failing < *count && !container.is_idle()),
         }
     }
 
-    /// Returns whether this pod's version no longer has a duty.
-    pub(super) fn has_dropped(&self, duty: &Duty) -> bool {
+    /// Returns the duties on which a `good` version can do better than this pod, which fails the `open` ones.
+    pub(super) fn questions(&self, good: &Good, open: &[Duty], standing: Standing) -> Vec<Duty> {
+        let mut duties = Vec::from_iter(open.iter().filter(|duty| is_known(good, duty)).cloned());
+
+        // A new duty that has never worked may be the mistyped successor of a dropped one.
+        if duties.len() < open.len() && standing != Standing::Proven {
+            duties.extend(good.duties.iter().filter(|duty| self.has_dropped(duty)).cloned());
+        }
+
+        // A version without names can only count.
+        for ContainerState { name, report, .. } in &self.containers {
+            let has_names =
+                |all: &[Duty]| all.iter().any(|it| it.container == *name && matches!(it.task, Task::Named(_)));
+            let is_counted = has_names(open) && !has_names(&good.duties) && good.reports.contains_key(name);
+            duties.extend(report.as_ref().filter(|_| is_counted).map(|report| duty(name, Task::Count(report.failing))));
+        }
+        duties
+    }
+
+    fn has_dropped(&self, duty: &Duty) -> bool {
         let report = self.container(duty).and_then(|container| container.report.as_ref());
         matches!((&duty.task, report), (Task::Named(name), Some(report)) if find(report, name).is_none())
     }
@@ -161,7 +180,7 @@ impl Observation {
     /// Returns the doubts that remain if only `suspects` have failed for the trial's time.
     pub(super) fn remaining_doubts(&self, doubts: &[Duty], suspects: &[Fault]) -> Vec<Duty> {
         let is_unproved =
-            |doubt: &&Duty| matches!(doubt.task, Task::Named(_)) && self.answer(doubt, &[], None) != Answer::Fulfilled;
+            |doubt: &&Duty| matches!(doubt.task, Task::Named(_)) && self.answer(doubt, None) != Answer::Fulfilled;
         let mut remaining = Vec::from_iter(doubts.iter().filter(is_unproved).cloned());
 
         for Fault { duty, .. } in suspects {
@@ -178,10 +197,10 @@ impl Observation {
 
         for ContainerState { name, report, .. } in &self.containers {
             let Some(report) = report else { continue };
-            good.reports.insert(name.clone(), report.failing.into());
+            good.reports.entry(name.clone()).or_insert(report.failing.into());
 
             for named in report.duties.iter().map(|entry| duty(name, Task::Named(entry.name.clone()))) {
-                if !good.duties.iter().any(|known| includes(known, &named)) {
+                if good.duties.len() < MAX_KNOWN && !good.duties.iter().any(|known| includes(known, &named)) {
                     good.duties.push(named);
                 }
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use husk_api::internal::trial::{Fault, Policy};
 
 use super::duties::Answer;
-use crate::trials::observation::{Activity, Observation};
+use crate::trials::observation::{Activity, ContainerState, Observation};
 
 /// Number of restarts of one container that an attempt tolerates.
 const MAX_RESTARTS: u64 = 2;
@@ -95,8 +95,13 @@ impl Timers {
         self.waiting_since.is_some_and(|since| self.has_passed(since + interval))
     }
 
-    /// Returns the names of the containers that have had no fault for a time.
-    pub(super) fn faultless_for(&mut self, span: u64, seen: &Observation, faults: &[Fault]) -> Vec<String> {
+    /// Returns the names of the containers that have had no fault for their `span`.
+    pub(super) fn faultless_for(
+        &mut self,
+        span: &dyn Fn(&ContainerState) -> u64,
+        seen: &Observation,
+        faults: &[Fault],
+    ) -> Vec<String> {
         let mut all = std::mem::take(&mut self.faultless_since);
         all.resize(seen.containers.len(), None);
 
@@ -104,7 +109,7 @@ impl Timers {
         for (since, container) in all.iter_mut().zip(&seen.containers) {
             let is_faultless = faults.iter().all(|fault| fault.duty.container != container.name);
             *since = since.or(Some(self.now)).filter(|_| is_faultless);
-            if since.is_some_and(|since| self.has_passed(since + span)) {
+            if since.is_some_and(|since| self.has_passed(since + span(container))) {
                 names.push(container.name.clone());
             }
         }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use husk_api::internal::trial::{
-    self, Displaced, Duty, Good, Kept, Place, Record, Reference, Retry, Standing, Subject, Task, Visit,
+    self, Displaced, Duty, Fault, Good, Kept, Place, Record, Reference, Retry, Standing, Subject, Task, Visit,
 };
 use husk_api::internal::view;
 use serde_json::Value;
 
-use super::duties::{covers, duty, includes, is_known};
+use super::duties::{covers, duty, is_disputed, is_known};
 use crate::trials::observation::{Activity, Observation};
 
 /// Maximum number of good versions in a record.
@@ -27,7 +27,8 @@ pub(in crate::trials) fn entry(record: &Record, pod: &Value, kept: &Kept) -> Goo
         pod: template(pod),
         kept: kept.clone(),
         reports: record.fallback().map(|good| good.reports.clone()).unwrap_or_default(),
-        doubts: all_duties(pod),
+        proved: record.candidate.as_ref().filter(|it| it.kept == *kept).map(|it| it.proved.clone()).unwrap_or_default(),
+        doubts: view::Pod::new(pod).spec().all_containers().map(|it| duty(it.name(), Task::Run)).collect(),
         ..Good::default()
     }
 }
@@ -141,12 +142,12 @@ pub(super) fn visits(
     seen: &Observation,
     disputed: &[Duty],
 ) -> Vec<Visit> {
-    let proved = record.candidate.as_ref().map_or(&[][..], |candidate| &candidate.proved);
-    let has_passed = first > 0 && record.good.first().is_some_and(|good| good.standing == Standing::Proven);
+    let standing = record.good.first().filter(|_| first > 0).map_or(Standing::Unproven, |good| good.standing);
     // A restored pod of a controller has the labels of the version that it replaces.
     let running = record.good.first().filter(|_| first > 0).map_or(trial::version(view::meta(pod)), |it| &it.version);
 
     let mut open = disputed.to_vec();
+    let mut proved = record.candidate.as_ref().map(|candidate| candidate.proved.clone()).unwrap_or_default();
     let mut newer = (pod, kept.clone());
     let mut tried = vec![(running, kept.clone())];
     let mut visits = Vec::new();
@@ -156,18 +157,7 @@ pub(super) fn visits(
             let is_suspect =
                 |name: &str| !proved.iter().any(|it| it == name) && open.iter().any(|it| it.container == name);
             let kept = with_working_secrets(good, newer.0, &newer.1, seen, &is_suspect);
-
-            // A new duty that has never worked may be the mistyped successor of a dropped one.
-            let mut duties = Vec::from_iter(open.iter().filter(|duty| is_known(good, duty)).cloned());
-            if duties.len() < open.len() && !has_passed {
-                duties.extend(good.duties.iter().filter(|duty| seen.has_dropped(duty)).cloned());
-            }
-            // A count decides only against a version without names.
-            let has_names = |count: &Duty| {
-                good.duties.iter().any(|own| own.container == count.container)
-                    && open.iter().any(|it| it.container == count.container && matches!(it.task, Task::Named(_)))
-            };
-            duties.retain(|duty| !matches!(duty.task, Task::Count(_)) || !has_names(duty));
+            let duties = seen.questions(good, &open, standing);
 
             if !duties.is_empty() && !tried.iter().any(|(version, other)| *version == good.version && *other == kept) {
                 tried.push((&good.version, kept.clone()));
@@ -177,21 +167,15 @@ pub(super) fn visits(
         }
 
         // A duty that this version has fulfilled needs no older one.
-        let is_doubtful = |container: &str| good.doubts.iter().any(|doubt| doubt.container == container);
-        open.retain(|duty| match duty.task {
-            Task::Count(_) => is_doubtful(&duty.container),
-            _ => good.doubts.iter().any(|doubt| covers(doubt, duty)),
-        });
+        open.retain(|duty| !is_known(good, duty) || good.doubts.iter().any(|doubt| covers(doubt, duty)));
+        proved.extend_from_slice(&good.proved);
     }
     visits
 }
 
 /// Returns the visit to a reverted version, if the restored one now fails a duty on which the two were compared.
-pub(super) fn visit_to_wanted(record: &Record, disputed: &[Duty]) -> Option<Visit> {
-    let compared = &record.displaced()?.duties;
-    if !disputed.iter().any(|duty| compared.iter().any(|own| includes(own, duty))) {
-        return None;
-    }
+pub(super) fn visit_to_wanted(record: &Record, faults: &[Fault], disputed: &[Duty]) -> Option<Visit> {
+    let compared = &record.displaced().filter(|failed| faults.iter().any(|fault| is_disputed(failed, fault)))?.duties;
 
     let added = compared.iter().filter(|duty| record.good.first().is_some_and(|good| !is_known(good, duty)));
     Some(Visit { duties: disputed.iter().chain(added).cloned().collect(), ..Visit::default() })
@@ -230,14 +214,14 @@ pub(super) fn end_visit(record: &mut Record, pod: &Value, seen: &Observation) {
         return begin_visit(failed);
     }
     resume(failed);
-    if let Some(candidate) = record.candidate.take() {
+    if let Some(candidate) = &record.candidate {
         let pod = failed.pod.clone();
         promote(record, entry(record, &pod, &candidate.kept));
     }
 }
 
-/// Ends a comparison in favour of the visited version, which has fulfilled these duties.
-pub(super) fn prefer_visited(record: &mut Record, fulfilled: &[Duty]) {
+/// Ends a comparison in favour of the visited version, which has fulfilled these duties and has these faults.
+pub(super) fn prefer_visited(record: &mut Record, fulfilled: &[Duty], faults: &[Fault]) {
     let Some(failed) = &mut record.failed else { return };
     let Some(mut comparison) = failed.comparison.take() else { return };
     let Some(Visit { good: Some(index), kept, duties }) = comparison.visits.into_iter().next() else { return };
@@ -248,13 +232,16 @@ pub(super) fn prefer_visited(record: &mut Record, fulfilled: &[Duty]) {
 
         let dropped = Vec::from_iter(duties.into_iter().filter(|duty| !failed.duties.contains(duty)));
         failed.duties.extend(dropped);
-        failed.shared = failed.duties.iter().filter(|duty| !fulfilled.contains(duty)).cloned().collect();
+        failed.shared = std::mem::take(&mut record.tally.compared);
+        failed.shared.retain(|fault| fault.duty.task != Task::Run && !fulfilled.contains(&fault.duty));
     }
 
     record.candidate = None;
     record.good.drain(..index.min(record.good.len()));
     if let Some(good) = record.good.first().filter(|good| good.kept != kept) {
-        let good = Good { kept, doubts: all_duties(&good.pod), ..good.clone() };
+        // The newer Secrets have not worked with this template yet.
+        let mut good = Good { kept, proved: Vec::new(), ..good.clone() };
+        good.doubts.extend(faults.iter().map(|fault| fault.duty.clone()));
         promote(record, good);
     }
 }
@@ -297,10 +284,6 @@ fn users<'a>(spec: view::PodSpec<'a>, volume: &str, seen: &'a Observation) -> Ve
         users.extend(seen.containers.iter().filter(|it| it.uses_tls || !is_known).map(|it| it.name.as_str()));
     }
     users
-}
-
-fn all_duties(pod: &Value) -> Vec<Duty> {
-    view::Pod::new(pod).spec().all_containers().map(|container| duty(container.name(), Task::Run)).collect()
 }
 
 fn add_pod(failed: &mut Displaced, pod: &Value) {

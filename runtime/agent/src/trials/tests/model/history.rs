@@ -84,6 +84,8 @@ pub(super) struct History {
     pub(super) releases: Vec<Release>,
     pub(super) events: Vec<(u64, Event)>,
     pub(super) end: u64,
+    /// The number of meters that any release has had.
+    meters: usize,
 }
 
 impl Release {
@@ -115,6 +117,7 @@ impl History {
             }],
             events: vec![(0, Event::Admit(0)), (0, Event::Objects(0)), (0, Event::Template(0))],
             end: 0,
+            meters: 2,
         };
         if rng.u8(..5) == 0 {
             history.events.push((rng.u64(200..START), Event::Meter(1, 1)));
@@ -167,10 +170,7 @@ impl History {
     fn improve(&mut self, rng: &mut Rng, release: &mut Release, time: u64) {
         let number = self.releases.len();
         let index = rng.usize(..release.devices.len());
-        let is_used = |meter: &usize| {
-            self.releases.iter().chain([&*release]).flat_map(|it| &it.devices).any(|it| it.meter == *meter)
-        };
-        let spare = (2..METERS).find(|meter| !is_used(meter));
+        let spare = Some(self.meters).filter(|meter| *meter < METERS);
 
         // A guest without names can be judged only while its duties stay the same.
         match (rng.u8(..if self.has_names { 8 } else { 2 }), spare) {
@@ -193,6 +193,7 @@ impl History {
             (4, _) if release.devices.len() > 1 => drop(release.devices.remove(index)),
             (5, _) => release.devices[index].name = (10 * number + release.devices[index].meter) as u8,
             (6, Some(meter)) => {
+                self.meters += 1;
                 release.devices.push(Device {
                     name: meter as u8,
                     meter,
@@ -203,6 +204,7 @@ impl History {
             }
             // The meter is replaced, shortly before or after the change.
             (7, Some(meter)) => {
+                self.meters += 1;
                 let replaced = time - 300 + span(rng);
                 let old = std::mem::replace(&mut release.devices[index].meter, meter);
                 self.events.extend([(0, Event::Meter(meter, 1)), (replaced, Event::Meter(meter, -1))]);

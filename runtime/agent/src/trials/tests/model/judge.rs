@@ -1,6 +1,6 @@
 //! Holds the node to its promises, from the truth about the site and from what a user can see.
 
-use super::history::{Event, History};
+use super::history::{Code, Device, Event, History};
 use super::site::{BROKER, Container, Parts, Pod, REPORT_TIME, Site};
 use super::{DEADLINE, SETTLE};
 
@@ -9,7 +9,7 @@ const RESTART: u64 = REPORT_TIME + 1;
 /// Seconds that a comparison with two earlier versions may take.
 const COMPARISON: u64 = 2 * (DEADLINE + RESTART);
 /// Maximum number of starts of one bad change while nothing else fails, and in all.
-const QUIET_ATTEMPTS: u32 = 3;
+const QUIET_ATTEMPTS: u32 = 4;
 const ATTEMPTS: u32 = 16;
 
 /// The state of the trial in the pod's status.
@@ -46,8 +46,10 @@ pub(super) struct Judge<'a> {
     wanted: Parts,
     pod: Option<Pod>,
     containers: [Container; 2],
-    /// The number of starts of the wanted parts, and whether something else has failed since they arrived.
+    /// The number of starts of the wanted parts, and of all pods since the baseline.
     attempts: u32,
+    restarts: u32,
+    /// Whether anything has been unavailable since the baseline last worked.
     has_had_outage: bool,
     loss: Option<Loss>,
     /// The time since which a good change does not run, and whether something has recovered meanwhile.
@@ -69,6 +71,7 @@ impl<'a> Judge<'a> {
             pod: None,
             containers: Default::default(),
             attempts: 0,
+            restarts: 0,
             has_had_outage: false,
             loss: None,
             absent_since: None,
@@ -98,20 +101,22 @@ impl<'a> Judge<'a> {
 
         if std::mem::replace(&mut self.wanted, site.wanted) != site.wanted {
             self.attempts = 0;
-            self.has_had_outage = false;
             self.loss = None;
             self.absent_since = None;
         }
         self.attempts += u32::from(previous.is_some() && !pod.is_pinned);
+        self.restarts += u32::from(previous.is_some());
         self.has_had_outage |= site.possible(self.fallback()) != site.intended(self.baseline);
 
         self.check_status(site, status, &containers)?;
-        self.check_loss(site, pod, previous.is_some(), &containers)?;
+        self.check_loss(site, pod, previous.is_some())?;
         self.check_absence(site, pod, previous)?;
         self.check_login(site, pod, previous)?;
 
         if status.shown == Shown::Committed && self.is_good(pod.parts) && site.accepts(pod.parts.login) {
             self.baseline = pod.parts;
+            self.has_had_outage &= site.possible(pod.parts) != site.intended(pod.parts);
+            self.restarts = 0;
         }
         self.pod = Some(pod);
         self.containers = containers;
@@ -151,7 +156,21 @@ impl<'a> Judge<'a> {
 
     /// Returns the duties that are still wanted and that the last good release would fulfil, but the pod does not.
     fn lost(&self, site: &Site<'_>) -> u32 {
-        site.possible(self.fallback()) & site.intended(site.wanted) & !site.delivered()
+        let newer = site.pod.map(|pod| pod.parts).filter(|parts| parts.map > self.baseline.map);
+        let intended = site.intended(site.wanted) & newer.map_or(u32::MAX, |parts| site.intended(parts));
+        site.possible(self.fallback()) & intended & !site.delivered()
+    }
+
+    /// Returns the duties whose failure no outage could explain to a reader of the guests' reports.
+    fn evident(&self, site: &Site<'_>, pod: Pod) -> u32 {
+        let typos = site.devices(pod.parts).iter().filter(|device| !device.has_wrong_address);
+        let named = typos.fold(BROKER, |all, device| all | u32::from(device.typos) << (4 * device.meter));
+
+        match site.code(pod.parts) {
+            Code::Sound | Code::NeverReady if self.history.has_names => named,
+            Code::Sound | Code::NeverReady => 0,
+            Code::Hangs | Code::Crashes | Code::CannotStart => u32::MAX,
+        }
     }
 
     /// The status names each failing duty, and tells which version runs.
@@ -176,13 +195,7 @@ impl<'a> Judge<'a> {
     }
 
     /// A bad change costs a duty one deadline and one restart per attempt, and its attempts are bounded.
-    fn check_loss(
-        &mut self,
-        site: &Site<'_>,
-        pod: Pod,
-        is_new: bool,
-        containers: &[Container; 2],
-    ) -> Result<(), String> {
+    fn check_loss(&mut self, site: &Site<'_>, pod: Pod, is_new: bool) -> Result<(), String> {
         if let Some(loss) = self.loss.as_ref().filter(|loss| site.now - loss.since > loss.allowed) {
             return Err(format!("{:?} has cost a duty {} s in one attempt", self.pod, site.now - loss.since));
         }
@@ -198,10 +211,11 @@ impl<'a> Judge<'a> {
         if self.lost(site) == 0 || self.is_good(pod.parts) {
             self.loss = None;
         } else if self.loss.is_none() {
-            // An outage has hidden the mistake, and has ended without any change in what the guests report. Only another
-            // comparison can reveal that, and the intervals between them grow.
-            let is_invisible = !is_new && self.containers[0].report == containers[0].report;
-            let allowed = if is_invisible { DEADLINE << (self.attempts + 1) } else { DEADLINE + RESTART };
+            // An outage can hide a mistake. If its end changes no symptom, only a later comparison reveals the mistake, and
+            // the intervals between those double.
+            let is_hidden = self.has_had_outage && self.lost(site) & self.evident(site, pod) == 0;
+            let allowed = if is_hidden { DEADLINE << (self.restarts / 2 + 1).min(20) } else { DEADLINE };
+            let allowed = allowed + RESTART;
             self.loss = Some(Loss { since: site.now, allowed });
         }
         Ok(())
@@ -224,14 +238,25 @@ impl<'a> Judge<'a> {
                 return Err("a pod that works is restarted".into());
             }
             self.absent_since = Some(site.now);
-            self.has_recovered = false;
+            // A short run is another look at a version that is already reverted.
+            self.has_recovered &= site.now - stopped.created < DEADLINE;
         }
 
         // A change may arrive before the login or the meter that it needs.
         let does_better = site.possible(pod.parts) & !site.possible(site.wanted) != 0;
-        self.has_recovered |= does_better;
+        self.has_recovered |= does_better || self.may_be_mistyped(site, pod);
         self.absent_since = self.absent_since.filter(|_| pod.is_pinned);
         Ok(())
+    }
+
+    /// Returns whether a device is silent under a new name, while one that works for this pod has lost its name. No observer
+    /// can tell that from a renamed device with a wrong address.
+    fn may_be_mistyped(&self, site: &Site<'_>, pod: Pod) -> bool {
+        let [old, new] = [pod.parts, site.wanted].map(|parts| site.devices(parts));
+        let lacks = |all: &[Device], device: &Device| all.iter().all(|other| other.name != device.name);
+
+        new.iter().any(|device| lacks(old, device) && !site.responds(device))
+            && old.iter().any(|device| lacks(new, device) && site.responds(device))
     }
 
     /// A login that has worked is not withdrawn while it works.

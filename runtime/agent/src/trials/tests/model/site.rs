@@ -177,7 +177,7 @@ impl<'a> Site<'a> {
         self.pod.map_or(0, |pod| self.possible(pod.parts) | pod.connection.map_or(0, |_| BROKER))
     }
 
-    fn responds(&self, device: &Device) -> bool {
+    pub(super) fn responds(&self, device: &Device) -> bool {
         !device.has_wrong_address && self.meter_outages[device.meter] == 0
     }
 
