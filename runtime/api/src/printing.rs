@@ -96,7 +96,8 @@ impl ContainerSummary {
 
         let is_reverted = |it: &k8s::PodCondition| it.type_ == CONDITION && it.reason.as_deref() == Some(REVERTED);
         if all.status == "Running" && status.conditions.iter().flatten().any(is_reverted) {
-            all.status = REVERTED.into();
+            // Scripts search for either word, and split the columns at spaces.
+            all.status = format!("Running,{REVERTED}");
         }
         all
     }

@@ -9,6 +9,7 @@ use husk_core::api_status::{StartFailure, StatusInput, generate};
 use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox};
 use husk_core::status::{ConditionStatus, ContainerState, Phase, PodStatus};
 use husk_core::status_manager::merge;
+use serde_json::json;
 
 const MANIFEST: &str = "
 apiVersion: v1
@@ -147,4 +148,20 @@ fn row_shows_restart_count_and_age() {
     let row = fixture.row();
     let cells = ["p", "1/1", "Running", "1 (5m3s ago)", "6m43s", "127.0.1.1", "<none>", "<none>", "<none>"];
     assert_eq!(row.cells(), cells);
+}
+
+#[test]
+fn restored_pod_that_serves_is_running_and_reverted() {
+    for (state, expected) in [
+        (json!({"running": {}}), "Running,Reverted"),
+        (json!({"waiting": {"reason": "CrashLoopBackOff"}}), "CrashLoopBackOff"),
+    ] {
+        let container =
+            json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": state});
+        let reverted = json!({"type": "husk.dev/Committed", "status": "False", "reason": "Reverted"});
+        let status = json!({"phase": "Running", "conditions": [reverted], "containerStatuses": [container]});
+
+        let pod = k8s::Pod { status: Some(serde_json::from_value(status).expect("a status")), ..k8s::Pod::default() };
+        assert_eq!(PodRow::of(&pod, Default::default()).status, expected);
+    }
 }
