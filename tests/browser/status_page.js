@@ -171,6 +171,17 @@ async function showsAnOfflineGateway(page) {
   await until("the problem is gone", async () => (await page.locator("#summary li", { hasText: "default/bridge" }).count()) === 0);
 }
 
+async function showsFailingDutiesAsText(page) {
+  const duty = "<b>pump</b>=timeout";
+  await createPod("duties", `echo 'husk.dev/duties: meter=ok ${duty}'; sleep 100000`);
+  await expectText(page, "#pods a", "duties", "Duty failing");
+  await page.click("#pods a:has-text('duties')");
+  await expectText(page, "#pod-heading", `Duty failing: container app: ${duty}`);
+
+  await page.click("#pod-heading a");
+  await api("DELETE", "/api/v1/namespaces/default/pods/duties");
+}
+
 async function boundsAFloodingLog(page) {
   await createPod("flood", "seq 20000; sleep 100000");
   await page.click("#pods a:has-text('flood')");
@@ -219,8 +230,8 @@ await withBrowser(async (browser) => {
   await desktop.close();
 
   const steps = [
-    followsALog, keepsMarkupAsText, showsTheStateOfABoard, countsWorkloadsWithoutPods, showsAnOfflineGateway, boundsAFloodingLog,
-    recoversFromAnOutage, signsOut,
+    followsALog, keepsMarkupAsText, showsTheStateOfABoard, countsWorkloadsWithoutPods, showsAnOfflineGateway,
+    showsFailingDutiesAsText, boundsAFloodingLog, recoversFromAnOutage, signsOut,
   ];
   for (const step of steps) await step(phone);
 });

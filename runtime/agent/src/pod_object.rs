@@ -6,6 +6,7 @@ use std::sync::Arc;
 pub(crate) use husk_api::internal::json::{has_finished, is_terminating, uid as object_uid};
 use husk_api::internal::object::encode;
 use husk_api::internal::placeholder::is_placeholder;
+use husk_api::internal::trial::WAITING_CONDITION;
 use husk_api::internal::view;
 use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::internal::{Object, static_pod_uid};
@@ -118,7 +119,9 @@ pub(crate) fn fail_if_kept(object: &mut Value) -> bool {
 
 /// Returns the conditions that clients set or changed since `before`. The node owns none of them (COND-05).
 pub(crate) fn changed_client_conditions(after: &Object, before: Option<&Object>) -> Vec<Condition> {
-    let mut changed: Vec<_> = after.pod_status().conditions().filter(|it| is_client_condition(it.type_())).collect();
+    // Trials also remove their condition about waiting, which the node would then restore from its copy.
+    let is_copied = |kind: &str| is_client_condition(kind) && kind != WAITING_CONDITION;
+    let mut changed: Vec<_> = after.pod_status().conditions().filter(|it| is_copied(it.type_())).collect();
     if let Some(before) = before.filter(|_| !changed.is_empty()) {
         // A pod has at most 256 conditions, which limits the cost of this search.
         let known: Vec<_> = before.pod_status().conditions().map(|it| it.json().as_encoded()).collect();

@@ -4,7 +4,7 @@ import { ApiError, getJson, tryJson } from "./api.js";
 import { usageCharts } from "./chart.js";
 import { card, control, h, link, list, show } from "./dom.js";
 import { ago, count, joined } from "./format.js";
-import { podKey, podList, podState } from "./pods.js";
+import { guestConditions, podKey, podList, podState } from "./pods.js";
 import { nodeSections } from "./sections.js";
 import { loadWorkloads, workloadProblems } from "./workloads.js";
 
@@ -25,7 +25,8 @@ function summary(parts, pods) {
   }
   const podProblems = unhealthy.slice(0, MAX_NAMED_PODS).map((pod) => {
     const { namespace, name } = pod.metadata;
-    return h("li", "Pod ", link("a", ["pods", namespace, name], podKey(pod)), `: ${podState(pod)[1]}`);
+    const problem = joined(podState(pod)[1], ...guestConditions(pod).map(({ message }) => message));
+    return h("li", "Pod ", link("a", ["pods", namespace, name], podKey(pod)), `: ${problem}`);
   });
   const more = unhealthy.length - podProblems.length;
   const items = [...troubled.map(({ problem }) => h("li", problem)), ...podProblems, more > 0 && h("li", `and ${count(more, "other pod")}`)];

@@ -5,7 +5,7 @@ import { usageCharts } from "./chart.js";
 import { byId, card, control, h, link, list, pill, show } from "./dom.js";
 import { ago, dateTime, duration, joined } from "./format.js";
 import { showLog, stopLog } from "./log.js";
-import { containerState, containersOf, podState, statusOf } from "./pods.js";
+import { containerState, containersOf, guestConditions, podState, statusOf } from "./pods.js";
 import { drawTimeline, isFailure } from "./timeline.js";
 
 /** Maximum number of changes in the history. */
@@ -170,7 +170,8 @@ export async function loadPod(status, namespace, name) {
     const reason = message ?? unscheduled?.message;
     const details = joined(namespace, podIP, `created ${ago(pod.metadata.creationTimestamp, status.now)}`);
     const heading = h("div.heading", h("h1", name), pill(...podState(pod)));
-    show("pod-heading", back, heading, h("p.muted", details), reason && h("p.notice.warn", reason));
+    const problems = guestConditions(pod).map((it) => h("p.notice.warn", `${it.state}: ${it.message}`));
+    show("pod-heading", back, heading, h("p.muted", details), reason && h("p.notice.warn", reason), ...problems);
     const recorded = timeline instanceof ApiError ? undefined : timeline;
     show("containers", ...containersOf(pod).map((container) => containerCard(pod, container, recorded, status.now)));
     showSelectedLog(pod, path);

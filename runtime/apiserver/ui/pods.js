@@ -8,6 +8,8 @@ const MAX_LISTED = 50;
 const TONE_ORDER = ["bad", "warn", "good", "neutral"];
 /** The reasons for waiting that are part of a normal start. */
 const STARTING = ["ContainerCreating", "PodInitializing"];
+/** The conditions about running guests, with the state that each stands for. */
+const GUEST_CONDITIONS = [["husk.dev/Working", "Duty failing"], ["husk.dev/VariablesCurrent", "Variables outdated"]];
 
 /** @type {(pod: Pod) => Container[]} */
 export const containersOf = ({ spec }) => [...spec.containers, ...(spec.initContainers ?? []), ...(spec.ephemeralContainers ?? [])];
@@ -31,6 +33,13 @@ export function containerState(status) {
   return [STARTING.includes(reason) ? "warn" : "bad", reason];
 }
 
+/** @type {(pod: Pod) => {state: string, message: string}[]} */
+export const guestConditions = ({ status }) =>
+  GUEST_CONDITIONS.flatMap(([type, state]) => {
+    const condition = status?.conditions?.find((it) => it.type === type);
+    return condition ? [{ state, message: condition.message ?? "" }] : [];
+  });
+
 /** @type {(pod: Pod) => [Tone, string]} */
 export function podState(pod) {
   const { phase = "Pending", reason, conditions = [] } = pod.status ?? {};
@@ -39,7 +48,9 @@ export function podState(pod) {
   const failure = statusesOf(pod).map(containerState).find(([tone]) => tone === "bad");
   if (phase === "Failed") return ["bad", reason ?? failure?.[1] ?? phase];
   if (failure) return failure;
-  if (conditions.some(({ type, status }) => type === "Ready" && status === "True")) return ["good", "Running"];
+  const [problem] = guestConditions(pod);
+  const isReady = conditions.some(({ type, status }) => type === "Ready" && status === "True");
+  if (isReady) return problem ? ["warn", problem.state] : ["good", "Running"];
   return ["warn", phase === "Running" ? "Not ready" : phase];
 }
 

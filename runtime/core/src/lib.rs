@@ -96,10 +96,9 @@ pub use time::Instant;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::node::bound::readmit_evicted;
-    pub use crate::node::pressure::{evict, first_victim};
+    pub use crate::node::pressure::{evict, first_victim, handle_exit};
     pub use crate::shortage::{
-        CacheLimits, Leftovers, NODE_IS_FULL, POD_BYTES, Relief, Shared, Supply, Work, ranked_memory, relief,
-        share_left,
+        CacheLimits, Leftovers, MemoryLimit, POD_BYTES, Relief, Shared, Supply, Work, ranked_memory, relief, share_left,
     };
     pub use crate::trial::{Health, Starts, Trial, Verdict};
 }

@@ -155,6 +155,9 @@ pub fn is_owned_by_node(condition: &str) -> bool {
             | POD_RESTART_IN_PLACE
             | POD_RESIZE_PENDING
             | POD_RESIZE_IN_PROGRESS
+            // The driver derives these from its guests, and adds them to the status that it publishes.
+            | "husk.dev/Working"
+            | "husk.dev/VariablesCurrent"
     )
 }
 

@@ -7,8 +7,15 @@ use crate::eviction::Observation;
 
 /// Memory that the agent holds for a pod in any phase, in bytes: its objects, status, events and timeline.
 pub const POD_BYTES: u64 = 64 << 10;
-/// The start of the termination message of a container that was killed because the node was full.
-pub const NODE_IS_FULL: &str = "memory limit of the node";
+
+/// The memory limit for which a container is killed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemoryLimit {
+    /// That of the container or of its pod.
+    Own,
+    /// That of all pods together.
+    Node,
+}
 
 /// Maximum reserve in bytes. A large node needs no more to serve its API and to start a pod.
 const MAX_RESERVE: u64 = 32 << 20;

@@ -8,6 +8,7 @@ mod claims;
 mod containers;
 mod disk_usage;
 mod disks;
+mod guests;
 mod measuring;
 mod network;
 mod pressure;
@@ -28,7 +29,8 @@ use std::time::SystemTime;
 use husk_api::{core_meta, core_spec};
 use husk_core::event::{Event, EventKind};
 use husk_core::eviction::EvictionConfig;
-use husk_core::io::{Hook, InstanceRef, PodUid, Urgency};
+use husk_core::internal::MemoryLimit;
+use husk_core::io::{Hook, InstanceRef, Outcome, PodUid, Urgency};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
 use husk_engine::internal::{LoadedCode, StaleCode};
 use husk_engine::{Container, Engine, StartError};
@@ -59,6 +61,7 @@ use crate::net::host_addresses::AddressMonitor;
 use crate::net::publisher::Publisher;
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::upkeep::Updating;
+use crate::pod::variables::Variables;
 use crate::pod::{LocalPod, SandboxOperation, hung};
 use crate::probes::ProbeLimiter;
 use crate::stats::metrics::Metrics;
@@ -127,13 +130,26 @@ enum TaskResult {
     Hook { instance: InstanceRef, hook: Hook, result: Result<Option<HookWarning>, String> },
     /// The result of creating an instance. It runs only after the core knows of it, so that a stop request can
     /// terminate it gracefully.
-    Created { instance: InstanceRef, version: u64, result: Result<(Container, LinuxContainerUser), StartError> },
+    Created { instance: InstanceRef, version: u64, result: Result<Created, StartError> },
+    /// An instance has exited. `limit` is the one that it has exceeded, if it ran out of memory.
+    Exited { instance: InstanceRef, outcome: Outcome, message: String, limit: MemoryLimit },
+    /// A guest of this pod has changed its report of its duties.
+    Reported(PodUid),
+    /// The objects in the variables of these instances have been read again.
+    VariablesRead(Vec<(InstanceRef, Variables)>),
     /// The volumes of running pods are up to date.
     Updated,
     /// A measurement of the disk.
     DiskMeasured(pressure::DiskCheck),
     /// Image garbage collection finished, with the reason and message of a warning event if it had a problem.
     Collected(Option<(&'static str, String)>),
+}
+
+/// An instance that exists, but does not run yet.
+struct Created {
+    container: Container,
+    user: LinuxContainerUser,
+    variables: Variables,
 }
 
 /// The state of an instance between its start and its exit.
@@ -181,6 +197,7 @@ pub(crate) struct Driver {
     /// Image pulls in progress.
     pulls: HashMap<InstanceRef, AbortHandle>,
     updating: Updating,
+    reading_variables: Updating,
     probe_limiter: ProbeLimiter,
     disks: Disks,
     pressure: PressureState,
@@ -249,6 +266,7 @@ impl Driver {
             hooks: HashMap::new(),
             pulls: HashMap::new(),
             updating: Updating::Idle,
+            reading_variables: Updating::Idle,
             probe_limiter: ProbeLimiter::default(),
             disks: Disks::default(),
             pressure: PressureState::new(clock.now()),
@@ -303,30 +321,33 @@ impl Driver {
                 }
             };
             tokio::select! {
-                command = idle(commands.recv()) => match command {
-                    Some(Command::End) | None => return self.kill_all_and_clean_up().await,
-                    Some(command) => self.command(command),
-                },
-                Some(result) = self.results.recv() => self.handle_task_result(result),
-                Ok(()) = changes.changed() => self.references_changed(),
-                Ok(()) = self.network_changes.changed() => self.load_network_objects(),
-                Some(event) = self.network_events.recv() => self.execute(Action::Record { event }),
-                () = &mut address_change => {
-                    address_change.set(monitor.changed());
-                    self.refresh_addresses();
-                }
-                _ = listener_retries.tick(), if self.publisher.has_problems() => self.publisher.reconcile(),
-                () = http_port_added.notified() => self.publisher.reconcile(),
-                () = sleep => self.node.advance(self.now()),
-                _ = collection.tick() => self.collect_images(StaleCode::Orphaned),
-                _ = disk_checks.tick() => self.check_disks(),
-                _ = readmissions.tick(), if !self.pods.is_empty() => self.readmit_evicted_pods(),
-                _ = measurements.tick() => self.measure(),
-                _ = shortages.tick(), if !self.instances.is_empty() => self.check_shortages(),
-                () = full.notified() => self.check_shortages(),
-                _ = pressure.tick() => self.check_pressure(),
-                _ = storage.tick(), if !self.instances.is_empty() => self.enforce_storage_limits(),
+                            command = idle(commands.recv()) => match command {
+                                Some(Command::End) | None => return self.kill_all_and_clean_up().await,
+                                Some(command) => self.command(command),
+                            },
+                            Some(result) = self.results.recv() => self.handle_task_result(result),
+                            Ok(()) = changes.changed() => self.references_changed(),
+                            Ok(()) = self.network_changes.changed() => self.load_network_objects(),
+                            Some(event) = self.network_events.recv() => self.execute(Action::Record { event }),
+                            () = &mut address_change => {
+                                address_change.set(monitor.changed());
+                                self.refresh_addresses();
+                            }
+                            _ = listener_retries.tick(), if self.publisher.has_problems() => self.publisher.reconcile(),
+                            () = http_port_added.notified() => self.publisher.reconcile(),
+                            () = sleep => self.node.advance(self.now()),
+                            _ = collection.tick() => self.collect_images(StaleCode::Orphaned),
+                            _ = disk_checks.tick() => self.check_disks(),
+                            _ = readmissions.tick(), if !self.pods.is_empty() => self.readmit_evicted_pods(),
+                            _ = measurements.tick() => {
+             self.measure();
+             self.record_due_duty_events();
             }
+                            _ = shortages.tick(), if !self.instances.is_empty() => self.check_shortages(),
+                            () = full.notified() => self.check_shortages(),
+                            _ = pressure.tick() => self.check_pressure(),
+                            _ = storage.tick(), if !self.instances.is_empty() => self.enforce_storage_limits(),
+                        }
         }
     }
 
@@ -369,13 +390,20 @@ impl Driver {
                     Entry::Occupied(known) => {
                         let known = known.into_mut();
                         let file = local.file().filter(|file| known.file() != Some(file)).map(str::to_owned);
+                        let was_pinned = known.is_pinned();
                         known.update(*local);
+                        let has_other_pin = known.is_pinned() != was_pinned;
                         let volumes = known.refresh_target();
                         if let Some(file) = file {
                             self.notify(NodeUpdate::Moved { at: self.now(), pod: pod.clone(), file });
                         }
                         // Downward API volumes may contain the labels and annotations.
                         self.update_volumes_of(volumes.into_iter().collect());
+
+                        if has_other_pin {
+                            self.publish_variables(&pod);
+                            self.check_variables();
+                        }
                     }
                     Entry::Vacant(unknown) => {
                         unknown.insert(local);
@@ -417,14 +445,12 @@ impl Driver {
 
     fn handle_task_result(&mut self, task_result: TaskResult) {
         match task_result {
-            TaskResult::Input(mut input) => {
-                if let Input::Exited { instance, outcome, message } = &mut input {
-                    self.explain_kill(instance, outcome, message);
-                    self.note_exit(instance, *outcome, message);
-                    self.logs.ended(instance);
-                    self.instances.remove(instance);
-                    self.limit_exited_logs(instance);
-                }
+            TaskResult::Exited { instance, outcome, message, limit } => {
+                self.handle_exit(instance, outcome, message, limit)
+            }
+            TaskResult::Reported(pod) => self.publish_guest_conditions(&pod),
+            TaskResult::VariablesRead(read) => self.handle_variables(read),
+            TaskResult::Input(input) => {
                 if let Input::TornDown { pod, .. } = &input
                     && let Some(local) = self.pods.get_mut(pod)
                 {

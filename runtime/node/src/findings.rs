@@ -1,4 +1,4 @@
-//! The facts about pods that a trial needs, and for which a pod's status has no field.
+//! The facts about pods that trials, releases and conditions need, and for which a pod's status has no field.
 
 use std::time::Duration;
 
@@ -36,6 +36,23 @@ pub enum FindingKind {
     Report(WorkReport),
     /// The instance has tried to connect to a destination of `husk.dev/tls`, with or without success.
     UsesTls,
+    /// The running instance has variables whose values have changed in these objects.
+    OutdatedVariables(Vec<ObjectName>),
+}
+
+/// A ConfigMap or a Secret in a pod's namespace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectName {
+    /// `configmaps` or `secrets`.
+    pub resource: &'static str,
+    /// The object's name.
+    pub name: String,
+}
+
+impl ObjectName {
+    pub(crate) fn kind(&self) -> &'static str {
+        if self.resource == "secrets" { "Secret" } else { "ConfigMap" }
+    }
 }
 
 /// The findings about all pods. Clones share them.
@@ -46,7 +63,7 @@ impl Findings {
     /// Notes the result of a setup or a probe.
     pub(crate) fn observe(&self, input: &Input) {
         match input {
-            Input::SandboxReady { pod, .. } => self.replace(pod, "", &|_| true, None),
+            Input::SandboxReady { pod, .. } => _ = self.replace(pod, "", &|_| true, None),
             Input::SandboxFailed { pod, message, .. } => {
                 self.replace(pod, "", &|_| true, Some(FindingKind::SandboxFailed(message.clone())));
             }
@@ -68,21 +85,21 @@ impl Findings {
         self.replace(&instance.pod, &instance.container, &|_| true, first);
     }
 
-    /// Publishes the reports that an instance logs from the line `first` on. Never returns.
+    /// Publishes the reports that an instance logs from the line `first` on, and calls `changed` after each new one.
+    /// Never returns.
     pub(crate) async fn follow_reports(
         &self,
         instance: &InstanceRef,
         log: &Log,
         first: u64,
+        changed: impl Fn(),
     ) -> std::convert::Infallible {
         loop {
             let report = FindingKind::Report(log.next_work_report(first).await);
-            self.replace(
-                &instance.pod,
-                &instance.container,
-                &|old| matches!(old, FindingKind::Report(_)),
-                Some(report),
-            );
+            let is_report = |old: &FindingKind| matches!(old, FindingKind::Report(_));
+            if self.replace(&instance.pod, &instance.container, &is_report, Some(report)) {
+                changed();
+            }
             tokio::time::sleep(REPORT_INTERVAL).await;
         }
     }
@@ -94,6 +111,12 @@ impl Findings {
         std::future::pending().await
     }
 
+    /// Sets or removes the finding about an instance's variables.
+    pub(crate) fn set_variables(&self, instance: &InstanceRef, finding: Option<FindingKind>) {
+        let is_old = |old: &FindingKind| matches!(old, FindingKind::OutdatedVariables(_));
+        self.replace(&instance.pod, &instance.container, &is_old, finding);
+    }
+
     /// Removes the findings about a pod that is gone.
     pub(crate) fn forget(&self, pod: &PodUid) {
         self.0.send_if_modified(|all| {
@@ -102,7 +125,14 @@ impl Findings {
         });
     }
 
-    fn replace(&self, pod: &PodUid, container: &str, is_old: &dyn Fn(&FindingKind) -> bool, new: Option<FindingKind>) {
+    /// Returns whether the findings have changed.
+    fn replace(
+        &self,
+        pod: &PodUid,
+        container: &str,
+        is_old: &dyn Fn(&FindingKind) -> bool,
+        new: Option<FindingKind>,
+    ) -> bool {
         let is_old = |it: &Finding| it.pod == *pod && it.container == container && is_old(&it.kind);
         self.0.send_if_modified(|all| {
             if all.iter().filter(|it| is_old(it)).map(|it| &it.kind).eq(&new) {
@@ -112,6 +142,6 @@ impl Findings {
             all.retain(|it| !is_old(it));
             all.extend(new.map(|kind| Finding { pod: pod.clone(), container: container.into(), kind }));
             true
-        });
+        })
     }
 }

@@ -86,7 +86,7 @@ pub mod internal {
     pub use crate::backlog::Backlog;
     pub use crate::config::KubeletSettings;
     pub use crate::container::log_store::format::saved_raw_lines;
-    pub use crate::findings::{Finding, FindingKind};
+    pub use crate::findings::{Finding, FindingKind, ObjectName};
     pub use crate::host::machine::cache_limits;
     pub use crate::job::JOB_NAME_LABEL;
     pub use crate::kubelet::{backlog, prepare, remote, verify_without};

@@ -1,6 +1,7 @@
 //! The kubelet's state for one pod: the object and the resources created for it.
 
 pub(crate) mod annotations;
+pub(crate) mod conditions;
 pub mod directory;
 pub(crate) mod env_sources;
 pub(crate) mod hung;
@@ -13,11 +14,13 @@ pub(crate) mod target_view;
 mod tls_volumes;
 pub(crate) mod upkeep;
 mod user_file;
+pub(crate) mod variables;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use husk_api::containers;
+use husk_api::internal::trial::{KEPT, RESTORED};
 use husk_api::static_pod::FILE_ANNOTATION;
 use husk_core::io::{Hook, InstanceRef};
 use husk_core::memory::Throttle;
@@ -35,9 +38,11 @@ use tokio::sync::Notify;
 use crate::ephemeral::ephemeral_containers;
 use crate::net::addresses::Address;
 use crate::net::{NodeAddresses, PodNetwork};
+use crate::pod::conditions::{GuestConditions, Restart};
 use crate::pod::sandbox::Sandbox;
 use crate::pod::start::{Start, Target};
 use crate::pod::upkeep::RefreshTarget;
+use crate::pod::variables::Variables;
 use crate::pod_object::PodObject;
 use crate::volumes::VolumeHistory;
 
@@ -73,6 +78,10 @@ pub(crate) struct LocalPod {
     pub(crate) file_threads: FileThreads,
     /// The sandbox operation in progress.
     pub(crate) operation: SandboxOperation,
+    /// The running instances that have variables from ConfigMaps or Secrets.
+    pub(crate) variables: Vec<(InstanceRef, Variables)>,
+    /// The conditions about the guests, once there has been one.
+    pub(crate) guest_conditions: Option<Box<GuestConditions>>,
 }
 
 /// A sandbox or a container that waits for another attempt.
@@ -141,6 +150,8 @@ impl LocalPod {
             waits: Vec::new(),
             file_threads: FileThreads::default(),
             operation: SandboxOperation::None,
+            variables: Vec::new(),
+            guest_conditions: None,
         }
     }
 
@@ -168,6 +179,26 @@ impl LocalPod {
     /// Returns whether the pod runs on until its successor can start, although the cluster has deleted it.
     pub(crate) fn is_held(&self) -> bool {
         self.pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(husk_api::replica::HELD))
+    }
+
+    /// Returns whether edits of ConfigMaps and Secrets are kept from the pod on purpose.
+    pub(crate) fn is_pinned(&self) -> bool {
+        let ObjectMeta { annotations, labels, .. } = &*self.pod.metadata;
+        self.is_held()
+            || annotations.as_ref().is_some_and(|all| all.contains_key(KEPT))
+            || labels.as_ref().is_some_and(|all| all.contains_key(RESTORED))
+    }
+
+    /// Returns the way in which a user restarts the pod.
+    pub(crate) fn restart(&self) -> Restart {
+        let mut owners = self.pod.metadata.owner_references.iter().flatten();
+        if self.file().is_some() {
+            Restart::Manifest
+        } else if owners.any(|owner| owner.controller == Some(true) && owner.kind != "Job") {
+            Restart::Rollout
+        } else {
+            Restart::Recreate
+        }
     }
 
     /// Sets the pod and host IPs in the object's status, for the downward API. Returns the pod IPs.
@@ -201,9 +232,14 @@ impl LocalPod {
         (has_stale_token || sandbox.volumes.need_updates()).then(|| (self.pod.clone(), sandbox.clone()))
     }
 
+    /// Returns the containers of every kind, in the order of the spec.
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &Container> {
+        containers(self.pod.spec()).chain(&self.ephemeral)
+    }
+
     /// Returns the container with the given name.
     pub(crate) fn container(&self, name: &str) -> Option<&Container> {
-        containers(self.pod.spec()).chain(&self.ephemeral).find(|container| container.name == name)
+        self.containers().find(|container| container.name == name)
     }
 
     /// Returns the target of an ephemeral container.

@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
 
 use self::bound::{BoundClaim, ClaimError};
+use crate::findings::ObjectName;
 
 /// A source of the objects that pods refer to. Its methods are called on the kubelet's main task and must not block.
 pub trait References: Send + Sync + 'static {
@@ -93,7 +94,18 @@ pub trait References: Send + Sync + 'static {
 
 /// Returns the source in which a pod's references are resolved.
 pub(crate) fn references_for<'a>(pod: &Pod, references: &'a dyn References) -> &'a dyn References {
-    references.cluster().filter(|_| is_replica_metadata(&pod.metadata)).unwrap_or(references)
+    source_for(&pod.metadata, references)
+}
+
+fn source_for<'a>(metadata: &ObjectMeta, references: &'a dyn References) -> &'a dyn References {
+    references.cluster().filter(|_| is_replica_metadata(metadata)).unwrap_or(references)
+}
+
+/// Returns the revision of the pod's version of an object, if that exists. Reads no data.
+pub(crate) fn revision(metadata: &ObjectMeta, references: &dyn References, object: &ObjectName) -> Option<u64> {
+    let references = source_for(metadata, references);
+    let name = name_for(metadata, references, object.resource, &object.name);
+    references.revision(object.resource, metadata.namespace.as_deref().unwrap_or_default(), &name)
 }
 
 /// Returns the version of an object or an image to which a held or restored pod is pinned.
@@ -110,8 +122,12 @@ pub(crate) fn pinned_image(metadata: &ObjectMeta, name: &str) -> Option<String> 
 
 /// Returns the name under which `references` has the pod's version of an object of `configmaps` or `secrets`.
 pub(crate) fn stored_name(pod: &Pod, references: &dyn References, resource: &str, name: &str) -> String {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let id = pinned(&pod.metadata, "objects", &format!("{resource}/{name}"));
+    name_for(&pod.metadata, references, resource, name)
+}
+
+fn name_for(metadata: &ObjectMeta, references: &dyn References, resource: &str, name: &str) -> String {
+    let namespace = metadata.namespace.as_deref().unwrap_or_default();
+    let id = pinned(metadata, "objects", &format!("{resource}/{name}"));
     id.and_then(|id| references.kept_name(namespace, &id)).unwrap_or_else(|| name.to_owned())
 }
 

@@ -2,6 +2,7 @@
 
 mod cost;
 mod devices;
+mod findings;
 mod images;
 mod local_node;
 mod probes;

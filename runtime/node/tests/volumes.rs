@@ -15,9 +15,9 @@ use tokio::sync::broadcast::Receiver;
 /// Timeout after which a test is considered stuck.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-struct Fixture {
+pub(crate) struct Fixture {
     dir: TempDir,
-    node: Kubelet,
+    pub(crate) node: Kubelet,
     references: Arc<MemoryReferences>,
     updates: Receiver<NodeUpdate>,
     /// The most recent status.
@@ -25,7 +25,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         // The image table finds the guests in the target directory.
         husk_prerequisites::built::guests();
 
@@ -46,7 +46,7 @@ impl Fixture {
         Self { dir, node, references, updates, last_status: None }
     }
 
-    fn apply(&self, pod: Pod) -> PodHandle {
+    pub(crate) fn apply(&self, pod: Pod) -> PodHandle {
         self.node.apply(pod, self.dir.path().to_owned())
     }
 

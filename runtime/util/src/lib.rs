@@ -1,5 +1,6 @@
 //! Utilities that Husk's crates share. This crate has no public API.
 
+mod allowance;
 mod backoff;
 mod block_cache;
 #[cfg(feature = "tls")]
@@ -84,6 +85,7 @@ pub mod internal {
         pub use crate::spare::{Removal, fallback, is_held, protect, read, repair, update, update_existing};
     }
 
+    pub use crate::allowance::Allowance;
     pub use crate::backoff::Backoff;
     pub use crate::block_cache::CachingAllocator;
     pub use crate::disk_fault::{is_disk_fault, refuses_writes};

@@ -24,6 +24,7 @@ mod debugging;
 mod devices;
 mod diagnose;
 mod disks;
+mod duties;
 mod evictions;
 mod examples;
 mod ext4;

@@ -3,7 +3,7 @@
 use husk_test_support::world::{PODS, World, shell};
 use serde_json::{Value, json};
 
-fn put(world: &World, kind: &str, name: &str, data: &Value) {
+pub(super) fn put(world: &World, kind: &str, name: &str, data: &Value) {
     let resource = format!("/api/v1/namespaces/default/{}s", kind.to_lowercase());
     let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "data": data});
     let exists = world.get(&format!("{resource}/{name}")).is_some_and(|answer| answer.code == 200);

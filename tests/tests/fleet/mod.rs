@@ -6,6 +6,7 @@ mod administration;
 mod changes;
 mod distributions;
 mod downloads;
+mod duties;
 mod fifty;
 mod guest_events;
 mod hand_over;

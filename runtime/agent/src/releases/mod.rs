@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::edits::Edits;
-use self::survey::{Survey, is_from_bundle};
+use self::survey::{Survey, affects_releases};
 use self::verdict::Tracker;
 use crate::health::Health;
 use crate::node_events::{self, NodeEvent};
@@ -96,7 +96,7 @@ impl Releases {
                 let Some(pods) = &mut pods else { return std::future::pending().await };
                 loop {
                     let change = pods.next_update().await?;
-                    if change.after.iter().chain(&change.before).any(is_from_bundle) {
+                    if change.after.iter().chain(&change.before).any(affects_releases) {
                         return Ok::<(), StorageError>(());
                     }
                 }

@@ -179,6 +179,12 @@ impl Subject<'_> {
         self.add_for_pod(pod, PodFinding::stuck("outdated", after, message));
     }
 
+    /// Adds a pod that the release's change of a ConfigMap or a Secret has not reached.
+    pub(super) fn add_outdated_variables(&mut self, pod: &Object) {
+        let condition = pod.pod_status().condition(trial::VARIABLES_CONDITION).unwrap_or_default();
+        self.add_for_pod(pod, PodFinding::stuck("variables", CONFIRMATION_TIME, condition.message()));
+    }
+
     /// Adds a pod of a Job, which counts the exits itself.
     pub(super) fn add_job_pod(&mut self, pod: &Object) {
         let seen = Observation::from_pod(pod, self.of_kubelet);

@@ -8,10 +8,12 @@ use husk_api::static_pod::FILE_ANNOTATION;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{PODS, Registry, Scope, StorageError};
 use husk_images::internal::{Release, ReleaseState};
+use husk_node::internal::FindingKind;
 
 use super::edits::Edits;
 use super::pods::{BLOCKED_TIME, CONFIRMATION_TIME, Subject};
 use super::verdict::Finding;
+use crate::pod_object::node_uid;
 use crate::sources::objects::{Applied, BundlePod, FileObject};
 use crate::trials::has_failed_trial;
 
@@ -28,11 +30,24 @@ pub(super) struct Survey {
     revisions: BTreeMap<String, Vec<Object>>,
     /// The mirror pods by the name of their bundle.
     mirrors: BTreeMap<String, Vec<Object>>,
+    /// The pods from any source that keep running with outdated variables.
+    outdated: Vec<Object>,
 }
 
-/// Returns whether a pod comes from a bundle.
-pub(super) fn is_from_bundle(pod: &Object) -> bool {
-    pod.meta().annotations().contains_key(IMAGES_ANNOTATION) || trial::is_restored(pod.meta())
+/// Returns whether a pod comes from a bundle, or may wait for the variables of one.
+pub(super) fn affects_releases(pod: &Object) -> bool {
+    pod.meta().annotations().contains_key(IMAGES_ANNOTATION)
+        || trial::is_restored(pod.meta())
+        || keeps_outdated_variables(pod)
+}
+
+/// Returns whether a pod has outdated variables, and is not going to end by itself as that of a Job is.
+fn keeps_outdated_variables(pod: &Object) -> bool {
+    pod.pod_status().condition(trial::VARIABLES_CONDITION).is_some()
+        && matches!(pod.pod_spec().restart_policy(), "" | "Always")
+        && !pod.is_terminating()
+        // The objects of a cluster's pod are not those of the node.
+        && !pod.is_replica()
 }
 
 impl Survey {
@@ -48,9 +63,13 @@ impl Survey {
             pods: BTreeMap::new(),
             revisions: BTreeMap::new(),
             mirrors: BTreeMap::new(),
+            outdated: Vec::new(),
         };
 
         for pod in objects.read_all(&PODS.scope(None)).await? {
+            if keeps_outdated_variables(&pod) {
+                survey.outdated.push(pod.clone());
+            }
             if let Some(bundle) = pod.meta().annotations().get(FILE_ANNOTATION).and_then(name_of_file) {
                 survey.mirrors.entry(bundle.to_owned()).or_default().push(pod);
             } else if let Some(owner) = controller(&pod) {
@@ -114,10 +133,37 @@ impl Survey {
             }
         }
 
-        for object in snapshot.objects.iter().filter(|object| name_of_file(&object.file) == Some(&release.name)) {
+        let objects = snapshot.objects.iter().filter(|object| name_of_file(&object.file) == Some(&release.name));
+        for object in objects.clone() {
             self.add_object(&mut subject, object, applied, edits).await?;
         }
+
+        // Until the rest of the release is in place, a rollout may be about to replace these pods.
+        if subject.findings.iter().all(|finding| finding.state == ReleaseState::Committed) {
+            objects.for_each(|object| self.add_outdated_pods(&mut subject, object));
+        }
         Ok(findings)
+    }
+
+    /// Adds the pods whose variables have earlier values of an object of the release.
+    fn add_outdated_pods(&self, subject: &mut Subject<'_>, object: &FileObject) {
+        let key = &object.key;
+        let is_affected = |finding: &husk_node::internal::Finding| match &finding.kind {
+            FindingKind::OutdatedVariables(all) => {
+                all.iter().any(|it| *it.resource == *key.resource && *it.name == *key.name)
+            }
+            _ => false,
+        };
+
+        for pod in self.outdated.iter().filter(|pod| *pod.namespace() == *key.namespace) {
+            let uid = node_uid(pod);
+            if self.of_kubelet.iter().any(|finding| finding.pod == uid && is_affected(finding))
+                && let Some(resource) = object.resource()
+            {
+                subject.object = describe(resource.kind, &key.namespace, &key.name);
+                subject.add_outdated_variables(pod);
+            }
+        }
     }
 
     async fn add_static_pod(&self, subject: &mut Subject<'_>, pod: &BundlePod) -> Result<(), StorageError> {

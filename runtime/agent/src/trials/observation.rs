@@ -157,7 +157,7 @@ impl Observation {
                 };
                 self.failing_probe = Some(format!("container {} fails its {probe} probe", finding.container));
             }
-            FindingKind::Report(_) | FindingKind::UsesTls => {}
+            FindingKind::Report(_) | FindingKind::UsesTls | FindingKind::OutdatedVariables(_) => {}
         }
     }
 

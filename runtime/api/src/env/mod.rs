@@ -2,6 +2,7 @@
 
 mod downward;
 mod file;
+pub(crate) mod origins;
 mod probe;
 mod services;
 

@@ -10,6 +10,7 @@ pub mod placeholder;
 
 pub use self::board::parse_board_settings;
 pub use crate::defaults::{default_claim_json, default_pod_spec, default_service_json};
+pub use crate::env::origins::{EnvOrigin, env_origins, visit_env_values};
 pub use crate::gates::drop_disabled_in_spec;
 pub use crate::placement::selector;
 pub use crate::raw::review_pod;

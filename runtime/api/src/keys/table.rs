@@ -84,7 +84,7 @@ keys! {
         "held" => "The seconds for which a deleted pod waits for a successor",
         "restored" => "The cause for which a pod runs in place of a failed version. It is also a label.",
         "kept" => "The versions of a held or restored pod's images, ConfigMaps and Secrets",
-        "held-pods" => "A Node's restored pods, and those held for over 20 s",
+        "held-pods" => "A Node's restored pods, and those held for over 20 s. The field `duties` has the message of `husk.dev/Working`.",
         "device" => "A Node's keys, CAs and settings, and a random ID that reveals a duplicate name",
         "update-status" | "update-baseline" => "The status of a board's [update](../guide/updates.md), and its digest \
             at the last request",
@@ -95,6 +95,16 @@ keys! {
     Other {
         "fuel" => "A resource limit on executed instructions",
         "Committed" => "The pod condition with the result of a [trial](../guide/trials.md)",
+        "Working" => "The pod condition that is `False`, with the reason `DutyFailed`, while a running guest \
+            reports a failing duty. Otherwise it is absent. Its message and the event `DutyFailed` name \
+            the duties. A cluster learns of a failure at once. After eight changes in a row, it learns \
+            of the end or of another change only every 10 s, or every 10 minutes on a metered link.",
+        "VariablesCurrent" => "The pod condition that is `False`, with the reason `VariablesOutdated`, while a running \
+            container has variables whose values have changed in their ConfigMap or Secret. Otherwise it \
+            is absent. Its message names the objects. Nothing restarts the pod. Held and restored pods \
+            keep their values on purpose, and never have it.",
+        "Waiting" => "The pod condition that is `True` while a version on trial does not work, but its predecessor \
+            does no better. Otherwise it is absent.",
         "local" => "The provisioner of [claims](../guide/storage.md#claims)",
         "supervisor" => "A kubeconfig extension with the URL of the supervisor of k3s or RKE2",
     }

@@ -58,7 +58,7 @@ fn page_is_up_to_date() {
 #[test]
 fn table_has_every_constant_of_the_sources() {
     // These name formats and log contexts.
-    const OTHERS: [&str; 4] = ["event", "settings/v1", "v1", "working"];
+    const OTHERS: [&str; 5] = ["duties", "event", "settings/v1", "v1", "working"];
 
     let mut pending = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("..")];
     let mut count = 0;

@@ -16,6 +16,7 @@ use super::{admission, namespaces};
 use crate::addresses::is_global;
 use crate::context::store_error;
 use crate::json::{self, Name, collection_path, items, object_path, uid_of, without_managed_fields};
+use crate::report::duties::{self, DutyChange};
 use crate::report::events;
 use crate::report::metered::Transient;
 use crate::report::pacing::Pace;
@@ -176,12 +177,14 @@ impl PodLoop {
     pub(super) async fn report(&mut self, name: &Name, remote: &Value, status: &Value) -> Result<bool, Error> {
         let desired = status::for_cluster(status, remote, self.context.config.is_relayed);
         let Some(patch) = status::patch(&desired, &remote["status"]) else { return Ok(false) };
+        let change = DutyChange::from_patch(&patch, view::Pod::new(remote).status());
         let request = json!({"metadata": {"uid": uid_of(remote)}, "status": patch});
 
         let now = Instant::now();
         let pacer = self.pacers.get_or_insert_with(name.clone(), Default::default);
         let transient = Transient::from_status(&desired, remote).filter(|_| self.context.config.is_metered());
         let due = transient.map(|state| pacer.deferral.due(state, now)).filter(|due| *due > now);
+        let due = due.max(pacer.duties.and_then(|allowance| change.wait_until(&allowance, now)));
         match due.map_or_else(|| pacer.check(&request, now), Pace::Wait) {
             Pace::Send => {}
             Pace::Skip => return Ok(false),
@@ -198,7 +201,11 @@ impl PodLoop {
         };
         let residue = status::patch(&desired, &patched["status"]);
         let residue = residue.map(|patch| json!({"metadata": {"uid": uid_of(remote)}, "status": patch}));
-        self.pacers.get_or_insert_with(name.clone(), Default::default).sent(&request, residue.as_ref(), Instant::now());
+        let pacer = self.pacers.get_or_insert_with(name.clone(), Default::default);
+        pacer.sent(&request, residue.as_ref(), Instant::now());
+        if change != DutyChange::Other {
+            pacer.duties.get_or_insert(duties::allowance(&self.context.config)).spend(now);
+        }
         self.observe_remote(WatchEvent::Applied(patched));
         Ok(true)
     }

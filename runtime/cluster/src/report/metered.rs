@@ -46,6 +46,12 @@ impl Transient {
             return None;
         }
 
+        // Rollouts read these, and only a user's change or a trial sets them.
+        let differs = |kind: &&str| old.condition(kind).is_some() != new.condition(kind).is_some();
+        if [trial::VARIABLES_CONDITION, trial::WAITING_CONDITION].iter().any(differs) {
+            return None;
+        }
+
         // `kubectl debug` waits for the status of its container.
         if !is_equivalent(&desired["ephemeralContainerStatuses"], &remote["status"]["ephemeralContainerStatuses"]) {
             return None;
@@ -232,6 +238,8 @@ mod tests {
         let looping = waiting("CrashLoopBackOff", 5);
         let mut failed = looping.clone();
         failed["conditions"] = json!([{"type": trial::CONDITION, "status": "False", "reason": "Failed"}]);
+        let mut outdated = looping.clone();
+        outdated["conditions"] = json!([{"type": trial::VARIABLES_CONDITION, "status": "False"}]);
         assert_eq!(Transient::from_status(&waiting("ContainerCreating", 0), &pod(&pending)), Some(Transient::Starting));
 
         for (old, new) in [
@@ -244,6 +252,7 @@ mod tests {
             (&looping, json!({"phase": "Failed"})),
             (&looping, waiting("ErrImagePull", 5)),
             (&looping, failed),
+            (&looping, outdated),
         ] {
             assert_eq!(Transient::from_status(&new, &pod(old)), None, "{new}");
         }

@@ -1,5 +1,6 @@
 //! Sends the statuses and events of pods to the cluster.
 
+pub(crate) mod duties;
 pub(crate) mod events;
 pub(crate) mod metered;
 pub(crate) mod pacing;

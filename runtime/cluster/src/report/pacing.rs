@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hasher as _};
 use std::time::Duration;
 
+use husk_util::internal::Allowance;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -32,11 +33,19 @@ pub(crate) struct Pacer {
     residue: Option<u64>,
     backoff: Backoff,
     pub(crate) deferral: Deferral,
+    /// The limit for the changes of the pod's duties, once there has been one.
+    pub(crate) duties: Option<Allowance>,
 }
 
 impl Default for Pacer {
     fn default() -> Self {
-        Self { last: None, residue: None, backoff: Backoff::new(FIRST_DELAY, MAX_DELAY), deferral: Deferral::default() }
+        Self {
+            last: None,
+            residue: None,
+            backoff: Backoff::new(FIRST_DELAY, MAX_DELAY),
+            deferral: Deferral::default(),
+            duties: None,
+        }
     }
 }
 

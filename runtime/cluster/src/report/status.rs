@@ -12,6 +12,8 @@ const CONTAINER_LISTS: [&str; 3] = ["initContainerStatuses", "containerStatuses"
 /// `qosClass`.
 const PLAIN_FIELDS: [&str; 7] = ["phase", "reason", "message", "startTime", "observedGeneration", "podIP", "hostIP"];
 const CONDITION_FIELDS: [&str; 6] = ["type", "status", "reason", "message", "lastTransitionTime", "observedGeneration"];
+/// The conditions that only a running pod has.
+const WHILE_RUNNING: [&str; 2] = [trial::WORKING_CONDITION, trial::VARIABLES_CONDITION];
 
 /// The reason why a pod has no replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +68,7 @@ fn terminated(mut container: Value) -> Value {
     container
 }
 
-/// Returns the conditions of a status, with readiness set to false.
+/// Returns the conditions of a status for a pod that does not run: unready, and without those about its guests.
 fn unready(status: &Value, reason: &str) -> Value {
     let unready = |condition: &Value| {
         let mut condition = pick(condition, &CONDITION_FIELDS);
@@ -75,7 +77,8 @@ fn unready(status: &Value, reason: &str) -> Value {
         }
         condition
     };
-    items(&status["conditions"]).iter().map(unready).collect()
+    let is_kept = |condition: &&Value| !WHILE_RUNNING.contains(&view::PodCondition::new(condition).type_());
+    items(&status["conditions"]).iter().filter(is_kept).map(unready).collect()
 }
 
 /// Converts the node's status of a pod to the one for the cluster's object `remote`.
@@ -111,7 +114,10 @@ pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> V
     if let Value::Array(containers) = &mut new["ephemeralContainerStatuses"] {
         add_past_containers(containers, items(&current["ephemeralContainerStatuses"]));
     }
-    let is_reported = |kind: &str| kind == trial::CONDITION || (kind != POD_SCHEDULED && is_node_condition(kind));
+    let is_reported = |kind: &str| {
+        [trial::CONDITION, trial::WAITING_CONDITION].contains(&kind)
+            || (kind != POD_SCHEDULED && is_node_condition(kind))
+    };
     let conditions = items(&status["conditions"]).iter().filter(|condition| is_reported(text(&condition["type"])));
     let mut conditions: Vec<Value> = conditions.map(|condition| pick(condition, &CONDITION_FIELDS)).collect();
     // No scheduler has set the condition of a pod that was created with a `nodeName`.
@@ -173,7 +179,7 @@ pub(crate) fn patch(desired: &Value, current: &Value) -> Option<Value> {
         }
     }
     for kind in items(&current["conditions"]).iter().map(|condition| text(&condition["type"])) {
-        if reasons::is_owned_by_node(kind) && condition(desired, kind).is_null() {
+        if (reasons::is_owned_by_node(kind) || kind == trial::WAITING_CONDITION) && condition(desired, kind).is_null() {
             conditions.push(json!({"type": kind, "$patch": "delete"}));
         }
     }

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use husk_api::internal::trial::{VARIABLES_CONDITION, WAITING_CONDITION, WORKING_CONDITION};
+use husk_api::internal::view;
+use husk_util::internal::Allowance;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::duties::DutyChange;
 use super::events::cluster_name;
 use super::pacing::{Pace, Pacer};
 use super::status::{for_cluster, lost, patch};
@@ -112,4 +116,50 @@ fn concurrent_change_is_not_taken_for_an_ignored_one() {
     let readiness = json!({"conditions": [{"type": "Ready", "status": "True"}]});
     pacer.sent(&json!({"hostIP": "192.0.2.1"}), Some(&readiness), Instant::now());
     assert_eq!(pacer.check(&readiness, Instant::now()), Pace::Send);
+}
+
+fn with_condition(kind: &str) -> Value {
+    let mut status = local();
+    let condition = json!({"type": kind, "status": "False", "message": "cause"});
+    status["conditions"].as_array_mut().expect("a list").push(condition);
+    status
+}
+
+#[test]
+fn temporary_conditions_are_set_and_removed() {
+    for kind in [WORKING_CONDITION, VARIABLES_CONDITION, WAITING_CONDITION] {
+        let mut remote = reported();
+        let added = changes(&with_condition(kind), &remote).expect("a patch");
+        assert_eq!([&added["conditions"][0]["type"], &added["conditions"][0]["message"]], [kind, "cause"]);
+
+        remote["status"] = for_cluster(&with_condition(kind), &remote, false);
+        assert_eq!(changes(&local(), &remote), Some(json!({"conditions": [{"type": kind, "$patch": "delete"}]})));
+    }
+    assert!(!lost(&with_condition(WORKING_CONDITION)).to_string().contains(WORKING_CONDITION));
+}
+
+#[test]
+fn flapping_guest_is_limited_and_never_shown_as_working_while_it_fails() {
+    let start = Instant::now();
+    let mut allowance = Allowance::new(8, Duration::from_mins(10));
+    let mut remote = reported();
+    let mut sent = 0;
+
+    for second in 0..7200 {
+        let now = start + Duration::from_secs(second);
+        let is_failing = second < 3600 && second % 2 == 0;
+        let status = if is_failing { with_condition(WORKING_CONDITION) } else { local() };
+        let Some(patch) = changes(&status, &remote) else { continue };
+
+        let change = DutyChange::from_patch(&patch, view::Pod::new(&remote).status());
+        if change.wait_until(&allowance, now).is_some() {
+            assert!(!is_failing, "{second}");
+        } else {
+            allowance.spend(now);
+            remote["status"] = for_cluster(&status, &remote, false);
+            sent += 1;
+        }
+    }
+    assert!((8..=16).contains(&sent), "{sent}");
+    assert_eq!(changes(&local(), &remote), None);
 }

@@ -2,6 +2,7 @@
 
 use crate::io::Input;
 use crate::pod::{Pod, SyncContext};
+use crate::shortage::MemoryLimit;
 
 /// Applies an input for a pod. Stale inputs are ignored.
 pub(super) fn observe(pod: &mut Pod, input: Input, context: &mut SyncContext<'_>) {
@@ -26,7 +27,9 @@ pub(super) fn observe(pod: &mut Pod, input: Input, context: &mut SyncContext<'_>
         Input::ImageFailed { instance, reason, message } => pod.image_failed(&instance, reason, message, context),
         Input::Started { instance, id } => pod.handle_started(&instance, id, false, context),
         Input::StartFailed { instance, reason, message } => pod.start_failed(&instance, reason, message, context),
-        Input::Exited { instance, outcome, message } => pod.handle_exited(&instance, outcome, message, context),
+        Input::Exited { instance, outcome, message } => {
+            pod.handle_exited(&instance, outcome, message, MemoryLimit::Own, context)
+        }
         Input::HookDone { instance, hook, result } => pod.hook_done(&instance, hook, result, context),
         Input::Remark { instance, reason, message } => pod.remark(&instance, reason, message, context),
         Input::ConditionSet { condition, .. } => pod.condition_set(condition, context),

@@ -6,10 +6,11 @@ use alloc::vec::Vec;
 
 use super::Node;
 use crate::eviction::{self, Candidate, PodUsage, Pressure, Shortage};
-use crate::io::PodUid;
+use crate::io::{InstanceRef, Outcome, PodUid};
 use crate::pod::Pod;
 use crate::reasons;
 use crate::resources;
+use crate::shortage::MemoryLimit;
 use crate::time::Instant;
 
 impl Node {
@@ -87,6 +88,20 @@ impl Node {
 /// Returns the pod that [`eviction::rank`] puts first.
 pub fn first_victim<T>(candidates: Vec<Candidate<T>>, pressure: Pressure) -> Option<T> {
     candidates.into_iter().min_by(|a, b| eviction::compare(a, b, pressure)).map(|candidate| candidate.pod)
+}
+
+/// Like [`Input::Exited`](crate::Input::Exited), with the limit that an instance has exceeded if it ran out of memory.
+pub fn handle_exit(
+    node: &mut Node,
+    now: Instant,
+    instance: &InstanceRef,
+    outcome: Outcome,
+    message: String,
+    limit: MemoryLimit,
+) {
+    let now = node.update_clock(now);
+    node.with_pod(now, &instance.pod, |pod, context| pod.handle_exited(instance, outcome, message, limit, context));
+    node.retry_pending(now);
 }
 
 /// Evicts a pod without a grace period, for a resource that has no eviction threshold.

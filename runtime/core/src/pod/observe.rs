@@ -12,6 +12,7 @@ use crate::messages::{Action, Hook, Outcome, Trap};
 use crate::reasons;
 use crate::restart;
 use crate::runtime::{Instance, InstanceState, Sandbox, StopReason};
+use crate::shortage::MemoryLimit;
 use crate::spec::Handler;
 use crate::status::{Condition, CowStr};
 use crate::time::{Duration, Instant};
@@ -205,6 +206,7 @@ impl Pod {
         instance: &InstanceRef,
         outcome: Outcome,
         message: String,
+        limit: MemoryLimit,
         context: &mut SyncContext<'_>,
     ) {
         let Some(index) = self.slot_named(&instance.container) else { return };
@@ -241,7 +243,6 @@ impl Pod {
                 context.emit(Action::CancelHook { instance: instance.clone(), hook });
             }
         }
-        let is_node_full = message.starts_with(crate::shortage::NODE_IS_FULL);
         if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *instance.container) {
             newest.state = InstanceState::Exited;
             newest.finished_at = Some(context.now);
@@ -255,9 +256,9 @@ impl Pod {
             self.report_failed_pre_stop(index, context);
         }
         if outcome == Outcome::Trap(Trap::OutOfMemory) {
-            let cause = match is_node_full {
-                true => "was killed because the node is out of memory",
-                false => "exceeded its memory limit and was killed",
+            let cause = match limit {
+                MemoryLimit::Node => "was killed because the node is out of memory",
+                MemoryLimit::Own => "exceeded its memory limit and was killed",
             };
             let message = format!("Container {} {cause}", instance.container);
             self.event(context, Some(index), EventKind::Warning, "OOMKilling", message);

@@ -145,7 +145,7 @@ impl Process {
     /// Waits for the process to exit, and returns its outcome and the trap details, if any. Output may still be
     /// buffered in its channels. This method is cancel safe.
     pub async fn wait(&mut self) -> (Outcome, Option<String>) {
-        let Ended { outcome, detail } = signal::wait_for_value(&mut self.ended).await.unwrap_or_else(Ended::lost);
+        let Ended { outcome, detail, .. } = signal::wait_for_value(&mut self.ended).await.unwrap_or_else(Ended::lost);
         (outcome, detail)
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use husk_compiler::{MISALIGNED_FUNCTION, Preemption};
+use husk_core::internal::MemoryLimit;
 use husk_core::io::{Outcome, Trap};
 use wasmtime::component::ResourceTableError;
 use wasmtime::{FrameInfo, WasmBacktrace};
@@ -20,6 +21,8 @@ const MAX_FRAME_BYTES: u64 = 64 << 20;
 pub(crate) struct Ended {
     pub(crate) outcome: Outcome,
     pub(crate) detail: Option<String>,
+    /// The limit that has refused an allocation, if that is the cause.
+    pub(crate) exceeded: Option<MemoryLimit>,
 }
 
 /// Error with which the call hook terminates an instance that has received a fatal signal.
@@ -29,16 +32,20 @@ pub(crate) struct Stopped(pub(crate) i32);
 
 impl Ended {
     pub(crate) fn code(code: i32) -> Self {
-        Self { outcome: Outcome::Code(code), detail: None }
+        Self { outcome: Outcome::Code(code), detail: None, exceeded: None }
     }
 
     pub(crate) fn signal(signal: i32) -> Self {
-        Self { outcome: Outcome::Signal(signal), detail: None }
+        Self { outcome: Outcome::Signal(signal), detail: None, exceeded: None }
     }
 
     /// Returns the outcome for an instance whose task ended without a result, which indicates a bug in the agent.
     pub(crate) fn lost() -> Self {
-        Self { outcome: Outcome::Trap(Trap::Unreachable), detail: Some("the node lost track of this instance".into()) }
+        Self {
+            outcome: Outcome::Trap(Trap::Unreachable),
+            detail: Some("the node lost track of this instance".into()),
+            exceeded: None,
+        }
     }
 
     /// Derives the outcome from an error of instantiation or of a call into the guest.
@@ -62,7 +69,11 @@ impl Ended {
             let sources = debug_info.locate(engine, frames).await;
             detail = format!("{detail}\n{}", backtrace::format(frames, &sources));
         }
-        Self { outcome: Outcome::Trap(trap), detail: Some(detail) }
+        Self {
+            outcome: Outcome::Trap(trap),
+            detail: Some(detail),
+            exceeded: error.downcast_ref().map(OutOfMemory::limit),
+        }
     }
 
     /// Returns the description of a trap, if it has a backtrace.

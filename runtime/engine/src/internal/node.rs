@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use husk_core::internal::MemoryLimit;
 use tokio::sync::watch;
 
 use crate::engine::Engine;
@@ -60,6 +61,11 @@ pub fn set_file_threads(pod: &mut Pod, threads: FileThreads) {
 /// Returns whether a container's main process has ended. Its outcome follows when its files are closed.
 pub fn has_exited(container: &Container) -> bool {
     container.0.context.has_exited.load(Ordering::Acquire) || container.outcome().is_some()
+}
+
+/// Returns the memory limit whose refusal of an allocation has ended a container, if any.
+pub fn exceeded_limit(container: &Container) -> Option<MemoryLimit> {
+    container.0.context.ended.borrow().as_ref()?.exceeded
 }
 
 /// Like [`Container::lines`], without the backtrace that the engine appends after a trap.

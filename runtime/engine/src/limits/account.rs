@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use husk_core::internal::MemoryLimit;
 use husk_core::memory::{Reservation, Throttle};
 use tokio::sync::Notify;
 
@@ -23,6 +24,14 @@ pub(crate) struct OutOfMemory {
 }
 
 impl OutOfMemory {
+    /// Returns the limit that the allocation would exceed.
+    pub(crate) fn limit(&self) -> MemoryLimit {
+        match self.whose {
+            Level::Node => MemoryLimit::Node,
+            Level::Pod | Level::Container => MemoryLimit::Own,
+        }
+    }
+
     fn reservation_suffix(&self) -> String {
         if self.reserved == 0 { String::new() } else { format!(", {} reserved for other pods", self.reserved) }
     }
@@ -413,7 +422,7 @@ mod tests {
         let refused = best_effort.charge(1).expect_err("60 bytes are reserved for other pods").to_string();
         let expected = "memory limit of the node (100 bytes) exceeded: 40 bytes in use, 1 more requested, 60 reserved for other pods";
         assert_eq!(refused, expected);
-        assert!(refused.starts_with(husk_core::internal::NODE_IS_FULL));
+        assert_eq!(best_effort.charge(1).map_err(|error| error.limit()), Err(MemoryLimit::Node));
         assert!(burstable.charge(20).is_ok(), "within its reservation");
         assert!(burstable.charge(1).is_err(), "beyond its reservation");
         assert!(guaranteed.charge(40).is_ok());

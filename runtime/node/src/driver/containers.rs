@@ -4,23 +4,24 @@
 use std::sync::Arc;
 use std::time;
 
-use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
+use husk_core::internal::{self, MemoryLimit};
+use husk_core::io::{Hook, InstanceRef, Outcome, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
 use husk_engine::internal::{
-    LoadedCode, StaleCode, Warning, create_container, had_first_slice, has_exited, profile_container,
+    LoadedCode, StaleCode, Warning, create_container, exceeded_limit, had_first_slice, has_exited, profile_container,
     wait_for_first_slice,
 };
 use husk_engine::{Container, StartError};
 use husk_images::internal::is_shell_in_builtin;
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use husk_util::internal::{inherit, monitor};
-use k8s_openapi::api::core::v1::{LinuxContainerUser, PodSpec};
+use k8s_openapi::api::core::v1::PodSpec;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use super::{Driver, Slot, TaskResult};
+use super::{Created, Driver, Slot, TaskResult};
 use crate::container::instance::{self, MessagePolicy};
 use crate::container::toolbox::Toolbox;
 use crate::findings::FindingKind;
@@ -225,7 +226,7 @@ impl Driver {
                     }
                     false => start.config(&deps),
                 };
-                let Prepared { config, attachment, mut options, view, user } = prepared?;
+                let Prepared { config, attachment, mut options, view, user, variables } = prepared?;
                 if is_shell_in_builtin(&config.image, &config.command) {
                     options.command_source = Some(toolbox.clone());
                 }
@@ -236,7 +237,7 @@ impl Driver {
                 if let Some(view) = view {
                     husk_engine::task::spawn(update_view_while_running(container.clone(), view));
                 }
-                Ok((container, user))
+                Ok(Created { container, user, variables })
             });
 
             let warn = || {
@@ -268,11 +269,11 @@ impl Driver {
         &mut self,
         instance: InstanceRef,
         version: u64,
-        result: Result<(Container, LinuxContainerUser), StartError>,
+        result: Result<Created, StartError>,
     ) {
         self.charge_directories(&instance.pod, husk_engine::internal::take_new_roots(&self.engine));
         let slot = self.instances.remove(&instance);
-        let (container, user) = match result {
+        let Created { container, user, variables } = match result {
             Ok(created) => created,
             Err(StartError { reason, message, .. }) => {
                 self.handle_input(Input::StartFailed { instance: instance.clone(), reason: reason.into(), message });
@@ -304,6 +305,7 @@ impl Driver {
         let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
         let findings = self.findings.clone();
         findings.reset(&instance, definition.and_then(|it| it.liveness_probe.as_ref()).map(|_| FindingKind::Unprobed));
+        self.follow_variables(&instance, variables);
 
         let log = self.logs.output(&instance.pod, &instance.container).unwrap_or_default().log;
         let sender = self.result_sender.clone();
@@ -316,16 +318,40 @@ impl Driver {
                 let event = Input::Remark { instance: instance.clone(), reason: reason.into(), message };
                 let _ = sender.send(TaskResult::Input(event));
             };
+            let reported = || drop(sender.send(TaskResult::Reported(instance.pod.clone())));
             let outcome = tokio::select! {
                 // An attempt just before the exit must not be missed.
                 biased;
                 never = findings.follow_tls(&instance, &container) => match never {},
                 outcome = instance::wait_with_warnings(&container, report) => outcome,
-                never = findings.follow_reports(&instance, &log, container.first_line()) => match never {},
+                never = findings.follow_reports(&instance, &log, container.first_line(), reported) => match never {},
             };
             let message = instance::exit_message(&container, outcome, policy);
-            let _ = sender.send(TaskResult::Input(Input::Exited { instance, outcome, message }));
+            let limit = exceeded_limit(&container).unwrap_or(MemoryLimit::Own);
+            let _ = sender.send(TaskResult::Exited { instance, outcome, message, limit });
         });
+    }
+
+    pub(super) fn handle_exit(
+        &mut self,
+        instance: InstanceRef,
+        mut outcome: Outcome,
+        mut message: String,
+        limit: MemoryLimit,
+    ) {
+        let limit = self.explain_kill(&instance, &mut outcome, &mut message).unwrap_or(limit);
+        self.note_exit(&instance, outcome, &message);
+        self.logs.ended(&instance);
+        self.instances.remove(&instance);
+        self.limit_exited_logs(&instance);
+
+        // The exit changes the status, which is then published without the instance's conditions.
+        self.forget_variables(&instance);
+        self.update_guest_conditions(&instance.pod);
+
+        let now = self.now();
+        self.histories.input(now, &Input::Exited { instance: instance.clone(), outcome, message: message.clone() });
+        internal::handle_exit(&mut self.node, now, &instance, outcome, message, limit);
     }
 
     /// Records an event for each setting that a started container cannot follow.

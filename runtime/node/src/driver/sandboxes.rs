@@ -270,6 +270,7 @@ impl Driver {
             self.retry_if_unblocked(&pod);
         }
         self.update_volumes();
+        self.check_variables();
     }
 
     pub(super) fn update_volumes(&mut self) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use husk_core::io::PodUid;
 use husk_core::spec::{ContainerSpec, ProbeKind};
+use husk_core::status::PodStatus;
 
 use super::Driver;
 use crate::updates::NodeUpdate;
@@ -16,7 +17,7 @@ impl Driver {
         Some(PodState {
             uid: uid.clone(),
             pod: self.pods.get(uid)?.pod.to_pod(),
-            status: self.node.status(uid).cloned().map(Arc::new),
+            status: self.whole_status(uid),
             views: self.views(uid),
             deletion: self.node.deletion(uid),
         })
@@ -24,8 +25,18 @@ impl Driver {
 
     /// Returns a status update with a pod's current state.
     pub(super) fn status_of(&self, pod: PodUid) -> Option<NodeUpdate> {
-        let (status, views) = (Arc::new(self.node.status(&pod)?.clone()), self.views(&pod));
+        let status = self.whole_status(&pod)?;
+        let views = self.views(&pod);
         Some(NodeUpdate::Status { at: self.now(), status, deletion: self.node.deletion(&pod), views, pod })
+    }
+
+    /// Returns the core's status of a pod, with the conditions about its guests.
+    fn whole_status(&self, pod: &PodUid) -> Option<Arc<PodStatus>> {
+        let mut status = self.node.status(pod)?.clone();
+        if let Some(guest) = self.pods.get(pod).and_then(|local| local.guest_conditions.as_ref()) {
+            status.conditions.extend_from_slice(&guest.shown);
+        }
+        Some(Arc::new(status))
     }
 
     fn views(&self, pod: &PodUid) -> Arc<[ContainerView]> {

@@ -11,14 +11,20 @@ use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::container::logs::Output;
+use crate::findings::ObjectName;
 use crate::host::peripherals::add_serial_variable;
 use crate::net::{PodNetwork, node_files, own_hosts, server, tls, udp};
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
+use crate::pod::variables::Variables;
 use crate::pod::{tls_volumes, user_file};
 use crate::process::Process;
+use crate::references::revision;
 use crate::{security, shares, volumes};
+
+/// Maximum number of times that a start reads objects which change meanwhile.
+const MAX_READINGS: u32 = 3;
 
 /// The inputs for starting an instance.
 pub(crate) struct Start {
@@ -53,6 +59,8 @@ pub(crate) struct Prepared {
     pub(crate) view: Option<TargetView>,
     /// The user that the container runs as, as shown in its status.
     pub(crate) user: LinuxContainerUser,
+    /// The ConfigMaps and Secrets in its environment.
+    pub(crate) variables: Variables,
 }
 
 /// The target of an ephemeral container.
@@ -91,7 +99,7 @@ impl Start {
         let conventions = annotations.map(|all| Conventions::from_annotations(all, &container.name)).transpose();
         let conventions = conventions.map_err(|error| error.to_string())?.unwrap_or_default();
         let sources = Sources::new(&pod, deps, Some(&sandbox.volumes));
-        let process = Process::new(&pod, &container, &sources).map_err(|error| error.to_string())?;
+        let (process, variables) = resolve_process(&container, &sources)?;
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
         attachment.network = own_hosts::apply(attachment.network, &mounts);
         if let Some(account) = &sandbox.account {
@@ -158,6 +166,24 @@ impl Start {
             deferred_dir,
             memory_dir,
         };
-        Ok(Prepared { config, attachment, options, view, user: run_as.shown })
+        Ok(Prepared { config, attachment, options, view, user: run_as.shown, variables })
+    }
+}
+
+/// Resolves a container's process, and notes the values that it has from ConfigMaps and Secrets.
+fn resolve_process(container: &Container, sources: &Sources<'_>) -> Result<(Process, Variables), String> {
+    let revisions = |object: &ObjectName| revision(&sources.pod.metadata, &*sources.deps.references, object);
+    let mut attempts = 0;
+
+    loop {
+        let mut variables = Variables::new(container, &revisions);
+        let process = Process::new(sources.pod, container, sources).map_err(|error| error.to_string())?;
+        variables.start(container, sources);
+
+        // The two must have read the same values.
+        attempts += 1;
+        if attempts == MAX_READINGS || !variables.needs_reading(&revisions) {
+            return Ok((process, variables));
+        }
     }
 }

@@ -18,7 +18,7 @@ const MEMORY_PERIOD: Duration = Duration::from_secs(5);
 /// A pod whose volumes exist: its object and its sandbox.
 pub(crate) type RefreshTarget = (PodObject, Arc<Sandbox>);
 
-/// The state of the volume update task.
+/// The state of a task that follows the changes of ConfigMaps and Secrets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Updating {
     /// No update is running.

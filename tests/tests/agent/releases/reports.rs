@@ -6,7 +6,7 @@ use husk_test_support::wat::Ending;
 use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-use super::{build, husk, listed, object, plain, ship, start, template, wait_for_release};
+use super::{build, husk, listed, object, plain, pods, serving, ship, start, template, wait_for_release};
 use crate::agent::bundles::deliver;
 use crate::agent::tokens;
 use crate::agent::uploads::remote;
@@ -338,4 +338,53 @@ fn progress_deadline_ends_the_wait_for_readiness() {
     deployment["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 1}});
 
     assert!(ship(&world, "edge-1", &[deployment], "--wait --timeout 100s").failed().contains("is stuck: pod"));
+}
+
+/// Returns a template whose container prints the variable from the ConfigMap `settings`.
+fn printing_variable(name: &str) -> Value {
+    let mut template = template(name);
+    template["spec"] = shell("echo $value; sleep 1000");
+    template["spec"]["containers"][0]["envFrom"] = json!([{"configMapRef": {"name": "settings"}}]);
+    template
+}
+
+#[test]
+fn changed_variable_is_stuck_until_its_pod_restarts() {
+    let mut world = start();
+    let mut template = printing_variable("web");
+    let deployment = object("Deployment", "web", template.clone());
+    ship(&world, "edge-1", &[deployment.clone(), settings("1")], "--wait").ok();
+
+    let stuck = ship(&world, "edge-2", &[deployment, settings("2")], "--wait").failed();
+    assert!(stuck.contains("is stuck") && stuck.contains("values of ConfigMap settings; to restart it"), "{stuck}");
+    assert_eq!(serving(&world, "web"), ["1"]);
+
+    world.delete(pods(&world)[0]["metadata"]["name"].as_str().expect("a name"));
+    world.until("the new verdict", |world| (listed(world, "edge")["state"] == "Committed").then_some(()));
+    assert_eq!(serving(&world, "web"), ["2"]);
+
+    // The old pod is outdated for as long as the new one has to prove itself.
+    template["metadata"]["annotations"] = json!({"checksum": "3"});
+    let mut deployment = object("Deployment", "web", template);
+    deployment["spec"]["minReadySeconds"] = 8.into();
+    ship(&world, "edge-3", &[deployment, settings("3")], "--wait").ok();
+}
+
+#[test]
+fn variables_of_other_pods_count_unless_those_run_once() {
+    let mut world = start();
+    ship(&world, "edge-1", &[settings("1")], "--wait").ok();
+
+    let mut spec = printing_variable("web")["spec"].take();
+    world.create("service", &spec);
+    spec["restartPolicy"] = "Never".into();
+    world.create("job", &spec);
+    world.wait_until_running("service");
+    world.wait_until_running("job");
+
+    let stuck = ship(&world, "edge-2", &[settings("2")], "--wait").failed();
+    assert!(stuck.contains("pod default/service") && !stuck.contains("default/job"), "{stuck}");
+
+    world.delete("service");
+    world.until("the new verdict", |world| (listed(world, "edge")["state"] == "Committed").then_some(()));
 }

@@ -1,5 +1,7 @@
 //! Describes pods in the format of `kubectl describe pod`.
 
+use husk_api::internal::trial::{VARIABLES_CONDITION, WORKING_CONDITION};
+use husk_api::internal::view;
 use husk_core::qos::qos_class;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -21,9 +23,20 @@ pub(super) fn describe(out: &mut Text, pod: &Value) {
             out.line(1, format_args!("{} \t{} ", text(&condition["type"]), text(&condition["status"])));
         }
     }
+    guest_problems(out, view::PodStatus::new(status));
     volume::describe(out, items(&spec["volumes"]));
     out.pair(0, "QoS Class", qos(pod));
     placement(out, spec);
+}
+
+/// Adds the messages of the conditions about the pod's guests, which the table omits.
+fn guest_problems(out: &mut Text, status: view::PodStatus<'_>) {
+    for (kind, title) in [(WORKING_CONDITION, "Failing Duties"), (VARIABLES_CONDITION, "Outdated Variables")] {
+        if let Some(condition) = status.condition(kind) {
+            out.line(0, format_args!("{title}:"));
+            out.line(1, condition.message());
+        }
+    }
 }
 
 /// Describes the pod template of a workload.

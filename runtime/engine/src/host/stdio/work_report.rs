@@ -7,6 +7,9 @@ use std::sync::Arc;
 
 const COUNTS_PREFIX: &[u8] = b"husk.dev/working: ";
 const DUTIES_PREFIX: &[u8] = b"husk.dev/duties:";
+/// The names of the two lines, which are also those of the duty that fails if a line is malformed.
+const COUNTS_LINE: &str = "husk.dev/working";
+const DUTIES_LINE: &str = "husk.dev/duties";
 /// The levels that `wasi:logging` and the SDK put before a message.
 const LEVELS: [&[u8]; 3] = [b"INFO  ", b"WARN  ", b"ERROR "];
 /// Maximum number of characters of a cause.
@@ -107,20 +110,25 @@ impl ReportLines {
         // A malformed line is a failure, so that its author notices it.
         match (counts, duties) {
             (None, None) => None,
-            (_, Some(Err(remedy))) => Some(WorkReport::invalid("husk.dev/duties", remedy).with_duty("husk.dev/duties")),
+            (_, Some(Err(remedy))) => Some(WorkReport::invalid(DUTIES_LINE, remedy).with_duty(DUTIES_LINE)),
             (None, Some(Ok(duties))) => Some(WorkReport::from_duties(duties)),
             (Some(Some(counts)), duties) => {
                 Some(WorkReport { duties: duties.and_then(Result::ok).unwrap_or_default(), ..counts })
             }
             (Some(None), duties) => {
-                let report = WorkReport::invalid("husk.dev/working", "write two counts, such as 1/1");
-                Some(if duties.is_some() { report.with_duty("husk.dev/working") } else { report })
+                let report = WorkReport::invalid(COUNTS_LINE, "write two counts, such as 1/1");
+                Some(if duties.is_some() { report.with_duty(COUNTS_LINE) } else { report })
             }
         }
     }
 }
 
 impl WorkReport {
+    /// Returns whether the only duty stands for a malformed line. The cause then has the remedy.
+    pub fn is_malformed(&self) -> bool {
+        matches!(&self.duties[..], [duty] if [COUNTS_LINE, DUTIES_LINE].contains(&&*duty.name))
+    }
+
     fn from_duties(duties: Vec<DutyReport>) -> Self {
         let failing = duties.iter().filter(|duty| duty.symptom.is_some()).count() as u32;
         let cause = duties.iter().find_map(|duty| Some(format!("{}: {}", duty.name, duty.symptom.as_ref()?)));

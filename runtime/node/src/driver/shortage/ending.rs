@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::eviction::{Candidate, PodUsage, Pressure, Verdict};
-use husk_core::internal::{NODE_IS_FULL, POD_BYTES, Shared, Supply, evict, first_victim, ranked_memory};
+use husk_core::internal::{MemoryLimit, POD_BYTES, Shared, Supply, evict, first_victim, ranked_memory};
 use husk_core::io::{InstanceRef, Outcome, PodUid, Trap};
 use husk_engine::Container;
 use husk_engine::internal::Counted;
@@ -83,15 +83,15 @@ impl Driver {
         self.shortages.ending.until = now + RECLAIM_TIMEOUT;
     }
 
-    /// Replaces the outcome of an instance that was killed for a shortage.
+    /// Replaces the outcome of an instance that was killed for a shortage. Returns the limit if that was one of memory.
     pub(in crate::driver) fn explain_kill(
         &mut self,
         instance: &InstanceRef,
         outcome: &mut Outcome,
         message: &mut String,
-    ) {
+    ) -> Option<MemoryLimit> {
         let ending = &mut self.shortages.ending;
-        let Some(index) = ending.killed.iter().position(|(killed, _)| killed == instance) else { return };
+        let index = ending.killed.iter().position(|(killed, _)| killed == instance)?;
         let (_, resource) = ending.killed.swap_remove(index);
 
         // A waiting guest may need the memory of further victims.
@@ -101,9 +101,10 @@ impl Driver {
         match (*outcome, resource) {
             (Outcome::Signal(_), Shared::Memory | Shared::Allocatable) => {
                 *outcome = Outcome::Trap(Trap::OutOfMemory);
-                *message = format!(
-                    "{NODE_IS_FULL} exceeded, and this pod was furthest beyond its request; raise requests.memory"
-                );
+                *message = "memory limit of the node exceeded, and this pod was furthest beyond its request; \
+                    raise requests.memory"
+                    .into();
+                return Some(MemoryLimit::Node);
             }
             (Outcome::Signal(_), _) => {
                 *message = format!(
@@ -114,6 +115,7 @@ impl Driver {
             // The instance had exited by itself.
             (Outcome::Code(_) | Outcome::Trap(_), _) => {}
         }
+        None
     }
 
     /// Returns the pod to end. For a memory threshold, missed by `deficit`, that is only a pod which the core cannot evict.
