@@ -91,6 +91,7 @@ pub mod internal {
     pub use crate::job::JOB_NAME_LABEL;
     pub use crate::kubelet::{backlog, prepare, remote, verify_without};
     pub use crate::pod::annotations::annotation_errors;
+    pub use crate::pod::conditions::failing_duties;
     pub use crate::pod::preparation::Prepared;
     pub use crate::remote::{Remote, RemoteSockets};
     pub use crate::updates::view::container_statuses;

@@ -347,9 +347,7 @@ impl Step<'_> {
             return true;
         }
 
-        if !open.is_empty() || self.record.candidate.is_some() {
-            timers.follow_attempt(self.seen, self.policy);
-        }
+        timers.follow_attempt(self.seen, self.policy);
         false
     }
 
@@ -462,14 +460,17 @@ impl Step<'_> {
         let settle = millis(self.policy.settle);
         let span = |container: &ContainerState| if container.report.is_some() { settle.min(GLANCE_MS) } else { settle };
         let working = self.progress.timers.faultless_for(&span, self.seen, &self.faults);
-        if !self.has_read_all() {
+        if !self.has_read_all() || self.record.candidate.as_ref().is_some_and(|it| it.uid != self.progress.uid) {
             return;
         }
 
         let good = self.record.good.first_mut().filter(|good| !good.doubts.is_empty()).map(|good| &mut good.proved);
         if let Some(proved) = self.record.candidate.as_mut().map(|candidate| &mut candidate.proved).or(good) {
-            let new = Vec::from_iter(working.into_iter().filter(|name| !proved.contains(name)));
-            proved.extend(new);
+            let known = proved.len();
+            proved.extend(Vec::from_iter(working.into_iter().filter(|name| !proved.contains(name))));
+            if proved.len() > known {
+                versions::adopt_secrets(self.record, self.pod, self.seen);
+            }
         }
     }
 

@@ -115,7 +115,7 @@ impl Node {
 
         let key = SECRETS.key("plant", "app");
         self.record = record::decode(record::encode(&mut self.record, &key));
-        self.record.report().or(report)
+        report.filter(|_| !self.record.rejects(meta)).or(self.record.report())
     }
 
     fn objects(&self) -> std::collections::BTreeMap<String, String> {
@@ -322,9 +322,13 @@ fn old_pod_of_a_rolling_update_is_compared() {
     node.after(0, "2", READY, 0);
     node.after(10, "2", CRASHED, 2);
 
-    assert!(is_comparing(node.observe(0, &old)));
-    assert!(matches!(node.observe(5, &old), Some(Report::Reverted(_))));
-    assert_eq!(node.after(0, "1", READY, 0), COMMITTED, "a later pod means that the rollout was undone");
+    node.observe(0, &old);
+    assert!(is_comparing(node.record.report()));
+    assert_eq!(node.observe(5, &old), COMMITTED);
+    assert!(matches!(node.record.report(), Some(Report::Reverted(_))));
+
+    // A later pod means that the rollout was undone.
+    assert_eq!((node.after(0, "1", READY, 0), node.record.failed), (COMMITTED, None));
 }
 
 #[test]

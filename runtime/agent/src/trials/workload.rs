@@ -61,7 +61,7 @@ impl Workload {
         let before = record::read(stored.as_ref());
         let mut record = before.clone();
         accept_predecessor(services, &mut record, &pods, stopped).await?;
-        self.reconsider(services, &mut record, now).await?;
+        self.reconsider(services, &mut record, &pods, now).await?;
 
         // Without this, a restart between two pods would leave the successor unschedulable.
         if let Some(good) = record.good.first().filter(|_| pods.is_empty())
@@ -108,9 +108,17 @@ impl Workload {
     }
 
     /// Gives a displaced version another trial if its images have arrived, or its objects have changed.
-    async fn reconsider(&mut self, services: &Services, record: &mut Record, now: u64) -> Result<(), StorageError> {
+    async fn reconsider(
+        &mut self,
+        services: &Services,
+        record: &mut Record,
+        pods: &[Object],
+        now: u64,
+    ) -> Result<(), StorageError> {
         let download = self.download.take();
-        let Some(failed) = record.displaced() else {
+        // New variables need a new pod.
+        let has_stopped = !pods.iter().any(|pod| record.rejects(pod.meta()) && !pod.is_terminating());
+        let Some(failed) = record.displaced().filter(|_| has_stopped) else {
             self.retry_at = None;
             return Ok(());
         };

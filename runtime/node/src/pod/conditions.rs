@@ -92,13 +92,13 @@ fn duties(conditions: &[Condition]) -> Option<&str> {
 
 /// Returns the conditions for the findings about a pod's running containers. They have no time yet.
 pub(crate) fn derive(findings: &[&Finding], restart: Restart) -> Vec<Condition> {
-    let mut failures = List::default();
+    let mut reports = Vec::new();
     let mut objects = List::default();
     let mut listed = Vec::new();
 
     for finding in findings {
         match &finding.kind {
-            FindingKind::Report(report) => add_failures(&mut failures, &finding.container, report),
+            FindingKind::Report(report) => reports.push((&*finding.container, report)),
             FindingKind::OutdatedVariables(outdated) => {
                 for object in outdated {
                     if !listed.contains(&object) {
@@ -121,9 +121,16 @@ pub(crate) fn derive(findings: &[&Finding], restart: Restart) -> Vec<Condition> 
     });
 
     let mut conditions = Vec::new();
-    conditions.extend(failures.finish().map(|message| negative(WORKING_CONDITION, DUTY_FAILED, message)));
+    conditions.extend(failing_duties(&reports).map(|message| negative(WORKING_CONDITION, DUTY_FAILED, message)));
     conditions.extend(outdated.map(|message| negative(VARIABLES_CONDITION, VARIABLES_OUTDATED, message)));
     conditions
+}
+
+/// Returns the message that names the failing duties in the reports of these containers, if there are any.
+pub fn failing_duties(reports: &[(&str, &WorkReport)]) -> Option<String> {
+    let mut failures = List::default();
+    reports.iter().for_each(|(container, report)| add_failures(&mut failures, container, report));
+    failures.finish()
 }
 
 fn add_failures(list: &mut List, container: &str, report: &WorkReport) {

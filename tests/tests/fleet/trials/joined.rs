@@ -1,10 +1,15 @@
 //! Hand-overs and trials on a node of a real cluster.
 
+use std::fs;
+
 use husk_control_plane::{Options, wait_for};
 use husk_test_support::world::is_ready;
 use serde_json::{Value, json};
 
-use super::{bad_images, crash, ends, local_pods, mistakes, reading, runs, secret, state, without_trial, workload};
+use super::{
+    bad_images, crash, ends, local_pods, map, mistakes, poller, reading, runs, secret, state, waits, without_trial,
+    workload,
+};
 use crate::fleet::plant::{DAEMON_SETS, Device, Plant};
 
 const NODE: &str = "pump-1";
@@ -165,8 +170,48 @@ fn edits_and_outages_are_judged_by_the_guests_work() {
         &mut device.world,
         &|_, object| apply(&plant, std::slice::from_ref(object)),
         &|_, pod| {
-            reported(&plant, "app", "2", |pod| state(pod) == "Reverted" && pod.to_string().contains("waiting: "));
-            plant.fleet.kubectl().ok(&["logs", pod])
+            reported(&plant, "app", "1", |pod| state(pod) == "Reverted");
+            Some(plant.fleet.kubectl().ok(&["logs", pod]))
         },
     );
+}
+
+#[test]
+fn compared_release_returns_without_the_link() {
+    let Some((plant, mut device)) = start() else { return };
+    device.world.seed_code_cache();
+    let site = device.world.path("site");
+    fs::create_dir(&site).expect("created");
+    fs::write(site.join("unit"), "1").expect("written");
+    apply(&plant, &[map("1"), poller(&site, "1")]);
+    runs(&mut device.world, "app", "1", "True");
+
+    fs::write(site.join("unit"), "off").expect("written");
+    apply(&plant, &[poller(&site, "2")]);
+    let compared = reported(&plant, "app", "2", |pod| pod["status"]["reason"] == "Comparing");
+    assert_eq!(state(&compared), "OnTrial");
+
+    device.link.cut();
+    cut_power(&mut device);
+    assert_eq!(waits(&mut device.world, "app", "2")["metadata"]["uid"], compared["metadata"]["uid"]);
+    fs::write(site.join("unit"), "1").expect("written");
+    runs(&mut device.world, "app", "2", "True");
+
+    device.link.restore();
+    reported(&plant, "app", "2", |pod| state(pod) == "True" && is_ready(pod));
+    wait_for("an empty report", || held_pods(&plant).is_empty().then_some(()));
+
+    // The pod is an ordinary one again, which edits reach.
+    apply(&plant, &[map("3")]);
+    runs(&mut device.world, "app", "2", "Reverted");
+}
+
+#[test]
+fn pod_starts_with_its_pruned_secret() {
+    let Some((plant, mut device)) = start() else { return };
+    apply(&plant, &[workload("DaemonSet", "app", "1", &reading("pass", "pause"))]);
+    let first = runs(&mut device.world, "app", "1", "True");
+
+    plant.fleet.kubectl().ok(&["delete", "secret", "broker"]);
+    super::restarts_unchanged(&mut device, &first, &|device| &mut device.world, cut_power);
 }

@@ -156,18 +156,32 @@ fn poller(site: &Path, release: &str) -> Value {
     set
 }
 
-/// Waits until a release has a condition with this reason, whose message starts with `waiting`.
-fn waits(world: &mut World, release: &str, reason: &str) {
-    world.until(&format!("release {release} to wait in the state {reason}"), |world| {
-        local_pods(world, "app").into_iter().find(|pod| {
-            let is_waiting = pod["status"]["conditions"].to_string().contains("waiting: container app reports 0/1");
-            is_waiting && pod["metadata"]["annotations"]["release"] == release && state(pod) == reason
-        })
-    });
+/// Waits until a release runs in a comparison, and then until `next` has returned without a verdict.
+fn is_compared_with(world: &mut World, name: &str, release: &str, next: &str) -> Value {
+    let stand_in = runs(world, name, release, "OnTrial");
+    assert!(stand_in["status"]["conditions"].to_string().contains("container app reports 0/1"), "{stand_in}");
+    waits(world, name, next)
 }
 
-/// Takes a node through a good and a wrong edit, and through a release during an outage. `logs` reads a pod's log.
-fn play_edits_and_outages(world: &mut World, apply: &dyn Fn(&World, &Value), logs: &dyn Fn(&World, &str) -> String) {
+/// Waits until a release runs although it does not work.
+fn waits(world: &mut World, name: &str, release: &str) -> Value {
+    world.until(&format!("release {release} of {name} to wait"), |world| {
+        local_pods(world, name).into_iter().find(|pod| {
+            let conditions = pod["status"]["conditions"].to_string();
+            let is_waiting =
+                conditions.contains("waiting: container app reports 0/1") && conditions.contains("husk.dev/Waiting");
+            is_waiting && pod["metadata"]["annotations"]["release"] == release && state(pod) == "OnTrial"
+        })
+    })
+}
+
+/// Takes a node through a good and a wrong edit, and through a release during an outage. `logs` reads the log of a
+/// reverted pod, if the source still has that.
+fn play_edits_and_outages(
+    world: &mut World,
+    apply: &dyn Fn(&World, &Value),
+    logs: &dyn Fn(&World, &str) -> Option<String>,
+) {
     world.seed_code_cache();
     let site = world.path("site");
     fs::create_dir(&site).expect("created");
@@ -189,16 +203,16 @@ fn play_edits_and_outages(world: &mut World, apply: &dyn Fn(&World, &Value), log
     world.until("the committed edit", |world| world.container_log(&restored, "app").filter(|log| log.contains("1/1")));
     assert!(world.husk_stdout(&["logs", "-p", &restored]).contains("husk.dev/working: 0/1 unit 3"));
     assert!(world.husk_stdout(&["get", "pods"]).contains("Reverted"));
+    assert!(logs(world, &name(&first)).is_none_or(|log| log.contains("husk.dev/working: 0/1 unit 3")));
 
     apply(world, &map("2"));
     runs(world, "app", "1", "True");
 
     // The outage begins during the trial.
     apply(world, &poller(&site, "2"));
-    let failed = name(&runs(world, "app", "2", "OnTrial"));
+    runs(world, "app", "2", "OnTrial");
     set_meter("off");
-    waits(world, "1", "Reverted");
-    assert!(logs(world, &failed).contains("husk.dev/working: 0/1 unit 2"));
+    is_compared_with(world, "app", "1", "2");
     set_meter("2");
     let second = name(&runs(world, "app", "2", "True"));
 
@@ -206,7 +220,26 @@ fn play_edits_and_outages(world: &mut World, apply: &dyn Fn(&World, &Value), log
     set_meter("off");
     world.until("the outage", |world| world.container_log(&second, "app").filter(|log| log.matches("0/1").count() > 2));
     apply(world, &poller(&site, "3"));
-    waits(world, "3", "OnTrial");
+    waits(world, "app", "3");
     set_meter("2");
     runs(world, "app", "3", "True");
+
+    // It hides a wrong edit, until a later comparison.
+    set_meter("off");
+    apply(world, &map("4"));
+    waits(world, "app", "3");
+    set_meter("2");
+    let restored = name(&runs(world, "app", "3", "Reverted"));
+    world.until("the good map", |world| world.container_log(&restored, "app").filter(|log| log.contains("1/1")));
+}
+
+/// Asserts that a pod whose Secret was deleted survives a power cut, without a revert.
+fn restarts_unchanged<N>(node: &mut N, first: &Value, world: &dyn Fn(&mut N) -> &mut World, cut_power: fn(&mut N)) {
+    let is_pinned = |pod: &Value| pod["metadata"]["annotations"]["husk.dev/kept"].is_string();
+    world(node).until("the pin", |world| local_pods(world, "app").into_iter().find(is_pinned));
+
+    cut_power(node);
+    let has_restarted = |pod: &Value| is_ready(pod) && pod["status"]["containerStatuses"][0]["restartCount"] != 0;
+    let pod = world(node).until("the restart", |world| local_pods(world, "app").into_iter().find(has_restarted));
+    assert_eq!((&pod["metadata"]["uid"], state(&pod)), (&first["metadata"]["uid"], "True"));
 }

@@ -6,7 +6,10 @@ use husk_test_support::husk::command;
 use husk_test_support::world::{World, sleeper};
 use serde_json::{Value, json};
 
-use super::{SECRETS, TRAP, bad_images, crash, ends, mistakes, reading, runs, secret, without_trial, workload};
+use super::{
+    SECRETS, TRAP, bad_images, crash, ends, local_pods, map, mistakes, poller, reading, runs, secret, state, waits,
+    without_trial, workload,
+};
 
 fn start() -> World {
     let mut world = World::without_agent(&[]);
@@ -112,7 +115,116 @@ fn first_trial_reverts_and_a_late_secret_repeats_it() {
 
 #[test]
 fn edits_and_outages_are_judged_by_the_guests_work() {
-    super::play_edits_and_outages(&mut start(), &apply, &|world, pod| world.container_log(pod, "app").expect("a log"));
+    super::play_edits_and_outages(&mut start(), &apply, &|_, _| None);
+}
+
+/// Applies a workload, or writes its template as a static pod.
+fn release(world: &World, kind: &str, name: &str, daemon_set: &Value) {
+    let mut object = workload(kind, name, "", &json!({}));
+    let template = &mut object["spec"]["template"];
+    template["spec"] = daemon_set["spec"]["template"]["spec"].clone();
+    template["metadata"]["annotations"] = daemon_set["spec"]["template"]["metadata"]["annotations"].clone();
+    if kind != "Pod" {
+        return apply(world, &object);
+    }
+
+    let mut pod = template.take();
+    pod["apiVersion"] = "v1".into();
+    pod["kind"] = "Pod".into();
+    pod["metadata"]["name"] = name.into();
+    fs::write(world.path(&format!("manifests/{name}.json")), pod.to_string()).expect("written");
+}
+
+#[test]
+fn each_kind_returns_from_a_comparison_and_keeps_a_working_password() {
+    const KINDS: [(&str, &str); 4] = [("DaemonSet", "a"), ("Deployment", "b"), ("StatefulSet", "c"), ("Pod", "d")];
+    let mut world = start();
+    world.seed_code_cache();
+    let site = world.path("site");
+    fs::create_dir(&site).expect("created");
+
+    // A second container works while the site accepts its password.
+    let script = r#"while :; do
+        if [ "$PASS" = "$(cat /site/password)" ]; then echo "husk.dev/duties: broker=ok"
+        else echo "husk.dev/duties: broker=rejected"; fi
+        sleep 1
+    done"#;
+    let bridge = json!({
+        "name": "bridge", "image": "busybox", "command": ["sh", "-c", script], "envFrom": [{"secretRef": {"name": "login"}}],
+        "volumeMounts": [{"name": "site", "mountPath": "/site"}],
+    });
+    let change = |world: &World, number: &str, unit: &str, password: &str| {
+        fs::write(site.join("password"), password).expect("written");
+        apply(
+            world,
+            &json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": {"PASS": password}}),
+        );
+        apply(world, &map(unit));
+
+        let mut set = poller(&site, number);
+        set["spec"]["template"]["spec"]["containers"].as_array_mut().expect("a list").push(bridge.clone());
+        KINDS.iter().for_each(|(kind, name)| release(world, kind, name, &set));
+    };
+
+    fs::write(site.join("unit"), "1").expect("written");
+    change(&world, "1", "1", "first");
+    KINDS.iter().for_each(|(_, name)| drop(runs(&mut world, name, "1", "True")));
+
+    fs::write(site.join("unit"), "off").expect("written");
+    change(&world, "2", "1", "second");
+    KINDS.iter().for_each(|(_, name)| drop(waits(&mut world, name, "2")));
+    cut_power(&mut world);
+    fs::write(site.join("unit"), "1").expect("written");
+    KINDS.iter().for_each(|(_, name)| drop(runs(&mut world, name, "2", "True")));
+
+    // The map is wrong, and the earlier password is retired.
+    change(&world, "3", "7", "third");
+    for (_, name) in KINDS {
+        let pod = runs(&mut world, name, "2", "Reverted");
+        let pod = pod["metadata"]["name"].as_str().expect("a name");
+        for (container, line) in [("app", "1/1"), ("bridge", "broker=ok")] {
+            world.until(line, |world| world.container_log(pod, container).filter(|log| log.contains(line)));
+        }
+    }
+}
+
+#[test]
+fn changing_annotation_does_not_prolong_a_trial() {
+    let mut world = start();
+    world.seed_code_cache();
+    let site = world.path("site");
+    fs::create_dir(&site).expect("created");
+    fs::write(site.join("unit"), "1").expect("written");
+    apply(&world, &map("1"));
+    apply(&world, &poller(&site, "1"));
+    runs(&mut world, "app", "1", "True");
+
+    let mut wrong = map("2");
+    let mut number = 0;
+    let mut apply_again = |world: &World| {
+        number += 1;
+        wrong["metadata"]["annotations"] = json!({"applied": number.to_string()});
+        apply(world, &wrong);
+        local_pods(world, "app").into_iter().find(|pod| state(pod) == "Reverted")
+    };
+    let restored = world.until("the revert", |world| apply_again(world));
+
+    // The trial of another workload shows that the node has seen the last one.
+    apply_again(&world);
+    apply(&world, &workload("DaemonSet", "other", "1", &json!({})));
+    runs(&mut world, "other", "1", "True");
+    assert_eq!(runs(&mut world, "app", "1", "Reverted")["metadata"]["uid"], restored["metadata"]["uid"]);
+}
+
+#[test]
+fn pod_starts_with_its_pruned_secret() {
+    let mut world = start();
+    apply(&world, &secret("pass"));
+    apply(&world, &workload("DaemonSet", "app", "1", &reading("pass", "pause")));
+    let first = runs(&mut world, "app", "1", "True");
+
+    world.husk_stdout(&["delete", "secret", "broker"]);
+    super::restarts_unchanged(&mut world, &first, &|world| world, cut_power);
 }
 
 #[test]

@@ -197,9 +197,12 @@ pub(super) fn end_visit(record: &mut Record, pod: &Value, seen: &Observation) {
     let visit = comparison.visits.remove(0);
 
     // An old template may be unable to start with a newer Secret.
-    let own = visit.good.and_then(|index| record.good.get(index)).map(|good| &good.kept);
-    if let Some(own) = own.filter(|own| seen.activity > Activity::Unready && **own != visit.kept) {
-        comparison.visits.insert(0, Visit { kept: own.clone(), ..visit.clone() });
+    if let Some((index, oldest)) = record.good.iter().enumerate().next_back()
+        && comparison.visits.is_empty()
+        && seen.activity > Activity::Unready
+        && visit.good.is_some_and(|visited| visited != index || visit.kept != oldest.kept)
+    {
+        comparison.visits.push(Visit { good: Some(index), kept: oldest.kept.clone(), duties: visit.duties });
     }
 
     if comparison.visits.is_empty() {
@@ -226,12 +229,11 @@ pub(super) fn prefer_visited(record: &mut Record, fulfilled: &[Duty], faults: &[
     let Some(mut comparison) = failed.comparison.take() else { return };
     let Some(Visit { good: Some(index), kept, duties }) = comparison.visits.into_iter().next() else { return };
 
+    failed.duties.extend(Vec::from_iter(duties.into_iter().filter(|duty| !failed.duties.contains(duty))));
     if comparison.subject == Subject::Wanted {
         let cause = fulfilled.iter().find_map(|duty| comparison.causes.remove(&duty.container));
         failed.cause = cause.unwrap_or(std::mem::take(&mut failed.cause));
 
-        let dropped = Vec::from_iter(duties.into_iter().filter(|duty| !failed.duties.contains(duty)));
-        failed.duties.extend(dropped);
         failed.shared = std::mem::take(&mut record.tally.compared);
         failed.shared.retain(|fault| fault.duty.task != Task::Run && !fulfilled.contains(&fault.duty));
     }
@@ -243,6 +245,22 @@ pub(super) fn prefer_visited(record: &mut Record, fulfilled: &[Duty], faults: &[
         let mut good = Good { kept, proved: Vec::new(), ..good.clone() };
         good.doubts.extend(faults.iter().map(|fault| fault.duty.clone()));
         promote(record, good);
+    }
+}
+
+/// Gives the good version the Secrets that have worked in the candidate's `pod`, whatever becomes of the candidate.
+pub(super) fn adopt_secrets(record: &mut Record, pod: &Value, seen: &Observation) {
+    let (Some(candidate), Some(good)) = (&record.candidate, record.fallback()) else { return };
+    let is_suspect = |name: &str| !candidate.proved.iter().any(|proved| proved == name);
+    let kept = with_working_secrets(good, pod, &candidate.kept, seen, &is_suspect);
+
+    let is_candidate = good.version == candidate.version && kept.objects == candidate.kept.objects;
+    if kept != good.kept && !is_candidate {
+        // They have not worked with this template yet, which may name another broker.
+        let mut good = Good { kept, proved: Vec::new(), ..good.clone() };
+        good.doubts.extend(candidate.proved.iter().map(|name| duty(name, Task::Run)));
+        record.good.insert(0, good);
+        prune(record);
     }
 }
 

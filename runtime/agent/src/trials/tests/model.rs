@@ -18,6 +18,8 @@ use self::site::Site;
 /// Seconds of the trial's time and of its deadline, which are the defaults.
 const SETTLE: u64 = 60;
 const DEADLINE: u64 = 120;
+/// Maximum number of failing histories that are printed.
+const MAX_FAILURES: usize = 8;
 
 /// Plays one history, and returns its first violation. `trace` gets each event and each change of the pod.
 fn play(seed: u64, trace: &mut dyn FnMut(fmt::Arguments<'_>)) -> Result<(), String> {
@@ -63,13 +65,14 @@ fn play(seed: u64, trace: &mut dyn FnMut(fmt::Arguments<'_>)) -> Result<(), Stri
 }
 
 fn assert_histories(seeds: std::ops::Range<u64>) {
-    let failures = Vec::from_iter(seeds.filter_map(|seed| Some((seed, play(seed, &mut |_| {}).err()?))));
+    let failures = seeds.filter_map(|seed| Some((seed, play(seed, &mut |_| {}).err()?)));
+    let failures = Vec::from_iter(failures.take(MAX_FAILURES));
 
-    for (seed, violation) in failures.iter().take(10) {
+    for (seed, violation) in &failures {
         let _ = play(*seed, &mut |line| println!("{line}"));
         println!("{violation}\n");
     }
-    assert!(failures.is_empty(), "{} histories fail", failures.len());
+    assert!(failures.is_empty(), "the histories above break a promise");
 }
 
 #[test]

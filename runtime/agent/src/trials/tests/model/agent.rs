@@ -65,8 +65,8 @@ impl<'a> Agent<'a> {
             self.wanted = self.manifest(site.wanted, site.now);
         }
 
-        for _ in 0..5 {
-            if let Some(failed) = self.record.displaced() {
+        for _ in 0..8 {
+            if let Some(failed) = self.record.displaced().filter(|_| !self.record.rejects(view::meta(&self.pod))) {
                 let live = self.objects(&failed.pod, site.wanted);
                 machine::reconsider(&mut self.record, &live, false, &mut self.retry_at, site.now * 1000);
             } else {
@@ -77,7 +77,7 @@ impl<'a> Agent<'a> {
                 return;
             }
         }
-        panic!("the passes do not end at {} s: {:#?}", site.now, self.history);
+        panic!("the passes do not end at {} s: {:?}", site.now, self.history);
     }
 
     /// Returns whether the pod had to be replaced.
@@ -257,5 +257,6 @@ fn observation(site: &Site<'_>) -> Observation {
 
 /// Returns the message of the pod's condition about failing duties.
 fn failing_duties(seen: &Observation) -> String {
-    format!("{:?}", Vec::from_iter(seen.containers.iter().map(|it| (&it.name, &it.report))))
+    let reports = seen.containers.iter().filter_map(|container| Some((&*container.name, container.report.as_ref()?)));
+    husk_node::internal::failing_duties(&Vec::from_iter(reports)).unwrap_or_default()
 }

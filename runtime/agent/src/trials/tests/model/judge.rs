@@ -55,8 +55,8 @@ pub(super) struct Judge<'a> {
     /// The time since which a good change does not run, and whether something has recovered meanwhile.
     absent_since: Option<u64>,
     has_recovered: bool,
-    /// Whether the bridge was connected when the wanted parts last stopped.
-    was_connected: bool,
+    /// The time at which something has last recovered.
+    recovered_at: u64,
 }
 
 impl<'a> Judge<'a> {
@@ -76,7 +76,7 @@ impl<'a> Judge<'a> {
             loss: None,
             absent_since: None,
             has_recovered: false,
-            was_connected: false,
+            recovered_at: 0,
         }
     }
 
@@ -89,6 +89,7 @@ impl<'a> Judge<'a> {
             }
             Event::Meter(_, -1) | Event::Broker(-1) | Event::Link(-1) | Event::Admit(_) => {
                 self.has_recovered |= self.absent_since.is_some();
+                self.recovered_at = site.now;
             }
             _ => {}
         }
@@ -118,6 +119,14 @@ impl<'a> Judge<'a> {
             self.has_had_outage &= site.possible(pod.parts) != site.intended(pod.parts);
             self.restarts = 0;
         }
+
+        // A version that is older than the baseline may have done better, if only because an outage has just ended.
+        let is_better = site.possible(pod.parts) & !site.possible(self.fallback()) != 0;
+        let is_older = pod.parts.map < self.baseline.map || pod.parts.login < self.worked;
+        if status.shown == Shown::Reverted && is_older && (is_better || self.recovered_at >= pod.created) {
+            self.baseline = pod.parts;
+            self.worked = pod.parts.login;
+        }
         self.pod = Some(pod);
         self.containers = containers;
         Ok(())
@@ -134,7 +143,7 @@ impl<'a> Judge<'a> {
         let does_better = site.possible(pod.parts) & !site.possible(site.wanted) != 0;
         match status.shown {
             _ if !self.is_good(site.wanted) => Ok(()),
-            _ if pod.is_pinned && (is_complete || !does_better) => {
+            _ if pod.is_pinned && (is_complete || !(does_better || self.may_be_mistyped(site, pod))) => {
                 Err(format!("the good change does not run, but {pod:?}"))
             }
             shown if is_complete && shown != Shown::Committed => Err(format!("the good change is {shown:?}")),
@@ -267,11 +276,8 @@ impl<'a> Judge<'a> {
         let connected = self.connected.filter(|(login, _)| pod.connection == Some(*login));
         self.connected = connected.or(pod.connection.map(|login| (login, site.now)));
 
-        if let Some(stopped) = previous.filter(|stopped| !stopped.is_pinned) {
-            self.was_connected = stopped.connection == Some(self.worked) && stopped.parts.login == self.worked;
-            self.was_connected &= site.possible(stopped.parts) & BROKER != 0;
-        }
-        if previous.is_some() && pod.is_pinned && self.was_connected && pod.parts.login < self.worked {
+        let was_connected = previous.is_some_and(|it| it.connection == Some(self.worked)) && site.accepts(self.worked);
+        if was_connected && pod.is_pinned && pod.parts.login < self.worked {
             return Err(format!("the login {} has worked, and is withdrawn from {pod:?}", self.worked));
         }
         Ok(())
