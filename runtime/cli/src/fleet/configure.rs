@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use husk_agent::internal::{settings_annotations, settings_secret};
-use husk_api::internal::json::text;
 use husk_api::replica::{SETTINGS, SETTINGS_ATTEMPT, SETTINGS_NAMESPACE};
 use husk_cluster::Client;
 use husk_images::internal::{Document, MAX_DOCUMENT_BYTES};
 use serde_json::{Value, json};
 
 use super::node::Node;
+use super::report::SettingsPhase;
 use super::rollout::{Change, Rollout, State};
 
 /// Arguments of `husk fleet configure`.
@@ -68,30 +68,31 @@ impl Change for Published {
         if !nodes.is_empty() && !nodes.iter().any(|name| name == node.name()) {
             return Err("the document does not list it".into());
         }
-        let settings = &node.report()["settings"];
-        let own =
-            settings["version"].as_u64().ok_or("it is a microcontroller, is still joining, or its agent is too old")?;
+        let settings = node.settings();
+        let own = settings.version.ok_or("it is a microcontroller, is still joining, or its agent is too old")?;
         // The agents that count no attempts also ignore the document's extension.
-        let attempt = settings["attempt"].as_u64();
+        let attempt = settings.attempt;
         if attempt.is_none() && !extension.servers.is_empty() {
             return Err("its agent is too old for `servers`; update it first".into());
         }
-        let is_answered = settings["source"] == self.source && attempt.is_none_or(|it| it >= requested_attempt(node));
 
-        let cause = text(&settings["message"]);
-        Ok(match text(&settings["phase"]) {
-            "Trial" if node.is_online() || settings["source"] == self.source => State::Changing("on trial".into()),
-            "Committed" if settings["source"] == self.source => State::Done,
+        let is_own = settings.source.as_ref() == Some(&self.source);
+        let is_answered = is_own && attempt.is_none_or(|it| it >= requested_attempt(node));
+
+        let cause = settings.message.unwrap_or_default();
+        Ok(match settings.phase {
+            SettingsPhase::Trial if node.is_online() || is_own => State::Changing("on trial".into()),
+            SettingsPhase::Committed if is_own => State::Done,
             _ if own > *version => return Err(format!("it has the later version {own}")),
             _ if node.annotation(SETTINGS) != Some(&self.source) => State::Pending,
             _ if !is_answered => State::Requested("requested".into()),
-            "Reverted" => State::Failed(format!("reverted: {cause}")),
-            _ => State::Failed(cause.to_owned()),
+            SettingsPhase::Reverted => State::Failed(format!("reverted: {cause}")),
+            _ => State::Failed(cause),
         })
     }
 
     fn request(&self, node: &Node) -> Value {
-        settings_annotations(&node.0, &self.source)
+        settings_annotations(node.json(), &self.source)
     }
 
     fn withdrawal(&self) -> Value {
@@ -103,7 +104,7 @@ impl Change for Published {
     }
 
     fn is_retrying(&self, node: &Node) -> bool {
-        node.report()["settings"]["phase"] == "Waiting"
+        node.settings().phase == SettingsPhase::Waiting
     }
 }
 

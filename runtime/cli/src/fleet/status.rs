@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use husk_api::internal::json::{items, text, texts};
 use husk_cluster::Client;
 use husk_update::Phase;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::node::{Node, Selection};
+use super::node::{Node, Readiness, Selection};
+use super::report::SettingsPhase;
 use super::workloads::{Inventory, Summary, Workload};
 use crate::cells::columns;
 use crate::out::{err, out, printable};
@@ -37,113 +37,182 @@ enum Output {
     Json,
 }
 
+/// The description of a node. `-o json` prints all of it.
+#[derive(Serialize)]
+struct Row {
+    name: String,
+    /// The state of the node itself.
+    status: Readiness,
+    /// The state of the node together with its system, its settings and its workloads.
+    summary: Summary,
+    board: Option<String>,
+    version: String,
+    update: Option<Phase>,
+    settings: Option<u64>,
+    keys: Option<Vec<String>>,
+    authorities: Option<Vec<String>>,
+    issuer: Option<String>,
+    runs: Vec<String>,
+    workloads: Vec<Workload>,
+    problems: Vec<String>,
+}
+
 impl Status {
     pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
         let nodes = self.selection.list(client).await.context("cannot list the nodes")?;
         let inventory = Inventory::read(client, &nodes).await.context("cannot list the workloads")?;
-        let rows: Vec<Value> =
-            nodes.iter().map(|node| describe(node, &inventory.workloads(node), self.output)).collect();
+        let rows = Vec::from_iter(nodes.iter().map(|node| Row::new(node, inventory.workloads(node), self.output)));
 
         match self.output {
-            Output::Json => out(serde_json::to_string_pretty(&rows)?),
+            // The conversion sorts the keys.
+            Output::Json => out(serde_json::to_string_pretty(&serde_json::to_value(&rows)?)?),
             _ if rows.is_empty() => err("No Husk nodes found"),
-            Output::Table => print(&rows, ["name", "status", "board", "version", "settings", "runs", "problems"]),
-            Output::Workloads => {
-                let workloads: Vec<Value> = rows.iter().flat_map(|row| items(&row["workloads"])).cloned().collect();
-                print(&workloads, ["node", "namespace", "workload", "revision", "images", "ready", "state", "reason"]);
-            }
-            Output::Wide => {
-                print(
-                    &rows,
-                    [
-                        "name",
-                        "status",
-                        "board",
-                        "version",
-                        "update",
-                        "settings",
-                        "keys",
-                        "authorities",
-                        "issuer",
-                        "runs",
-                        "problems",
-                    ],
-                );
-            }
+            Output::Table => print("NAME STATUS BOARD VERSION SETTINGS RUNS PROBLEMS", rows.iter().map(Row::cells)),
+            Output::Wide => print(
+                "NAME STATUS BOARD VERSION UPDATE SETTINGS KEYS AUTHORITIES ISSUER RUNS PROBLEMS",
+                rows.iter().map(Row::wide_cells),
+            ),
+            Output::Workloads => print(
+                "NODE NAMESPACE WORKLOAD REVISION IMAGES READY STATE REASON",
+                rows.iter().flat_map(|row| &row.workloads).map(Workload::cells),
+            ),
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-fn print<const N: usize>(rows: &[Value], fields: [&str; N]) {
-    let cell = |value: &Value| {
-        let cell = match value {
-            Value::Array(_) => texts(value).join(", "),
-            Value::Number(_) | Value::Bool(_) => value.to_string(),
-            _ => text(value).to_owned(),
-        };
-        if cell.is_empty() { "-".to_owned() } else { printable(&cell).replace('\n', " ") }
-    };
+impl Row {
+    fn new(node: &Node, workloads: Vec<Workload>, output: Output) -> Self {
+        let system = node.system();
+        let report = node.report();
+        let runs = BTreeSet::from_iter(workloads.iter().flat_map(Workload::versions));
 
-    let lines = rows.iter().map(|row| fields.map(|field| cell(&row[field])));
-    out(columns(&Vec::from_iter([fields.map(str::to_uppercase)].into_iter().chain(lines))).trim_end());
+        let mut problems = problems(node);
+        let describe = if output == Output::Table { Workload::cause } else { Workload::problem };
+        problems.extend(workloads.iter().filter_map(describe));
+
+        Self {
+            name: node.name().into(),
+            status: node.readiness(),
+            summary: summary(node, &workloads),
+            board: system.as_ref().map(|system| system.board.clone()),
+            version: system.as_ref().map_or_else(|| node.agent_version().into(), |system| system.version.to_string()),
+            update: system.as_ref().map(|system| system.phase),
+            settings: node.settings().version,
+            keys: report.and_then(|report| report.keys.clone()),
+            authorities: report.and_then(|report| report.authorities.clone()),
+            issuer: report.and_then(|report| report.issuer.clone()),
+            runs: runs.into_iter().map(String::from).collect(),
+            workloads,
+            problems,
+        }
+    }
+
+    fn cells(&self) -> [String; 7] {
+        let [name, _, board, version, _, settings, _, _, _, runs, problems] = self.wide_cells();
+        [name, format!("{:?}", self.summary), board, version, settings, runs, problems]
+    }
+
+    fn wide_cells(&self) -> [String; 11] {
+        let status = match (self.status, self.summary) {
+            (Readiness::Ready, Summary::Failing) => format!("{:?}", self.summary),
+            (readiness, _) => format!("{readiness:?}"),
+        };
+
+        [
+            self.name.clone(),
+            status,
+            self.board.clone().unwrap_or_default(),
+            self.version.clone(),
+            self.update.map(|phase| phase.to_string()).unwrap_or_default(),
+            self.settings.map(|version| version.to_string()).unwrap_or_default(),
+            self.keys.as_deref().unwrap_or_default().join(", "),
+            self.authorities.as_deref().unwrap_or_default().join(", "),
+            self.issuer.clone().unwrap_or_default(),
+            self.runs.join(", "),
+            self.problems.join(", "),
+        ]
+    }
+}
+
+/// Prints a table. Spaces separate the names in `heading`.
+fn print<const N: usize>(heading: &str, rows: impl Iterator<Item = [String; N]>) {
+    let mut names = heading.split(' ').map(String::from);
+    let heading = std::array::from_fn(|_| names.next().unwrap_or_default());
+    let cell = |text: String| if text.is_empty() { "-".to_owned() } else { printable(&text).replace('\n', " ") };
+
+    let lines = Vec::from_iter(std::iter::once(heading).chain(rows.map(|row| row.map(cell))));
+    out(columns(&lines).trim_end());
 }
 
 fn summary(node: &Node, workloads: &[Workload]) -> Summary {
     let own = match node.readiness() {
-        "True" => Summary::Ready,
-        "False" => Summary::Failing,
-        _ => Summary::Offline,
+        Readiness::Ready => Summary::Ready,
+        Readiness::NotReady => Summary::Failing,
+        Readiness::Offline => Summary::Offline,
     };
     let system = match node.system().map(|system| system.phase) {
         None | Some(Phase::Idle | Phase::Committed) => Summary::Ready,
         Some(Phase::Failed | Phase::RolledBack) => Summary::Reverted,
         Some(_) => Summary::Updating,
     };
-    let settings = match text(&node.report()["settings"]["phase"]) {
-        "Reverted" | "Refused" => Summary::Reverted,
-        "Trial" | "Waiting" => Summary::Updating,
-        _ => Summary::Ready,
+    let settings = match node.settings().phase {
+        SettingsPhase::Reverted | SettingsPhase::Refused => Summary::Reverted,
+        SettingsPhase::Trial | SettingsPhase::Waiting => Summary::Updating,
+        SettingsPhase::Committed | SettingsPhase::Unknown => Summary::Ready,
     };
 
     workloads.iter().map(Workload::summary).chain([system, settings]).fold(own, Ord::max)
 }
 
-fn describe(node: &Node, workloads: &[Workload], output: Output) -> Value {
-    let system = node.system();
-    let report = node.report();
-    let status = match node.readiness() {
-        "True" => "Ready",
-        "False" => "NotReady",
-        _ => "Offline",
-    };
+/// Returns the problems of a node's conditions, its system update and its settings.
+fn problems(node: &Node) -> Vec<String> {
+    let conditions = node.view().status().conditions().filter(|it| it.type_() != "Ready" && it.status() == "True");
+    let mut problems = Vec::from_iter(conditions.map(|it| it.type_().to_owned()));
 
-    let is_problem = |condition: &&Value| condition["type"] != "Ready" && condition["status"] == "True";
-    let mut problems: Vec<String> =
-        node.conditions().iter().filter(is_problem).map(|it| text(&it["type"]).to_owned()).collect();
-    let failed = system.as_ref().filter(|system| matches!(system.phase, Phase::Failed | Phase::RolledBack));
-    problems.extend(failed.and_then(|system| system.message.as_ref()).map(|message| format!("update: {message}")));
-    let settings = &report["settings"];
-    problems.extend(
-        settings["message"].as_str().map(|message| format!("settings {}: {message}", text(&settings["phase"]))),
-    );
+    let failed = node.system().filter(|system| matches!(system.phase, Phase::Failed | Phase::RolledBack));
+    problems.extend(failed.and_then(|system| system.message).map(|message| format!("update: {message}")));
 
-    let is_brief = output == Output::Table;
-    problems.extend(workloads.iter().filter_map(if is_brief { Workload::cause } else { Workload::problem }));
+    let settings = node.settings();
+    problems.extend(settings.message.map(|message| format!("settings {:?}: {message}", settings.phase)));
+    problems
+}
 
-    let agent = text(&node.0["status"]["nodeInfo"]["containerRuntimeVersion"]).trim_start_matches("husk://");
-    json!({
-        "name": node.name(),
-        "status": if is_brief { json!(summary(node, workloads)) } else { json!(status) },
-        "board": system.as_ref().map(|system| &system.board),
-        "version": system.as_ref().map_or_else(|| agent.to_owned(), |system| system.version.to_string()),
-        "update": system.as_ref().map(|system| system.phase),
-        "settings": settings["version"],
-        "keys": report["keys"],
-        "authorities": report["authorities"],
-        "issuer": report["issuer"],
-        "runs": BTreeSet::from_iter(workloads.iter().flat_map(Workload::versions)),
-        "workloads": workloads,
-        "problems": problems,
-    })
+#[cfg(test)]
+mod tests {
+    use husk_api::internal::trial::HELD_PODS;
+    use husk_api::replica::DEVICE;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn row(annotations: &Value) -> Row {
+        let node = Node::sample("True").with(&json!({"metadata": {"annotations": annotations}}));
+        Row::new(&node, Inventory::default().workloads(&node), Output::Json)
+    }
+
+    #[test]
+    fn json_has_the_released_fields() {
+        let settings = json!({"version": 2, "phase": "Refused", "message": "unsigned"});
+        let report = json!({"keys": ["a"], "issuer": null, "settings": settings, "later": 1});
+
+        assert_eq!(
+            json!(row(&json!({DEVICE: report.to_string()}))),
+            json!({
+                "name": "pump", "status": "Ready", "summary": "Reverted", "board": null, "version": "0.6.0",
+                "update": null, "settings": 2, "keys": ["a"], "authorities": null, "issuer": null, "runs": [],
+                "workloads": [], "problems": ["settings Refused: unsigned"],
+            })
+        );
+    }
+
+    #[test]
+    fn both_tables_show_a_failing_duty() {
+        let held = json!([{"kind": "DaemonSet", "name": "meter", "ready": true, "duties": "broker fails"}]);
+        let row = row(&json!({HELD_PODS: held.to_string()}));
+
+        for line in [row.cells().join(" "), row.wide_cells().join(" ")] {
+            assert!(["pump Failing", "daemonset/meter", "broker fails"].iter().all(|it| line.contains(it)), "{line}");
+        }
+    }
 }

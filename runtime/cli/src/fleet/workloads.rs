@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::json::{has_finished, items, text, texts};
-use husk_api::internal::{trial, view};
+use husk_api::internal::trial;
 use husk_cluster::{Client, Error};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::node::Node;
-use super::pod::{Pod, Progress, REVISION, controller, latest_revision};
+use super::pod::{Pod, Progress, REVISION, controller_uid, latest_revision};
+use super::report::{HeldPod, HeldState};
 use crate::cluster_admin::list;
 use crate::out::err;
 
@@ -30,6 +30,9 @@ pub(super) struct Workload {
     ready: bool,
     state: State,
     reason: String,
+    /// The node's description of the failing duties, which is also the start of `reason`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    duties: Option<String>,
     #[serde(skip)]
     has_started: bool,
     #[serde(skip)]
@@ -55,6 +58,8 @@ enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) enum Summary {
     Ready,
+    /// A pod runs with variables that have changed since.
+    Outdated,
     Updating,
     /// A change has failed, and the last good version runs.
     Reverted,
@@ -65,6 +70,8 @@ pub(super) enum Summary {
 impl Workload {
     pub(super) fn summary(&self) -> Summary {
         match self.state {
+            _ if self.duties.is_some() => Summary::Failing,
+            State::Outdated if self.is_problem => Summary::Outdated,
             State::Current | State::Outdated => Summary::Ready,
             _ if !self.is_problem => Summary::Updating,
             State::Held | State::Restored if self.ready => Summary::Reverted,
@@ -82,27 +89,56 @@ impl Workload {
         self.images.iter().filter(|_| self.has_started).map(|image| short_name(image)).collect()
     }
 
-    /// Returns a description of the failure that keeps the node from running the cluster's pod.
+    /// Returns a description of the problem that needs an operator's attention.
     pub(super) fn problem(&self) -> Option<String> {
         self.is_problem.then(|| format!("{} {:?}: {}", self.workload, self.state, self.reason))
     }
 
-    /// Converts an entry of [`Node::held_pods`].
-    fn held(node: &Node, entry: &Value) -> Self {
-        let message = entry["message"].as_str().filter(|message| !message.is_empty());
+    /// Returns the line of `-o workloads`.
+    pub(super) fn cells(&self) -> [String; 8] {
+        [
+            self.node.clone(),
+            self.namespace.clone(),
+            self.workload.clone(),
+            self.revision.clone(),
+            self.images.join(", "),
+            self.ready.to_string(),
+            format!("{:?}", self.state),
+            self.reason.clone(),
+        ]
+    }
+
+    fn held(node: &Node, entry: &HeldPod) -> Self {
+        let state = match entry.state {
+            HeldState::Held => State::Held,
+            HeldState::Restored => State::Restored,
+        };
+        let reason = if entry.message.is_empty() { "the controller has created no successor" } else { &entry.message };
 
         Self {
             node: node.name().into(),
-            namespace: text(&entry["namespace"]).into(),
-            workload: format!("{}/{}", text(&entry["kind"]).to_lowercase(), text(&entry["name"])),
-            pod: text(&entry["pod"]).into(),
-            revision: text(&entry["revision"]).into(),
-            images: texts(&entry["images"]).into_iter().map(String::from).collect(),
-            ready: entry["ready"] == true,
-            state: if entry["state"] == "Restored" { State::Restored } else { State::Held },
-            reason: message.unwrap_or("the controller has created no successor").into(),
+            namespace: entry.namespace.clone(),
+            workload: format!("{}/{}", entry.kind.to_lowercase(), entry.name),
+            pod: entry.pod.clone(),
+            revision: entry.revision.clone(),
+            images: entry.images.clone(),
+            ready: entry.ready,
+            state,
+            reason: reason.into(),
+            duties: entry.duties.clone().filter(|duties| !duties.is_empty()),
             has_started: true,
             is_problem: true,
+        }
+    }
+
+    /// Makes the failing duties a problem. The states that describe a change in progress stay.
+    fn include_duties(&mut self) {
+        let Some(duties) = &self.duties else { return };
+
+        self.reason = if self.reason.is_empty() { duties.clone() } else { format!("{duties}; {}", self.reason) };
+        self.is_problem = true;
+        if matches!(self.state, State::Current | State::Outdated) {
+            self.state = State::Failing;
         }
     }
 
@@ -118,6 +154,7 @@ impl Workload {
 }
 
 /// The unfinished pods of some nodes, and the ControllerRevisions of the cluster's DaemonSets.
+#[derive(Default)]
 pub(super) struct Inventory {
     pods: Vec<Pod>,
     history: Vec<Value>,
@@ -126,7 +163,7 @@ pub(super) struct Inventory {
 impl Inventory {
     pub(super) async fn read(client: &Client, nodes: &[Node]) -> Result<Self, Error> {
         let names: BTreeSet<&str> = nodes.iter().map(Node::name).collect();
-        let keep = |pod| Some(Pod(pod)).filter(|pod| names.contains(pod.node()) && !has_finished(&pod.0));
+        let keep = |pod| Some(Pod::new(pod)).filter(|pod| names.contains(pod.node()) && !pod.view().has_finished());
 
         Ok(Self {
             pods: if_permitted(list(client, "/api/v1/pods", "", keep).await)?,
@@ -157,14 +194,15 @@ impl Inventory {
             }
         }
 
+        rows.iter_mut().for_each(Workload::include_duties);
         rows.sort_by_cached_key(|row| (row.namespace.clone(), row.workload.clone()));
         rows
     }
 
     fn describe(&self, node: &Node, pod: &Pod) -> Workload {
-        let owner = controller(&pod.0);
-        let latest = latest_revision(&self.history, text(&owner["uid"]));
-        let is_unreachable = !node.is_online() && pod.0["spec"]["nodeName"].is_null();
+        let spec = pod.view().spec();
+        let latest = latest_revision(&self.history, controller_uid(pod.meta())).filter(|it| *it != pod.revision());
+        let is_unreachable = !node.is_online() && spec.node_name().is_empty();
 
         let (state, reason) = match pod.progress() {
             _ if pod.is_terminating() => (State::Terminating, "the node has not confirmed the deletion".to_owned()),
@@ -174,25 +212,31 @@ impl Inventory {
                 (State::Failing, cause)
             }
             Progress::OnTrial => (State::OnTrial, "it has not been ready for long enough".to_owned()),
-            Progress::Committed | Progress::Ready => match latest.filter(|latest| *latest != pod.revision()) {
-                Some(latest) => (State::Outdated, format!("revision {latest} has not been rolled out to the node")),
-                None => (State::Current, String::new()),
+            Progress::Comparing(message) => (State::OnTrial, message),
+            Progress::Committed | Progress::Ready => match (pod.outdated_variables(), latest) {
+                (Some(objects), _) => (State::Outdated, objects.to_owned()),
+                (None, Some(latest)) => {
+                    (State::Outdated, format!("revision {latest} has not been rolled out to the node"))
+                }
+                (None, None) => (State::Current, String::new()),
             },
         };
 
-        let [kind, name] = trial::owner(view::meta(&pod.0)).unwrap_or(["Pod", pod.name()]);
+        let [kind, name] = trial::owner(pod.meta()).unwrap_or(["Pod", pod.name()]);
         Workload {
             node: node.name().into(),
-            namespace: text(&pod.0["metadata"]["namespace"]).into(),
+            namespace: pod.meta().namespace().into(),
             workload: format!("{}/{name}", kind.to_lowercase()),
             pod: pod.name().into(),
             revision: pod.revision().into(),
-            images: items(&pod.0["spec"]["containers"]).iter().map(|it| text(&it["image"]).to_owned()).collect(),
+            images: spec.containers().map(|container| container.image().to_owned()).collect(),
             ready: pod.is_ready(),
             state,
             reason,
-            has_started: pod.0["status"]["phase"] == "Running",
-            is_problem: state == State::Failing,
+            duties: pod.failing_duties().map(String::from),
+            has_started: pod.is_running(),
+            // An older revision is normal during a rollout, but an edit of variables starts none.
+            is_problem: state == State::Failing || (state == State::Outdated && pod.outdated_variables().is_some()),
         }
     }
 }
@@ -222,16 +266,20 @@ mod tests {
 
     use super::*;
 
-    /// Returns the only workload of a node that has these pods, and that reports `v1` in the state `held`.
+    /// Returns the only workload of a node that has these pods, and that reports `v1` as `held`: a state, and
+    /// optionally a colon and the failing duties.
     fn workload(pods: &[&str], held: Option<&str>) -> Workload {
-        let entry = |state: &str| {
-            let images = ["example.com/meter:v1"];
-            json!([{"namespace": "plant", "kind": "DaemonSet", "name": "meter", "pod": "v1", "images": images, "state": state}])
-                .to_string()
+        let entry = |held: &str| {
+            let (state, duties) = held.split_once(':').map_or((held, None), |(state, duties)| (state, Some(duties)));
+            let entry = json!({
+                "namespace": "plant", "kind": "DaemonSet", "name": "meter", "pod": "v1",
+                "images": ["example.com/meter:v1"], "state": state, "duties": duties,
+            });
+            json!([entry]).to_string()
         };
-        let node = Node(json!({"metadata": {"name": "pump", "annotations": {HELD_PODS: held.map(entry)}}}));
+        let node = Node::sample("True").with(&json!({"metadata": {"annotations": {HELD_PODS: held.map(entry)}}}));
         let history = [("v2", 2), ("v1", 1)]
-            .map(|(hash, number)| json!({"metadata": Pod::sample(hash).0["metadata"], "revision": number}));
+            .map(|(hash, number)| json!({"metadata": Pod::sample(hash).meta().to_value(), "revision": number}));
 
         let inventory = Inventory { pods: pods.iter().copied().map(Pod::sample).collect(), history: history.into() };
         let mut rows = inventory.workloads(&node);
@@ -264,6 +312,40 @@ mod tests {
         assert_eq!(restored.summary(), Summary::Failing);
         restored.ready = true;
         assert_eq!(restored.summary(), Summary::Reverted);
+    }
+
+    #[test]
+    fn failing_duty_is_named_in_every_state() {
+        for (pod, held, state) in [
+            ("v2 ready committed failing", None, State::Failing),
+            ("v2 ready failing", None, State::Failing),
+            ("v1 ready failing stale", None, State::Failing),
+            ("v2 ready OnTrial failing", None, State::OnTrial),
+            ("v2", Some("Held:meter/voltage fails"), State::Held),
+            ("v2 Reverted", Some("Restored:meter/voltage fails"), State::Restored),
+        ] {
+            let mut row = workload(&[pod], held);
+            row.ready = true;
+
+            assert_eq!((row.summary(), row.state), (Summary::Failing, state), "{pod}");
+            assert!(row.cause().is_some_and(|it| it.starts_with("daemonset/meter: meter/voltage fails")), "{pod}");
+        }
+    }
+
+    #[test]
+    fn comparison_is_an_update() {
+        for held in [None, Some("Held")] {
+            let row = workload(&["v2 OnTrial Comparing failing CrashLoopBackOff"], held);
+            assert_eq!((row.summary(), row.problem()), (Summary::Updating, None), "{held:?}");
+        }
+    }
+
+    #[test]
+    fn changed_variables_make_a_pod_outdated() {
+        let row = workload(&["v2 ready committed stale"], None);
+
+        assert_eq!(row.summary(), Summary::Outdated);
+        assert_eq!(row.problem().as_deref(), Some("daemonset/meter Outdated: secret/login has changed"));
     }
 
     #[test]

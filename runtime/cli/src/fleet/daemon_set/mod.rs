@@ -4,6 +4,7 @@
 //! do so on the node's return, from a template that may by then be another, untried one. The rollout therefore creates
 //! that successor itself.
 
+mod edits;
 mod release;
 mod template;
 mod tracker;
@@ -16,20 +17,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
 use husk_api::DEFAULT_NAMESPACE;
-use husk_api::internal::json::{is_terminating, text, texts, uid};
-use husk_api::internal::keys;
+use husk_api::internal::json::{is_terminating, uid};
 use husk_api::internal::trial::TRIAL;
+use husk_api::internal::{keys, view};
 use husk_cluster::{Client, Error, Patch, encode};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::template::Template;
+use self::edits::Edits;
+use self::template::{Template, is_observed, pod_template};
 use self::tracker::{Assessment, PROVEN, Tracker};
 use super::node::Node;
-use super::pod::{Pod, REVISION, controller, latest_revision};
+use super::pod::{Pod, REVISION, controller_uid, latest_revision};
 use super::rollout::{Outcome, Rollout, State, Target};
 use crate::client::files::Files;
 use crate::cluster_admin::{find, list};
-use crate::out::err;
+use crate::out::{err, out};
 
 /// The annotation of a DaemonSet with the nodes that wait for a successor. Without it, a canary whose successor cannot
 /// be created would look like a node on which the DaemonSet does not run.
@@ -37,12 +40,15 @@ const VACATED: &str = "husk.dev/rollout";
 /// Maximum time for the controller to observe a changed DaemonSet, and the interval at which that is checked.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(120);
 const CONTROLLER_INTERVAL: Duration = Duration::from_millis(500);
+/// Time within which an online node reports the effect of an edited ConfigMap or Secret on its pod.
+const REPORT_TIME: Duration = Duration::from_secs(10);
 
 pub(super) const HELP: &str = "\
 With -f, the command shows the changes, gives each DaemonSet a trial and the strategy OnDelete, and takes its ConfigMaps and
 Secrets through the canaries too. After a failure, it restores the previous template.
 
-With a name, it only replaces the pods of a DaemonSet that already has that strategy and its new template.
+With a name, it only replaces the pods of a DaemonSet that already has that strategy and its new template. A pod is also
+replaced if it runs with variables from a ConfigMap or a Secret that has changed since.
 
 Examples:
   husk fleet rollout -f fleet.yaml
@@ -87,15 +93,30 @@ impl RollOut {
             ));
         }
 
+        target.include_edits(&self.rollout).await?;
+        let has_new_variables = !target.tracker.discarded.is_empty();
+
         let code = self.rollout.drive(client, &mut target).await?;
-        if target.outcome == Some(Outcome::Stopped) {
-            err(format_args!(
+        match target.outcome {
+            Some(Outcome::Stopped) if has_new_variables => {
+                err("New pods still get these variables. Correct the ConfigMap or the Secret, and roll out again.");
+            }
+            Some(Outcome::Stopped) => err(format_args!(
                 "New pods still get this template. Correct it or run `kubectl rollout undo daemonset/{name} -n \
                  {namespace}`, and roll out again."
-            ));
+            )),
+            Some(Outcome::Finished) | None => {}
         }
         Ok(code)
     }
+}
+
+/// The value of [`VACATED`].
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Vacated {
+    revision: String,
+    nodes: BTreeSet<String>,
 }
 
 /// The place of a DaemonSet in the cluster's API.
@@ -115,7 +136,7 @@ impl Address {
     }
 
     async fn pods(&self, client: &Client, template: &Template) -> Result<Vec<Pod>, Error> {
-        let keep = |pod| Some(Pod(pod)).filter(|pod| controller(&pod.0)["uid"] == uid(&template.set));
+        let keep = |pod| Some(Pod::new(pod)).filter(|pod| controller_uid(pod.meta()) == template.uid());
         list(client, &self.pods_path(), &template.selector(), keep).await
     }
 
@@ -139,7 +160,7 @@ impl Address {
                  template, run: kubectl patch daemonset/{name} -n {namespace} -p '{remedy}'"
             );
 
-            if set["status"]["observedGeneration"] == set["metadata"]["generation"] {
+            if is_observed(&set) {
                 let history = self.history(client).await?;
                 if let Some(revision) = latest_revision(&history, uid(&set)) {
                     return Ok(Template { revision: revision.to_owned(), set });
@@ -178,6 +199,40 @@ impl<'a> Replacement<'a> {
         Ok(target)
     }
 
+    /// Includes the pods that have the template, but lack an edit of its variables.
+    async fn include_edits(&mut self, rollout: &Rollout) -> Result<()> {
+        let mut nodes = rollout.nodes(self.client).await?;
+        if self.tracker.running(&nodes).is_empty() {
+            return Ok(());
+        }
+
+        let edits = Edits::read(self.client, &self.tracker.template).await;
+        let edits = edits.context("cannot read the ConfigMaps and Secrets of the DaemonSet")?;
+        if self.tracker.running(&nodes).iter().any(|(node, pod)| node.is_online() && edits.may_affect(pod)) {
+            out(format_args!("waiting {REPORT_TIME:?} for the nodes to report edits of ConfigMaps and Secrets"));
+            tokio::time::sleep(REPORT_TIME).await;
+
+            nodes = rollout.nodes(self.client).await?;
+            self.refresh(&[]).await.context("cannot read the pods of the DaemonSet")?;
+        }
+
+        let running = self.tracker.running(&nodes);
+        let initial = running.iter().map(|(_, pod)| pod.uid().to_owned()).collect();
+        let outdated = BTreeSet::from_iter(edits.outdated(&running).iter().map(|pod| pod.uid().to_owned()));
+        for (node, pod) in &running {
+            let name = node.name();
+            if outdated.contains(pod.uid()) {
+                out(format_args!("{name}: outdated, because its pod is older than an edit of its variables"));
+            } else if let Some(object) = edits.unconfirmed(node, pod) {
+                err(format_args!("warning: {name} cannot report whether it has the current {object}"));
+            }
+        }
+
+        self.tracker.initial = initial;
+        self.tracker.discarded.extend(outdated);
+        Ok(())
+    }
+
     /// Includes the nodes for which the controller has yet to create a first pod, so that they fail if it cannot.
     async fn expect_pods(&mut self, nodes: &[Node]) -> Result<(), Error> {
         let admitted = nodes.iter().filter(|node| node.is_ready() && self.tracker.template.admits(node));
@@ -191,9 +246,9 @@ impl<'a> Replacement<'a> {
         let template = &self.tracker.template;
         let set = find(self.client, &self.address.path()).await?;
 
-        let change = if uid(&set) != uid(&template.set) || is_terminating(&set) {
+        let change = if uid(&set) != template.uid() || is_terminating(&set) {
             "has been deleted"
-        } else if set["spec"]["template"] != template.set["spec"]["template"] {
+        } else if pod_template(&set) != template.pod_template() {
             "has a new template"
         } else if !is_on_delete(&set) {
             "has a new update strategy"
@@ -254,10 +309,11 @@ impl Target for Replacement<'_> {
         let pods = self.address.pods(self.client, template).await?;
 
         let set = self.read_set().await?;
-        let record: Value = serde_json::from_str(text(&set["metadata"]["annotations"][VACATED])).unwrap_or_default();
-        let is_own_record = record["revision"] == template.revision;
+        let record = view::meta(&set).annotations().get(VACATED).unwrap_or_default();
+        let record: Vacated = serde_json::from_str(record).unwrap_or_default();
+        let is_own_record = record.revision == template.revision;
         self.tracker.set_pods(pods);
-        self.tracker.vacated = texts(&record["nodes"]).into_iter().map(String::from).collect();
+        self.tracker.vacated = record.nodes;
 
         let mut vacated = self.tracker.vacated.clone();
         vacated.retain(|node| is_own_record && self.tracker.live_pod(node).is_none());
@@ -292,6 +348,11 @@ impl Target for Replacement<'_> {
     fn is_online(&self, node: &Node) -> bool {
         // The controller creates no pod for a node that is connected but not ready.
         node.is_ready() && !self.tracker.is_waiting(node)
+    }
+
+    fn caveat(&self, node: &Node) -> Option<&str> {
+        let pod = self.tracker.live_pod(node.name())?;
+        pod.failing_duties().or(pod.outdated_variables())
     }
 
     fn variant(&self, node: &Node) -> &'static str {
@@ -357,7 +418,7 @@ impl Target for Replacement<'_> {
 }
 
 fn is_on_delete(set: &Value) -> bool {
-    set["spec"]["updateStrategy"]["type"] == "OnDelete"
+    view::DaemonSet::new(set).spec().update_strategy().type_() == "OnDelete"
 }
 
 fn parse_name(text: &str) -> Result<String, String> {

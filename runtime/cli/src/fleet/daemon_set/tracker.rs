@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use husk_api::internal::trial::WAITING;
-use serde_json::Value;
 
 use super::template::Template;
 use crate::fleet::node::Node;
@@ -22,8 +21,11 @@ pub(super) struct Tracker {
     pods: BTreeMap<String, Vec<Pod>>,
     /// The nodes whose pod the rollout has deleted, and that have no successor yet.
     pub(super) vacated: BTreeSet<String>,
-    /// The uids of the failed pods that `--retry-failed` replaces.
+    /// The uids of the pods that are replaced although they have the template: for their variables, or to retry.
     pub(super) discarded: BTreeSet<String>,
+    /// The uids of the pods that had the template at the start. Only these are replaced for their variables, so that an
+    /// object that keeps changing cannot make the rollout endless.
+    pub(super) initial: BTreeSet<String>,
     /// The error with which the API server rejects the template's pods.
     pub(super) rejection: Option<String>,
     /// The nodes on which no earlier template has ever worked.
@@ -34,11 +36,11 @@ pub(super) struct Tracker {
 
 struct Observation {
     initial_restarts: u64,
-    /// The restart count and the readiness condition, which reveal a failure between two polls.
-    last: (u64, Value),
+    /// The restart count and the time of the last change of the readiness, which reveal a failure between two polls.
+    last: (u64, Option<String>),
     ready_since: Option<Instant>,
     reverted_since: Option<Instant>,
-    /// Whether the node may still withdraw the blame for a revert.
+    /// Whether the node may still withdraw the blame for a revert, as those of release 0.5.0 do.
     is_provisional: bool,
 }
 
@@ -56,6 +58,7 @@ impl Tracker {
             pods: BTreeMap::new(),
             vacated: BTreeSet::new(),
             discarded: BTreeSet::new(),
+            initial: BTreeSet::new(),
             rejection: None,
             unserved: BTreeSet::new(),
             observations: BTreeMap::new(),
@@ -67,6 +70,9 @@ impl Tracker {
         for pod in pods {
             if pod.revision() != self.template.revision && pod.has_never_worked() {
                 self.unserved.insert(pod.node().to_owned());
+            }
+            if self.initial.contains(pod.uid()) && pod.outdated_variables().is_some() {
+                self.discarded.insert(pod.uid().to_owned());
             }
             self.pods.entry(pod.node().to_owned()).or_default().push(pod);
         }
@@ -80,7 +86,13 @@ impl Tracker {
     /// Returns a node's pod that is not being deleted. Of two, the controller keeps the older one.
     pub(super) fn live_pod(&self, node: &str) -> Option<&Pod> {
         let live = self.pods.get(node)?.iter().filter(|pod| !pod.is_terminating());
-        live.min_by_key(|&pod| pod.0["metadata"]["creationTimestamp"].as_str())
+        live.min_by_key(|&pod| pod.meta().creation_timestamp())
+    }
+
+    /// Returns the running pods that these nodes have of the template.
+    pub(super) fn running<'a>(&'a self, nodes: &'a [Node]) -> Vec<(&'a Node, &'a Pod)> {
+        let live = nodes.iter().filter_map(|node| Some((node, self.live_pod(node.name())?)));
+        live.filter(|(_, pod)| self.is_current(pod) && pod.is_running()).collect()
     }
 
     /// Records the readiness of a node's pod, and returns whether the pod is due for [`PROVEN`].
@@ -90,11 +102,11 @@ impl Tracker {
         let Some(pod) = self.live_pod(node.name()).filter(|pod| self.is_current(pod) && !self.is_proven(pod)) else {
             return false;
         };
-        let is_on_trial = matches!(pod.progress(), Progress::OnTrial | Progress::Waiting(_));
+        let is_on_trial = matches!(pod.progress(), Progress::OnTrial | Progress::Comparing(_) | Progress::Waiting(_));
         let is_reverted = matches!(pod.progress(), Progress::Reverted(_));
         let is_ready =
             node.is_ready() && pod.is_ready() && !matches!(pod.progress(), Progress::Reverted(_) | Progress::Failed(_));
-        let seen = (pod.restarts(), pod.condition("ContainersReady").clone());
+        let seen = (pod.restarts(), pod.readiness_changed().map(String::from));
         let uid = pod.uid().to_owned();
 
         let first = Observation {
@@ -165,6 +177,7 @@ impl Tracker {
             Progress::Failed(cause) if self.is_excused(pod) => requested(&format!("{WAITING}{cause}")),
             Progress::Failed(cause) => failed(cause),
             Progress::OnTrial => requested("on trial"),
+            Progress::Comparing(_) => requested("on trial; comparing it with the previous version"),
             Progress::Committed | Progress::Ready if self.is_proven(pod) => Assessment::Plain(State::Done),
             _ if restarts >= MAX_RESTARTS => failed(format!("pod {} has restarted {restarts} times", pod.name())),
             Progress::Committed | Progress::Ready => {
@@ -182,7 +195,7 @@ impl Tracker {
 
     fn is_proven(&self, pod: &Pod) -> bool {
         let is_trial_enough = self.template.trial_time() == Some(self.template.ready_time());
-        (is_trial_enough && pod.is_committed()) || pod.0["metadata"]["annotations"][PROVEN] == pod.uid()
+        (is_trial_enough && pod.is_committed()) || pod.meta().annotations().get(PROVEN) == Some(pod.uid())
     }
 
     /// Returns whether a pod fails as its predecessor did, although its template works elsewhere.
@@ -194,7 +207,7 @@ impl Tracker {
         let own = &self.template;
         node.held_pods()
             .iter()
-            .any(|it| it["kind"] == "DaemonSet" && it["namespace"] == own.namespace() && it["name"] == own.name())
+            .any(|it| it.kind == "DaemonSet" && it.namespace == own.namespace() && it.name == own.name())
     }
 
     /// Returns whether a node cannot judge the template, because of a failure that the template has not caused.
@@ -205,7 +218,9 @@ impl Tracker {
 
     /// Returns whether the template has passed on any node.
     pub(super) fn has_proven_pod(&self) -> bool {
-        self.pods.values().flatten().any(|pod| self.is_current(pod) && self.is_proven(pod))
+        // A pod that an earlier run has deleted for its variables proves nothing about the new ones.
+        let is_replaced = |pod: &Pod| pod.is_terminating() && pod.outdated_variables().is_some();
+        self.pods.values().flatten().any(|pod| self.is_current(pod) && self.is_proven(pod) && !is_replaced(pod))
     }
 
     /// Returns whether every pod of another template has been deleted.
@@ -222,6 +237,7 @@ fn requested(step: &str) -> Assessment {
 mod tests {
     use std::time::Duration;
 
+    use husk_api::internal::json::merge_patch;
     use serde_json::json;
 
     use super::*;
@@ -234,13 +250,9 @@ mod tests {
         tracker
     }
 
-    fn node(readiness: &str) -> Node {
-        Node(json!({"metadata": {"name": "pump"}, "status": {"conditions": [{"type": "Ready", "status": readiness}]}}))
-    }
-
     /// Returns the states of the node when it is online and when it is offline.
     fn states(tracker: &Tracker) -> [&'static str; 2] {
-        ["True", "Unknown"].map(|readiness| match tracker.assess(&node(readiness)) {
+        ["True", "Unknown"].map(|readiness| match tracker.assess(&Node::sample(readiness)) {
             Err(_) => "skipped",
             Ok(Assessment::Retrying(_)) => "retrying",
             Ok(Assessment::Plain(State::Pending)) => "pending",
@@ -259,6 +271,8 @@ mod tests {
             ("v2 ready", ["asked"; 2]),
             ("v2 ContainerCreating", ["asked"; 2]),
             ("v2 ready committed", ["done"; 2]),
+            ("v2 ready committed failing", ["done"; 2]),
+            ("v2 OnTrial Comparing", ["asked"; 2]),
             ("v2 committed CrashLoopBackOff", ["retrying", "asked"]),
             ("v2 committed", ["asked"; 2]),
             ("v2 Unschedulable", ["retrying", "asked"]),
@@ -268,6 +282,20 @@ mod tests {
         ] {
             assert_eq!(states(&tracker(&[pod])), expected, "{pod}");
         }
+    }
+
+    #[test]
+    fn only_initial_pods_are_replaced_for_their_variables() {
+        let mut tracker = tracker(&["v2 ready committed"]);
+        tracker.initial.insert("v2".into());
+
+        let stale = || Pod::sample("v2 ready committed stale");
+        tracker.set_pods(vec![stale()]);
+        assert_eq!(states(&tracker), ["pending"; 2]);
+        assert!(!tracker.has_proven_pod());
+
+        tracker.set_pods(vec![stale().with(&json!({"metadata": {"uid": "successor"}}))]);
+        assert_eq!(states(&tracker), ["done"; 2]);
     }
 
     #[test]
@@ -282,8 +310,7 @@ mod tests {
     #[test]
     fn node_that_would_get_no_new_pod_is_skipped() {
         let is_skipped = |key: &str| {
-            let mut node = node("True");
-            node.0["spec"]["taints"] = json!([{"key": key, "effect": "NoSchedule"}]);
+            let node = Node::sample("True").with(&json!({"spec": {"taints": [{"key": key, "effect": "NoSchedule"}]}}));
             tracker(&["v1 ready"]).assess(&node).is_err()
         };
 
@@ -294,7 +321,8 @@ mod tests {
     #[test]
     fn excluded_node_is_skipped() {
         let mut tracker = tracker(&["v1 ready deleted"]);
-        tracker.template.set["spec"]["template"]["spec"]["nodeSelector"]["site"] = "nroth".into();
+        let spec = json!({"nodeSelector": {"site": "nroth"}});
+        merge_patch(&mut tracker.template.set, &json!({"spec": {"template": {"spec": spec}}}));
         assert_eq!(states(&tracker), ["skipped"; 2]);
     }
 
@@ -303,16 +331,17 @@ mod tests {
         let start = Instant::now();
         let mut tracker = tracker(&[]);
 
-        for (second, message, expected) in
-            [(0, "cause", "asked"), (40, "waiting: cause", "asked"), (50, "cause", "asked"), (80, "cause", "failed")]
-        {
-            let mut pod = Pod::sample("v2 Reverted");
-            pod.0["status"]["conditions"][0]["message"] = message.into();
-            tracker.set_pods(vec![pod]);
-            tracker.observe(&node("True"), start + Duration::from_secs(second));
+        for (second, pod, expected) in [
+            (0, "v2 Reverted", "asked"),
+            (40, "v2 Reverted waiting", "asked"),
+            (50, "v2 Reverted", "asked"),
+            (80, "v2 Reverted", "failed"),
+        ] {
+            tracker.set_pods(vec![Pod::sample(pod)]);
+            tracker.observe(&Node::sample("True"), start + Duration::from_secs(second));
 
             assert_eq!(states(&tracker)[0], expected, "{second}");
-            assert_eq!(tracker.is_waiting(&node("True")), second == 40);
+            assert_eq!(tracker.is_waiting(&Node::sample("True")), second == 40);
         }
     }
 
@@ -324,20 +353,19 @@ mod tests {
             ("v1 ready", "v2 ready committed", "failed"),
             ("v2 Failed", "v2 ready committed", "failed"),
         ] {
-            let mut other = Pod::sample(elsewhere);
-            other.0["spec"]["nodeName"] = "mill".into();
+            let other = Pod::sample(elsewhere).with(&json!({"spec": {"nodeName": "mill"}}));
             let mut tracker = tracker(&[before]);
             tracker.set_pods(vec![Pod::sample("v2 Failed"), other]);
 
             assert_eq!(states(&tracker)[0], expected, "{before}, {elsewhere}");
-            assert_eq!(tracker.is_waiting(&node("True")), expected == "asked");
+            assert_eq!(tracker.is_waiting(&Node::sample("True")), expected == "asked");
         }
     }
 
     #[test]
     fn min_ready_seconds_can_outlast_the_trial() {
         let mut tracker = tracker(&["v2 ready committed"]);
-        tracker.template.set["spec"]["minReadySeconds"] = 11.into();
+        merge_patch(&mut tracker.template.set, &json!({"spec": {"minReadySeconds": 11}}));
         assert_eq!(states(&tracker), ["asked"; 2]);
     }
 
@@ -354,10 +382,14 @@ mod tests {
             (31, 6, "True", true),
             (32, 8, "True", false),
         ] {
-            let mut pod = Pod::sample("v2 ready");
-            pod.0["status"]["containerStatuses"] = json!([{"restartCount": restarts}]);
+            let pod =
+                Pod::sample("v2 ready").with(&json!({"status": {"containerStatuses": [{"restartCount": restarts}]}}));
             tracker.set_pods(vec![pod]);
-            assert_eq!(tracker.observe(&node(readiness), start + Duration::from_secs(second)), is_due, "{second}");
+            assert_eq!(
+                tracker.observe(&Node::sample(readiness), start + Duration::from_secs(second)),
+                is_due,
+                "{second}"
+            );
         }
         assert_eq!(states(&tracker), ["failed"; 2]);
     }

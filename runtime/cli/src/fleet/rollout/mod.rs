@@ -214,8 +214,14 @@ impl<T: Target> Run<'_, T> {
                         untried.join(", ")
                     ));
                 }
-                let has_verdict = done > 0 || waiting.is_empty();
-                return Ok(Some(if is_complete && has_verdict { ExitCode::SUCCESS } else { ExitCode::FAILURE }));
+
+                // Without canaries, the request for an offline node is all that the user has asked for.
+                let is_queued = *canaries == 0 && later > 0 && waiting.is_empty();
+                let has_effect = done > 0 || is_queued;
+                if is_complete && !has_effect {
+                    out("no node has passed with the change; run this again later");
+                }
+                return Ok(Some(if is_complete && has_effect { ExitCode::SUCCESS } else { ExitCode::FAILURE }));
             }
         };
 
@@ -264,7 +270,7 @@ impl<T: Target> Run<'_, T> {
             State::Pending | State::Current => String::new(),
             State::Requested(step) | State::Changing(step) if member.is_online || node.is_ready() => step.clone(),
             State::Requested(step) | State::Changing(step) => format!("{step} (offline)"),
-            State::Done => "committed".into(),
+            State::Done => self.target.caveat(node).map_or_else(|| "committed".into(), |it| format!("committed; {it}")),
             State::Failed(cause) => format!("failed: {cause}"),
         };
         if !line.is_empty() && line != seen.line {

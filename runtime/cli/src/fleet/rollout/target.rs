@@ -22,6 +22,11 @@ pub(in crate::fleet) trait Target {
     /// Returns whether a node can act on a request now.
     fn is_online(&self, node: &Node) -> bool;
 
+    /// Returns a problem of a node that is done, which does not count against the change.
+    fn caveat(&self, _node: &Node) -> Option<&str> {
+        None
+    }
+
     /// Returns a name for the part of the change that a node gets. Each part needs canaries of its own.
     fn variant(&self, _node: &Node) -> &'static str {
         ""

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use husk_api::internal::view;
 use serde_json::Value;
 
 /// Returns the changes of an object's content, labels and annotations.
@@ -9,16 +10,17 @@ pub(super) fn objects(old: &Value, new: &Value) -> Vec<String> {
     let content = |object: &Value| {
         let mut fields = object.as_object().cloned().unwrap_or_default();
         fields.retain(|field, _| !matches!(field.as_str(), "metadata" | "status"));
-        for map in ["labels", "annotations"] {
-            fields.insert(format!("metadata.{map}"), object["metadata"][map].clone());
-        }
+
+        let meta = view::meta(object);
+        fields.insert("metadata.labels".into(), meta.labels().json().to_value());
+        fields.insert("metadata.annotations".into(), meta.annotations().json().to_value());
         Value::Object(fields)
     };
-    values(&content(old), &content(new), &new["kind"])
+    values(&content(old), &content(new), view::Object::new(new).kind())
 }
 
 /// Returns a line for each changed field in a part of an object of this kind, and the changed lines of a text.
-pub(super) fn values(old: &Value, new: &Value, kind: &Value) -> Vec<String> {
+pub(super) fn values(old: &Value, new: &Value, kind: &str) -> Vec<String> {
     let [before, after] = [old, new].map(|value| {
         let mut leaves = BTreeMap::new();
         flatten(value, "", &mut leaves);

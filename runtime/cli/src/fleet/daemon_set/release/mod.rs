@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use husk_api::internal::json::text;
 use husk_api::manifest::template_path;
 use husk_cluster::Client;
 use serde_json::Value;
@@ -76,7 +75,7 @@ async fn resolve(client: &Client, manifests: Vec<Value>, namespace: Option<&str>
         let object = Object::resolve(client, manifest, namespace).await?;
         let kind = object.kind();
 
-        match text(&object.json["metadata"]["annotations"]["helm.sh/hook"]) {
+        match object.view().meta().annotations().get("helm.sh/hook").unwrap_or_default() {
             "" => {}
             "test" | "test-success" => {
                 err(format_args!("{object}: skipped, because it is a test of a Helm chart"));
@@ -107,7 +106,7 @@ impl Release {
         );
 
         let nodes =
-            list(client, "/api/v1/nodes", "", |node| Some(Node(node))).await.context("cannot list the nodes")?;
+            list(client, "/api/v1/nodes", "", |node| Some(Node::new(node))).await.context("cannot list the nodes")?;
         let chosen = flags.rollout.nodes(client).await?;
         let mut release = Self::default();
         let mut versioned = BTreeSet::new();

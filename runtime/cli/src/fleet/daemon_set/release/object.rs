@@ -3,10 +3,12 @@
 use std::fmt;
 
 use anyhow::{Context as _, Result, ensure};
-use husk_api::DEFAULT_NAMESPACE;
-use husk_api::internal::json::{is_terminating, items, name, text};
+use husk_api::internal::json::is_terminating;
+use husk_api::internal::view;
+use husk_api::{DEFAULT_NAMESPACE, from_json};
 use husk_cluster::internal::apply;
 use husk_cluster::{Client, encode};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::cluster_admin::find;
@@ -23,21 +25,35 @@ pub(super) struct Object {
     pub(super) collection: String,
 }
 
+/// The resources that a cluster serves in one API version.
+#[derive(Default, Deserialize)]
+struct Discovery {
+    resources: Vec<Resource>,
+}
+
+#[derive(Deserialize)]
+struct Resource {
+    name: String,
+    kind: String,
+    namespaced: bool,
+}
+
 impl Object {
     /// Looks an object up. `namespace` is the value of `--namespace`.
     pub(super) async fn resolve(client: &Client, json: Value, namespace: Option<&str>) -> Result<Self> {
-        let version = text(&json["apiVersion"]).to_owned();
+        let version = view::Object::new(&json).api_version().to_owned();
         let mut object = Self { json, live: Value::Null, collection: String::new() };
         ensure!(!object.name().is_empty(), "a {} has no name; set metadata.name", object.kind());
 
         let mut root = format!("/{}/{version}", if version.contains('/') { "apis" } else { "api" });
         let served = find(client, &root).await.context("cannot read the cluster's API")?;
-        let is_own = |resource: &&Value| resource["kind"] == object.kind() && !text(&resource["name"]).contains('/');
-        let resource = items(&served["resources"]).iter().find(is_own).with_context(|| {
+        let served: Discovery = from_json(&served).unwrap_or_default();
+        let is_own = |resource: &&Resource| resource.kind == object.kind() && !resource.name.contains('/');
+        let resource = served.resources.iter().find(is_own).with_context(|| {
             format!("{object}: the cluster has no such kind in {version}; correct it, or install its definition first")
         })?;
 
-        if resource["namespaced"] == true {
+        if resource.namespaced {
             let own = Some(object.namespace()).filter(|own| !own.is_empty());
             let chosen = own.or(namespace).unwrap_or(DEFAULT_NAMESPACE).to_owned();
             ensure!(
@@ -48,22 +64,26 @@ impl Object {
             object.json["metadata"]["namespace"] = chosen.into();
         }
 
-        object.collection = format!("{root}/{}", text(&resource["name"]));
+        object.collection = format!("{root}/{}", resource.name);
         object.live = find(client, &object.path()).await.with_context(|| format!("cannot read {object}"))?;
         ensure!(!is_terminating(&object.live), "{object} is being deleted; run this again when it is gone");
         Ok(object)
     }
 
+    pub(super) fn view(&self) -> view::Object<'_> {
+        view::Object::new(&self.json)
+    }
+
     pub(super) fn kind(&self) -> &str {
-        text(&self.json["kind"])
+        self.view().kind()
     }
 
     pub(super) fn name(&self) -> &str {
-        name(&self.json)
+        self.view().meta().name()
     }
 
     pub(super) fn namespace(&self) -> &str {
-        text(&self.json["metadata"]["namespace"])
+        self.view().meta().namespace()
     }
 
     pub(super) fn path(&self) -> String {
@@ -78,9 +98,10 @@ impl Object {
     /// Returns the object as the cluster would store it. `release` has the objects that are written with it.
     pub(super) async fn try_apply(&self, client: &Client, release: &[Self]) -> Result<Value> {
         // The server cannot validate an object whose namespace or role has yet to be created.
+        let role = view::RoleBinding::new(&self.json).role_ref();
         let needs = |other: &Self| match other.kind() {
             "Namespace" => other.name() == self.namespace(),
-            kind => self.json["roleRef"]["kind"] == kind && self.json["roleRef"]["name"] == other.name(),
+            kind => role.kind() == kind && role.name() == other.name(),
         };
         if self.live.is_null() && release.iter().any(|other| other.live.is_null() && needs(other)) {
             return Ok(self.json.clone());

@@ -1,12 +1,14 @@
 //! Rewrites a DaemonSet and its configuration for a safe rollout. It does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use husk_api::internal::json::{items, name, text};
+use husk_api::internal::json::{merge_patch, name, text};
 use husk_api::internal::trial::{self, DEADLINE, TRIAL};
 use husk_api::internal::view;
 use husk_api::manifest::content_digest;
 use serde_json::{Value, json};
+
+use crate::fleet::daemon_set::template::pod_template;
 
 /// The label of the versions of ConfigMaps and Secrets that a rollout has created.
 pub(super) const VERSION_LABEL: &str = "husk.dev/rollout";
@@ -17,37 +19,43 @@ const HASH_LENGTH: usize = 10;
 
 /// Returns the name of the RuntimeClass for a DaemonSet's pods.
 pub(super) fn class_name(set: &Value) -> &str {
-    set["spec"]["template"]["spec"]["runtimeClassName"].as_str().unwrap_or(DEFAULT_CLASS)
+    pod_template(set).spec().runtime_class_name_opt().unwrap_or(DEFAULT_CLASS)
 }
 
 /// Sets the strategy, the trial and the placement of a valid DaemonSet. `live` is null if it is new.
 pub(super) fn protect(set: &mut Value, live: &Value, class: &Value) {
-    set["spec"]["updateStrategy"] = json!({"type": "OnDelete"});
-    let template = &mut set["spec"]["template"];
-
-    let annotations = &mut template["metadata"]["annotations"];
-    if annotations.get(TRIAL).is_none() {
-        let earlier = view::meta(&live["spec"]["template"]);
-        let inherited = |key| trial::policy(earlier).and(earlier.annotations().get(key));
-
-        annotations[TRIAL] = inherited(TRIAL).unwrap_or(DEFAULT_TRIAL).into();
-        if let (None, Some(deadline)) = (annotations.get(DEADLINE), inherited(DEADLINE)) {
-            annotations[DEADLINE] = deadline.into();
-        }
-    }
+    let own = pod_template(set);
+    let annotations = missing_trial(own.meta(), pod_template(live).meta());
 
     // The DaemonSet controller does not read the RuntimeClass.
-    let spec = &mut template["spec"];
-    spec["runtimeClassName"] = name(class).into();
-    for (key, value) in class["scheduling"]["nodeSelector"].as_object().into_iter().flatten() {
-        if spec["nodeSelector"].get(key).is_none() {
-            spec["nodeSelector"][key] = value.clone();
+    let scheduling = view::RuntimeClass::new(class).scheduling();
+    let spec = own.spec();
+    let labels = scheduling.node_selector().iter().filter(|(key, _)| !spec.node_selector().contains_key(key));
+    let added = scheduling.tolerations().filter(|added| spec.tolerations().all(|own| own != *added));
+    let tolerations = Vec::from_iter(spec.tolerations().chain(added).map(view::Toleration::to_value));
+
+    let spec = json!({
+        "runtimeClassName": name(class), "nodeSelector": BTreeMap::from_iter(labels), "tolerations": tolerations,
+    });
+    let patch = json!({"spec": {
+        "updateStrategy": {"type": "OnDelete", "rollingUpdate": null},
+        "template": {"metadata": {"annotations": annotations}, "spec": spec},
+    }});
+    merge_patch(set, &patch);
+}
+
+/// Returns the annotations that give a template the trial of the `earlier` one, or the default, unless it has its own.
+fn missing_trial<'a>(own: view::ObjectMeta<'_>, earlier: view::ObjectMeta<'a>) -> BTreeMap<&'static str, &'a str> {
+    let inherited = |key| trial::policy(earlier).and(earlier.annotations().get(key));
+    let mut added = BTreeMap::new();
+
+    if !own.annotations().contains_key(TRIAL) {
+        added.insert(TRIAL, inherited(TRIAL).unwrap_or(DEFAULT_TRIAL));
+        if !own.annotations().contains_key(DEADLINE) {
+            added.extend(inherited(DEADLINE).map(|deadline| (DEADLINE, deadline)));
         }
     }
-
-    let own = items(&spec["tolerations"]);
-    let added = items(&class["scheduling"]["tolerations"]).iter().filter(|toleration| !own.contains(toleration));
-    spec["tolerations"] = own.iter().chain(added).cloned().collect();
+    added
 }
 
 /// Returns an immutable copy of a ConfigMap or a Secret, whose name depends on its content and on its DaemonSet.
@@ -56,13 +64,15 @@ pub(super) fn version(object: &Value, set: &str) -> Value {
     let digest = content_digest(&json!([set, content]).to_string());
 
     // The output of `kubectl get` already has the name of a version.
-    let is_version = object["metadata"]["labels"][VERSION_LABEL].is_string();
+    let is_version = view::meta(object).labels().contains_key(VERSION_LABEL);
     let original = if is_version { without_hash(name(object)) } else { name(object) };
 
+    let name = format!("{original}-{}", &digest[..HASH_LENGTH]);
     let mut version = object.clone();
-    version["metadata"]["name"] = format!("{original}-{}", &digest[..HASH_LENGTH]).into();
-    version["metadata"]["labels"][VERSION_LABEL] = "true".into();
-    version["immutable"] = true.into();
+    merge_patch(
+        &mut version,
+        &json!({"metadata": {"name": name, "labels": {VERSION_LABEL: "true"}}, "immutable": true}),
+    );
     version
 }
 
@@ -80,17 +90,18 @@ fn without_hash(name: &str) -> &str {
 }
 
 /// Returns the names of the objects of one kind that a pod template uses.
-pub(super) fn references(template: &Value, kind: &str) -> BTreeSet<String> {
+pub(super) fn references(template: view::PodTemplateSpec<'_>, kind: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    visit_references(&mut template["spec"].clone(), "", kind, &mut |name| {
+    visit_references(&mut template.spec().to_value(), "", kind, &mut |name| {
         names.insert(text(name).to_owned());
     });
     names
 }
 
-/// Makes a pod template use `version` in place of the object named `original`.
-pub(super) fn rename(template: &mut Value, original: &str, version: &Value) {
-    visit_references(&mut template["spec"], "", text(&version["kind"]), &mut |reference| {
+/// Makes the pods of a DaemonSet use `version` in place of the object named `original`.
+pub(super) fn rename(set: &mut Value, original: &str, version: &Value) {
+    let kind = view::Object::new(version).kind();
+    visit_references(&mut set["spec"]["template"]["spec"], "", kind, &mut |reference| {
         if *reference == original {
             *reference = name(version).into();
         }
@@ -135,8 +146,25 @@ mod tests {
         ] {
             let mut protected = set(own);
             protect(&mut protected, &set(live), &Value::Null);
-            assert_eq!(protected["spec"]["template"]["metadata"]["annotations"], expected);
+            assert_eq!(pod_template(&protected).meta().annotations().json().to_value(), expected);
         }
+    }
+
+    #[test]
+    fn class_adds_to_the_placement() {
+        let class = json!({
+            "metadata": {"name": "husk"},
+            "scheduling": {"nodeSelector": {"a": "class", "b": "class"}, "tolerations": [{"key": "a"}, {"key": "b"}]},
+        });
+        let spec = json!({"later": 1, "nodeSelector": {"a": "own"}, "tolerations": [{"key": "b"}]});
+        let mut set = json!({"spec": {"template": {"spec": spec}}});
+        protect(&mut set, &Value::Null, &class);
+
+        let expected = json!({
+            "later": 1, "runtimeClassName": "husk", "nodeSelector": {"a": "own", "b": "class"},
+            "tolerations": [{"key": "b"}, {"key": "a"}],
+        });
+        assert_eq!(pod_template(&set).spec().to_value(), expected);
     }
 
     #[test]
@@ -153,23 +181,24 @@ mod tests {
 
     #[test]
     fn every_reference_of_the_kind_is_renamed() {
-        let template = |name: &str| {
+        let set = |name: &str| {
             let variable = json!({"name": "a", "valueFrom": {"secretKeyRef": {"name": name, "key": "a"}}});
-            json!({"spec": {
+            let spec = json!({
                 "imagePullSecrets": [{"name": name}, {"name": "other"}],
                 "initContainers": [{"name": "a", "env": [variable], "envFrom": [{"secretRef": {"name": name}}]}],
                 "volumes": [
                     {"name": "a", "secret": {"secretName": name}},
                     {"projected": {"sources": [{"secret": {"name": name}}, {"configMap": {"name": "a"}}]}},
                 ],
-            }})
+            });
+            json!({"spec": {"template": {"spec": spec}}})
         };
         let secret = version(&json!({"kind": "Secret", "metadata": {"name": "a"}}), "meter");
         assert_ne!(name(&secret), "a");
         assert_eq!(version(&secret, "meter"), secret);
 
-        let mut renamed = template("a");
+        let mut renamed = set("a");
         rename(&mut renamed, "a", &secret);
-        assert_eq!(renamed, template(name(&secret)));
+        assert_eq!(renamed, set(name(&secret)));
     }
 }

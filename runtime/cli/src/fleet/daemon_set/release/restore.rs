@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use husk_api::internal::json::{items, text, uid};
+use husk_api::internal::json::uid;
+use husk_api::internal::view;
 use husk_cluster::internal::get_bytes;
 use husk_cluster::{Client, Patch};
 use serde_json::{Value, json};
 
 use crate::cluster_admin::list;
-use crate::fleet::daemon_set::template::Template;
+use crate::fleet::daemon_set::template::{Template, is_observed, pod_template};
 use crate::fleet::daemon_set::tracker::Tracker;
 use crate::fleet::daemon_set::{Address, Replacement};
 use crate::fleet::node::Node;
@@ -25,7 +26,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the template to restore if the next one fails: the current one, unless its own rollout has proven nothing.
 pub(super) async fn fallback(client: &Client, address: &Address, set: &Value) -> Result<Value> {
-    let current = set["spec"]["template"].clone();
+    let current = pod_template(set).to_value();
     let Some(previous) = previous(set) else { return Ok(current) };
 
     let history = address.history(client).await?;
@@ -33,8 +34,7 @@ pub(super) async fn fallback(client: &Client, address: &Address, set: &Value) ->
     let mut tracker = Tracker::new(Template { set: set.clone(), revision });
     tracker.set_pods(address.pods(client, &tracker.template).await?);
 
-    let is_observed = set["status"]["observedGeneration"] == set["metadata"]["generation"];
-    Ok(if is_observed && tracker.has_proven_pod() { current } else { previous })
+    Ok(if is_observed(set) && tracker.has_proven_pod() { current } else { previous })
 }
 
 /// Restores the template of a stopped rollout, and replaces the release's pods that have not passed their trial.
@@ -48,7 +48,7 @@ pub(super) async fn restore(failed: &Replacement<'_>, rollout: &Rollout) -> Resu
     };
 
     let patch = json!([
-        {"op": "test", "path": "/spec/template", "value": set["spec"]["template"]},
+        {"op": "test", "path": "/spec/template", "value": pod_template(set).to_value()},
         {"op": "add", "path": "/spec/template", "value": previous},
         {"op": "remove", "path": format!("/metadata/annotations/{}", PREVIOUS.replace('/', "~1"))},
     ]);
@@ -67,7 +67,7 @@ async fn replace_pods(failed: &Replacement<'_>, rollout: &Rollout) -> Result<()>
     let name = &failed.address.name;
 
     let has_release = |node: &Node| matches!(failed.state(node), Ok(State::Requested(_) | State::Failed(_)));
-    let read_nodes = async || list(client, "/api/v1/nodes", "", |node| Some(Node(node)).filter(has_release)).await;
+    let read_nodes = async || list(client, "/api/v1/nodes", "", |node| Some(Node::new(node)).filter(has_release)).await;
     let nodes = read_nodes().await?;
     if let Some(node) = nodes.iter().find(|node| matches!(failed.state(node), Ok(State::Failed(_)))) {
         print_log(failed, node).await;
@@ -102,7 +102,7 @@ async fn replace_pods(failed: &Replacement<'_>, rollout: &Rollout) -> Result<()>
 
 /// Returns the template that an unfinished rollout has replaced.
 pub(super) fn previous(set: &Value) -> Option<Value> {
-    serde_json::from_str(text(&set["metadata"]["annotations"][PREVIOUS])).ok()
+    serde_json::from_str(view::meta(set).annotations().get(PREVIOUS)?).ok()
 }
 
 /// Prints the end of a failed pod's logs before they are deleted with it, if its node is reachable.
@@ -110,9 +110,9 @@ async fn print_log(failed: &Replacement<'_>, node: &Node) {
     let Some(pod) = failed.tracker.live_pod(node.name()).map(|pod| failed.pod_path(pod)) else { return };
     let client = failed.client.with_timeout(LOG_TIMEOUT);
 
-    let spec = &failed.tracker.template.set["spec"]["template"]["spec"];
-    for container in items(&spec["initContainers"]).iter().chain(items(&spec["containers"])) {
-        let name = text(&container["name"]);
+    let spec = failed.tracker.template.pod_spec();
+    for container in spec.init_containers().chain(spec.containers()) {
+        let name = container.name();
         let path = format!("{pod}/log?tailLines={LOG_LINES}&container={name}");
 
         for line in String::from_utf8_lossy(&get_bytes(&client, &path).await.unwrap_or_default()).lines() {

@@ -1,10 +1,11 @@
 //! The change of one DaemonSet, with the versions of its ConfigMaps and Secrets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
-use husk_api::internal::json::{items, name, uid};
+use husk_api::internal::json::{name, uid};
+use husk_api::internal::view;
 use husk_cluster::{Client, Patch, encode};
 use serde_json::{Value, json};
 
@@ -13,10 +14,10 @@ use super::prepare::{self, VERSION_LABEL, references};
 use super::restore::{self, PREVIOUS};
 use super::{diff, print_changes};
 use crate::cluster_admin::{find, list};
-use crate::fleet::daemon_set::template::Template;
+use crate::fleet::daemon_set::template::{Template, pod_template};
 use crate::fleet::daemon_set::{Address, Replacement, RollOut};
 use crate::fleet::node::Node;
-use crate::fleet::pod::controller;
+use crate::fleet::pod::revisions;
 use crate::fleet::rollout::{Outcome, Rollout, State, Target as _};
 use crate::out::{err, out};
 
@@ -70,10 +71,11 @@ impl Update {
         }
 
         let result = update.patch(client, "&dryRun=All").await.with_context(|| format!("the cluster rejects {set}"))?;
-        let changes = diff::values(&set.live["spec"], &result["spec"], &result["kind"]);
+        let [old, new] = [&set.live, &result].map(|set| view::Object::new(set).spec().tree());
+        let changes = diff::values(&old, &new, set.kind());
         print_changes(&format!("{set}: {}", if changes.is_empty() { "unchanged" } else { "changes" }), &changes);
 
-        if result["spec"]["template"] != set.live["spec"]["template"] {
+        if pod_template(&result) != pod_template(&set.live) {
             update.previous = Some(restore::fallback(client, &update.address(), &set.live).await?.to_string());
         }
         Ok(update)
@@ -81,33 +83,35 @@ impl Update {
 
     /// Replaces an object with a version, if it is a ConfigMap or a Secret that the template uses.
     async fn add_version(&mut self, client: &Client, object: &Object, others: &[Object]) -> Result<()> {
-        let is_used = references(&self.set.json["spec"]["template"], object.kind()).contains(object.name());
+        let is_used = references(pod_template(&self.set.json), object.kind()).contains(object.name());
         // The cluster itself writes the content of a token.
-        let is_token = object.json["type"] == "kubernetes.io/service-account-token";
+        let is_token = view::Secret::new(&object.json).type_() == "kubernetes.io/service-account-token";
         if !is_used || is_token || object.namespace() != self.set.namespace() {
             return Ok(());
         }
 
         let version = Object { json: prepare::version(&object.json, self.set.name()), ..object.clone() };
-        prepare::rename(&mut self.set.json["spec"]["template"], object.name(), &version.json);
-        let new = data(&version.try_apply(client, others).await?);
+        prepare::rename(&mut self.set.json, object.name(), &version.json);
+        let stored = version.try_apply(client, others).await?;
+        let new = data(&stored);
 
         // A resumed rollout must choose its canaries by the same changes.
-        let mut in_use = references(&self.set.live["spec"]["template"], object.kind());
+        let mut in_use = references(pod_template(&self.set.live), object.kind());
         if let Some(previous) = restore::previous(&self.set.live).filter(|_| in_use.contains(version.name())) {
-            in_use = references(&previous, object.kind());
+            in_use = references(view::PodTemplateSpec::new(&previous), object.kind());
         }
 
         if let Some(name) = prepare::predecessor(object.name(), &in_use) {
-            let old = data(&find(client, &format!("{}/{}", object.collection, encode(name))).await?);
-            let changed = keys(&old).chain(keys(&new)).filter(|key| old[key] != new[key]);
+            let earlier = find(client, &format!("{}/{}", object.collection, encode(name))).await?;
+            let old = data(&earlier);
+            let changed = old.keys().chain(new.keys()).copied().filter(|key| old.get(key) != new.get(key));
             self.changed_keys.extend(changed.map(|key| key.rsplit_once('.').map_or(key, |(stem, _)| stem).to_owned()));
-            if old[DEFAULT_MAP] != new[DEFAULT_MAP] {
-                self.exempt.extend(keys(&new).filter_map(|key| key.strip_suffix(".yaml")).map(String::from));
+            if old.get(DEFAULT_MAP) != new.get(DEFAULT_MAP) {
+                self.exempt.extend(new.keys().filter_map(|key| key.strip_suffix(".yaml")).map(String::from));
             }
 
             if old != new {
-                print_changes(&format!("{object}: changes"), &diff::values(&old, &new, &object.json["kind"]));
+                print_changes(&format!("{object}: changes"), &diff::values(&json!(old), &json!(new), object.kind()));
             }
         } else {
             out(format_args!("{object}: new, as {}", version.name()));
@@ -129,8 +133,9 @@ impl Update {
         );
 
         // A mistyped name would silently give a site the default map.
-        for maps in self.versions.iter().map(|it| &it.json["data"]).filter(|data| data[DEFAULT_MAP].is_string()) {
-            let sites = keys(maps).filter(|key| *key != DEFAULT_MAP).filter_map(|key| key.strip_suffix(".yaml"));
+        let contents = self.versions.iter().map(|it| view::ConfigMap::new(&it.json).data());
+        for maps in contents.filter(|data| data.contains_key(DEFAULT_MAP)) {
+            let sites = maps.keys().filter(|key| *key != DEFAULT_MAP).filter_map(|key| key.strip_suffix(".yaml"));
             for site in sites.filter(|site| all.iter().all(|node| node.name() != *site)) {
                 err(format_args!("warning: the cluster has no node {site}; if {site}.yaml is a site's map, rename it"));
             }
@@ -160,13 +165,15 @@ impl Update {
         let written = self.write(client).await?;
         let mut target = Replacement::open(client, self.address()).await?;
         ensure!(
-            target.tracker.template.set["spec"]["template"] == written["spec"]["template"],
+            target.tracker.template.pod_template() == pod_template(&written),
             "another client has changed {}; run this again when its rollout has ended",
             self.set
         );
 
         target.affected.clone_from(&self.changed_keys);
         target.exempt.clone_from(&self.exempt);
+        target.include_edits(rollout).await?;
+
         let nodes = rollout.nodes(client).await?;
         target.expect_pods(&nodes).await?;
         let code = rollout.drive(client, &mut target).await?;
@@ -223,18 +230,17 @@ impl Update {
 
     /// Replaces the whole spec, because an apply would keep the fields that kubectl or Helm have set before.
     async fn patch(&self, client: &Client, query: &str) -> Result<Value> {
-        let Object { json, live, .. } = &self.set;
-        let [labels, mut annotations] =
-            ["labels", "annotations"].map(|map| merged([live, json].map(|it| &it["metadata"][map])));
-        if let Some(previous) = &self.previous {
-            annotations[PREVIOUS] = previous.as_str().into();
-        }
+        let old = view::meta(&self.set.live);
+        let new = self.set.view().meta();
+        let labels = BTreeMap::from_iter(old.labels().iter().chain(new.labels().iter()));
+        let mut annotations = BTreeMap::from_iter(old.annotations().iter().chain(new.annotations().iter()));
+        annotations.extend(self.previous.as_deref().map(|previous| (PREVIOUS, previous)));
 
         let patch = json!([
-            {"op": "test", "path": "/metadata/generation", "value": live["metadata"]["generation"]},
+            {"op": "test", "path": "/metadata/generation", "value": old.generation()},
             {"op": "add", "path": "/metadata/labels", "value": labels},
             {"op": "add", "path": "/metadata/annotations", "value": annotations},
-            {"op": "add", "path": "/spec", "value": json["spec"]},
+            {"op": "add", "path": "/spec", "value": self.set.view().spec().to_value()},
         ]);
         Ok(client.patch(&format!("{}?{QUERY}{query}", self.set.path()), Patch::Json, &patch).await?)
     }
@@ -242,14 +248,13 @@ impl Update {
     /// Deletes the versions that no revision uses. The controller keeps the revisions of all pods, and some for an undo.
     async fn prune(&self, client: &Client, set: &Value) -> Result<()> {
         let history = self.address().history(client).await?;
-        let own = history.iter().filter(|revision| controller(revision)["uid"] == uid(set));
-        let templates =
-            Vec::from_iter(own.map(|revision| &revision["data"]).chain([set]).map(|it| &it["spec"]["template"]));
-        let is_owned =
-            |object: &Value| items(&object["metadata"]["ownerReferences"]).iter().any(|it| it["uid"] == uid(set));
+        // The data of a revision is a patch of the DaemonSet, with the whole template.
+        let earlier = revisions(&history, uid(set)).map(|it| it.data().view::<view::DaemonSet<'_>>().spec().template());
+        let templates = Vec::from_iter(earlier.chain([pod_template(set)]));
+        let is_owned = |object: &Value| view::meta(object).owner_references().any(|owner| owner.uid() == uid(set));
 
         for (kind, resource) in [("ConfigMap", "configmaps"), ("Secret", "secrets")] {
-            let used = BTreeSet::from_iter(templates.iter().flat_map(|template| references(template, kind)));
+            let used = BTreeSet::from_iter(templates.iter().flat_map(|template| references(*template, kind)));
             let path = format!("/api/v1/namespaces/{}/{resource}", encode(self.set.namespace()));
 
             for version in list(client, &path, VERSION_LABEL, |object| Some(object).filter(is_owned)).await? {
@@ -263,17 +268,9 @@ impl Update {
 }
 
 /// Returns the entries of a stored ConfigMap or Secret.
-fn data(object: &Value) -> Value {
-    merged([&object["data"], &object["binaryData"]])
-}
-
-/// Returns the entries of two maps. The second takes precedence.
-fn merged(maps: [&Value; 2]) -> Value {
-    Value::Object(maps.into_iter().filter_map(Value::as_object).flat_map(Clone::clone).collect())
-}
-
-fn keys(map: &Value) -> impl Iterator<Item = &str> {
-    map.as_object().into_iter().flat_map(|map| map.keys().map(String::as_str))
+fn data(object: &Value) -> BTreeMap<&str, &str> {
+    let object = view::ConfigMap::new(object);
+    object.data().iter().chain(object.binary_data().iter()).collect()
 }
 
 /// Returns the unfinished nodes whose new configuration no node has tried: their own, or a new default map.
