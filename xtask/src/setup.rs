@@ -133,9 +133,12 @@ pub(crate) fn clients() -> Result<()> {
     conda::PROGRAMS.iter().try_for_each(|(program, package)| optional(program, conda::install(program, package)))
 }
 
-/// Installs the programs that receive metrics and logs in the step `slow-tests`.
-pub(crate) fn monitors() -> Result<()> {
+/// Installs the programs that the step `slow-tests` needs: Helm, and the receivers of metrics and logs.
+pub(crate) fn slow_tests() -> Result<()> {
     use husk_prerequisites::rotel;
+
+    let (helm, package) = conda::HELM;
+    optional(helm, conda::install(helm, package))?;
 
     optional("prometheus", conda::install("prometheus", "prometheus=2.34.0"))?;
     if rotel::installed().is_some() {

@@ -18,6 +18,7 @@ mod outage;
 pub(crate) mod plant;
 mod recovery;
 mod releases;
+mod rendered;
 mod rollout;
 mod settings;
 pub(crate) mod site;

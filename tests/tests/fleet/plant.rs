@@ -77,9 +77,22 @@ impl Plant {
     #[track_caller]
     pub(crate) fn roll_out(&self, manifest: &str, flags: &str, code: i32, expected: &[&str]) -> String {
         self.write("release.yaml", manifest);
-        let (actual, output) = self.try_husk(&format!("fleet rollout -f release.yaml --timeout 5m{flags}"));
-        assert!(actual == Some(code) && expected.iter().all(|it| output.contains(it)), "{actual:?}: {output}");
+        self.expect(&format!("fleet rollout -f release.yaml --timeout 5m{flags}"), code, expected)
+    }
+
+    /// Runs a command line, checks the exit code and parts of the output, and returns the output.
+    #[track_caller]
+    pub(crate) fn expect(&self, line: &str, code: i32, expected: &[&str]) -> String {
+        let (actual, output) = self.try_husk(line);
+        assert!(actual == Some(code) && expected.iter().all(|it| output.contains(it)), "{line}: {actual:?}: {output}");
         output
+    }
+
+    /// Applies a manifest with kubectl.
+    #[track_caller]
+    pub(crate) fn apply(&self, manifest: &str) {
+        self.write("applied.yaml", manifest);
+        self.fleet.kubectl().ok(&["apply", "-f", &self.path("applied.yaml").to_string_lossy()]);
     }
 
     /// Returns the rows of `husk fleet status`.

@@ -26,12 +26,6 @@ fn release(plant: &Plant, number: u64, flaw: Option<Flaw>) {
     release.apply(plant);
 }
 
-#[track_caller]
-fn assert_ends(plant: &Plant, line: &str, code: i32, expected: &[&str]) {
-    let (actual, output) = plant.try_husk(line);
-    assert!(actual == Some(code) && expected.iter().all(|it| output.contains(it)), "{line}: {actual:?}: {output}");
-}
-
 /// Waits until a device runs a release, and `husk fleet status` shows that with this state. Returns the node's row.
 #[track_caller]
 fn wait_for_version(plant: &Plant, device: &Device, number: u64, state: &str) -> Value {
@@ -51,8 +45,8 @@ fn offline_node_gets_only_a_proven_release() {
     });
 
     release(&plant, 2, None);
-    assert_ends(&plant, &format!("{ROLLOUT} -l kubernetes.io/hostname=pump-1"), 1, &["too few nodes"]);
-    assert_ends(&plant, ROLLOUT, 0, &["canaries: pump-2", "wave: pump-3", "2 of 3 done, 0 failed, 1 offline"]);
+    plant.expect(&format!("{ROLLOUT} -l kubernetes.io/hostname=pump-1"), 1, &["too few nodes"]);
+    plant.expect(ROLLOUT, 0, &["canaries: pump-2", "wave: pump-3", "2 of 3 done, 0 failed, 1 offline"]);
     wait_for_version(&plant, &away, 1, "Terminating");
 
     // The pod that the command has created is like those of the controller.
@@ -63,22 +57,22 @@ fn offline_node_gets_only_a_proven_release() {
     }
 
     release(&plant, 3, Some(Flaw::Crash));
-    assert_ends(&plant, ROLLOUT, 1, &["pump-2: failed: reverted", "a canary has failed", "kubectl rollout undo"]);
+    plant.expect(ROLLOUT, 1, &["pump-2: failed: reverted", "a canary has failed", "kubectl rollout undo"]);
     let row = wait_for_version(&plant, &canary, 2, "Restored");
     assert!(row["problems"].to_string().contains("successor meter:3"), "{row}");
-    assert_ends(&plant, "fleet status -o workloads", 0, &["daemonset/meter", "Restored", "Outdated"]);
+    plant.expect("fleet status -o workloads", 0, &["daemonset/meter", "Restored", "Outdated"]);
 
     away.link.restore();
     wait_for_version(&plant, &away, 2, "Outdated");
     wait_for_version(&plant, &other, 2, "Outdated");
 
     // A repetition does not cost another node, although `pump-1` now comes first.
-    assert_ends(&plant, ROLLOUT, 1, &["a canary has failed"]);
-    assert_ends(&plant, &format!("{ROLLOUT} --retry-failed"), 1, &["canaries: pump-2", "a canary has failed"]);
+    plant.expect(ROLLOUT, 1, &["a canary has failed"]);
+    plant.expect(&format!("{ROLLOUT} --retry-failed"), 1, &["canaries: pump-2", "a canary has failed"]);
     assert_eq!(Vec::from_iter(plant.pods("3").iter().map(node_of)), ["pump-2"]);
 
     plant.fleet.kubectl().ok(&["rollout", "undo", "daemonset/meter"]);
-    assert_ends(&plant, ROLLOUT, 0, &["wave: pump-2", "3 of 3 done"]);
+    plant.expect(ROLLOUT, 0, &["wave: pump-2", "3 of 3 done"]);
     wait_for_version(&plant, &canary, 2, "Current");
 }
 
@@ -89,13 +83,13 @@ fn missing_successor_stops_the_rollout() {
 
     release(&plant, 2, Some(Flaw::MissingServiceAccount));
     for _ in 0..2 {
-        assert_ends(&plant, &impatient, 1, &["pump-1: failed", "\"absent\" not found", "a canary has failed"]);
+        plant.expect(&impatient, 1, &["pump-1: failed", "\"absent\" not found", "a canary has failed"]);
     }
     wait_for_version(&plant, &canary, 1, "Held");
 
     release(&plant, 3, Some(Flaw::MisspeltPeripheral));
     wait_for("the scheduler", || plant.pods("3").pop().filter(|pod| pod["status"].to_string().contains("rs458")));
-    assert_ends(&plant, &impatient, 1, &["pump-1: failed", "rs458", "a canary has failed"]);
+    plant.expect(&impatient, 1, &["pump-1: failed", "rs458", "a canary has failed"]);
     assert!(wait_for_version(&plant, &canary, 1, "Held")["problems"].to_string().contains("Unschedulable"));
     wait_for_version(&plant, &other, 1, "Outdated");
 
@@ -104,10 +98,10 @@ fn missing_successor_stops_the_rollout() {
     release(&plant, 4, None);
     let untried = json!({"minReadySeconds": 2, "template": {"metadata": {"annotations": null}}});
     plant.fleet.plane.patch(&path, &json!({"spec": untried}));
-    assert_ends(&plant, ROLLOUT, 0, &["lacks husk.dev/trial", "must stay so for 2s", "2 of 2 done"]);
+    plant.expect(ROLLOUT, 0, &["lacks husk.dev/trial", "must stay so for 2s", "2 of 2 done"]);
 
     plant.fleet.plane.patch(&path, &json!({"spec": {"updateStrategy": {"type": "RollingUpdate"}}}));
-    assert_ends(&plant, ROLLOUT, 2, &["kubectl patch daemonset/meter"]);
-    assert_ends(&plant, "fleet rollout meter -n other", 2, &["in namespace other", "not found"]);
-    assert_ends(&plant, "fleet rollout deployment/meter", 2, &["expected a DaemonSet"]);
+    plant.expect(ROLLOUT, 2, &["kubectl patch daemonset/meter"]);
+    plant.expect("fleet rollout meter -n other", 2, &["in namespace other", "not found"]);
+    plant.expect("fleet rollout deployment/meter", 2, &["expected a DaemonSet"]);
 }

@@ -8,9 +8,10 @@ use husk_prerequisites::find_program;
 
 use crate::run::{cache_dir, run, which};
 
+/// Helm with its package, for the tests of clients and of fleets.
+pub(super) const HELM: (&str, &str) = ("helm", "kubernetes-helm=4.2.0");
 /// Each program with its package and the version that the tests were written for.
-pub(super) const PROGRAMS: &[(&str, &str)] =
-    &[("helm", "kubernetes-helm=4.2.0"), ("k9s", "k9s=0.50.18"), ("oras", "oras=1.2.3")];
+pub(super) const PROGRAMS: &[(&str, &str)] = &[HELM, ("k9s", "k9s=0.50.18"), ("oras", "oras=1.2.3")];
 
 /// Installs a package into the cache, unless its program is available.
 pub(super) fn install(program: &str, package: &str) -> Result<()> {

@@ -51,10 +51,10 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("husk", |_| build_tested_binaries()),
     Step::new("tests", |run| run.workspace_tests()),
     Step::new("slow-tests", |run| {
-        setup::monitors().and_then(|()| run.suite(&Suite::workspace().named("slow").filtered(&slow::filter())))
+        setup::slow_tests().and_then(|()| run.suite(&Suite::workspace().named("slow").filtered(&slow::filter())))
     }),
     Step::new("old-cluster", |run| {
-        setup::monitors()?;
+        setup::slow_tests()?;
         let suite = Suite::workspace().named("old-cluster").filtered(slow::CLUSTER_TESTS);
         run.suite(&suite.with_path(Some(setup::old_control_plane()?)))
     }),
