@@ -4,6 +4,7 @@
 
 mod administration;
 mod changes;
+mod conditions;
 mod distributions;
 mod downloads;
 mod duties;
