@@ -61,6 +61,14 @@ impl Topics {
         Ok(topics)
     }
 
+    /// Returns advice if Kubernetes has left a reference in the readings' topic, which a broker may silently deny.
+    pub(crate) fn advice(&self) -> Option<String> {
+        let remedy = "define it before MQTT_TOPIC_PREFIX and MQTT_TOPIC in the container's env";
+        self.reading
+            .contains("$(")
+            .then(|| format!("the topic {} refers to an unknown variable; {remedy}", self.reading))
+    }
+
     pub(crate) fn reading(&self, device: &str) -> String {
         self.reading.replace(DEVICE, device)
     }
@@ -99,6 +107,12 @@ mod tests {
 
     fn topics(name: &str, value: &str) -> Topics {
         Topics::from_variables(&|wanted| (wanted == name).then(|| value.to_owned()), Some("gw")).unwrap()
+    }
+
+    #[test]
+    fn unexpanded_reference_is_named() {
+        assert!(topics("MQTT_TOPIC_PREFIX", "plant/$(NODE)").advice().unwrap().contains("plant/$(NODE)/{device}"));
+        assert_eq!(topics("MQTT_TOPIC_PREFIX", "$aws/rules").advice(), None);
     }
 
     #[test]

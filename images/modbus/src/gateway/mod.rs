@@ -54,6 +54,10 @@ pub(crate) fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
     let opened = MapSource::open(&settings.map_file, &settings.state_dir, &claims, node::restart_count().unwrap_or(0));
     let (mut source, map) = opened.inspect_err(|error| node::warn(&error.to_string()))?;
 
+    if let Some(advice) = settings.topics.advice() {
+        node::warn(&advice);
+    }
+
     let listen = settings.listen;
     let listener =
         TcpListener::bind(listen).map_err(|error| format!("cannot listen on {listen}: {error}; change LISTEN"))?;

@@ -18,9 +18,15 @@ pub(crate) struct Duties {
     status: Debounced,
     messages: Debounced,
     queue: Debounced,
+    /// Number of messages that were parked before the start, until one of them is delivered.
+    inherited: Option<u64>,
 }
 
 impl Duties {
+    pub(super) fn new(parked: u64) -> Self {
+        Self { inherited: (parked > 0).then_some(parked), ..Self::default() }
+    }
+
     pub(super) fn next_timer(&self) -> Duration {
         let duties = [&self.broker, &self.subscriptions, &self.status, &self.messages, &self.queue];
         duties.into_iter().filter_map(Debounced::due).fold(Duration::MAX, Duration::min)
@@ -44,8 +50,11 @@ impl Bridge {
         let delay = if upstream.is_rejected { Duration::ZERO } else { RECONNECTION };
         let broker = observe(&mut duties.broker, upstream.state(now), delay);
 
+        // A restart must not look like a cure, or the node would blame every new version for a topic that is denied.
+        duties.inherited.take_if(|count| upstream.backlog.parked.len() < *count);
+        let is_parked = upstream.backlog.breakers.topics().next().is_some() || duties.inherited.is_some();
+
         // These have their own names, so that a lasting one cannot excuse a wrong login or filter.
-        let is_parked = upstream.backlog.breakers.topics().next().is_some();
         let details = [
             ("broker/subscriptions", &mut duties.subscriptions, failing_if(upstream.is_denied(), "denied")),
             ("broker/status", &mut duties.status, failing_if(upstream.is_status_failing(), "timeout")),

@@ -61,12 +61,13 @@ impl Bridge {
             parked.import(Queue::open(disk, options)?, Duration::ZERO);
         }
 
+        let duties = Duties::new(parked.len());
         let backlog = Backlog::new(settings.clone(), parked);
         Ok(Self {
             local: Server::new(settings.clone(), Snapshot::new(storage.snapshots, Subject::Sessions)),
             upstream: Upstream::new(settings.clone(), backlog, storage.obsolete_filters, seed),
             queue,
-            duties: Duties::default(),
+            duties,
             commits: Budget::new(COMMIT_BURST),
             alarms: Alarms::default(),
             settings,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mqtt_proto::TopicName;
 
 /// Time for a subscriber or a forwarded message to follow. It ends within the node's comparison of two versions.
-const GRACE: Duration = Duration::from_secs(3);
+const GRACE: Duration = Duration::from_secs(2);
 /// Time after which a stray message is forgotten.
 const MEMORY: Duration = Duration::from_secs(3600);
 

@@ -101,3 +101,25 @@ fn full_queue_fails() {
     rig.run(25);
     assert_eq!(rig.reported(), Some(("broker=closed forwarding=ok queue=full", [0, 2])));
 }
+
+#[test]
+fn restart_does_not_hide_a_denied_topic() {
+    let parked = Some(("broker=ok broker/messages=parked forwarding=ok queue=ok", [1, 2]));
+    let mut rig = Rig::new(&[]);
+    rig.verdict = Box::new(|message| if &*message.topic == "debug" { Verdict::Ignore } else { Verdict::Accept });
+    for number in 0..60 {
+        rig.push(on("debug", number, 9));
+        rig.push(reading(number, 9));
+        rig.run(1);
+    }
+    assert_eq!(rig.reported(), parked);
+
+    rig.cut_power(0);
+    rig.run(2);
+    assert_eq!(rig.reported(), parked);
+
+    rig.verdict = Box::new(|_| Verdict::Accept);
+    rig.cut_power(0);
+    rig.run(3);
+    assert_eq!(rig.reported(), HEALTHY);
+}
