@@ -8,6 +8,7 @@ mod conditions;
 mod distributions;
 mod downloads;
 mod duties;
+mod enrolment;
 mod fifty;
 mod guest_events;
 mod hand_over;

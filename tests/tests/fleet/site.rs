@@ -21,7 +21,7 @@ pub(crate) struct Site {
     /// The manifest of `husk new meter --template fleet`.
     pub(crate) manifest: String,
     /// The directory of that project.
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     code: PathBuf,
     meter: Option<Process>,
     /// The broker, and the subscriber that records the readings.

@@ -153,11 +153,11 @@ fn fleet() -> Project {
     let files = vec![
         (".gitignore", "*.key\n".into()),
         ("enroll.sh", include_str!("fleet/enroll.sh.in").into()),
+        ("enroll-node.sh", include_str!("fleet/enroll-node.sh").into()),
         (Template::Fleet.manifest(), include_str!("fleet/fleet.yaml.in").into()),
     ];
 
-    let summary =
-        "fleet.yaml and enroll.sh.\nSet the device, its registers, the broker and the password in fleet.yaml.";
+    let summary = "fleet.yaml, enroll.sh and its helper enroll-node.sh.\nSet the device, its registers, the broker and the password in fleet.yaml.";
     Project {
         files,
         summary,
