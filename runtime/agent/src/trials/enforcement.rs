@@ -90,11 +90,11 @@ pub(super) fn replica_in_place_of(record: &Record, meta: view::ObjectMeta<'_>) -
         return record::restored(record);
     }
 
-    // The end of a comparison must not wait for the link. Any other trial is repeated only if the cluster still has the pod.
-    let good = record.good.first()?;
-    let has_returned =
-        failed.retry == Retry::Now && good.version == failed.version && good.kept.objects == failed.objects;
-    (is_restored && has_returned).then(|| failed.pod.clone())
+    // A comparison must not wait for the link. A trial is repeated only if the cluster still has the pod.
+    let is_good =
+        record.good.first().is_some_and(|it| it.version == failed.version && it.kept.objects == failed.objects);
+    let is_due = failed.retry == Retry::Now && (is_good || failed.comparison.is_some());
+    (is_restored && is_due).then(|| failed.pod.clone())
 }
 
 /// Returns whether one of the node's own controllers must create a pod again.

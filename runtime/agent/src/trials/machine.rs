@@ -33,8 +33,10 @@ use super::observation::{Activity, ContainerState, Observation};
 
 /// Maximum number of runs of the agent in one trial, in case the new version crashes the node.
 pub(super) const MAX_STARTS: u32 = 8;
-/// Maximum number of comparisons that one version causes outside its trials. The interval doubles with each.
-pub(super) const MAX_COMPARISONS: u32 = 12;
+/// Number of comparisons after which only the trials of a version cause more.
+pub(super) const MAX_COMPARISONS: u32 = 20;
+/// Maximum number of times that the interval between them doubles.
+const MAX_DOUBLINGS: u32 = 9;
 /// The delays before the further trials of a reverted version. An outage may have ended just as it was compared.
 const RETRY_DELAYS_MS: [u64; 3] = [1_800_000, 4 * 3_600_000, 24 * 3_600_000];
 /// Time for which a compared version must fulfil or fail a duty, unless the trial's time is shorter.
@@ -234,10 +236,12 @@ impl Step<'_> {
             return;
         }
 
-        let fails_too = self.faults.iter().any(|fault| duties::is_disputed(failed, fault));
+        // A trial proves nothing while this version fails the same duties. Comparisons take its place.
+        let is_compared = self.record.tally.comparisons < MAX_COMPARISONS
+            && self.faults.iter().any(|fault| duties::is_disputed(failed, fault));
         let delay = RETRY_DELAYS_MS.get(self.record.tally.retries as usize).filter(|_| failed.retry == Retry::Later);
 
-        if !fails_too && delay.is_some_and(|delay| self.progress.timers.has_run_for(*delay)) {
+        if !is_compared && delay.is_some_and(|delay| self.progress.timers.has_run_for(*delay)) {
             versions::retry(self.record);
         } else {
             self.good(Subject::Restored);
@@ -256,8 +260,7 @@ impl Step<'_> {
         self.prove_secrets();
         if self.has_settled(&faults, &faults) {
             promote(self.record, self.entry());
-            self.settle(Subject::Wanted, &faults);
-            return Some(Report::Committed);
+            return Some(self.good(Subject::Wanted));
         }
 
         let has_failed = !faults.is_empty() && self.progress.timers.has_failed(self.seen);
@@ -281,7 +284,12 @@ impl Step<'_> {
     /// Follows the good version while it has doubts, or runs in place of a reverted one.
     fn good(&mut self, subject: Subject) -> Report {
         self.prove_secrets();
-        let Some(good) = self.record.good.first() else { return Report::OnTrial };
+        duties::forget_changed(&mut self.record.tally.compared, &self.faults);
+
+        let Some(good) = self.record.good.first_mut() else { return Report::OnTrial };
+        self.seen.describe(good);
+
+        let good = &self.record.good[0];
         let is_first = subject == Subject::Wanted && good.standing != Standing::Proven && self.record.good.len() == 1;
         let reverted = self.record.displaced().filter(|_| subject == Subject::Restored);
 
@@ -306,7 +314,7 @@ impl Step<'_> {
         }
 
         // The end of an outage may be invisible to a version that fails the same duty by its own mistake.
-        let interval = millis(self.policy.deadline) << count.min(MAX_COMPARISONS);
+        let interval = millis(self.policy.deadline) << count.min(MAX_DOUBLINGS);
         let is_due = self.progress.timers.has_waited(!suspects.is_empty() && may_compare, interval);
         if (has_failed || is_due && open.is_empty())
             && self.seen.activity.can_run()
@@ -359,7 +367,6 @@ impl Step<'_> {
         record.tally.compared.retain(|fault| suspects.contains(fault));
         let Some(good) = record.good.first_mut() else { return };
 
-        self.seen.describe(good);
         // A guest may read its files late, so an edit stays in doubt until the pod has started with it.
         if has_read_all {
             good.doubts = self.seen.remaining_doubts(&good.doubts, suspects);
@@ -375,7 +382,7 @@ impl Step<'_> {
 
     /// Returns the faults that prevent a commit: a container does nothing, or a duty that the change adds has never worked.
     fn obstacles(&self, suspects: &[Fault]) -> Vec<Fault> {
-        let is_added = |duty: &Duty| self.record.good.get(1).is_some_and(|earlier| !duties::is_known(earlier, duty));
+        let is_added = |duty: &Duty| self.record.good.iter().skip(1).any(|earlier| !duties::is_known(earlier, duty));
         suspects.iter().filter(|fault| duties::is_essential(&fault.duty) || is_added(&fault.duty)).cloned().collect()
     }
 
@@ -383,17 +390,20 @@ impl Step<'_> {
     /// false if none of them can decide anything.
     fn compare(&mut self, subject: Subject, suspects: &[Fault], first: usize) -> bool {
         let record = &mut *self.record;
-        record.tally.comparisons += 1;
         let new = duties::uncompared(suspects, &record.tally.compared);
         record.tally.compared.extend(new);
 
         let disputed = self.seen.disputed(suspects);
         let mut visits = versions::visits(record, first, self.pod, &self.progress.kept, self.seen, &disputed);
-        visits.extend(versions::visit_to_wanted(record, suspects, &disputed).filter(|_| subject == Subject::Restored));
+        let reverted = record.displaced().filter(|_| subject == Subject::Restored);
+        if reverted.is_some_and(|failed| suspects.iter().any(|fault| duties::is_disputed(failed, fault))) {
+            visits.push(versions::visit_to_wanted(record, &disputed));
+        }
         if visits.is_empty() {
             return false;
         }
 
+        record.tally.comparisons += 1;
         if subject == Subject::Wanted {
             displace(record, self.pod, &self.progress.kept.objects, self.seen.explain(suspects), Retry::Later);
         }
@@ -411,11 +421,21 @@ impl Step<'_> {
     fn visit(&mut self) -> Option<Report> {
         let comparison = self.record.failed.as_ref()?.comparison.as_ref()?;
         let visit: &Visit = comparison.visits.first()?;
+        if let Some(visited) = visit.good.and_then(|index| self.record.good.get_mut(index)) {
+            self.seen.describe(visited);
+        }
+
         let visited = self.record.good.get(visit.good.unwrap_or(0));
-        let answers = Vec::from_iter(visit.duties.iter().map(|duty| self.seen.answer(duty, visited)));
+        let mut answers =
+            Vec::from_iter(visit.duties.iter().map(|duty| self.seen.answer(duty, &visit.duties, visited)));
+
+        if visit.good.is_none() && self.faults.is_empty() {
+            // It may have dropped the duties in question.
+            answers.push(Answer::Fulfilled);
+        }
 
         let timers = &mut self.progress.timers;
-        timers.note_answers(&answers, self.seen.restarts);
+        let has_recovered = timers.note_answers(&answers, self.seen.restarts);
         timers.follow_attempt(self.seen, self.policy);
 
         let settle = millis(self.policy.settle);
@@ -433,9 +453,15 @@ impl Step<'_> {
             let fulfilled = Vec::from_iter(fulfilled.map(|(duty, _)| duty.clone()));
             let is_wanted = visit.good.is_none();
 
+            // An outage that is known to have been in progress may have ended just now.
+            let is_uncertain =
+                comparison.subject == Subject::Wanted && (self.record.candidate.is_none() || has_recovered);
+
             versions::prefer_visited(self.record, &fulfilled, &self.faults);
             if is_wanted {
                 return self.wanted();
+            } else if is_uncertain {
+                versions::confirm(self.record, &fulfilled);
             }
             self.stand_in();
         }
@@ -443,7 +469,15 @@ impl Step<'_> {
     }
 
     fn end_visit(&mut self) -> Option<Report> {
+        let is_wanted = self.record.displaced().is_none();
         versions::end_visit(self.record, self.pod, self.seen);
+
+        if is_wanted {
+            let works = |name: &String| self.faults.iter().all(|fault| fault.duty.container != *name);
+            let reporting = self.seen.containers.iter().filter(|container| container.report.is_some());
+            let proved = reporting.map(|container| container.name.clone()).filter(works).collect();
+            versions::adopt_secrets(self.record, self.pod, &self.progress.kept, proved, self.seen);
+        }
         self.progress.pause();
         None
     }
@@ -468,8 +502,9 @@ impl Step<'_> {
         if let Some(proved) = self.record.candidate.as_mut().map(|candidate| &mut candidate.proved).or(good) {
             let known = proved.len();
             proved.extend(Vec::from_iter(working.into_iter().filter(|name| !proved.contains(name))));
-            if proved.len() > known {
-                versions::adopt_secrets(self.record, self.pod, self.seen);
+            if proved.len() > known && self.record.candidate.is_some() {
+                let proved = self.record.candidate.iter().flat_map(|candidate| candidate.proved.clone()).collect();
+                versions::adopt_secrets(self.record, self.pod, &self.progress.kept, proved, self.seen);
             }
         }
     }

@@ -418,7 +418,7 @@ fn comparisons_grow_apart_and_end() {
         intervals.push((node.seconds - since) / 120);
         assert!(!node.stand_in(60, READY));
     }
-    assert_eq!(intervals, Vec::from_iter((0..MAX_COMPARISONS).map(|count| 1 << count)));
+    assert_eq!(intervals, Vec::from_iter((0..MAX_COMPARISONS).map(|count| 1 << count.min(9))));
     assert_eq!(node.good(), "2a");
 }
 
@@ -436,8 +436,27 @@ fn new_symptom_is_compared_after_one_deadline() {
     node.after(1, "2", READY, 0);
     node.after(120, "2", READY, 0);
     node.log("broker=ok");
+    assert!(!node.stand_in(60, READY));
+
+    node.log("broker=rejected");
+    node.after(0, "2", READY, 0);
+    node.after(5, "2", READY, 0);
+    node.log("broker=ok");
     node.blame();
     assert_eq!(node.good(), "1a");
+}
+
+#[test]
+fn outage_that_ends_in_a_comparison_reverts_nothing() {
+    let mut node = Node::with(Some(report("broker=ok")));
+    node.log("broker=unreachable");
+    node.after(0, "2", READY, 0);
+    node.after(120, "2", READY, 0);
+    assert!(node.stand_in(3, READY));
+
+    node.log("broker=ok");
+    assert!(!node.stand_in(60, READY));
+    assert_eq!([0, 5, 60].map(|seconds| node.after(seconds, "2", READY, 0)), [ON_TRIAL, ON_TRIAL, COMMITTED]);
 }
 
 #[test]
@@ -507,7 +526,10 @@ fn edit_that_is_read_late_is_still_reverted() {
         let mut node = edited();
         node.after(9000, "1", state, restarts);
         node.after(120, "1", state, restarts);
+        assert!(!node.stand_in(60, READY));
 
+        node.after(0, "1", state, restarts);
+        node.after(120, "1", state, restarts);
         node.blame();
         assert_eq!(node.good(), "1a");
     }

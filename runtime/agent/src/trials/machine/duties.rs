@@ -65,6 +65,16 @@ pub(super) fn uncompared(faults: &[Fault], compared: &[Fault]) -> Vec<Fault> {
     faults.iter().filter(|new| !compared.iter().any(|old| is_same(old, new))).cloned().collect()
 }
 
+/// Removes the compared faults whose duty now has another symptom. The kinds without a name change with each start.
+pub(super) fn forget_changed(compared: &mut Vec<Fault>, faults: &[Fault]) {
+    let has_changed = |old: &Fault| faults.iter().any(|new| new.duty == old.duty && new.symptom != old.symptom);
+    compared.retain(|old| !matches!(old.duty.task, Task::Named(_)) || !has_changed(old));
+}
+
+fn has_names(duties: &[Duty], container: &str) -> bool {
+    duties.iter().any(|duty| duty.container == container && matches!(duty.task, Task::Named(_)))
+}
+
 fn is_below(name: &str, outer: &str) -> bool {
     name.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -129,8 +139,8 @@ impl Observation {
         disputed
     }
 
-    /// Returns this pod's result for a duty. `good` is its version.
-    pub(super) fn answer(&self, duty: &Duty, good: Option<&Good>) -> Answer {
+    /// Returns this pod's result for one of the `asked` duties. `good` is its version.
+    pub(super) fn answer(&self, duty: &Duty, asked: &[Duty], good: Option<&Good>) -> Answer {
         let verdict = |is_fulfilled| if is_fulfilled { Answer::Fulfilled } else { Answer::Failed };
         let Some(container) = self.container(duty) else {
             // The change has added or renamed the container.
@@ -149,24 +159,27 @@ impl Observation {
             (Task::Report, Some(_)) => Answer::Fulfilled,
             (Task::Work, Some(_)) => verdict(!container.is_idle()),
             (Task::Named(name), Some(report)) => verdict(find(report, name).is_some_and(|it| it.symptom.is_none())),
+            (Task::Count(_), Some(report)) if !report.duties.is_empty() && has_names(asked, &container.name) => {
+                Answer::Failed
+            }
             (Task::Count(count), Some(report)) => verdict(report.failing < *count && !container.is_idle()),
         }
     }
 
     /// Returns the duties on which a `good` version can do better than this pod, which fails the `open` ones.
-    pub(super) fn questions(&self, good: &Good, open: &[Duty], standing: Standing) -> Vec<Duty> {
+    /// `newer` are the good versions between the two.
+    pub(super) fn questions(&self, good: &Good, open: &[Duty], newer: &[Good]) -> Vec<Duty> {
         let mut duties = Vec::from_iter(open.iter().filter(|duty| is_known(good, duty)).cloned());
 
         // A new duty that has never worked may be the mistyped successor of a dropped one.
-        if duties.len() < open.len() && standing != Standing::Proven {
-            duties.extend(good.duties.iter().filter(|duty| self.has_dropped(duty)).cloned());
+        if duties.len() < open.len() {
+            let is_wanted = |duty: &Duty| newer.iter().all(|it| it.standing != Standing::Proven || is_known(it, duty));
+            duties.extend(good.duties.iter().filter(|duty| self.has_dropped(duty) && is_wanted(duty)).cloned());
         }
 
         // A version without names can only count.
         for ContainerState { name, report, .. } in &self.containers {
-            let has_names =
-                |all: &[Duty]| all.iter().any(|it| it.container == *name && matches!(it.task, Task::Named(_)));
-            let is_counted = has_names(open) && !has_names(&good.duties) && good.reports.contains_key(name);
+            let is_counted = has_names(open, name) && !has_names(&good.duties, name);
             duties.extend(report.as_ref().filter(|_| is_counted).map(|report| duty(name, Task::Count(report.failing))));
         }
         duties
@@ -180,7 +193,7 @@ impl Observation {
     /// Returns the doubts that remain if only `suspects` have failed for the trial's time.
     pub(super) fn remaining_doubts(&self, doubts: &[Duty], suspects: &[Fault]) -> Vec<Duty> {
         let is_unproved =
-            |doubt: &&Duty| matches!(doubt.task, Task::Named(_)) && self.answer(doubt, None) != Answer::Fulfilled;
+            |doubt: &&Duty| matches!(doubt.task, Task::Named(_)) && self.answer(doubt, &[], None) != Answer::Fulfilled;
         let mut remaining = Vec::from_iter(doubts.iter().filter(is_unproved).cloned());
 
         for Fault { duty, .. } in suspects {

@@ -21,6 +21,7 @@ pub(super) struct Timers {
     /// The state that has lasted since `steady_since`.
     state: Option<State>,
     steady_since: u64,
+    has_recovered: bool,
     attempt: Option<Attempt>,
     waiting_since: Option<u64>,
     /// The time since which each container has had no fault.
@@ -72,12 +73,18 @@ impl Timers {
         }
     }
 
-    pub(super) fn note_answers(&mut self, answers: &[Answer], restarts: u64) {
+    /// Returns whether the pod has ever fulfilled a duty that it had failed before.
+    pub(super) fn note_answers(&mut self, answers: &[Answer], restarts: u64) -> bool {
+        if let Some(State::Answers(before, _)) = &self.state {
+            self.has_recovered |= before.iter().zip(answers).any(|pair| pair == (&Answer::Failed, &Answer::Fulfilled));
+        }
+
         let state = Some(State::Answers(answers.to_vec(), restarts));
         if self.state != state {
             self.state = state;
             self.steady_since = self.now;
         }
+        self.has_recovered
     }
 
     /// Requests another observation at once, because a fault of this one was only momentary.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use husk_api::internal::trial::{
-    self, Displaced, Duty, Fault, Good, Kept, Place, Record, Reference, Retry, Standing, Subject, Task, Visit,
+    self, Comparison, Displaced, Duty, Fault, Good, Kept, Place, Record, Reference, Retry, Standing, Subject, Task,
+    Visit,
 };
 use husk_api::internal::view;
 use serde_json::Value;
 
-use super::duties::{covers, duty, is_disputed, is_known};
+use super::duties::{covers, duty, is_known};
 use crate::trials::observation::{Activity, Observation};
 
 /// Maximum number of good versions in a record.
@@ -122,9 +123,6 @@ pub(in crate::trials) fn reconsider(
         }
     } else if is_edit || failed.is_compared() || !changed.iter().all(was_good) {
         resume(failed);
-    } else if husk_api::replica::is_replica(&failed.pod) {
-        // The release was rolled back. Under `OnDelete`, its pod stays in the cluster nevertheless.
-        withdraw(record);
     } else {
         *due = before.or(Some(now + ROLLBACK_MS)).filter(|due| now < *due);
         if due.is_none() {
@@ -142,7 +140,6 @@ pub(super) fn visits(
     seen: &Observation,
     disputed: &[Duty],
 ) -> Vec<Visit> {
-    let standing = record.good.first().filter(|_| first > 0).map_or(Standing::Unproven, |good| good.standing);
     // A restored pod of a controller has the labels of the version that it replaces.
     let running = record.good.first().filter(|_| first > 0).map_or(trial::version(view::meta(pod)), |it| &it.version);
 
@@ -157,7 +154,7 @@ pub(super) fn visits(
             let is_suspect =
                 |name: &str| !proved.iter().any(|it| it == name) && open.iter().any(|it| it.container == name);
             let kept = with_working_secrets(good, newer.0, &newer.1, seen, &is_suspect);
-            let duties = seen.questions(good, &open, standing);
+            let duties = seen.questions(good, &open, &record.good[..index]);
 
             if !duties.is_empty() && !tried.iter().any(|(version, other)| *version == good.version && *other == kept) {
                 tried.push((&good.version, kept.clone()));
@@ -173,12 +170,11 @@ pub(super) fn visits(
     visits
 }
 
-/// Returns the visit to a reverted version, if the restored one now fails a duty on which the two were compared.
-pub(super) fn visit_to_wanted(record: &Record, faults: &[Fault], disputed: &[Duty]) -> Option<Visit> {
-    let compared = &record.displaced().filter(|failed| faults.iter().any(|fault| is_disputed(failed, fault)))?.duties;
-
-    let added = compared.iter().filter(|duty| record.good.first().is_some_and(|good| !is_known(good, duty)));
-    Some(Visit { duties: disputed.iter().chain(added).cloned().collect(), ..Visit::default() })
+/// Returns a visit to the reverted version, which does better if it fulfils one of these duties, or one that it adds.
+pub(super) fn visit_to_wanted(record: &Record, duties: &[Duty]) -> Visit {
+    let compared = record.failed.iter().flat_map(|failed| &failed.duties);
+    let added = compared.filter(|duty| record.good.first().is_some_and(|good| !is_known(good, duty)));
+    Visit { duties: duties.iter().chain(added).cloned().collect(), ..Visit::default() }
 }
 
 /// Asks for the pod of the first visit of a comparison.
@@ -227,9 +223,9 @@ pub(super) fn end_visit(record: &mut Record, pod: &Value, seen: &Observation) {
 pub(super) fn prefer_visited(record: &mut Record, fulfilled: &[Duty], faults: &[Fault]) {
     let Some(failed) = &mut record.failed else { return };
     let Some(mut comparison) = failed.comparison.take() else { return };
-    let Some(Visit { good: Some(index), kept, duties }) = comparison.visits.into_iter().next() else { return };
+    let Some(Visit { good: Some(index), kept, .. }) = comparison.visits.into_iter().next() else { return };
 
-    failed.duties.extend(Vec::from_iter(duties.into_iter().filter(|duty| !failed.duties.contains(duty))));
+    failed.duties.extend(Vec::from_iter(fulfilled.iter().filter(|duty| !failed.duties.contains(duty)).cloned()));
     if comparison.subject == Subject::Wanted {
         let cause = fulfilled.iter().find_map(|duty| comparison.causes.remove(&duty.container));
         failed.cause = cause.unwrap_or(std::mem::take(&mut failed.cause));
@@ -248,17 +244,25 @@ pub(super) fn prefer_visited(record: &mut Record, fulfilled: &[Duty], faults: &[
     }
 }
 
-/// Gives the good version the Secrets that have worked in the candidate's `pod`, whatever becomes of the candidate.
-pub(super) fn adopt_secrets(record: &mut Record, pod: &Value, seen: &Observation) {
-    let (Some(candidate), Some(good)) = (&record.candidate, record.fallback()) else { return };
-    let is_suspect = |name: &str| !candidate.proved.iter().any(|proved| proved == name);
-    let kept = with_working_secrets(good, pod, &candidate.kept, seen, &is_suspect);
+/// Asks for one more look at a version that has just been reverted, in case it now fulfils these duties too.
+pub(super) fn confirm(record: &mut Record, duties: &[Duty]) {
+    let visits = vec![visit_to_wanted(record, duties)];
+    let Some(failed) = &mut record.failed else { return };
 
-    let is_candidate = good.version == candidate.version && kept.objects == candidate.kept.objects;
-    if kept != good.kept && !is_candidate {
+    failed.comparison = Some(Comparison { subject: Subject::Restored, visits, ..Comparison::default() });
+    begin_visit(failed);
+}
+
+/// Gives the good version those Secrets of a newer `pod` that only `proved` containers use, whatever becomes of that pod.
+pub(super) fn adopt_secrets(record: &mut Record, pod: &Value, newer: &Kept, proved: Vec<String>, seen: &Observation) {
+    let Some(good) = record.fallback() else { return };
+    let kept = with_working_secrets(good, pod, newer, seen, &|name| !proved.iter().any(|proved| proved == name));
+
+    let is_same = good.version == trial::version(view::meta(pod)) && kept.objects == newer.objects;
+    if kept != good.kept && !is_same {
         // They have not worked with this template yet, which may name another broker.
         let mut good = Good { kept, proved: Vec::new(), ..good.clone() };
-        good.doubts.extend(candidate.proved.iter().map(|name| duty(name, Task::Run)));
+        good.doubts.extend(proved.iter().map(|name| duty(name, Task::Run)));
         record.good.insert(0, good);
         prune(record);
     }

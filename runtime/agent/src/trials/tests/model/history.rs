@@ -86,6 +86,8 @@ pub(super) struct History {
     pub(super) end: u64,
     /// The number of meters that any release has had.
     meters: usize,
+    /// The meters that were replaced, each with its successor.
+    replaced: Vec<(usize, usize)>,
 }
 
 impl Release {
@@ -118,6 +120,7 @@ impl History {
             events: vec![(0, Event::Admit(0)), (0, Event::Objects(0)), (0, Event::Template(0))],
             end: 0,
             meters: 2,
+            replaced: Vec::new(),
         };
         if rng.u8(..5) == 0 {
             history.events.push((rng.u64(200..START), Event::Meter(1, 1)));
@@ -142,8 +145,11 @@ impl History {
         let corrected = self.releases.iter().rfind(|release| release.is_good()).filter(|_| rng.u8(..4) > 0);
         let mut release = corrected.unwrap_or(&last).clone();
 
-        // No operator returns to a login that is being retired.
+        // No operator returns to a login or a meter that is being retired.
         release.login = if release.has_wrong_login { release.login } else { self.latest_login() };
+        for (old, new) in &self.replaced {
+            release.devices.iter_mut().filter(|device| device.meter == *old).for_each(|device| device.meter = *new);
+        }
         for _ in 0..rng.u8(..3) {
             self.improve(rng, &mut release, time);
         }
@@ -209,6 +215,7 @@ impl History {
                 let old = std::mem::replace(&mut release.devices[index].meter, meter);
                 self.events.extend([(0, Event::Meter(meter, 1)), (replaced, Event::Meter(meter, -1))]);
                 self.events.push((replaced, Event::Meter(old, 1)));
+                self.replaced.push((old, meter));
             }
             _ => {}
         }

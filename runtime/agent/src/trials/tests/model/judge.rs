@@ -10,7 +10,7 @@ const RESTART: u64 = REPORT_TIME + 1;
 const COMPARISON: u64 = 2 * (DEADLINE + RESTART);
 /// Maximum number of starts of one bad change while nothing else fails, and in all.
 const QUIET_ATTEMPTS: u32 = 4;
-const ATTEMPTS: u32 = 16;
+const ATTEMPTS: u32 = 32;
 
 /// The state of the trial in the pod's status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +32,7 @@ pub(super) struct Status {
 
 /// A time in which one pod of a bad change fails a duty that could work.
 struct Loss {
+    duties: u32,
     since: u64,
     allowed: u64,
 }
@@ -41,6 +42,8 @@ pub(super) struct Judge<'a> {
     /// The last good release that the node has shown as committed, and the newest login that has worked for a trial's time.
     baseline: Parts,
     worked: usize,
+    /// The duties that no committed change has dropped since.
+    undropped: u32,
     connected: Option<(usize, u64)>,
     /// The state at the previous check.
     wanted: Parts,
@@ -55,7 +58,8 @@ pub(super) struct Judge<'a> {
     /// The time since which a good change does not run, and whether something has recovered meanwhile.
     absent_since: Option<u64>,
     has_recovered: bool,
-    /// The time at which something has last recovered.
+    /// The times of the last event, and of the last recovery.
+    changed_at: u64,
     recovered_at: u64,
 }
 
@@ -66,6 +70,7 @@ impl<'a> Judge<'a> {
             history,
             baseline: first,
             worked: 0,
+            undropped: u32::MAX,
             connected: None,
             wanted: first,
             pod: None,
@@ -76,11 +81,13 @@ impl<'a> Judge<'a> {
             loss: None,
             absent_since: None,
             has_recovered: false,
+            changed_at: 0,
             recovered_at: 0,
         }
     }
 
     pub(super) fn note(&mut self, event: Event, site: &Site<'_>) {
+        self.changed_at = site.now;
         match event {
             // Time without power proves nothing, so each start of the node is another attempt.
             Event::PowerCut => {
@@ -108,14 +115,19 @@ impl<'a> Judge<'a> {
         self.attempts += u32::from(previous.is_some() && !pod.is_pinned);
         self.restarts += u32::from(previous.is_some());
         self.has_had_outage |= site.possible(self.fallback()) != site.intended(self.baseline);
+        self.has_had_outage |= pod.is_pinned && site.possible(pod.parts) != site.intended(pod.parts);
 
         self.check_status(site, status, &containers)?;
         self.check_loss(site, pod, previous.is_some())?;
         self.check_absence(site, pod, previous)?;
-        self.check_login(site, pod, previous)?;
+        self.check_login(site, pod, previous, status.shown)?;
 
+        if status.shown == Shown::Committed {
+            self.undropped &= site.intended(pod.parts);
+        }
         if status.shown == Shown::Committed && self.is_good(pod.parts) && site.accepts(pod.parts.login) {
             self.baseline = pod.parts;
+            self.undropped = u32::MAX;
             self.has_had_outage &= site.possible(pod.parts) != site.intended(pod.parts);
             self.restarts = 0;
         }
@@ -167,7 +179,7 @@ impl<'a> Judge<'a> {
     fn lost(&self, site: &Site<'_>) -> u32 {
         let newer = site.pod.map(|pod| pod.parts).filter(|parts| parts.map > self.baseline.map);
         let intended = site.intended(site.wanted) & newer.map_or(u32::MAX, |parts| site.intended(parts));
-        site.possible(self.fallback()) & intended & !site.delivered()
+        site.possible(self.fallback()) & intended & self.undropped & !site.delivered()
     }
 
     /// Returns the duties whose failure no outage could explain to a reader of the guests' reports.
@@ -214,7 +226,7 @@ impl<'a> Judge<'a> {
             return Err(format!("the bad change gets attempt {}", self.attempts));
         }
 
-        if is_new {
+        if is_new || self.loss.as_ref().is_some_and(|loss| loss.duties & self.lost(site) != loss.duties) {
             self.loss = None;
         }
         if self.lost(site) == 0 || self.is_good(pod.parts) {
@@ -222,10 +234,12 @@ impl<'a> Judge<'a> {
         } else if self.loss.is_none() {
             // An outage can hide a mistake. If its end changes no symptom, only a later comparison reveals the mistake, and
             // the intervals between those double.
-            let is_hidden = self.has_had_outage && self.lost(site) & self.evident(site, pod) == 0;
-            let allowed = if is_hidden { DEADLINE << (self.restarts / 2 + 1).min(20) } else { DEADLINE };
+            let has_missed_it =
+                (pod.created.saturating_sub(COMPARISON)..pod.created + RESTART).contains(&self.recovered_at);
+            let is_hidden = self.has_had_outage && (has_missed_it || self.lost(site) & self.evident(site, pod) == 0);
+            let allowed = if is_hidden { DEADLINE << (self.restarts / 2 + 1).min(9) } else { DEADLINE };
             let allowed = allowed + RESTART;
-            self.loss = Some(Loss { since: site.now, allowed });
+            self.loss = Some(Loss { duties: self.lost(site), since: site.now, allowed });
         }
         Ok(())
     }
@@ -246,13 +260,18 @@ impl<'a> Judge<'a> {
             {
                 return Err("a pod that works is restarted".into());
             }
+            let is_repeated =
+                self.attempts > 1 && !self.has_recovered && self.changed_at + COMPARISON < stopped.created;
+            if is_repeated && site.now - stopped.created < 2 * DEADLINE {
+                return Err("the comparisons do not grow apart".into());
+            }
             self.absent_since = Some(site.now);
             // A short run is another look at a version that is already reverted.
             self.has_recovered &= site.now - stopped.created < DEADLINE;
         }
 
         // A change may arrive before the login or the meter that it needs.
-        let does_better = site.possible(pod.parts) & !site.possible(site.wanted) != 0;
+        let does_better = (site.possible(pod.parts) | site.readable(pod.parts)) & !site.possible(site.wanted) != 0;
         self.has_recovered |= does_better || self.may_be_mistyped(site, pod);
         self.absent_since = self.absent_since.filter(|_| pod.is_pinned);
         Ok(())
@@ -269,12 +288,15 @@ impl<'a> Judge<'a> {
     }
 
     /// A login that has worked is not withdrawn while it works.
-    fn check_login(&mut self, site: &Site<'_>, pod: Pod, previous: Option<Pod>) -> Result<(), String> {
+    fn check_login(&mut self, site: &Site<'_>, pod: Pod, previous: Option<Pod>, shown: Shown) -> Result<(), String> {
         if let Some((login, _)) = self.connected.filter(|(_, since)| site.now - since > SETTLE) {
             self.worked = self.worked.max(login);
         }
         let connected = self.connected.filter(|(login, _)| pod.connection == Some(*login));
-        self.connected = connected.or(pod.connection.map(|login| (login, site.now)));
+
+        // The node cannot see which version of an edited file an open connection has used.
+        let is_known = pod.connection == Some(pod.first_login) || shown == Shown::Committed;
+        self.connected = connected.or(pod.connection.filter(|_| is_known).map(|login| (login, site.now)));
 
         let was_connected = previous.is_some_and(|it| it.connection == Some(self.worked)) && site.accepts(self.worked);
         if was_connected && pod.is_pinned && pod.parts.login < self.worked {

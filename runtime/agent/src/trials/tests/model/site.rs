@@ -27,6 +27,8 @@ pub(super) struct Pod {
     pub(super) is_pinned: bool,
     pub(super) created: u64,
     pub(super) power_cuts: u64,
+    /// The login with which it was created.
+    pub(super) first_login: usize,
     /// The login with which its bridge is connected.
     pub(super) connection: Option<usize>,
 }
@@ -133,7 +135,15 @@ impl<'a> Site<'a> {
 
     pub(super) fn replace_pod(&mut self, parts: Parts, is_pinned: bool) {
         let serial = self.pod.map_or(0, |pod| pod.serial + 1);
-        self.pod = Some(Pod { serial, parts, is_pinned, created: self.now, power_cuts: 0, connection: None });
+        self.pod = Some(Pod {
+            serial,
+            parts,
+            is_pinned,
+            created: self.now,
+            power_cuts: 0,
+            first_login: parts.login,
+            connection: None,
+        });
     }
 
     /// A bridge keeps its connection for as long as the broker does.
@@ -161,8 +171,7 @@ impl<'a> Site<'a> {
 
     /// Returns the duties that a pod with these parts would fulfil now, once it has started.
     pub(super) fn possible(&self, parts: Parts) -> u32 {
-        let readings = self.devices(parts).iter().filter(|device| self.responds(device));
-        let readings = readings.fold(0, |all, it| all | u32::from(it.registers & !it.typos) << (4 * it.meter));
+        let readings = self.readable(parts);
         let broker = if self.accepts(parts.login) { BROKER } else { 0 };
 
         match self.code(parts) {
@@ -170,6 +179,12 @@ impl<'a> Site<'a> {
             Code::CannotStart => 0,
             Code::Crashes | Code::NeverReady | Code::Hangs => broker,
         }
+    }
+
+    /// Returns the registers that sound code would read with the map of these parts.
+    pub(super) fn readable(&self, parts: Parts) -> u32 {
+        let devices = self.devices(parts).iter().filter(|device| self.responds(device));
+        devices.fold(0, |all, it| all | u32::from(it.registers & !it.typos) << (4 * it.meter))
     }
 
     /// Returns the duties that the pod fulfils, or will as soon as it has started.
