@@ -93,6 +93,9 @@ const SLOW: &[Tests] = &[
     ("husk-tests", "workloads", &["seeds::grpc_liveness_", "seeds::restart_policies_"]),
 ];
 
+/// The nextest filter expression for the unit tests of the shard `slow`.
+const SLOW_UNIT_TESTS: &str = "(package(husk-agent) & test(/^trials::tests::model::long_/))";
+
 /// The nextest filter expression for the tests of a node in a real cluster, except those of scale.
 pub(super) const CLUSTER_TESTS: &str = "kind(test) & ((package(husk-agent) & test(/^cluster::/)) \
     | (package(husk-cluster) & test(/^(join|streams::control_plane|streams::relay)::/)) \
@@ -100,7 +103,7 @@ pub(super) const CLUSTER_TESTS: &str = "kind(test) & ((package(husk-agent) & tes
 
 /// Returns the nextest filter expression that selects the slow tests.
 pub(super) fn filter() -> String {
-    expression(SLOW)
+    format!("{} | {SLOW_UNIT_TESTS}", expression(SLOW))
 }
 
 /// Returns the nextest filter expression that selects the [`LONG`] tests.

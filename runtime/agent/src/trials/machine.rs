@@ -286,10 +286,9 @@ impl Step<'_> {
         self.prove_secrets();
         duties::forget_changed(&mut self.record.tally.compared, &self.faults);
 
-        let Some(good) = self.record.good.first_mut() else { return Report::OnTrial };
-        self.seen.describe(good);
+        self.record.good.iter_mut().take(1).for_each(|good| self.seen.describe(good));
 
-        let good = &self.record.good[0];
+        let Some(good) = self.record.good.first() else { return Report::OnTrial };
         let is_first = subject == Subject::Wanted && good.standing != Standing::Proven && self.record.good.len() == 1;
         let reverted = self.record.displaced().filter(|_| subject == Subject::Restored);
 

@@ -33,7 +33,16 @@ fn revert_of_release_5_is_completed_with_its_log() {
 
 #[test]
 fn release_that_an_outage_has_reverted_returns() {
-    let mut world = start("../trial-outage-5");
+    assert_returns_after_outage("../trial-outage-5");
+}
+
+#[test]
+fn comparison_is_completed() {
+    assert_returns_after_outage("../trial-comparison");
+}
+
+fn assert_returns_after_outage(fixture: &str) {
+    let mut world = start(fixture);
     wait_for_log(&mut world, POD, "app", "0/1 the meter is silent");
 
     // The node may replace the pod at any time.
