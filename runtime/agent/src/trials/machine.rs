@@ -319,7 +319,7 @@ impl Step<'_> {
             && self.seen.activity.can_run()
             && !self.compare(subject, &suspects, 1)
         {
-            self.progress.timers.restart();
+            self.progress.timers.stop_waiting();
             return self.good(subject);
         }
 

@@ -113,7 +113,9 @@ pub(crate) fn derive(findings: &[&Finding], restart: Restart) -> Vec<Condition> 
 
     let remedy = match restart {
         Restart::Manifest => "change an annotation in its manifest",
-        Restart::Rollout => "delete the pod, or replace all pods with `kubectl rollout restart` or `husk fleet rollout`",
+        Restart::Rollout => {
+            "delete the pod, or replace all pods with `kubectl rollout restart` or `husk fleet rollout`"
+        }
         Restart::Recreate => "delete the pod and create it again",
     };
     let outdated = objects.finish().map(|objects| {

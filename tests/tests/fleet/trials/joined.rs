@@ -170,7 +170,7 @@ fn edits_and_outages_are_judged_by_the_guests_work() {
         &mut device.world,
         &|_, object| apply(&plant, std::slice::from_ref(object)),
         &|_, pod| {
-            reported(&plant, "app", "1", |pod| state(pod) == "Reverted");
+            reported(&plant, "app", "wrong", |pod| state(pod) == "Reverted");
             Some(plant.fleet.kubectl().ok(&["logs", pod]))
         },
     );

@@ -203,12 +203,19 @@ fn play_edits_and_outages(
     world.until("the committed edit", |world| world.container_log(&restored, "app").filter(|log| log.contains("1/1")));
     assert!(world.husk_stdout(&["logs", "-p", &restored]).contains("husk.dev/working: 0/1 unit 3"));
     assert!(world.husk_stdout(&["get", "pods"]).contains("Reverted"));
-    assert!(logs(world, &name(&first)).is_none_or(|log| log.contains("husk.dev/working: 0/1 unit 3")));
 
     apply(world, &map("2"));
     runs(world, "app", "1", "True");
 
+    // A chart ships a wrong map with a new template.
+    apply(world, &map("5"));
+    apply(world, &poller(&site, "wrong"));
+    let failed = name(&runs(world, "app", "wrong", "OnTrial"));
+    runs(world, "app", "1", "Reverted");
+    assert!(logs(world, &failed).is_none_or(|log| log.contains("husk.dev/working: 0/1 unit 5")));
+
     // The outage begins during the trial.
+    apply(world, &map("2"));
     apply(world, &poller(&site, "2"));
     runs(world, "app", "2", "OnTrial");
     set_meter("off");

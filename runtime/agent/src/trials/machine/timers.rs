@@ -24,6 +24,8 @@ pub(super) struct Timers {
     has_recovered: bool,
     attempt: Option<Attempt>,
     waiting_since: Option<u64>,
+    /// Whether a wait would end in nothing, for as long as the state lasts.
+    is_pointless: bool,
     /// The time since which each container has had no fault.
     faultless_since: Vec<Option<u64>>,
     /// The first cause of a failure. It stays, because each change of it would be sent to the cluster.
@@ -57,9 +59,10 @@ impl Timers {
         self.began.get_or_insert(now);
     }
 
-    /// Forgets everything except the present time.
-    pub(super) fn restart(&mut self) {
-        *self = Self { now: self.now, began: Some(self.now), ..Self::default() };
+    /// Ends the attempt and the wait, because no comparison can decide anything about the present faults.
+    pub(super) fn stop_waiting(&mut self) {
+        self.attempt = None;
+        self.is_pointless = true;
     }
 
     pub(super) fn has_run_for(&mut self, span: u64) -> bool {
@@ -69,6 +72,7 @@ impl Timers {
     pub(super) fn note_faults(&mut self, faults: &[Fault]) {
         if !matches!(&self.state, Some(State::Faults(known)) if known == faults) {
             self.state = Some(State::Faults(faults.to_vec()));
+            self.is_pointless = false;
             self.steady_since = self.now;
         }
     }
@@ -98,7 +102,7 @@ impl Timers {
 
     /// Returns whether a condition has held for an interval.
     pub(super) fn has_waited(&mut self, condition: bool, interval: u64) -> bool {
-        self.waiting_since = self.waiting_since.or(Some(self.now)).filter(|_| condition);
+        self.waiting_since = self.waiting_since.or(Some(self.now)).filter(|_| condition && !self.is_pointless);
         self.waiting_since.is_some_and(|since| self.has_passed(since + interval))
     }
 
