@@ -116,6 +116,9 @@ impl Subject<'_> {
         let finding = match (pod.phase(), seen.activity) {
             ("Succeeded", _) => return,
             ("Failed", _) => PodFinding::stuck("failed", CONFIRMATION_TIME, &seen.cause),
+            _ if trial::is_restored(pod.meta()) => {
+                PodFinding::new("compared", ReleaseState::Progressing, Duration::ZERO, "its last good version runs")
+            }
             // A trial has its own deadlines, but does not start while the pod waits for its predecessor.
             _ if has_trial && is_scheduled && condition.status() != "True" => match condition.reason() {
                 "Failed" => PodFinding {

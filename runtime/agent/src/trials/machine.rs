@@ -18,8 +18,8 @@ mod timers;
 mod versions;
 
 use husk_api::internal::trial::{
-    self, Candidate, Comparison, Displaced, Duty, Fault, Good, Kept, Origin, Policy, Record, Report, Retry, Standing,
-    Subject, Tally, Visit,
+    self, Candidate, Comparison, Duty, Fault, Good, Kept, Origin, Policy, Record, Report, Retry, Standing, Subject,
+    Tally, Visit,
 };
 use husk_api::internal::view;
 use husk_core::internal::Starts;
@@ -28,7 +28,7 @@ use serde_json::Value;
 use self::duties::{Answer, covers};
 use self::timers::Timers;
 pub(super) use self::timers::millis;
-pub(super) use self::versions::{displace, entry, promote, reconsider};
+pub(super) use self::versions::{add_uid, displace, entry, promote, reconsider};
 use super::observation::{Activity, ContainerState, Observation};
 
 /// Maximum number of runs of the agent in one trial, in case the new version crashes the node.
@@ -41,6 +41,8 @@ const MAX_DOUBLINGS: u32 = 9;
 const RETRY_DELAYS_MS: [u64; 3] = [1_800_000, 4 * 3_600_000, 24 * 3_600_000];
 /// Time for which a compared version must fulfil or fail a duty, unless the trial's time is shorter.
 const GLANCE_MS: u64 = 5000;
+/// Time for which a comparison waits for its pod, which the API may reject.
+const MAX_VACANT_MS: u64 = 60_000;
 
 /// A pod at one moment.
 #[derive(Clone, Copy)]
@@ -69,6 +71,8 @@ pub(super) struct Progress {
     /// Whether the record counts this run of the agent.
     is_counted: bool,
     timers: Timers,
+    /// The time since which a comparison has had no pod.
+    vacant_since: Option<u64>,
 }
 
 /// The state of one observation.
@@ -90,26 +94,33 @@ impl Progress {
         let meta = view::meta(pod);
         let restarted = self.follow(sample);
         self.timers.begin(now);
+        self.vacant_since = None;
 
         if !restarted.is_empty() {
             self.timers.repeat();
         }
 
-        // A rolling update may keep the old pod, which then serves as the restored one.
         let version = trial::version(meta);
         let is_restored = trial::is_restored(meta);
-        let is_left = |failed: &Displaced| failed.version != version && meta.creation_timestamp() < Some(&failed.at);
-        let displaced = record.displaced().filter(|it| is_restored || (is_left(it) && self.is_good(record, version)));
-        let is_old = record.good.iter().any(|good| good.version == version);
-        if displaced.is_none() && is_old && record.displaced().is_some_and(|it| is_left(it) && it.is_compared()) {
-            // It shares the configuration of the compared version, so it proves nothing.
-            return None;
+        let is_left = !is_restored && record.has_left(meta);
+        let is_version = |good: &Good, kept: &Kept| good.version == version && kept.objects == self.kept.objects;
+
+        // The old pod of a rolling update serves as the restored one if it can.
+        let is_stand_in =
+            is_restored || (is_left && record.stand_in().is_some_and(|(good, kept)| is_version(good, kept)));
+        if let Some(failed) = record.failed.as_mut().filter(|_| is_left && !is_stand_in) {
+            if failed.retry != Retry::Now && failed.comparison.is_some() {
+                add_uid(failed, meta.uid());
+                return None;
+            } else if failed.retry == Retry::Now && record.good.iter().any(|good| is_version(good, &good.kept)) {
+                return None;
+            }
         }
 
         // The terms are those of the wanted version, because its predecessor may have had no trial.
         let own_policy = trial::policy(meta);
+        let displaced = record.displaced().filter(|_| is_stand_in);
         let policy = displaced.and_then(|failed| trial::policy(view::meta(&failed.pod))).or(own_policy);
-        let is_stand_in = is_restored || displaced.is_some();
         let faults = seen.faults(record.fallback(), &restarted);
         let mut step = Step { progress: self, record, pod, seen, version, policy: policy.unwrap_or_default(), faults };
 
@@ -127,9 +138,16 @@ impl Progress {
         report
     }
 
-    /// Forgets the timers, because there is no pod to observe.
-    pub(super) fn pause(&mut self) {
+    /// Notes that there is no pod to observe, and perhaps none at all. A compared version that gets none does no better.
+    pub(super) fn observe_nothing(&mut self, record: &mut Record, pods: usize, now: u64) {
         self.timers = Timers::default();
+        self.timers.begin(now);
+
+        let is_compared = record.displaced().is_some_and(|failed| failed.comparison.is_some());
+        self.vacant_since = self.vacant_since.or(Some(now)).filter(|_| is_compared && pods == 0);
+        if self.vacant_since.take_if(|since| self.timers.has_passed(*since + MAX_VACANT_MS)).is_some() {
+            versions::end_visit(record, &Value::Null, &Observation::default());
+        }
     }
 
     /// Returns the time at which the pod must be observed again, even if it has not changed.
@@ -163,7 +181,7 @@ impl Progress {
 
         if is_other || kept.objects != self.kept.objects {
             self.origin = if is_other { Origin::Change } else { self.latest };
-            self.pause();
+            self.timers = Timers::default();
         }
         self.kept = kept;
         uid.clone_into(&mut self.uid);
@@ -195,10 +213,6 @@ impl Step<'_> {
     /// Evaluates a pod of the version that the workload asks for.
     fn wanted(&mut self) -> Option<Report> {
         if self.is_good() && self.record.failed.as_ref().is_some_and(|failed| failed.version != self.version) {
-            if self.record.displaced().is_none() {
-                // This pod is left from before, and the failed version is about to run again.
-                return Some(Report::Committed);
-            }
             versions::withdraw(self.record);
         }
 
@@ -477,7 +491,7 @@ impl Step<'_> {
             let proved = reporting.map(|container| container.name.clone()).filter(works).collect();
             versions::adopt_secrets(self.record, self.pod, &self.progress.kept, proved, self.seen);
         }
-        self.progress.pause();
+        self.progress.timers = Timers::default();
         None
     }
 
@@ -485,7 +499,7 @@ impl Step<'_> {
     fn revert(&mut self, cause: String, retry: Retry) {
         displace(self.record, self.pod, &self.progress.kept.objects, cause, retry);
         self.record.candidate = None;
-        self.progress.pause();
+        self.progress.timers = Timers::default();
     }
 
     /// Notes the containers that work with the Secrets of their start.

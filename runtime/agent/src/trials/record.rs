@@ -55,6 +55,10 @@ pub(super) fn pin_for(record: &Record, meta: view::ObjectMeta<'_>) -> Option<Kep
     let candidate = candidate.filter(|candidate| good.is_none() || candidate.origin == Origin::Repair);
     let mut pin = candidate.map(|candidate| &candidate.kept).or(good).cloned();
 
+    // A pod that returns from a comparison is held until the cluster confirms it.
+    if let Some(failed) = record.failed.as_ref().filter(|_| record.has_displaced(meta.uid())) {
+        pin.get_or_insert_default().objects.clone_from(&failed.objects);
+    }
     if let Some(present) = Kept::pinned(meta) {
         let pin = pin.get_or_insert_default();
         pin.images.extend(present.images);
@@ -77,11 +81,10 @@ pub(super) fn is_current(failed: &Displaced, meta: view::ObjectMeta<'_>) -> bool
 /// Returns a new pod of the version that runs in place of the wanted one. It is pinned to its images and configuration.
 pub(super) fn restored(record: &Record) -> Option<Value> {
     let failed = record.displaced()?;
-    let visit = failed.comparison.as_ref().and_then(|comparison| comparison.visits.first());
-    let good = record.good.get(visit.and_then(|visit| visit.good).unwrap_or(0))?;
+    let (good, kept) = record.stand_in()?;
     let uid = failed.restored_uid.as_deref()?;
 
-    let mut pin = visit.map_or(&good.kept, |visit| &visit.kept).to_value();
+    let mut pin = kept.to_value();
     pin[RUN] = uid.into();
     let mark = if husk_api::replica::is_replica(&good.pod) { view::meta(&good.pod).uid() } else { "true" };
 

@@ -27,8 +27,8 @@ pub(super) fn select<'a>(record: &Record, pods: &'a [Object], last: &str) -> Opt
     // A rolling update keeps the old pod until the restored one is ready, which then needs the attention.
     let restored = live().filter(|pod| trial::is_restored(pod.meta()) && record::is_current(failed, pod.meta()));
     let restored = restored.max_by_key(|pod| (pod.pod_status().start_time().is_some(), pod.uid() == last));
-    let wanted = wanted.filter(|pod| restored.is_none() || !is_good(pod));
-    wanted.or(restored).or_else(|| live().find(|pod| !takes_part(pod) && is_good(pod)))
+    let wanted = wanted.filter(|pod| restored.is_none() || !(is_good(pod) || record.has_left(pod.meta())));
+    wanted.or(restored).or_else(|| live().find(|pod| !takes_part(pod) && record.has_left(pod.meta())))
 }
 
 fn newest<'a>(record: &Record, pods: &'a [Object], last: &str) -> Option<&'a Object> {

@@ -332,6 +332,65 @@ fn old_pod_of_a_rolling_update_is_compared() {
 }
 
 #[test]
+fn old_pod_that_cannot_stand_in_is_displaced_too() {
+    let mut node = Node { secret: "b", ..Node::new() };
+    let mut old = pod("1", READY, 0);
+    old["metadata"]["creationTimestamp"] = "1970".into();
+    node.after(0, "2", READY, 0);
+    node.after(10, "2", CRASHED, 2);
+
+    assert!(is_comparing(node.observe(60, &old)));
+    assert!(node.record.has_displaced("1"));
+}
+
+#[test]
+fn comparison_without_a_pod_ends() {
+    let mut node = Node::new();
+    node.after(0, "2", UNREADY, 0);
+    node.after(120, "2", UNREADY, 0);
+
+    for (seconds, pods, is_displaced) in [(200, 1, true), (900, 0, true), (959, 0, true), (960, 0, false)] {
+        node.progress.observe_nothing(&mut node.record, pods, seconds * 1000);
+        assert_eq!(node.record.displaced().is_some(), is_displaced, "{seconds}");
+    }
+}
+
+#[test]
+fn undo_ends_a_repeated_trial() {
+    let mut node = Node::new();
+    node.after(0, "2", READY, 0);
+    node.after(10, "2", CRASHED, 2);
+    assert!(!node.stand_in(2000, READY));
+    node.after(0, "2", READY, 0);
+
+    assert_eq!(node.after(1, "1", READY, 0), COMMITTED);
+    assert_eq!((node.record.failed, node.record.candidate), (None, None));
+}
+
+#[test]
+fn return_of_the_good_objects_is_a_rollback_in_a_cluster() {
+    for (is_replica, expected) in [(true, Retry::WithEdit), (false, Retry::Now)] {
+        let mut node = Node { secret: "b", ..Node::new() };
+        for restarts in [0, 2] {
+            let mut pod = pod("2", CRASHED, restarts);
+            if is_replica {
+                pod["metadata"]["annotations"][husk_api::replica::ANNOTATION] = "true".into();
+            }
+            node.observe(10, &pod);
+        }
+        node.blame();
+
+        node.secret = "a";
+        let objects = node.objects();
+        let mut due = None;
+        for now in [0, 20_000] {
+            machine::reconsider(&mut node.record, &objects, false, &mut due, now);
+        }
+        assert_eq!(node.record.failed.unwrap().retry, expected);
+    }
+}
+
+#[test]
 fn reverted_version_gets_three_more_trials() {
     let mut node = Node::new();
     let delays = [(); 4].map(|()| {

@@ -1,6 +1,6 @@
 //! Feeds the state of one workload to the rules, and stores their decisions.
 
-use husk_api::internal::trial::{self, Good, Kept, Record, Report, Retry};
+use husk_api::internal::trial::{self, Kept, Record, Report, Retry};
 use husk_apiserver::internal::Object;
 use husk_apiserver::{Expected, Key, StorageError};
 use serde_json::Value;
@@ -10,7 +10,7 @@ use super::kept::{self, Live};
 use super::machine::{self, Progress, Sample};
 use super::observation::Observation;
 use super::preparation::{Preparation, Stage};
-use super::subject::{self, takes_part};
+use super::subject::{self, is_unfinished, takes_part};
 use super::{Services, evidence, record};
 
 /// Time without a pod after which a workload counts as deleted, and its last good version is removed.
@@ -76,7 +76,7 @@ impl Workload {
         let evaluation = match subject {
             Some(pod) => Some(evaluate(services, &mut progress, &mut record, pod, &pods, now).await?),
             None => {
-                progress.pause();
+                progress.observe_nothing(&mut record, pods.iter().filter(|pod| is_unfinished(pod)).count(), now);
                 None
             }
         };
@@ -172,14 +172,9 @@ async fn evaluate(
             failed.objects.clone_from(&current.objects);
         }
 
-        // The old pod of a rolling update reads the same objects, so it cannot stand in for one with other values.
-        let is_edited = |good: &Good| {
-            good.kept.objects.iter().any(|(path, id)| current.objects.get(path).is_some_and(|it| it != id))
-        };
-        let is_edited = record.good.first().is_some_and(is_edited);
-        let others = pods.iter().filter(|pod| is_peer(subject, pod) || (is_edited && !trial::is_restored(pod.meta())));
-        let others = others.filter(|pod| pod.is_replica() && !pod.is_terminating() && pod.uid() != subject.uid());
-        failed.uids.extend(others.map(|pod| pod.uid().to_owned()));
+        for peer in pods.iter().filter(|pod| pod.is_replica() && is_peer(subject, pod) && !pod.is_terminating()) {
+            machine::add_uid(failed, peer.uid());
+        }
     }
 
     match live.store(services.registry.objects(), &progress.kept).await {

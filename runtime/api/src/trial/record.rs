@@ -239,6 +239,20 @@ impl Record {
         self.failed.as_ref().filter(|failed| failed.retry != Retry::Now)
     }
 
+    /// Returns the version that runs in place of the wanted one, and its configuration for that.
+    pub fn stand_in(&self) -> Option<(&Good, &Kept)> {
+        let visit = self.displaced()?.comparison.as_ref().and_then(|comparison| comparison.visits.first());
+        let good = self.good.get(visit.and_then(|visit| visit.good).unwrap_or(0))?;
+        Some((good, visit.map_or(&good.kept, |visit| &visit.kept)))
+    }
+
+    /// Returns whether a pod of a good version is left from before the wanted one was displaced, as in a rolling update.
+    pub fn has_left(&self, meta: view::ObjectMeta<'_>) -> bool {
+        let is_older =
+            |failed: &Displaced| failed.version != version(meta) && meta.creation_timestamp() < Some(&failed.at);
+        self.failed.as_ref().is_some_and(is_older) && self.good.iter().any(|good| good.version == version(meta))
+    }
+
     /// Returns whether the pod with this uid has been replaced by an earlier version.
     pub fn has_displaced(&self, uid: &str) -> bool {
         self.failed.iter().flat_map(|failed| &failed.uids).any(|known| known == uid)

@@ -191,8 +191,12 @@ fn compared_release_returns_without_the_link() {
     let compared = reported(&plant, "app", "2", |pod| pod["status"]["reason"] == "Comparing");
     assert_eq!(state(&compared), "OnTrial");
 
+    waits(&mut device.world, "app", "2");
+
+    // The next comparison begins and ends on a node that has not seen its cluster since its start.
     device.link.cut();
     cut_power(&mut device);
+    runs(&mut device.world, "app", "1", "OnTrial");
     assert_eq!(waits(&mut device.world, "app", "2")["metadata"]["uid"], compared["metadata"]["uid"]);
     fs::write(site.join("unit"), "1").expect("written");
     runs(&mut device.world, "app", "2", "True");
@@ -214,4 +218,34 @@ fn pod_starts_with_its_pruned_secret() {
 
     plant.fleet.kubectl().ok(&["delete", "secret", "broker"]);
     super::restarts_unchanged(&mut device, &first, &|device| &mut device.world, cut_power);
+}
+
+#[test]
+fn deployment_with_surge_returns_from_its_comparisons() {
+    let Some((plant, mut device)) = start() else { return };
+    device.world.seed_code_cache();
+    let site = device.world.path("site");
+    fs::create_dir(&site).expect("created");
+    let deployment = |release: &str| {
+        let mut deployment = poller(&site, release);
+        let probe = json!({"exec": {"command": ["grep", "1", "/site/unit"]}, "periodSeconds": 1});
+        deployment["kind"] = "Deployment".into();
+        deployment["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = probe;
+        deployment
+    };
+    fs::write(site.join("unit"), "1").expect("written");
+    apply(&plant, &[map("1"), deployment("1")]);
+    runs(&mut device.world, "app", "1", "True");
+
+    // The new pod does not become ready, so the old one stays.
+    fs::write(site.join("unit"), "off").expect("written");
+    apply(&plant, &[deployment("2")]);
+    for _ in 0..2 {
+        reported(&plant, "app", "2", |pod| pod["status"]["reason"] == "Comparing");
+        reported(&plant, "app", "2", |pod| pod["status"]["phase"] == "Running");
+    }
+
+    fs::write(site.join("unit"), "1").expect("written");
+    reported(&plant, "app", "2", |pod| state(pod) == "True" && is_ready(pod));
+    wait_for("the end of the old pod", || (device.running().len() == 1).then_some(()));
 }

@@ -172,7 +172,7 @@ impl Timers {
         self.cause.get_or_insert(cause).clone()
     }
 
-    fn has_passed(&mut self, time: u64) -> bool {
+    pub(super) fn has_passed(&mut self, time: u64) -> bool {
         if self.now < time {
             self.wake = Some(self.wake.map_or(time, |wake| wake.min(time)));
         }

@@ -121,13 +121,19 @@ pub(in crate::trials) fn reconsider(
         if has_images && failed.retry == Retry::WithImages {
             retry(record);
         }
-    } else if is_edit || failed.is_compared() || !changed.iter().all(was_good) {
-        resume(failed);
-    } else {
-        *due = before.or(Some(now + ROLLBACK_MS)).filter(|due| now < *due);
-        if due.is_none() {
-            resume(failed);
+        return;
+    }
+
+    if !is_edit && !failed.is_compared() && changed.iter().all(was_good) {
+        if husk_api::replica::is_replica(&failed.pod) {
+            // The release was rolled back. Under `OnDelete`, its pod stays in the cluster nevertheless.
+            return withdraw(record);
         }
+        *due = before.or(Some(now + ROLLBACK_MS)).filter(|due| now < *due);
+    }
+    if due.is_none() {
+        failed.objects.clone_from(live);
+        resume(failed);
     }
 }
 
@@ -309,11 +315,15 @@ fn users<'a>(spec: view::PodSpec<'a>, volume: &str, seen: &'a Observation) -> Ve
 }
 
 fn add_pod(failed: &mut Displaced, pod: &Value) {
-    let uid = view::meta(pod).uid();
+    add_uid(failed, view::meta(pod).uid());
+    failed.pod = template(pod);
+}
+
+/// Rejects one more pod of a cluster.
+pub(in crate::trials) fn add_uid(failed: &mut Displaced, uid: &str) {
     failed.uids.retain(|known| known != uid);
     failed.uids.insert(0, uid.into());
     failed.uids.truncate(MAX_UIDS);
-    failed.pod = template(pod);
 }
 
 /// Returns a pod without the fields that belong to one run of it.

@@ -36,8 +36,13 @@ pub(in crate::replica) async fn begin(context: &Context, held: &Value, replica: 
 /// cluster may have no pod for it.
 ///
 /// # Errors
-/// Fails if the store rejects the record of the exchange.
+/// Fails if the store rejects the record of the exchange, or while another replica is exchanged for the same pod.
 pub async fn restore_replica(objects: &Objects, old: &Value, mut new: Value) -> Result<(), StorageError> {
+    let pending = objects.read(&key(&name_of(&new))).await?;
+    if pending.is_some_and(|pending| pending.field("held").get("uid").as_str() != Some(uid_of(old))) {
+        return Err(StorageError::Conflict);
+    }
+
     let seconds = patience(&new).unwrap_or(DEFAULT_PATIENCE).as_secs();
     new["metadata"]["annotations"][HELD] = seconds.to_string().into();
 
@@ -119,12 +124,15 @@ async fn advance(context: &Context, record: &Value) -> Result<bool, StorageError
     let mut is_clear = true;
     let mut is_needed = true;
     let mut replicas = objects.read_all(&PODS.scope(None)).await?;
-    replicas.retain(|pod| pod.is_replica() && pod.namespace() == name.0 && pod.uid() != uid_of(new));
+    replicas.retain(|pod| pod.is_replica() && pod.namespace() == name.0);
+    // A pod that returns from a comparison may still be stored from its previous run.
+    replicas.retain(|pod| pod.uid() != uid_of(new) || pod.is_terminating());
     for pod in Vec::from_iter(replicas.iter().map(Object::to_value)) {
         let is_related = is_other_of_same_workload(new, &pod);
         let has_name = name_of(&pod) == name;
         // The held replica may have failed its trial, and been replaced, while its successor was being recorded.
         let is_old = uid_of(&pod) == text(&record["held"]["uid"])
+            || uid_of(&pod) == uid_of(new)
             || (is_related && !is_restoration && trial::is_restored(view::meta(&pod)))
             || (is_related && (has_name || is_restoration) && is_terminating(&pod));
 

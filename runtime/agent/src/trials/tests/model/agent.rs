@@ -135,7 +135,7 @@ impl<'a> Agent<'a> {
         let is_restored = trial::is_restored(meta);
         let mut report = None;
         if is_restored && before.is_none() {
-            self.progress.pause();
+            self.progress.observe_nothing(&mut self.record, 1, site.now * 1000);
         } else {
             let sample = Sample { pod: &self.pod, seen: &seen, live: &live, mounted: &mounted };
             report = self.progress.observe(&mut self.record, sample, site.now * 1000);

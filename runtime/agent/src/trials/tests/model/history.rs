@@ -158,7 +158,13 @@ impl History {
         }
 
         release.map = if release.devices == last.devices { last.map } else { number };
-        let is_new_template = release.code != last.code
+        // In a cluster, the return of an object to its good value counts as a rollback, after which pods are replaced.
+        let is_earlier = |old: &Release| {
+            (old.map != last.map && old.map == release.map) || (old.login != last.login && old.login == release.login)
+        };
+        let is_rollback = matches!(self.source, Source::Cluster(_)) && self.releases.iter().any(is_earlier);
+        let is_new_template = is_rollback
+            || release.code != last.code
             || self.delivery == Delivery::Hashed
             || (self.delivery == Delivery::Password && release.login != last.login)
             || rng.bool();
