@@ -80,9 +80,7 @@ fn short_histories_keep_the_promises() {
     assert_histories(0..3000);
 }
 
-/// `HUSK_SEED` selects another 100,000.
 #[test]
 fn long_histories_keep_the_promises() {
-    let first = std::env::var("HUSK_SEED").map_or(0, |seed| seed.parse::<u64>().expect("a number")) * 100_000;
-    assert_histories(first..first + 100_000);
+    assert_histories(0..100_000);
 }

@@ -199,7 +199,7 @@ mod tests {
     use std::time::Duration;
 
     use super::WorkReport;
-    use crate::{Log, Stream};
+    use crate::host::stdio::log::{Log, Stream};
 
     /// Returns the next report from the line `first` on, or `None` if there is none.
     async fn next(log: &Log, first: u64) -> Option<WorkReport> {
