@@ -3,4 +3,5 @@
 mod layers;
 mod mirror;
 mod profiles;
+mod reasons;
 mod unsafe_code;
