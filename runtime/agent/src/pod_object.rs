@@ -21,7 +21,7 @@ use husk_node::container::logs::{Instance, Logs};
 use husk_node::internal::container_statuses;
 use husk_node::{ContainerView, PodState};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{HostIP, Pod, PodIP};
+use k8s_openapi::api::core::v1::{HostIP, Pod, PodIP, ResourceRequirements};
 use serde_json::Value;
 
 /// The annotation that marks a static pod.
@@ -188,7 +188,7 @@ pub(crate) fn apply_state(
     instances: Option<(&Logs, &PodUid)>,
 ) -> bool {
     let pod = view::Pod::new(object);
-    let new = encode_status(pod.spec(), pod.status(), state, wall, host_ips, instances);
+    let new = encode_status(pod.meta(), pod.spec(), pod.status(), state, wall, host_ips, instances);
     let Some(new) = new.and_then(|json| serde_json::from_slice::<Value>(&json).ok()) else { return false };
 
     let is_deletion_outdated = is_deletion_outdated(pod.meta(), state, is_static);
@@ -223,6 +223,7 @@ fn write_deletion(metadata: &mut Value, deletion: Option<Deletion>, wall: &WallC
 /// Returns the JSON of a pod's next status: the node's state, and the parts of the `old` status that clients own.
 /// Without `instances`, it has no stop signals.
 pub(crate) fn encode_status(
+    meta: view::ObjectMeta<'_>,
     spec: view::PodSpec<'_>,
     old: view::PodStatus<'_>,
     state: &State,
@@ -241,6 +242,10 @@ pub(crate) fn encode_status(
                 .or_else(|| logs.output(uid, name)?.instances.borrow().last.as_ref().map(Instance::stop_signal))
                 .or_else(|| earlier_stop_signal(old, name));
         }
+    }
+
+    if spec.resources().is_set() {
+        new.resources = pod_resources(meta, spec, old, &state.status);
     }
 
     // A client's reason and message last until the phase changes or the node has its own.
@@ -286,6 +291,20 @@ pub(crate) fn encode_status(
     let mut new = serde_json::to_value(&new).ok()?;
     new["conditions"].as_array_mut()?.extend(kept.iter().map(|(_, condition)| condition.to_value()));
     Some(encode(&new))
+}
+
+/// Returns the pod-level resources that the node has granted. Those of the spec may be a resize that it has not.
+fn pod_resources(
+    meta: view::ObjectMeta<'_>,
+    spec: view::PodSpec<'_>,
+    old: view::PodStatus<'_>,
+    status: &PodStatus,
+) -> Option<ResourceRequirements> {
+    let is_unseen = (1..meta.generation().unwrap_or_default()).contains(&status.observed_generation);
+    let is_pending = status.conditions.iter().any(|condition| condition.kind == reasons::POD_RESIZE_PENDING);
+    let granted = if is_unseen || is_pending { old.resources() } else { spec.resources() };
+
+    granted.is_set().then(|| husk_api::from_json(&granted.to_value()).ok()).flatten()
 }
 
 /// Returns the stop signal that a container specifies.

@@ -69,8 +69,9 @@ fn condition(condition: &core_status::Condition, epoch: &WallClockEpoch) -> k8s:
 }
 
 fn container(status: &core_status::ContainerStatus, epoch: &WallClockEpoch) -> k8s::ContainerStatus {
-    let last_state = status.last_state.as_ref().map(|last| k8s::ContainerState {
-        terminated: Some(terminated(last, epoch)),
+    // Upstream's field cannot be absent, so its clients do not check for that.
+    let last_state = Some(k8s::ContainerState {
+        terminated: status.last_state.as_ref().map(|last| terminated(last, epoch)),
         ..k8s::ContainerState::default()
     });
     k8s::ContainerStatus {

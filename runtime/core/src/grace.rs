@@ -8,7 +8,7 @@ pub const DEFAULT_GRACE_SECONDS: i64 = 30;
 /// Minimum grace period of a container, so that a stop does not turn into an immediate kill.
 pub const MINIMUM_CONTAINER_GRACE_SECONDS: i64 = 2;
 /// Minimum grace period of a pod.
-const MINIMUM_POD_GRACE_SECONDS: i64 = 1;
+pub(crate) const MINIMUM_POD_GRACE_SECONDS: i64 = 1;
 
 /// Returns a container's grace period in seconds, including the time for its `preStop` hook.
 ///

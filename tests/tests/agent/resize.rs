@@ -84,3 +84,32 @@ fn resize_policy_restarts_container() {
     assert_eq!(app(&larger)["resources"], resources("200m", "64Mi"));
     assert_eq!(larger["status"]["podIP"], before["status"]["podIP"]);
 }
+
+// spec: RES-11
+#[test]
+fn containers_without_resources_do_not_block_a_resize() {
+    let mut world = World::new(&[]);
+    let pause = |name: &str| json!({"name": name, "image": "pause"});
+    let limits = |memory: &str| json!({"requests": {"memory": memory}, "limits": {"memory": memory}});
+    let patch = |world: &World, name: &str, change: &dyn Fn(&mut Value)| {
+        let mut pod = world.pod(name).expect("the pod exists");
+        pod["metadata"]["resourceVersion"].take();
+        change(&mut pod["spec"]);
+        world.send("PUT", &format!("{PODS}/{name}/resize"), &pod).ok();
+    };
+
+    let sidecar = json!({"name": "proxy", "image": "pause", "restartPolicy": "Always", "resources": limits("16Mi")});
+    world.create("sidecar", &json!({"initContainers": [sidecar], "containers": [pause("app")]}));
+    assert_eq!(app(&world.wait_until_running("sidecar"))["resources"], json!({}));
+    patch(&world, "sidecar", &|spec| spec["initContainers"][0]["resources"] = limits("24Mi"));
+    world.pod_until("sidecar", |pod| pod["status"]["initContainerStatuses"][0]["resources"] == limits("24Mi"));
+
+    world.create("whole", &json!({"resources": limits("16Mi"), "containers": [pause("app")]}));
+    assert_eq!(world.wait_until_running("whole")["status"]["resources"], limits("16Mi"));
+    patch(&world, "whole", &|spec| spec["resources"] = limits("24Mi"));
+    world.pod_until("whole", |pod| pod["status"]["resources"] == limits("24Mi"));
+
+    patch(&world, "whole", &|spec| spec["resources"] = limits("1Pi"));
+    let refused = world.pod_until("whole", |pod| condition(pod, "PodResizePending")["reason"] == "Infeasible");
+    assert_eq!(refused["status"]["resources"], limits("24Mi"));
+}

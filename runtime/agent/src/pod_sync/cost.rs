@@ -51,7 +51,7 @@ fn running() -> State {
 
 fn next_status(pod: &Object, state: &State) -> Option<Vec<u8>> {
     let wall = WallClockEpoch(jiff::Timestamp::UNIX_EPOCH);
-    encode_status(pod.pod_spec(), pod.pod_status(), state, &wall, &[[192_u8, 0, 2, 1].into()], None)
+    encode_status(pod.meta(), pod.pod_spec(), pod.pod_status(), state, &wall, &[[192_u8, 0, 2, 1].into()], None)
 }
 
 /// Returns the costs of [`STEPS`] for a pod that has `value` in its environment.

@@ -160,6 +160,7 @@ impl PodSync {
             }
 
             let status = pod_object::encode_status(
+                pod.meta(),
                 pod.pod_spec(),
                 pod.pod_status(),
                 state,

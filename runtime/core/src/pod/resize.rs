@@ -316,7 +316,9 @@ impl Pod {
         status.allocated_resources.clone_from(&granted.requests);
         let actuated_resources = self.resize.actuated.get(&status.name).unwrap_or(granted);
         let is_set = !actuated_resources.requests.is_empty() || !actuated_resources.limits.is_empty();
-        status.resources = is_set.then(|| actuated_resources.clone());
+
+        // The API takes a running container without this field for one on a node that cannot resize.
+        status.resources = (is_set || !status.container_id.is_empty()).then(|| actuated_resources.clone());
     }
 }
 

@@ -23,6 +23,8 @@ pub struct Stopping {
     pub reason: StopReason,
     /// Whether the grace period is over, and the `preStop` hook is not.
     pub has_hook_overrun: bool,
+    /// The time at which the instance is killed, once it has its stop signal.
+    pub kill_at: Option<Instant>,
 }
 
 impl Pod {
@@ -30,7 +32,8 @@ impl Pod {
     pub(crate) fn stopping(&self, instance: &InstanceRef, now: Instant) -> Option<Stopping> {
         let live = self.slots[self.slot_named(&instance.container)?].live()?;
         let stop = live.stop.as_ref().filter(|_| live.attempt == instance.attempt)?;
-        Some(Stopping { reason: stop.reason, has_hook_overrun: stop.hook_overran(now) })
+        let kill_at = if let StopStep::Signalled { kill_at } = stop.step { Some(kill_at) } else { None };
+        Some(Stopping { reason: stop.reason, has_hook_overrun: stop.hook_overran(now), kill_at })
     }
 
     /// Starts to stop a container that is running or starting. Does nothing if it is already being stopped.

@@ -14,7 +14,7 @@ use super::{Pod, SandboxState, SyncContext};
 use crate::deletion::{self, Deletion};
 use crate::disruption::Disruption;
 use crate::event::EventKind;
-use crate::grace::{self, DEFAULT_GRACE_SECONDS};
+use crate::grace::{self, DEFAULT_GRACE_SECONDS, MINIMUM_POD_GRACE_SECONDS};
 use crate::messages::Action;
 use crate::reasons;
 use crate::runtime::StopReason;
@@ -70,8 +70,8 @@ impl Cause {
 }
 
 impl Pod {
-    /// Handles a delete request. The grace period can only shrink (TERM-05), and 0 removes the object immediately
-    /// (TERM-06).
+    /// Handles a delete request. The grace period can only shrink (TERM-05). With 0, the object is removed immediately,
+    /// and the containers get the minimum grace period (TERM-06).
     pub(crate) fn delete(&mut self, requested: Option<i64>, context: &mut SyncContext<'_>) {
         if self.gone {
             return;
@@ -93,26 +93,19 @@ impl Pod {
         };
         self.deletion = Some(deletion);
         context.emit(Action::StatusChanged { pod: self.uid.clone() });
+
+        let mut deadline = deletion.timestamp;
         if deletion.grace_seconds == 0 {
-            return self.force_delete(context);
+            self.remove_object(context);
+            self.stop_all_probes();
+            deadline = context.now + seconds(MINIMUM_POD_GRACE_SECONDS);
         }
+
         if self.ending.is_none() {
             self.start_termination(Cause::Deleted, context);
         }
         for index in 0..self.slots.len() {
-            self.shorten_stop_deadline(index, deletion.timestamp, context);
-        }
-    }
-
-    /// Removes the object first, then kills the running containers (TERM-06).
-    fn force_delete(&mut self, context: &mut SyncContext<'_>) {
-        self.remove_object(context);
-        self.ending.get_or_insert(Termination { cause: Cause::Deleted });
-        self.restart_all = false;
-        self.stop_all_probes();
-        for index in 0..self.slots.len() {
-            let message = self.stopping_message(index);
-            self.kill_now(index, StopReason::PodEnds, message, context);
+            self.shorten_stop_deadline(index, deadline, context);
         }
     }
 
@@ -199,13 +192,10 @@ impl Pod {
             Some(Cause::Node(verdict)) => verdict.grace_seconds,
             _ => None,
         };
-        seconds(grace::container_grace_seconds(
-            &self.spec,
-            self.container(index),
-            deletion,
-            Some(reason),
-            override_seconds,
-        ))
+        let grace =
+            grace::container_grace_seconds(&self.spec, self.container(index), deletion, Some(reason), override_seconds);
+
+        seconds(if deletion.is_some() { grace.max(MINIMUM_POD_GRACE_SECONDS) } else { grace })
     }
 
     /// Advances the termination. Once all containers are down the sandbox is removed, and after it the object of a

@@ -181,10 +181,9 @@ fn edge_19_forced_deletion_cuts_long_grace_period() {
     assert!(!world.is_gone());
     world.delete(Some(0));
     assert!(world.is_gone());
-    assert_eq!(world.kills("a0"), [60.0]);
-    assert_eq!(world.times_of_actions(|a| matches!(a, Action::CancelHook { .. })), [0.0; 0]);
-    world.run_until(61.0);
-    assert_eq!(world.times_of_actions(|a| matches!(a, Action::CancelHook { .. })), [60.0]);
+    world.run_until(64.0);
+    assert_eq!((world.signals("a0"), world.kills("a0")), (vec![61.0], vec![63.0]));
+    assert_eq!(world.times_of_actions(|a| matches!(a, Action::CancelHook { .. })), [63.0]);
     assert_eq!(world.running_of("u1"), 0);
 }
 

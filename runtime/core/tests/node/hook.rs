@@ -192,13 +192,12 @@ fn pre_stop_runs_when_a_probe_kills_too() {
 
 // spec: HOOK-02
 #[test]
-fn pre_stop_does_not_run_without_grace() {
-    let mut world = world(Always, pre_stop(Handler::Exec), takes(Hook::PreStop, 1));
+fn pre_stop_gets_a_second_after_forced_deletion() {
+    let mut world = world(Always, pre_stop(Handler::Exec), takes(Hook::PreStop, 5));
     world.run_until(10.0);
     world.delete(Some(0));
     world.run_until(60.0);
-    assert!(world.hooks("a0", Hook::PreStop).is_empty());
-    assert_eq!(world.kills("a0"), [10.0]);
+    assert_eq!((world.hooks("a0", Hook::PreStop), world.signals("a0")), (vec![10.0], vec![11.0]));
 }
 
 // spec: HOOK-02

@@ -482,7 +482,7 @@ fn stale_probe_results_are_ignored() {
 
 // spec: TERM-06
 #[test]
-fn killed_instance_is_not_probed() {
+fn removed_pod_is_not_probed() {
     let every = Probe { period_seconds: 1, ..probe(Handler::Exec) };
     let a0 = with_probes(&[(Readiness, every)]);
     let mut world = world(Always, a0, Script { on_signal: OnSignal::Ignores, ..Script::default() });
@@ -491,6 +491,6 @@ fn killed_instance_is_not_probed() {
     let delete = Input::DeleteRequested { pod: world.uid.clone(), grace_seconds: Some(0) };
     world.node.handle(Instant::from_secs(1005), delete);
     let actions: Vec<_> = std::iter::from_fn(|| world.node.poll_action()).collect();
-    assert!(actions.iter().any(|action| matches!(action, Action::Kill { .. })));
+    assert!(actions.iter().any(|action| matches!(action, Action::Signal { .. })));
     assert!(!actions.iter().any(|action| matches!(action, Action::RunProbe { .. })), "{actions:?}");
 }

@@ -221,7 +221,7 @@ fn deletion_does_not_extend_probe_kill() {
 
 // spec: TERM-06
 #[test]
-fn forced_deletion_removes_object_then_kills() {
+fn forced_deletion_removes_object_then_stops() {
     for already_ending in [false, true] {
         let spec = pod(Always, vec![sidecar("s0")], vec![container("a0")]);
         let mut world = World::with(spec, &[("a0", ignores_signal())]);
@@ -234,14 +234,14 @@ fn forced_deletion_removes_object_then_kills() {
         world.delete(Some(0));
         let now = World::seconds(world.now);
         assert!(matches!(world.actions[before].1, Action::Gone { .. }), "first the object disappears");
-        assert_eq!((world.kills("a0"), world.kills("s0")), (vec![now], vec![now]));
         assert_eq!(world.node.pods().count(), 0);
         assert_eq!(world.node.status(&world.uid), None);
         world.run_until(60.0);
-        assert_eq!(world.times_of_actions(|a| matches!(a, Action::Teardown { .. })), [now]);
+        assert_eq!((world.signals("a0"), world.kills("a0")), (vec![10.0], vec![now + 2.0]));
+        assert_eq!(world.times_of_actions(|a| matches!(a, Action::Teardown { .. })), [now + 2.0]);
         assert_eq!(gone_at(&world).len(), 1, "once");
         assert_eq!(world.events("Killing"), ["Stopping container s0", "Stopping container a0"], "each once");
-        assert_eq!(world.signals("s0"), [0.0; 0]);
+        assert_eq!(world.signals("s0"), [now + 1.0], "the sidecar waits for the minimum grace period");
         assert_eq!(world.node.next_wake(), None);
     }
 }
@@ -255,12 +255,12 @@ fn name_is_reusable_during_cleanup() {
     world.delete(Some(0));
     world.apply("p", "u2", pod(Always, vec![], vec![container("b0")]));
     assert_eq!(world.node.pods().map(ToString::to_string).collect::<Vec<_>>(), ["u2"]);
-    world.run_until(14.9);
+    world.run_until(16.9);
     let next = "u2".into();
     assert_eq!(world.node.status(&next).map(|status| status.phase), Some(Phase::Pending));
     assert!(world.starts("b0").is_empty(), "two pods of one name never run at once");
-    world.run_until(15.0);
-    assert_eq!(world.starts("b0"), [15.0]);
+    world.run_until(17.0);
+    assert_eq!(world.starts("b0"), [17.0]);
     assert_eq!(world.node.status(&next).map(|status| status.phase), Some(Phase::Running));
 }
 

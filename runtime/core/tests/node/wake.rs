@@ -130,5 +130,5 @@ fn probe_in_flight_at_deletion_is_not_rescheduled() {
     assert_eq!(world.node.next_wake(), Some(Instant::from_secs(1051)), "KILL, and nothing before");
     // A removed pod is not probed, however long its termination takes.
     world.delete(Some(0));
-    assert_eq!(world.node.next_wake(), None);
+    assert_eq!(world.node.next_wake(), Some(Instant::from_secs(1026)), "KILL, and nothing before");
 }

@@ -354,11 +354,12 @@ impl World {
             Action::SetUp { pod, .. } | Action::StatusChanged { pod } | Action::Gone { pod } => pod,
             Action::PullImage { instance }
             | Action::Start { instance }
-            | Action::Signal { instance, .. }
             | Action::RunProbe { instance, .. }
             | Action::UpdateResources { instance, .. }
-            | Action::RunHook { instance, .. } => &instance.pod,
+            | Action::RunHook { instance, hook: Hook::PostStart } => &instance.pod,
             Action::Kill { .. }
+            | Action::Signal { .. }
+            | Action::RunHook { hook: Hook::PreStop, .. }
             | Action::CancelHook { .. }
             | Action::Teardown { .. }
             | Action::Persist { .. }

@@ -18,7 +18,11 @@ impl World {
         world.applied.push(world.uid.clone());
         world.stored.insert(world.uid.clone(), bytes.to_vec());
         match interruption {
-            Interruption::Handover => world.input(Input::Restored { record, after: interruption }),
+            Interruption::Handover => {
+                // An input that changes nothing causes a sync, which adds the status fields that the record predates.
+                world.node.handle(world.now, Input::Restored { record, after: interruption });
+                world.input(Input::TornDown { pod: world.uid.clone(), attempt: u32::MAX });
+            }
             Interruption::AgentRestart | Interruption::Reboot => world.interrupt(interruption, 0.0),
         }
         world

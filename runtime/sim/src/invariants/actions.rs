@@ -250,7 +250,7 @@ impl PodModel {
 
     fn kill(&mut self, now: Instant, at: &InstanceRef, node: &Node) -> Result<(), Violation> {
         self.check_may_stop(now, at, node)?;
-        let forced = self.gone || self.restart_all || self.deletion.is_some_and(|deletion| deletion.grace_seconds == 0);
+        let forced = self.restart_all;
         let Some(container) = self.container(&at.container) else { return Ok(()) };
         rule!(container.alive == Some(at.attempt), now, "only existing instances are killed", "{at:?}");
         rule!(!container.killed, now, "killed once", "{at:?}");
@@ -314,12 +314,8 @@ impl PodModel {
     }
 
     fn hook(&mut self, now: Instant, at: &InstanceRef, hook: Hook, node: &Node) -> Result<(), Violation> {
-        rule!(
-            self.is_instance_running(at) && !self.gone,
-            now,
-            "hooks run only in running instances",
-            "{hook:?} of {at:?}"
-        );
+        let is_due = !self.gone || hook == Hook::PreStop;
+        rule!(self.is_instance_running(at) && is_due, now, "hooks run only in running instances", "{hook:?} of {at:?}");
         if hook == Hook::PreStop {
             self.check_may_stop(now, at, node)?;
         }
