@@ -369,7 +369,7 @@ impl Configuration {
         configuration.default_zero_durations(audience);
         configuration.check().map_err(InvalidConfiguration::Value)?;
 
-        configuration.warnings = settings.warnings().to_vec();
+        configuration.warnings = [settings.warnings(), &configuration.likely_mistakes()].concat();
         if !ignored.is_empty() {
             configuration.warnings.push(format!("these kubelet fields have no effect in Husk: {}", ignored.join(", ")));
         }

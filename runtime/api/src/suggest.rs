@@ -1,7 +1,7 @@
 //! Spelling suggestions for "did you mean" hints.
 
 /// Returns the candidate closest to a misspelt word, if its edit distance is small enough.
-pub(crate) fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     // The input can have any length, but no candidate is longer than this.
     if word.len() > 80 {
         return None;

@@ -123,6 +123,43 @@ impl Configuration {
         }
         Ok(())
     }
+
+    /// Returns warnings about values that are accepted, but can hardly be meant.
+    pub(super) fn likely_mistakes(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let mut sizes = vec![("husk.compiledCodeLimit".to_owned(), self.husk.compiled_code_limit.as_ref())];
+
+        for (field, list) in [("systemReserved", &self.system_reserved), ("kubeReserved", &self.kube_reserved)] {
+            for (name, text) in list {
+                match name.as_str() {
+                    "cpu" | "pid" => {}
+                    "memory" | "ephemeral-storage" => sizes.push((format!("{field}.{name}"), Some(text))),
+                    // The kubelet rejects these too, but Husk can reserve a part of an extended resource.
+                    _ if name.contains('/') => {}
+                    _ => warnings.push(format!(
+                        "{field}.{name}: unknown resource, so nothing is reserved; use cpu, memory or ephemeral-storage"
+                    )),
+                }
+            }
+        }
+
+        let evictions = [
+            ("evictionHard", self.eviction_hard.as_ref()),
+            ("evictionSoft", Some(&self.eviction_soft)),
+            ("evictionMinimumReclaim", Some(&self.eviction_minimum_reclaim)),
+        ];
+        for (field, list) in evictions {
+            sizes.extend(list.into_iter().flatten().map(|(name, text)| (format!("{field}.{name}"), Some(text))));
+        }
+
+        // A suffix `m` means thousandths.
+        for (field, text) in sizes {
+            if let Some(number) = text.and_then(|text| text.strip_suffix('m')) {
+                warnings.push(format!("{field}: {number}m is in thousandths of a byte; did you mean {number}Mi?"));
+            }
+        }
+        warnings
+    }
 }
 
 fn is_plain(path: &Path) -> bool {

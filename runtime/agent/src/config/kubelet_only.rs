@@ -73,6 +73,14 @@ fn remove_keys(map: Option<&mut Value>, prefix: &str, is_ignored: fn(&str) -> bo
 }
 
 impl Configuration {
+    /// Returns whether a key is a top-level field of this configuration or of the kubelet's, or a misspelling of one.
+    #[doc(hidden)]
+    pub fn resembles_field(key: &str) -> bool {
+        let own = serde_json::to_value(Self::default()).unwrap_or_default();
+        let own = own.as_object().into_iter().flat_map(|fields| fields.keys().map(String::as_str));
+        husk_api::internal::nearest(key, own.chain(FIELDS.split(' ')).chain(CLUSTER_FIELDS.split(' '))).is_some()
+    }
+
     /// Unsets durations of `0s`, which kubeadm writes for unset fields and the kubelet replaces with their defaults.
     ///
     /// In a file that was not written for a kubelet, zero keeps its literal meaning wherever that is usable.

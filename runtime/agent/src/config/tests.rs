@@ -250,3 +250,18 @@ fn each_configuration_has_its_own_uplink() {
     let second = uplink("husk: {cluster: {metered: true}}");
     assert!(second.proxy.is_none() && second.is_metered());
 }
+
+#[test]
+fn likely_mistakes_cause_warnings() {
+    for (text, warning) in [
+        ("systemReserved: {memroy: 64Mi}", "systemReserved.memroy: unknown resource"),
+        ("kubeReserved: {memory: 64m}", "kubeReserved.memory: 64m is in thousandths of a byte; did you mean 64Mi?"),
+        ("evictionHard: {memory.available: 100m}", "evictionHard.memory.available: 100m is in thousandths"),
+    ] {
+        let read = Configuration::from_yaml(text).expect(text);
+        assert!(matches!(read.warnings(), [only] if only.starts_with(warning)), "{:?}", read.warnings());
+    }
+
+    let sound = "systemReserved: {cpu: 100m, memory: 64Mi, ephemeral-storage: 1G, pid: '100'}";
+    assert_eq!(Configuration::from_yaml(sound).expect("valid").warnings(), [""; 0]);
+}

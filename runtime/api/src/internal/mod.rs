@@ -9,12 +9,14 @@ pub mod object;
 pub mod placeholder;
 
 pub use self::board::parse_board_settings;
+pub use crate::containers::{TLS_ANNOTATION, unused_volumes};
 pub use crate::defaults::{default_claim_json, default_pod_spec, default_service_json};
 pub use crate::env::origins::{EnvOrigin, env_origins, visit_env_values};
 pub use crate::gates::drop_disabled_in_spec;
 pub use crate::placement::selector;
 pub use crate::raw::review_pod;
 pub use crate::rollout::RolloutLimits;
+pub use crate::suggest::nearest;
 pub use crate::typed::normalize;
 
 /// Parsing of JSON that may be nested more deeply than `serde_json` accepts.

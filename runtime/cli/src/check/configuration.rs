@@ -15,6 +15,7 @@ pub(super) fn is_meant(text: &str) -> bool {
             || json["apiVersion"].as_str().is_some_and(|version| version.starts_with("kubelet.config."))
                 && json["kind"] != "CredentialProviderConfig"
             || json["kind"].is_null() && json.get("husk").is_some()
+            || has_only_settings(json)
     };
 
     match husk_api::written(text, "") {
@@ -25,10 +26,32 @@ pub(super) fn is_meant(text: &str) -> bool {
     }
 }
 
+/// Returns whether a document has a field of a configuration, and none by which a manifest is known.
+fn has_only_settings(json: &Value) -> bool {
+    let keys = || json.as_object().into_iter().flat_map(|fields| fields.keys());
+    let is_manifest = keys().any(|key| ["apiVersion", "kind", "metadata", "spec"].contains(&key.as_str()));
+    !is_manifest && keys().any(|key| Configuration::resembles_field(key))
+}
+
 /// Reads a configuration as the agent does, and returns its warnings. It opens none of the node's files.
 pub(super) fn check(text: &str, path: &Path) -> Result<Vec<Problem>, Problem> {
     let configuration = Configuration::from_yaml(text).map_err(|error| file_problem(path, error.to_string()))?;
 
     let warnings = configuration.warnings().iter().cloned().chain(configuration.gates().1);
     Ok(warnings.map(|warning| file_problem(path, warning)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faulty_configuration_needs_no_kind() {
+        for text in ["maxPods: many", "maxPod: 3", "cgroupDriver: systemd\nevictionHard: {memroy: 1}"] {
+            assert!(is_meant(text), "{text}");
+        }
+        for text in ["metadata: {name: web}\nport: 80", "containers: []"] {
+            assert!(!is_meant(text), "{text}");
+        }
+    }
 }
