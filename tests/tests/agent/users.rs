@@ -322,3 +322,62 @@ fn ids_per_pod_is_configurable() {
     assert_eq!(world.run_to_exit(), Some(2));
     assert!(world.log().contains("userNamespaces.idsPerPod: must be a multiple of 65536"), "{}", world.log());
 }
+
+/// Runs a pod that appends a row to a private file on the claim `data`, and returns what it then reads.
+fn append_row(world: &mut World, name: &str, host_users: bool, host_path: Option<&Path>) -> String {
+    let script =
+        "umask 077; mkdir -p /data/db; echo $HOSTNAME >>/data/db/rows; cat /data/db/rows /host/secret; sleep 1000";
+    let mut spec = with_data(shell(&format!("exec 2>/dev/null; {script}")));
+    spec["hostUsers"] = host_users.into();
+    spec["securityContext"] = json!({"runAsUser": 1000, "runAsGroup": 2000});
+    spec["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+
+    if let Some(path) = host_path {
+        let mounts = &mut spec["containers"][0]["volumeMounts"];
+        *mounts = json!([mounts[0], {"name": "host", "mountPath": "/host"}]);
+        spec["volumes"] = json!([spec["volumes"][0], {"name": "host", "hostPath": {"path": path}}]);
+    }
+    world.create(name, &spec);
+    world.until("it has written", |world| world.container_log(name, "app").filter(|log| log.contains(name)))
+}
+
+// spec: META-07
+#[test]
+fn claim_keeps_its_owners_from_pod_to_pod() {
+    let mut world = World::new(&[]);
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    let claim = json!({"metadata": {"name": "data"}, "spec": spec});
+    world.send("POST", "/api/v1/namespaces/default/persistentvolumeclaims", &claim).ok();
+
+    // Each pod starts while the earlier ones run, as in a rolling update.
+    append_row(&mut world, "host", true, None);
+    append_row(&mut world, "first", false, None);
+    assert_eq!(append_row(&mut world, "second", false, None), "host\nfirst\nsecond\n");
+    if !is_root() {
+        return;
+    }
+
+    // Earlier releases stored the files under the range of the pod that wrote them.
+    let mut volumes = fs::read_dir(world.path("data/volumes")).expect("a directory").flatten();
+    let rows = volumes.find_map(|entry| Some(entry.path().join("db/rows")).filter(|path| path.exists()));
+    let rows = rows.expect("the claim's file");
+    assert_eq!(owner(&rows), (1000, 2000));
+    for path in rows.ancestors().take(2) {
+        chown(path, Some(3 * IDS_PER_POD + 1000), Some(3 * IDS_PER_POD + 2000)).expect("changed");
+    }
+    append_row(&mut world, "upgraded", false, None);
+    assert_eq!(owner(&rows), (1000, 2000));
+
+    // A pod that also mounts a directory of the host is still a stranger there.
+    let host = world.path("host");
+    fs::create_dir(&host).expect("a directory");
+    fs::write(host.join("secret"), "secret\n").expect("written");
+    chown(host.join("secret"), Some(1000), Some(2000)).expect("changed");
+    fs::set_permissions(host.join("secret"), Permissions::from_mode(0o660)).expect("closed");
+    for name in ["third", "fourth"] {
+        append_row(&mut world, name, false, Some(&host));
+    }
+
+    world.husk_stdout(&["exec", "third", "--", "sh", "-c", "echo again >>/data/db/rows && ! cat /host/secret"]);
+    assert!(append_row(&mut world, "last", false, None).ends_with("upgraded\nthird\nfourth\nagain\nlast\n"));
+}

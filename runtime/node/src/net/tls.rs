@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-pub(crate) const ANNOTATION: &str = "husk.dev/tls";
+pub(crate) const ANNOTATION: &str = husk_api::internal::TLS_ANNOTATION;
 /// The environment variable in which a guest finds the destinations, so that it can refuse to run without TLS.
 const VARIABLE: &str = "HUSK_TLS";
 /// Maximum number of destinations of a pod.

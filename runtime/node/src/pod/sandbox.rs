@@ -17,11 +17,11 @@ use crate::net::addresses::Address;
 use crate::net::node_files::NodeFiles;
 use crate::pod_object::PodObject;
 use crate::references::{References, accounts_for, references_for};
-use crate::security::users::{UserRange, Users, VolumeOwner};
+use crate::security::users::{IdScope, UserRange, Users, VolumeOwner};
 use crate::service_accounts::{AccountDir, is_automounted};
 use crate::volumes::{
     Drives, MemoryVolumes, MountedClaims, MountedImages, VolumeContext, VolumeError, VolumeHistory, Volumes,
-    quota_usage,
+    adopt_pod_files, id_scope, quota_usage,
 };
 
 /// Maximum size to which containers can grow the node-provided files while those are in memory.
@@ -128,11 +128,16 @@ impl Sandbox {
             .map_err(|error| failed(format!("cannot open files for the pod: {error}; raise the agent's limit")))?;
 
         super::directory::reuse(dir);
-        let users = deps.users.range(pod, dir);
+        let scope = id_scope(pod, deps.references_for(pod));
+        let users = deps.users.range(pod, scope, dir);
         let users = users.map_err(|error| failed(format!("cannot allocate user IDs for the pod: {error}")))?;
         let (volume_context, owner) = (deps.volume_context(pod, &images), VolumeOwner::of(pod, users));
         let volumes =
             Volumes::make(volume_context, &dir.join("volumes"), owner, history).map_err(VolumeError::into_event)?;
+        if let Some(range) = users.filter(|_| scope != IdScope::Own) {
+            adopt_pod_files(pod, &volumes, range);
+        }
+
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
         let accounts = accounts_for(pod, deps.references_for(pod));
         let is_automounted = is_automounted(pod, accounts.as_deref());

@@ -4,6 +4,8 @@
 //! them. The range is recorded on the pod's directory, whose owner is the first ID and whose group is the last. A pod
 //! therefore keeps its range across agent restarts for as long as the directory exists, and the range is freed with the
 //! directory. (Nothing prevents a pod that shares the host's users from running as one of those IDs.)
+//!
+//! Pods that mount a claim have a fixed range instead: see [`IdScope`].
 
 use std::fs;
 use std::io;
@@ -49,6 +51,17 @@ pub(crate) struct UserRange {
     last: u32,
 }
 
+/// The pods with which a pod that has `hostUsers: false` shares its IDs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IdScope {
+    /// It shares them with none.
+    Own,
+    /// It mounts a claim, whose files have the host's IDs as in Kubernetes. It can reach no file of the host.
+    Host,
+    /// It mounts a claim and also files of the host, which it must not own. All such pods have one range.
+    Common,
+}
+
 /// The user that a container runs as.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RunAs {
@@ -82,8 +95,15 @@ impl Users {
 
     /// Returns the range of the pod with this directory, allocating one if needed, or `None` if it uses the host's
     /// users.
-    pub(crate) fn range(&self, pod: &Pod, dir: &Path) -> io::Result<Option<UserRange>> {
-        if self.assigns_range(pod) { self.allocate(dir).map(Some) } else { Ok(None) }
+    pub(crate) fn range(&self, pod: &Pod, scope: IdScope, dir: &Path) -> io::Result<Option<UserRange>> {
+        let number = match scope {
+            _ if !self.assigns_range(pod) => return Ok(None),
+            IdScope::Own => return self.allocate(dir).map(Some),
+            IdScope::Host => 0,
+            // Own ranges count up from 1, and never get this far. Some tools take higher IDs for negative numbers.
+            IdScope::Common => (i32::MAX.cast_unsigned() / self.ids_per_pod).max(1),
+        };
+        UserRange::new(number, self.ids_per_pod).map(Some).ok_or_else(|| io::Error::other("idsPerPod is too large"))
     }
 
     /// Frees the range of a terminated pod if it is not recorded on the pod's directory.
@@ -295,6 +315,16 @@ impl UserRange {
         self.last - self.first + 1
     }
 
+    /// Returns whether a host ID lies beyond the host's own users, and so in the range of some pod.
+    pub(crate) fn is_shifted(self, id: u32) -> bool {
+        id >= self.length()
+    }
+
+    /// Maps a host ID from any range to the same position in this one.
+    pub(crate) fn rebase(self, id: u32) -> u32 {
+        self.first + id % self.length()
+    }
+
     /// Maps one of the pod's IDs to the host ID.
     fn to_host_id(self, id: u32) -> Option<u32> {
         self.first.checked_add(id).filter(|id| *id <= self.last)
@@ -306,6 +336,10 @@ impl VolumeOwner {
     pub(crate) fn of(pod: &Pod, range: Option<UserRange>) -> Self {
         let fs_group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.fs_group);
         Self { range, fs_group: fs_group.and_then(|group| u32::try_from(group).ok()) }
+    }
+
+    pub(crate) fn range(self) -> Option<UserRange> {
+        self.range
     }
 
     /// Returns whether the pod has an `fsGroup`, which can read the volumes and write to the writable ones.

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 
 use super::fs_group::{self, ChangePolicy};
 use super::host_path::HostPath;
+use super::owners::{self, Adopted};
 use super::{
     FieldError, Problem, VolumeContext, VolumeHistory, create_private_dir, empty_dir, host_path, lost, markers, usage,
 };
@@ -98,6 +99,11 @@ fn resolve(volume: &Volume, pod: &Pod, references: &dyn References) -> Result<Bo
     Ok(claim)
 }
 
+/// Returns the origin of the directory of a volume's claim, if it has one.
+pub(super) fn origin(volume: &Volume, pod: &Pod, references: &dyn References) -> Option<Origin> {
+    is_claim(volume).then(|| Some(resolve(volume, pod, references).ok()?.origin)).flatten()
+}
+
 /// Returns whether a pod has a volume that refers to a claim.
 pub(crate) fn has_claims(spec: Option<&PodSpec>) -> bool {
     super::volumes(spec).any(is_claim)
@@ -163,6 +169,10 @@ pub(super) fn mount(
         let HostPath { path, held } =
             host_path::create(&claim.source, claim.origin, context).map_err(|(_, why)| ("", why))?;
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
+        if let Some(range) = owner.range() {
+            let is_own = claim.origin == Origin::Node && !is_read_only;
+            owners::adopt(&path, range, if is_own { Adopted::All } else { Adopted::Shifted });
+        }
         if let Some(group) = owner.host_group().filter(|_| claim.applies_fs_group && !is_read_only) {
             fs_group::apply(&path, group, policy)
                 .and_then(|()| owner.claim_for_range(&path))

@@ -36,12 +36,14 @@ impl MountedImages {
         pull_context: &PullContext,
     ) -> Self {
         let images = images.for_pod(metadata, Some(spec));
+        let unused = husk_api::internal::unused_volumes(metadata, Some(spec));
         let mut found = BTreeMap::new();
         for volume in volumes(Some(spec)) {
             let Some(source) = &volume.image else { continue };
             let name = source.reference.as_deref().unwrap_or_default();
             let kept = pinned_image(metadata, name);
             let policy = match source.pull_policy.as_deref() {
+                _ if unused.contains(&volume.name.as_str()) => PullPolicy::Never,
                 Some("Always") if kept.is_none() => PullPolicy::Always,
                 Some("Never") => PullPolicy::Never,
                 _ => PullPolicy::IfNotPresent,

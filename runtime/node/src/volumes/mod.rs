@@ -21,6 +21,7 @@ mod image;
 mod lost;
 pub(crate) mod markers;
 pub(crate) mod memory;
+mod owners;
 mod secrets;
 mod standalone;
 mod usage;
@@ -35,6 +36,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use husk_api::internal::unused_volumes;
 use husk_core::expansion::{ByteBudget, expand};
 use husk_engine::internal::Warning;
 use husk_engine::{Mount, Quota};
@@ -59,6 +61,7 @@ pub(crate) use self::empty_dir::Limits;
 pub(crate) use self::image::MountedImages;
 pub use self::markers::is_claim_mounted;
 pub use self::memory::MemoryVolumes;
+pub(crate) use self::owners::{adopt_pod_files, id_scope};
 pub(crate) use self::standalone::{Claims, bind_standalone};
 pub(crate) use self::usage::{DiskUsage, quota_usage};
 pub use crate::references::bound::{BoundClaim, ClaimError};
@@ -169,6 +172,8 @@ enum Kind<'a> {
 impl Volumes {
     /// Creates the volumes of a pod. Those that the pod owns are placed in the given directory, which is private to the
     /// agent.
+    ///
+    /// An unused volume is created only for the sake of later ephemeral containers, so its failures are ignored.
     pub(crate) fn make(
         context: VolumeContext<'_>,
         dir: &Path,
@@ -176,13 +181,17 @@ impl Volumes {
         history: &mut VolumeHistory,
     ) -> Result<Self, VolumeError> {
         let mut all = Self { owner, ..Self::default() };
-        for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
-            let failed = |problem| VolumeError::new(n, volume, problem);
-            if let Some(disk) = history.disks.iter().find(|disk| disk.volume == volume.name) {
-                disk.check_recovered().map_err(|why| failed(Problem::Unmountable(("", why))))?;
-            }
+        let unused = unused_volumes(&context.pod.metadata, context.pod.spec.as_ref());
 
-            let one = make(volume, context, dir, &mut all, history).map_err(failed)?;
+        for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
+            let made = make(volume, context, dir, &mut all, history);
+            let one = match (made, unused.contains(&volume.name.as_str())) {
+                (Ok(one), false) => one,
+                (Ok(one), true) => CreatedVolume { disk: None, ..one },
+                (Err(problem), false) => return Err(VolumeError::new(n, volume, problem)),
+                (Err(_), true) => continue,
+            };
+
             if let Some(drive) = one.disk.as_ref().and_then(|disk| disk.drive.as_ref()) {
                 context.drives.remember(drive);
             }
@@ -197,7 +206,9 @@ impl Volumes {
         let check = |(n, volume)| {
             check(volume, context).err().map(|field_error| VolumeError::new(n, volume, field_error.into()))
         };
-        volumes(context.pod.spec.as_ref()).enumerate().filter_map(check).collect()
+        let unused = unused_volumes(&context.pod.metadata, context.pod.spec.as_ref());
+        let all = volumes(context.pod.spec.as_ref()).enumerate();
+        all.filter(|(_, volume)| !unused.contains(&volume.name.as_str())).filter_map(check).collect()
     }
 
     /// Updates the files that come from objects, and the sizes of claims. A volume whose sources are unavailable keeps
@@ -289,7 +300,8 @@ impl Volumes {
 
     fn mount(&self, mount: &VolumeMount, env: &[(String, String)]) -> Result<Mount, FieldError> {
         let made = self.created.get(&mount.name);
-        let made = made.ok_or_else(|| ("name", format!("the pod has no volume `{}`", mount.name)))?;
+        let made =
+            made.ok_or_else(|| ("name", format!("volume `{}` could not be set up when the pod started", mount.name)))?;
         let read_only = made.read_only || mount.read_only.unwrap_or(false);
         let (field, path) = match (&mount.sub_path, &mount.sub_path_expr) {
             (_, Some(expression)) if !expression.is_empty() => {
@@ -370,6 +382,10 @@ fn make(
     all: &mut Volumes,
     history: &mut VolumeHistory,
 ) -> Result<CreatedVolume, Problem> {
+    if let Some(disk) = history.disks.iter().find(|disk| disk.volume == volume.name) {
+        disk.check_recovered().map_err(|why| ("", why))?;
+    }
+
     let owner = all.owner;
     let quotas = &mut all.quotas;
     let kind = kind(volume)?;
