@@ -8,31 +8,42 @@ use super::run::{Node, Run};
 use super::workloads::{DONE, LABEL, allocate, once, reader, with_volume};
 use super::{Kind, Limits, Neighbour};
 
-impl Neighbour {
-    /// Returns pods that leave responses unread or leak watches, and the objects that they list.
-    pub(super) fn api_clients(self) -> Vec<Value> {
-        let object = |api_version: &str, kind: &str, name: String, mut fields: Value| {
-            fields["apiVersion"] = api_version.into();
-            fields["kind"] = kind.into();
-            fields["metadata"] = json!({"name": name, "labels": {LABEL: self.kind.name()}});
-            fields
-        };
-        let binding = json!({
-            "roleRef": {"kind": "ClusterRole", "name": "view"},
-            "subjects": [{"kind": "ServiceAccount", "name": "default"}],
-        });
+/// Number of ticks over which the age of a sample of the metrics does not matter.
+const ACCOUNTING_TICKS: u64 = 20;
 
-        let mut objects = vec![object("rbac.authorization.k8s.io/v1", "RoleBinding", "view".into(), binding)];
+impl Neighbour {
+    /// Returns pods that leave responses unread, and the objects that they list.
+    pub(super) fn api_clients(self) -> Vec<Value> {
+        let mut objects = vec![self.viewer_binding()];
         for index in 0..8 {
             let data = json!({"data": {"text": "x".repeat(200_000)}});
-            objects.push(object("v1", "ConfigMap", format!("large-{index}"), data));
+            objects.push(self.labelled("v1", "ConfigMap", &format!("large-{index}"), data));
         }
 
         // Without limits, these pods would be ordinary leaks.
         let limited = Self { limits: Limits::Set, ..self };
         objects.push(limited.deployment(0, 3, looper("api-unread-lists")));
-        objects.push(self.deployment(1, 1, looper("api-leaked-watches")));
         objects
+    }
+
+    /// Returns pods that leak watches, and together open more connections than the API has for other clients.
+    pub(super) fn watches(self) -> Vec<Value> {
+        vec![self.viewer_binding(), self.deployment(0, 5, looper("api-leaked-watches"))]
+    }
+
+    fn viewer_binding(self) -> Value {
+        let binding = json!({
+            "roleRef": {"kind": "ClusterRole", "name": "view"},
+            "subjects": [{"kind": "ServiceAccount", "name": "default"}],
+        });
+        self.labelled("rbac.authorization.k8s.io/v1", "RoleBinding", &self.kind.name(), binding)
+    }
+
+    fn labelled(self, api_version: &str, kind: &str, name: &str, mut fields: Value) -> Value {
+        fields["apiVersion"] = api_version.into();
+        fields["kind"] = kind.into();
+        fields["metadata"] = json!({"name": name, "labels": {LABEL: self.kind.name()}});
+        fields
     }
 
     /// Returns pods that repeat a lookup for which no name server is running.
@@ -87,9 +98,33 @@ impl<N: Node> Run<'_, N> {
                 let harmed = pods.iter().find(|pod| !is_ready(pod) || restarts(pod) > 0);
                 ensure!(harmed.is_none(), "a healthy pod has failed: {}", harmed.unwrap_or_default()["status"]);
             }
+            Kind::Watches => {
+                let mut operator = looper("api-list");
+                operator["containers"][0]["resources"] = json!({"limits": {"cpu": "50m"}});
+                let neighbour = Neighbour { kind, limits: Limits::Unset };
+                self.create(&neighbour.labelled("v1", "Pod", "operator", json!({"spec": operator})))?;
+                self.until("another pod has used the API", || Ok(self.last_line("operator")? == "looping"))?;
+            }
+            Kind::Lookups => {
+                let [pods_before, agent_before] = self.cpu_seconds()?;
+                self.pass(ACCOUNTING_TICKS)?;
+                let [pods, agent] = self.cpu_seconds()?;
+
+                let share = (pods - pods_before) / (agent - agent_before);
+                ensure!(share > 0.6, "only {share:.2} of the agent's CPU time was charged to pods");
+            }
             _ => {}
         }
         Ok(())
+    }
+
+    /// Returns the CPU time that all containers have been charged, and that of the whole agent.
+    fn cpu_seconds(&self) -> Result<[f64; 2]> {
+        let metrics = self.send("GET", "/metrics", None)?.body;
+        Ok(["container_cpu_usage_seconds_total", "process_cpu_seconds_total"].map(|name| {
+            let lines = metrics.lines().filter(|line| line.starts_with(name));
+            lines.filter_map(|line| line.split(' ').nth(1)?.parse::<f64>().ok()).sum()
+        }))
     }
 }
 

@@ -11,6 +11,8 @@ use super::workloads::{self, DONE, LABEL, SERVICE_MIB, allocate, once, with_volu
 const JOBS: u64 = 80;
 /// Maximum number of pods that wait for each other.
 const MAX_PEERS: u64 = 12;
+/// Number of pods of a ring. They are more than may be queued on its disk.
+const RING_PODS: u64 = 14;
 /// Number of Jobs whose logs together exceed the memory for finished logs.
 const EXPORTS: u64 = 6;
 const EXPORT_LINES: usize = 3000;
@@ -22,10 +24,12 @@ pub(super) enum Good {
     Gang,
     Rollout,
     Chatty,
+    /// Pods that wait for each other on a disk that is nearly full.
+    Ring,
 }
 
 impl Good {
-    pub(super) const ALL: [Self; 4] = [Self::Jobs, Self::Gang, Self::Rollout, Self::Chatty];
+    pub(super) const ALL: [Self; 5] = [Self::Jobs, Self::Gang, Self::Rollout, Self::Chatty, Self::Ring];
 
     pub(super) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
@@ -44,6 +48,12 @@ impl Good {
                 let script = "dd if=/dev/zero of=/volume/file bs=64k count=4096 || test -s /volume/file";
                 let volume = json!({"emptyDir": {"medium": "Memory", "sizeLimit": format!("{}Mi", mib - 2)}});
                 requesting(&format!("{mib}Mi"), with_volume(once(script), volume))
+            }
+            // This leaves 512 KiB above the eviction threshold and the agent's reserve.
+            Self::Ring => {
+                let script = "set -- $(df -k /volume | tail -n 1) && \
+                              dd if=/dev/zero of=/volume/file bs=64k count=$((($4 - $2 / 10 - $2 / 64 - 512) / 64))";
+                with_volume(once(script), json!({"emptyDir": {}}))
             }
             Self::Jobs | Self::Rollout | Self::Chatty => {
                 let mib = u32::try_from(free - 7).expect("a small node");
@@ -69,11 +79,14 @@ impl<N: Node> Run<'_, N> {
             Good::Gang => self.run_gang(MAX_PEERS.min(free / 3))?,
             Good::Rollout => self.roll_out()?,
             Good::Chatty => self.run_exports()?,
+            Good::Ring => self.run_ring()?,
         }
 
         let ballast = self.pod("ballast")?;
         ensure!(ballast["status"]["phase"] == "Running", "a pod within its request was ended: {}", ballast["status"]);
-        self.check_no_shortage()
+
+        // The controller of a ring has to repeat some of its requests.
+        if good == Good::Ring { Ok(()) } else { self.check_no_shortage() }
     }
 
     /// Returns the allocatable memory that the service leaves. A board's kernel takes more than the simulated one.
@@ -105,15 +118,32 @@ impl<N: Node> Run<'_, N> {
         pod["containers"] = shell("true")["containers"].take();
         self.create(&job("good-gang", peers, pod))?;
 
-        let is_waiting = |pod: &&Value| pod["status"]["initContainerStatuses"][0]["state"]["running"].is_object();
         self.until("all peers have started", || {
             self.check_no_shortage()?;
-            Ok(self.good("Pod")?.iter().filter(is_waiting).count() as u64 == peers)
+            Ok(self.waiting_peers()? == peers)
         })?;
 
         let metadata = json!({"name": "gate", "labels": {LABEL: "good"}});
         self.create(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"open": ""}}))?;
         self.wait_for_successes(peers)
+    }
+
+    /// Starts pods whose init containers never end, as if each waited for the last one.
+    fn run_ring(&self) -> Result<()> {
+        let labels = json!({LABEL: "good", "app": "ring"});
+        let mut pod = shell("true");
+        pod["initContainers"] = shell("sleep 10000")["containers"].take();
+        pod["initContainers"][0]["name"] = "barrier".into();
+
+        let template = json!({"metadata": {"labels": labels}, "spec": pod});
+        let spec = json!({"replicas": RING_PODS, "selector": {"matchLabels": labels}, "template": template});
+        self.create(&object("apps/v1", "Deployment", "good-ring", spec))?;
+        self.until("all peers have started", || Ok(self.waiting_peers()? == RING_PODS))
+    }
+
+    fn waiting_peers(&self) -> Result<u64> {
+        let is_waiting = |pod: &&Value| pod["status"]["initContainerStatuses"][0]["state"]["running"].is_object();
+        Ok(self.good("Pod")?.iter().filter(is_waiting).count() as u64)
     }
 
     fn roll_out(&self) -> Result<()> {
