@@ -1,8 +1,8 @@
-"""Condenses the logs of a run into one trace per pod.
+"""Condenses the logs of a run into one trace per pod, and the list of its statuses.
 
 A trace is a list of [milliseconds, subject, topic, value]. The subject is a container's name or "pod". The topic is
-"step", "event", or a field of the status, which is listed when it changes. runtime/sim/tests/kubelet/replay.rs writes
-Husk's traces in the same form.
+"step", "event" or "stopTimeout". A status is [milliseconds, object]. The tests in runtime/sim/tests/kubelet turn its
+fields into further entries, and write Husk's traces in the same form.
 """
 
 import json
@@ -15,7 +15,12 @@ from pods import Json
 
 Entry = tuple[float, str, str, str]
 
-UID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+# Values that are random, with their replacements. Only their presence is compared.
+RANDOM = [
+    (re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"), "UID"),
+    (re.compile(r"script://[0-9a-f]{32}"), "ID"),
+    (re.compile(r"20[0-9-]{8}T[0-9:]{8}Z"), "TIME"),
+]
 
 
 def read_lines(path: Path) -> Iterator[Json]:
@@ -24,59 +29,40 @@ def read_lines(path: Path) -> Iterator[Json]:
         yield from (json.loads(line) for line in lines if line.startswith("{") and line.endswith("}\n"))
 
 
-def words(fields: Json, *keys: str) -> str:
-    return " ".join(str(fields[key]) for key in keys if fields.get(key, "") != "")
-
-
-def state_text(state: Json) -> str:
-    if "waiting" in state:
-        return "waiting " + words(state["waiting"], "reason", "message")
-    if "terminated" in state:
-        return "terminated " + words(state["terminated"], "reason", "exitCode")
-    return "running" if "running" in state else ""
-
-
-def status_fields(status: Json) -> dict[tuple[str, str], str]:
-    fields = {("pod", "phase"): words(status, "phase", "reason"), ("pod", "qosClass"): status["qosClass"]}
-    for condition in status.get("conditions", []):
-        fields["pod", condition["type"]] = words(condition, "status", "reason", "message")
-
-    for container in status.get("initContainerStatuses", []) + status.get("containerStatuses", []):
-        name = container["name"]
-        fields[name, "state"] = state_text(container["state"])
-        fields[name, "lastState"] = state_text(container["lastState"])
-        fields[name, "allocatedResources"] = container.get("allocatedResources", {}).get("cpu", "")
-        for key in ("ready", "started", "restartCount"):
-            fields[name, key] = json.dumps(container.get(key, False))
-    return fields
-
-
-def traces(work: Path) -> dict[str, list[Entry]]:
-    """Returns the trace of each pod."""
+def traces(work: Path) -> dict[str, Json]:
+    """Returns the trace and the statuses of each pod."""
     entries: defaultdict[str, list[Entry]] = defaultdict(list)
-    statuses: dict[str, dict[tuple[str, str], str]] = {}
+    statuses: defaultdict[str, list[tuple[float, Json]]] = defaultdict(list)
     for row in read_lines(work / "raw.jsonl"):
-        if "step" in row:
+        if row.get("step", "").startswith("stop "):
+            entries[row["pod"]].append((row["time"], row["container"], "step", "stop"))
+            entries[row["pod"]].append((row["time"], row["container"], "stopTimeout", row["step"].split()[1]))
+        elif "step" in row:
             entries[row["pod"]].append((row["time"], row["container"], "step", row["step"]))
         elif "status" in row:
-            old = statuses.get(row["pod"], {})
-            new = dict.fromkeys(old, "") | status_fields(row["status"])
-            entries[row["pod"]] += [(row["time"], *key, text) for key, text in new.items() if text != old.get(key, "")]
-            statuses[row["pod"]] = new
+            statuses[row["pod"]].append((row["time"], row["status"]))
 
     for row in read_lines(work / "kubelet.log"):
         if row["msg"] == "Event occurred" and row["kind"] == "Pod":
             subject = row["fieldPath"].partition("{")[2].rstrip("}") or "pod"
-            text = words(row, "type", "reason", "message")
+            text = f"{row['type']} {row['reason']} {row['message']}".strip()
             entries[row["object"]["name"]].append((row["ts"] / 1000, subject, "event", text))
 
-    return {pod: from_creation(trace) for pod, trace in entries.items()}
+    return {pod: from_creation(trace, statuses[pod]) for pod, trace in entries.items()}
 
 
-def from_creation(trace: list[Entry]) -> list[Entry]:
-    """Sorts a trace, counts its times from the pod's creation, and removes the pod's random uid."""
+def from_creation(trace: list[Entry], statuses: list[tuple[float, Json]]) -> Json:
+    """Sorts a trace, counts all times from the pod's creation, and replaces the random values."""
     origin = trace[0][0]
-    return [
-        (round((time - origin) * 1000), subject, topic, UID.sub("UID", value))
-        for time, subject, topic, value in sorted(trace, key=lambda entry: entry[0])
-    ]
+    ordered = sorted(trace, key=lambda entry: entry[0])
+    text = json.dumps(
+        {
+            "trace": [(round((time - origin) * 1000), *rest) for time, *rest in ordered],
+            "statuses": [(round((time - origin) * 1000), status) for time, status in statuses],
+        }
+    )
+
+    for pattern, replacement in RANDOM:
+        text = pattern.sub(replacement, text)
+    condensed: Json = json.loads(text)
+    return condensed

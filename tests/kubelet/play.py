@@ -10,7 +10,7 @@ from collections import defaultdict
 
 import cri
 from cluster import CRI_SOCKET, KUBE_BIN, NODE, WORK, Cluster
-from pods import Json
+from pods import CONFIG_MAP, Json
 from scripted_runtime import Runtime
 
 PODS = "namespaces/default/pods"
@@ -20,6 +20,8 @@ STAGGER = 1.13
 WARM_UP = 15
 # Seconds after which a step that has not occurred is no longer awaited. The pod is recorded nevertheless.
 STEP_TIMEOUT = 180
+# Seconds within which the containers of a pod stop after a forced deletion has removed its object.
+AFTERMATH = 20
 # This pod holds a part of the node's CPU, so that a resize to all of it is deferred.
 BALLAST: Json = {
     "name": "ballast",
@@ -105,7 +107,7 @@ class Player:
                 await self.update(case, update["change"])
             else:
                 await self.delete(**fact["what"]["delete"])
-        await self.wait_until(case["name"], "pod", "gone")
+        await self.wait_until(case["name"], "pod", "gone", seconds=AFTERMATH)
 
 
 async def main() -> None:
@@ -115,6 +117,7 @@ async def main() -> None:
     player.log(version=await player.cluster.start())
 
     threading.Thread(target=player.watch_pods, args=[asyncio.get_running_loop()], daemon=True).start()
+    await player.cluster.request("POST", "namespaces/default/configmaps", CONFIG_MAP)
     await player.create(BALLAST)
     await asyncio.sleep(WARM_UP)
 

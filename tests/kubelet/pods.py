@@ -1,7 +1,7 @@
 """Draws healthy pods, to which stories.py adds faults.
 
-Each part of a stop takes either no time or 4 s, and each grace period is 2 s away from a multiple of 4 s. No exit
-therefore coincides with a deadline.
+Each part of a stop takes either no time or 4 s. A grace period is either 2 s away from a multiple of 4 s, or so short
+that the kubelet's minimum of 2 s applies. No exit therefore coincides with a deadline.
 """
 
 from dataclasses import dataclass, field
@@ -12,9 +12,38 @@ Json = dict[str, Any]
 Role = Literal["init", "sidecar", "app"]
 
 POLICIES = ("Always", "OnFailure", "Never")
-GRACE_PERIODS = (6, 10, 14)
+GRACE_PERIODS = (0, 1, 6, 6, 10, 14)
 # Seconds that a state lasts at least, so that a wrong status outlasts the tolerance of the comparison.
 SETTLE = 6
+
+# The only ConfigMap that exists. There are no Secrets, because the kubelet has no right to mount a tmpfs for them.
+CONFIG_MAP: Json = {"metadata": {"name": "present"}, "data": {"key": "value"}}
+MOUNTABLE_VOLUMES: list[Json] = [
+    {"emptyDir": {}},
+    {"configMap": {"name": "present"}},
+    {"configMap": {"name": "absent", "optional": True}},
+    {"configMap": {"name": "present", "items": [{"key": "absent", "path": "file"}], "optional": True}},
+]
+UNMOUNTABLE_VOLUMES: list[Json] = [
+    {"configMap": {"name": "absent"}},
+    {"configMap": {"name": "present", "items": [{"key": "absent", "path": "file"}]}},
+    {"secret": {"secretName": "absent"}},
+    {"hostPath": {"path": "/absent", "type": "Directory"}},
+]
+
+# The requests for CPU are small, because all pods of a run share one CPU.
+CONTAINER_RESOURCES: list[Json] = [
+    {"requests": {"cpu": "3m"}},
+    {"requests": {"memory": "8Mi"}},
+    {"limits": {"memory": "16Mi"}},
+    {"requests": {"cpu": "3m", "memory": "8Mi"}, "limits": {"cpu": "20m", "memory": "16Mi"}},
+    {"limits": {"cpu": "10m", "memory": "16Mi"}},
+]
+POD_RESOURCES: list[Json] = [
+    {"requests": {"memory": "96Mi"}},
+    {"limits": {"memory": "96Mi"}},
+    {"limits": {"cpu": "50m", "memory": "96Mi"}},
+]
 
 
 @dataclass
@@ -62,6 +91,15 @@ class Pod:
         """Returns a moment at which every container of a healthy pod is ready."""
         return self.containers[-1].after("start", seconds=14)
 
+    def add_volume(self, rng: Random, source: Json, users: list[Container]) -> None:
+        volumes = self.spec.setdefault("volumes", [])
+        name = f"volume{len(volumes)}"
+        volumes.append({"name": name, **source})
+
+        for container in users:
+            options = {"readOnly": True} if rng.random() < 0.4 else {}
+            container.spec.setdefault("volumeMounts", []).append({"name": name, "mountPath": f"/{name}", **options})
+
     def update(self, when: Json, change: Json) -> None:
         self.facts.append({"when": when, "what": {"update": {"pod": self.name, "change": change}}})
 
@@ -86,16 +124,25 @@ def healthy_pod(rng: Random, name: str) -> Pod:
         roles.append("app")
 
     spec = {"restartPolicy": rng.choice(POLICIES), "terminationGracePeriodSeconds": rng.choice(GRACE_PERIODS)}
-    return Pod(name, spec, [healthy_container(rng, name, f"{role}{n}", role) for n, role in enumerate(roles)])
+    pod = Pod(name, spec, [healthy_container(rng, name, f"{role}{n}", role) for n, role in enumerate(roles)])
+    if rng.random() < 0.15:
+        pod.spec["resources"] = rng.choice(POD_RESOURCES)
+
+    for _ in range(rng.choice([0, 0, 0, 1, 2])):
+        users = [container for container in pod.containers if rng.random() < 0.5]
+        pod.add_volume(rng, rng.choice(MOUNTABLE_VOLUMES if users else MOUNTABLE_VOLUMES + UNMOUNTABLE_VOLUMES), users)
+    return pod
 
 
 def healthy_container(rng: Random, pod: str, name: str, role: Role) -> Container:
     # No two containers share an image, so each has its own pull.
-    spec = {"name": name, "image": f"example.test/{pod}/{name}:1"}
+    spec: Json = {"name": name, "image": f"example.test/{pod}/{name}:1"}
     if role == "sidecar":
         spec["restartPolicy"] = "Always"
     if rng.random() < 0.2:
         spec["imagePullPolicy"] = "Always"
+    if rng.random() < 0.3:
+        spec["resources"] = rng.choice(CONTAINER_RESOURCES)
 
     exits = {"takes": rng.choice([0.1, 4]), "exit": rng.choice([0, 0, 1, 143])}
     script = {

@@ -36,7 +36,7 @@ def write_recording(work: Path, out: Path) -> None:
 
     by_pod = traces(work)
     cases = json.loads((work / "cases.json").read_text())
-    recorded = [case | {"kubelet": rows[0]["version"], "trace": by_pod[case["name"]]} for case in cases]
+    recorded = [case | {"kubelet": rows[0]["version"], **by_pod[case["name"]]} for case in cases]
     text = "".join(json.dumps(case, separators=(",", ":")) + "\n" for case in recorded)
 
     path = out / "recording.jsonl.gz"

@@ -196,7 +196,7 @@ class Runtime:
         if not instance or not instance.is_running():
             return
 
-        self.on_step(instance.pod, instance.name, "stop")
+        self.on_step(instance.pod, instance.name, f"stop {request.timeout}")
         script = instance.script["onStop"]
         if not script.get("ignores"):
             asyncio.get_running_loop().call_later(script["takes"], self.exit, instance, script["exit"])

@@ -7,7 +7,7 @@ would race. A story therefore has one chain of causes, and times each request fr
 from collections.abc import Callable
 from random import Random
 
-from pods import GRACE_PERIODS, POLICIES, SETTLE, Container, Json, Pod, Role, healthy_pod
+from pods import GRACE_PERIODS, POLICIES, SETTLE, UNMOUNTABLE_VOLUMES, Container, Json, Pod, Role, healthy_pod
 
 # A story changes a pod, and returns the moment of its deletion.
 Story = Callable[[Random, Pod], Json]
@@ -210,7 +210,7 @@ def hook_deletion(rng: Random, pod: Pod) -> Json:
 
 def late_deletion(rng: Random, pod: Pod) -> Json:
     """The pod is deleted while it is already stopping, after a failed probe or the exit of its apps."""
-    pod.spec.update(restartPolicy="Never", terminationGracePeriodSeconds=GRACE_PERIODS[0])
+    pod.spec.update(restartPolicy="Never", terminationGracePeriodSeconds=6)
     if sidecars := pod.with_role("sidecar"):
         job(rng, pod)
         stopping = sidecars[-1]
@@ -229,7 +229,7 @@ def second_deletion(rng: Random, pod: Pod) -> Json:
     app.spec.pop("lifecycle", None)
     app.script["onStop"] = {"ignores": True}
     pod.delete(app.after("start"), gracePeriodSeconds=22)
-    pod.delete(app.after("stop", seconds=2), gracePeriodSeconds=rng.choice(GRACE_PERIODS))
+    pod.delete(app.after("stop", seconds=2), gracePeriodSeconds=rng.choice([6, 10, 14]))
     return app.after("stop", seconds=3)
 
 
@@ -240,36 +240,52 @@ def new_image(rng: Random, pod: Pod) -> Json:
     return container.after("start", 1)
 
 
+def unused_volume(rng: Random, pod: Pod) -> Json:
+    pod.add_volume(rng, rng.choice(UNMOUNTABLE_VOLUMES), [])
+    return pod.settled()
+
+
+def missing_volume(rng: Random, pod: Pod) -> Json:
+    """A volume that one container needs keeps all of them from starting."""
+    pod.add_volume(rng, rng.choice(UNMOUNTABLE_VOLUMES), [rng.choice(pod.containers)])
+    return {"container": "pod", "step": "apply", "index": 0, "seconds": 12}
+
+
 def resize(rng: Random, pod: Pod) -> Json:
     """A resize is deferred or infeasible, or is granted while the container waits for an init container or its image.
 
     The node has one CPU, of which another pod holds a part. The kubelet cannot resize a running container here, because
-    it has no writable cgroups.
+    it has no writable cgroups. Version 1.34 does not resize pods that have pod-level resources.
     """
-    app = pick(rng, pod, "app")
-    app.spec["resources"] = {"requests": {"cpu": "10m"}}
+    is_granted = rng.random() < 0.5
+    resized = pick(rng, pod, "app") if is_granted else pick(rng, pod, "sidecar", "app")
+    resized.spec["resources"] = {"requests": {"cpu": "10m"}}
+    pod.spec.pop("resources", None)
 
-    def request(when: Json, cpu: str) -> None:
-        pod.update(when, {"resources": {"container": app.name, "requests": {"cpu": cpu}}})
+    def request(when: Json, requests: Json) -> None:
+        pod.update(when, {"resources": {"container": resized.name, "requests": requests}})
 
-    if rng.random() < 0.5:
-        request(app.after("start"), rng.choice(["1", "2"]))
+    if not is_granted:
+        # Beside the requests of other containers, a whole CPU is infeasible.
+        running = pod.settled()
+        request(running, {"cpu": rng.choice(["1", "2"])})
         if rng.random() < 0.5:
-            request(app.after("start", seconds=2 * SETTLE), "10m")
-        return app.after("start", seconds=3 * SETTLE)
+            request(later(running, SETTLE), {"cpu": "10m"})
+        return later(running, 2 * SETTLE)
 
+    requests = rng.choice([{"cpu": "5m"}, {"cpu": "20m"}, {"cpu": "10m", "memory": "8Mi"}])
     if inits := pod.with_role("init"):
         inits[0].script["runs"] = [{"for": 10}]
-        request(inits[0].after("start", seconds=4), rng.choice(["5m", "20m"]))
+        request(inits[0].after("start", seconds=4), requests)
     else:
-        app.script["image"] |= {"fails": 1, "message": "scripted"}
-        request(app.after("pull", seconds=4), rng.choice(["5m", "20m"]))
-    return app.after("start")
+        resized.script["image"] |= {"fails": 1, "message": "scripted"}
+        request(resized.after("pull", seconds=4), requests)
+    return resized.after("start")
 
 
 # Seeds cycle through this list, in which the stories with many variants occur more than once.
 STORIES: list[Story] = [
     *[healthy, crash, restart_rule, probe_kill, first_probe, pull_failure, early_deletion, resize] * 2,
     *[crash, job, readiness, first_readiness, hook_failure, start_failure, new_image],
-    *[hook_deletion, late_deletion, second_deletion],
+    *[hook_deletion, late_deletion, second_deletion, unused_volume, missing_volume],
 ]

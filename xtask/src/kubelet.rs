@@ -17,26 +17,28 @@ pub(crate) const TASK: Task = Task {
     help: "\
 Usage: cargo xtask kubelet [--pods COUNT] [--seed FIRST] [--out DIRECTORY]
 
-Generates COUNT pods (default: 520) from consecutive seeds (default: from 0), plays them on a
+Generates COUNT pods (default: 532) from consecutive seeds (default: from 1008), plays them on a
 kubelet in private namespaces, and writes DIRECTORY/recording.jsonl.gz (default: tests/kubelet).
 The logs are in target/kubelet. Needs root on Linux, an idle machine and about 12 minutes.
 
 etcd, the Kubernetes servers and gRPC for Python are installed into ~/.cache/husk if necessary.
 
 For a trial:
-  cargo xtask kubelet --pods 26 --seed 1000 --out target/trial
+  cargo xtask kubelet --pods 28 --seed 5000 --out target/trial
   HUSK_KUBELET_RECORDING=target/trial cargo test -p husk-sim recorded_pods_agree",
     run: record,
 };
 
-const DEFAULT_PODS: u32 = 520;
+const DEFAULT_PODS: u32 = 532;
+const DEFAULT_SEED: u32 = 1008;
 const REQUIREMENTS: [&str; 2] = ["grpcio==1.86.1", "protobuf==7.37.1"];
 
 fn record(mut arguments: Arguments) -> Result<()> {
     let sources = root().join("tests/kubelet");
     let pods = arguments.opt_value_from_str("--pods").context("--pods: expected a positive number")?;
     let pods = pods.map_or(DEFAULT_PODS, NonZeroU32::get);
-    let seed: u32 = arguments.opt_value_from_str("--seed").context("--seed: expected a number")?.unwrap_or(0);
+    let seed: u32 =
+        arguments.opt_value_from_str("--seed").context("--seed: expected a number")?.unwrap_or(DEFAULT_SEED);
     let out: Option<PathBuf> = arguments.opt_value_from_str("--out").context("--out: expected a directory")?;
     reject_extra_args(arguments)?;
 

@@ -61,6 +61,7 @@ mod probes;
 mod pulls;
 mod quotas;
 mod read_only;
+mod recorded_pods;
 mod references;
 mod registry_access;
 mod releases;

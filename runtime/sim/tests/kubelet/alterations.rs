@@ -6,7 +6,7 @@ use super::recording::{self, COMMITTED, Case, Entry, Millis};
 use super::replay::replay;
 
 /// Number of pods whose traces are altered: four rounds of the generator's stories.
-const PODS: usize = 104;
+const PODS: usize = 112;
 
 /// Injects a fault, or returns `None` if the trace has no place for it.
 type Alteration = fn(&Case, &mut Vec<Entry>) -> Option<()>;
@@ -18,11 +18,15 @@ const ALTERATIONS: &[(&str, Alteration)] = &[
     ("a late removal", |_, trace| shift(trace, "gone", 5000)),
     ("another phase", |_, trace| replace(trace, "phase", "Succeeded", "Failed")),
     ("another restart count", |_, trace| replace(trace, "restartCount", "2", "3")),
-    ("another state", |_, trace| replace(trace, "state", "running", "waiting ContainerCreating")),
+    ("another state", |case, trace| never_running(case, trace)),
     ("another last state", |_, trace| replace(trace, "lastState", "terminated", "terminated Error 7")),
     ("another reason", |_, trace| replace(trace, "Ready", "False PodCompleted", "False PodFailed")),
     ("never initialized", |_, trace| remove(trace, "Initialized", "True")),
     ("no pending resize", |_, trace| remove(trace, "PodResizePending", "True")),
+    ("a longer stop timeout", |_, trace| replace(trace, "stopTimeout", "2", "4")),
+    ("no empty resources", |_, trace| remove_throughout(trace, "resources")),
+    ("no container ID", |_, trace| remove_throughout(trace, "containerID")),
+    ("no mount warning", |_, trace| remove(trace, "event", "Warning FailedMount")),
     ("no hook warning", |_, trace| remove(trace, "event", "Warning FailedPreStopHook")),
     ("no probe warning", |_, trace| remove(trace, "event", "Warning Unhealthy Liveness")),
     ("no pull warning", |_, trace| remove(trace, "event", "Warning Failed Failed to pull")),
@@ -75,6 +79,17 @@ fn remove(trace: &mut Vec<Entry>, topic: &str, prefix: &str) -> Option<()> {
     Some(())
 }
 
+fn never_running(case: &Case, trace: &mut [Entry]) -> Option<()> {
+    // The kubelet may hardly show a container as running if the pod is deleted during a hook.
+    case.hook_at_deletion().is_none().then(|| replace(trace, "state", "running", "waiting ContainerCreating")).flatten()
+}
+
+/// Removes a field from the status of a container that has run for long.
+fn remove_throughout(trace: &mut Vec<Entry>, topic: &str) -> Option<()> {
+    let is_healthy = trace.iter().any(|entry| entry.topic == "image" && entry.value.contains("/healthy-"));
+    is_healthy.then(|| remove(trace, topic, "")).flatten()
+}
+
 /// Moves the first step of a kind, and everything after it.
 fn shift(trace: &mut [Entry], step: &str, by: Millis) -> Option<()> {
     let first = find(trace, "step", step)?;
@@ -101,8 +116,10 @@ fn early_probe_kill(case: &Case, trace: &mut [Entry]) -> Option<()> {
     let failure = find(trace, "event", "Warning Unhealthy").filter(|_| case.name.starts_with("first-probe"))?;
     let Entry { at, subject, value, .. } = trace[failure].clone();
 
-    shift_from(trace, at, -case.probe_time(&subject, value.split(' ').nth(2)?, "periodSeconds"));
-    Some(())
+    // After a longer delay, the two schedules can really be a period apart.
+    let kind = value.split(' ').nth(2)?;
+    let period = case.probe_time(&subject, kind, "periodSeconds");
+    (case.probe_time(&subject, kind, "initialDelaySeconds") <= period).then(|| shift_from(trace, at, -period))
 }
 
 /// Signals a sidecar together with an app for which it had to wait.

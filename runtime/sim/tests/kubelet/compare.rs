@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::recording::{Entry, Millis};
+use super::status;
 
 /// Maximum difference in time. The kubelet polls the runtime once a second, and some reactions take it two polls.
 pub(super) const TOLERANCE: Millis = 2500;
@@ -12,6 +13,10 @@ const REMOVAL_TOLERANCE: Millis = TOLERANCE + 1000;
 const SIMULTANEOUS: Millis = 1500;
 /// Maximum time by which Husk's events and statuses precede the step that they belong to, as `Pulling` precedes a pull.
 const LEAD: Millis = 70;
+/// Maximum time in which the API server removes a pod without waiting for the kubelet.
+const IMMEDIATE: Millis = 150;
+/// Maximum difference of two stop timeouts, in seconds. The kubelet rounds the time that a hook has taken.
+const TIMEOUT_TOLERANCE: f64 = 1.0;
 /// The end of a mismatch that remains in the final status.
 pub(super) const FOREVER: Millis = Millis::MAX;
 
@@ -22,6 +27,7 @@ const PREFIXES: &[&str] = &[
     "Normal Pulled",
     "Normal ResizeStarted",
     "Normal ResizeCompleted",
+    "Warning FailedMount",
     "Warning ResizeDeferred",
     "Warning ResizeInfeasible",
     "Warning Unhealthy Liveness probe failed",
@@ -82,7 +88,7 @@ pub(super) struct Series<'a> {
 
 #[derive(Debug)]
 pub(super) enum Mismatch<'a> {
-    /// The steps differ, or their order does.
+    /// The steps differ, or their order does, or the timeout of a stop.
     Steps(String),
     Time(Delay<'a>),
     Status(Field<'a>),
@@ -105,11 +111,17 @@ pub(super) fn compare<'a>(kubelet: &'a [Entry], husk: &'a [Entry]) -> Vec<Mismat
         timelines.entry((&*entry.subject, &*entry.topic)).or_default()[side].push((at, text));
     }
 
-    for ((subject, topic), sides) in timelines {
+    // A forced deletion removes the object before the kubelet can write a final status.
+    let time = |name: &str| steps.iter().rfind(|step| step.name == name).map_or(FOREVER, |step| step.kubelet);
+    let end = Some(time("gone")).filter(|gone| gone - time("delete") <= IMMEDIATE).unwrap_or(FOREVER);
+
+    for (&(subject, topic), sides) in &timelines {
+        let parent = status::parent(topic).and_then(|parent| timelines.get(&(subject, parent)));
         match topic {
             "step" => {}
-            "event" => mismatches.extend(compare_events(subject, &sides).map(Mismatch::Event)),
-            _ => mismatches.extend(compare_field(subject, topic, &sides).into_iter().map(Mismatch::Status)),
+            "event" => mismatches.extend(compare_events(subject, sides).map(Mismatch::Event)),
+            "stopTimeout" => mismatches.extend(compare_timeouts(subject, sides)),
+            _ => mismatches.extend(compare_field(subject, topic, sides, parent, end).into_iter().map(Mismatch::Status)),
         }
     }
     mismatches
@@ -167,14 +179,32 @@ fn kubelet_time(steps: &[Step<'_>], entry: &Entry) -> Millis {
     after.first().map_or(converted, |next| converted.min(next.kubelet))
 }
 
-/// Returns the spans in which a field differs for longer than the tolerance.
-fn compare_field<'a>(subject: &'a str, topic: &'a str, sides: &[Timeline<'a>; 2]) -> Vec<Field<'a>> {
-    let changes: BTreeSet<_> = sides.iter().flatten().map(|(at, _)| *at).chain([FOREVER]).collect();
-    let spans = changes.iter().zip(changes.iter().skip(1)).map(|(&from, &to)| {
+/// Returns the spans in which a field differs for longer than the tolerance, unless the field that it qualifies does.
+fn compare_field<'a>(
+    subject: &'a str,
+    topic: &'a str,
+    sides: &[Timeline<'a>; 2],
+    parent: Option<&[Timeline<'a>; 2]>,
+    end: Millis,
+) -> Vec<Field<'a>> {
+    let entries = sides.iter().chain(parent.into_iter().flatten()).flatten();
+    let changes: BTreeSet<_> = entries.map(|(at, _)| end.min(*at)).chain([end]).collect();
+
+    let spans = changes.iter().zip(changes.iter().skip(1)).filter_map(|(&from, &to)| {
         let value = |side: &Timeline<'a>| side.iter().rfind(|(at, _)| *at <= from).map_or("", |(_, value)| *value);
-        Field { subject, topic, kubelet: value(&sides[0]), husk: value(&sides[1]), from, to }
+        let field = Field { subject, topic, kubelet: value(&sides[0]), husk: value(&sides[1]), from, to };
+        parent.is_none_or(|[kubelet, husk]| value(kubelet) == value(husk)).then_some(field)
     });
     spans.filter(|field| field.kubelet != field.husk && field.to > field.from + TOLERANCE).collect()
+}
+
+/// Compares the seconds from each stop signal to the kill that would follow. The steps ensure equally many.
+fn compare_timeouts<'a>(subject: &str, [kubelet, husk]: &[Timeline<'a>; 2]) -> impl Iterator<Item = Mismatch<'a>> {
+    kubelet.iter().zip(husk).filter_map(move |((at, kubelet), (_, husk))| {
+        let [recorded, replayed] = [kubelet, husk].map(|text| text.parse::<f64>().expect("a number"));
+        let text = || format!("at {at}, the kubelet gives {subject} {kubelet} s to stop, and Husk {husk} s");
+        ((recorded - replayed).abs() > TIMEOUT_TOLERANCE).then(|| Mismatch::Steps(text()))
+    })
 }
 
 /// Returns the events that differ in their number or their times.

@@ -19,7 +19,8 @@ pub(super) enum Rule {
     Event(fn(&Case, &Series<'_>) -> bool),
 }
 
-/// The rules, with the name of their difference. No rule can accept other steps or another order.
+/// The rules, with the name of their difference. No rule can accept other steps, another order or another
+/// stop timeout.
 pub(super) const RULES: &[(&str, Rule)] = &[
     ("back-off-end", Rule::Time(back_off_end)),
     ("back-off-after-kill", Rule::Time(skipped_back_off)),
@@ -29,6 +30,7 @@ pub(super) const RULES: &[(&str, Rule)] = &[
     ("probe-schedule", Rule::Time(probe_schedule_sidecar)),
     ("probe-schedule", Rule::Status(probe_schedule_started)),
     ("probe-schedule", Rule::Event(probe_schedule_events)),
+    ("probe-schedule", Rule::Status(probe_schedule_late_success)),
     ("readiness-schedule", Rule::Status(readiness_schedule)),
     ("readiness-schedule", Rule::Event(readiness_schedule_events)),
     ("delay-after-startup", Rule::Status(delay_after_startup)),
@@ -45,8 +47,14 @@ pub(super) const RULES: &[(&str, Rule)] = &[
     ("status-in-init-retry", Rule::Status(status_in_init_retry)),
     ("final-phase", Rule::Status(final_phase)),
     ("last-state", Rule::Status(last_state)),
+    ("observed-generation", Rule::Status(observed_generation)),
+    ("exit-signal", Rule::Status(exit_signal)),
+    ("failed-start", Rule::Status(failed_start)),
+    ("final-address", Rule::Status(final_address)),
+    ("pod-level-request", Rule::Status(pod_level_request)),
     ("deletion-before-start", Rule::Status(deletion_before_start)),
     ("resize-status", Rule::Status(resize_status)),
+    ("mount-retry", Rule::Event(mount_retry)),
     ("extra-events", Rule::Event(extra_events)),
     ("back-off-events", Rule::Event(back_off_events)),
     ("created-event", Rule::Event(created_event)),
@@ -120,6 +128,17 @@ fn probe_schedule_started(case: &Case, field: &Field<'_>) -> bool {
         && field.lasts_at_most(period)
 }
 
+/// After a first run that came too early, Husk's startup probe succeeds less than a period after the kubelet's.
+fn probe_schedule_late_success(case: &Case, field: &Field<'_>) -> bool {
+    case.names().any(|name| {
+        let period = case.probe_time(name, "Startup", "periodSeconds");
+        let is_unstarted = (field.subject, field.topic, field.husk) == (name, "started", "false");
+        case.probe_time(name, "Startup", "initialDelaySeconds") > period
+            && case.times(name, "started", "true").any(|at| field.is_within(at, at + period / 2))
+            && (is_unstarted || is_unready(field, name, field.husk, field.kubelet))
+    })
+}
+
 /// A startup or liveness probe fails equally often, at shifted times.
 fn probe_schedule_events(case: &Case, series: &Series<'_>) -> bool {
     let Some(kind) = failed_probe(series).filter(|kind| *kind != "Readiness") else { return false };
@@ -130,7 +149,11 @@ fn probe_schedule_events(case: &Case, series: &Series<'_>) -> bool {
     let is_cut_off = case.times(subject, "event", "Normal Killing").all(|at| at >= case.deleted())
         && kubelet.last().is_some_and(|last| (case.deleted() - last).abs() <= period);
     let common = kubelet.len().min(husk.len());
-    kubelet.len().abs_diff(husk.len()) <= usize::from(is_cut_off)
+    // If the initial delay ends between two of the kubelet's runs, Husk's first run comes before the next of those.
+    let delay = case.probe_time(subject, kind, "initialDelaySeconds");
+    let is_early = delay > period && kubelet.is_empty() && case.probe_kills(subject).next().is_none();
+
+    kubelet.len().abs_diff(husk.len()) <= usize::from(is_cut_off || is_early)
         && are_close(&kubelet[..common], &husk[..common], probe_offset(case, subject, kind).max(TOLERANCE))
 }
 
@@ -165,7 +188,7 @@ fn delay_after_startup(case: &Case, field: &Field<'_>) -> bool {
 
 /// The kubelet stops a pod at the end of a `postStart` hook, and Husk at the deletion.
 fn deletion_in_hook(case: &Case, &Delay { previous, step, .. }: &Delay<'_>) -> bool {
-    let is_immediate = previous.name == "delete" && step.husk == previous.husk;
+    let is_immediate = matches!(previous.name, "delete" | "gone") && step.husk == previous.husk;
     is_immediate && case.hook_at_deletion().is_some_and(|hook| is_near(hook.to, step.kubelet))
 }
 
@@ -184,10 +207,11 @@ fn deletion_in_hook_status(case: &Case, field: &Field<'_>) -> bool {
 }
 
 /// The kubelet kills at the end of the first grace period, and Husk at the end of the shortest.
-fn shorter_grace(case: &Case, &Delay { step, late, .. }: &Delay<'_>) -> bool {
+fn shorter_grace(case: &Case, &Delay { previous, step, late }: &Delay<'_>) -> bool {
     let periods = || case.facts.iter().filter_map(|fact| fact.what["delete"]["gracePeriodSeconds"].as_i64());
     let cut = periods().next().zip(periods().min()).map_or(0, |(first, shortest)| first - shortest);
-    step.name == "exit 137" && is_near(late, cut * 1000)
+    let is_forced = previous.name == "gone" && step.husk - previous.husk <= TOLERANCE;
+    step.name == "exit 137" && (is_near(late, cut * 1000) || is_forced)
 }
 
 /// The kubelet treats a probe's kill of the last app as the end of the pod, and so applies the pod's grace period.
@@ -213,17 +237,18 @@ fn last_probe_kill_message(case: &Case, series: &Series<'_>) -> bool {
 
 /// The kubelet publishes no status from the start of a container to the end of its `postStart` hook.
 fn status_in_hook(case: &Case, field: &Field<'_>) -> bool {
-    // The first retry of a failed hook follows without a pause.
-    let end = |name: &str| case.post_starts().filter(|hook| hook.container == name).take(2).map(|hook| hook.to).max();
-    let covers = |hook: &PostStart<'_>| {
-        let is_retried = case.scripts[hook.container]["hooks"]["postStart"]["fails"].is_string();
-        field.is_within(hook.from, end(hook.container).filter(|_| is_retried).unwrap_or(hook.to))
-    };
+    // The next container's hook, and the first retry of a failed one, follow without a pause.
+    let extend = |end: Millis, next: PostStart<'_>| if is_near(next.from, end) { end.max(next.to) } else { end };
+    let covers = |hook: &PostStart<'_>| field.is_within(hook.from, case.post_starts().fold(hook.to, extend));
+
+    let mut own = case.post_starts().filter(|hook| hook.container == field.subject);
+    let is_in_hook = own.any(|hook| (hook.from..hook.to).contains(&(field.from + TOLERANCE)));
 
     case.post_starts().filter(covers).any(|hook| match field.topic {
         "Ready" | "ContainersReady" => [field.kubelet, field.husk].iter().all(|value| value.contains(hook.container)),
-        "state" if field.subject == hook.container => field.husk.starts_with("waiting"),
-        "ready" | "started" if field.subject == hook.container => false,
+        "state" if is_in_hook || field.subject == hook.container => field.husk.starts_with("waiting"),
+        "ready" | "started" if is_in_hook || field.subject == hook.container => false,
+        "containerID" | "imageID" if is_in_hook || field.subject == hook.container => field.kubelet.is_empty(),
         "phase" | "Initialized" => false,
         _ => is_published_later(case, field),
     })
@@ -249,6 +274,7 @@ fn status_in_stop(case: &Case, field: &Field<'_>) -> bool {
         && match field.topic {
             "state" | "ready" | "started" => has_exited(field.subject) && is_published_later(case, field),
             "Initialized" => case.names().any(has_exited),
+            topic if topic.ends_with("observedGeneration") => case.deleted() > from && is_published_later(case, field),
             "Ready" | "ContainersReady" => {
                 let mut differing =
                     case.names().filter(|name| field.kubelet.contains(name) != field.husk.contains(name));
@@ -304,6 +330,45 @@ fn last_state(case: &Case, field: &Field<'_>) -> bool {
     field.topic == "lastState" && field.kubelet.is_empty() && code.is_some_and(|code| field.husk.ends_with(code))
 }
 
+/// Husk observes a new image only when the old container has exited.
+fn observed_generation(case: &Case, field: &Field<'_>) -> bool {
+    let is_replaced = |name: &str| {
+        let stop = case.times(name, "event", "Normal Killing").next().filter(|at| *at < case.deleted());
+        stop.zip(case.times(name, "step", "exit").next()).is_some_and(|(from, to)| field.is_within(from, to))
+    };
+    field.topic == "observedGeneration" && field.husk < field.kubelet && case.names().any(is_replaced)
+}
+
+/// Only Husk names the signal that has ended a container.
+fn exit_signal(_case: &Case, field: &Field<'_>) -> bool {
+    matches!((field.topic, field.kubelet, field.husk), ("state.signal" | "lastState.signal", "", "9"))
+}
+
+/// A container that has failed to start has the cause as its message in Husk, and a start time under the kubelet.
+fn failed_start(case: &Case, field: &Field<'_>) -> bool {
+    let Some((state, detail)) = field.topic.split_once('.') else { return false };
+    case.value(field.subject, state, field.from).starts_with("terminated StartError")
+        && matches!((detail, field.kubelet, field.husk), ("message", "", _) | ("startedAt", _, ""))
+}
+
+/// The kubelet can lose the address of a pod whose containers have all exited.
+fn final_address(case: &Case, field: &Field<'_>) -> bool {
+    let is_over = case.names().all(|name| case.times(name, "step", "exit").all(|at| at <= field.from));
+    matches!(field.topic, "podIP" | "podIPs") && field.kubelet.is_empty() && is_over
+}
+
+/// The kubelet derives a container's CPU request from its cgroup, which has the pod's if the container has none.
+fn pod_level_request(case: &Case, field: &Field<'_>) -> bool {
+    let Some(cpu) = case.spec["resources"]["limits"]["cpu"].as_str() else { return false };
+    field.topic == "resources" && field.kubelet.replace(&format!("\"cpu\":\"{cpu}\","), "") == field.husk
+}
+
+/// Both report a missing volume at once, and then repeat that on their own schedules.
+fn mount_retry(_case: &Case, series: &Series<'_>) -> bool {
+    let first = series.kubelet.first().zip(series.husk.first());
+    series.text == "Warning FailedMount" && first.is_some_and(|(kubelet, husk)| is_near(*kubelet, *husk))
+}
+
 /// The final status differs if a pod is deleted before all of its containers have started.
 fn deletion_before_start(case: &Case, field: &Field<'_>) -> bool {
     let never_started = |name: &str| case.times(name, "step", "start").next().is_none();
@@ -323,9 +388,10 @@ fn deletion_before_start(case: &Case, field: &Field<'_>) -> bool {
 /// The resource fields differ before a container's first start, and after the deletion.
 fn resize_status(case: &Case, field: &Field<'_>) -> bool {
     match field.topic {
-        "allocatedResources" => {
-            field.kubelet.is_empty() && case.times(field.subject, "step", "start").all(|at| field.is_within(0, at))
+        "allocatedResources" | "resources" if field.kubelet.is_empty() => {
+            case.value(field.subject, "containerID", field.from).is_empty()
         }
+        "PodResizePending.lastProbeTime" => field.husk.is_empty(),
         "PodResizePending" => field.husk.is_empty() && field.is_within(case.deleted(), FOREVER),
         _ => false,
     }

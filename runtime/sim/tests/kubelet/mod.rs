@@ -6,6 +6,7 @@ mod differences;
 mod queries;
 mod recording;
 mod replay;
+mod status;
 
 use std::collections::BTreeSet;
 use std::env;

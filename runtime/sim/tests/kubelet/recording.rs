@@ -9,6 +9,8 @@ use flate2::read::GzDecoder;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::status::Status;
+
 /// The directory of the committed recording, relative to the repository's root.
 pub(super) const COMMITTED: &str = "tests/kubelet";
 
@@ -21,6 +23,8 @@ pub(super) struct Case {
     pub(super) scripts: Value,
     pub(super) facts: Vec<Fact>,
     pub(super) trace: Vec<Entry>,
+    /// The kubelet's statuses, until [`read`] has moved their fields into the trace.
+    statuses: Vec<(Millis, Value)>,
 }
 
 /// A scenario's timed event.
@@ -48,7 +52,7 @@ pub(super) struct Entry {
     pub(super) at: Millis,
     /// A container's name, or `pod`.
     pub(super) subject: String,
-    /// `step`, `event`, or a field of the status.
+    /// `step`, `event`, `stopTimeout`, or a field of the status.
     pub(super) topic: String,
     pub(super) value: String,
 }
@@ -72,5 +76,14 @@ pub(super) fn read(directory: &str) -> impl Iterator<Item = Case> + use<> {
     let file = File::open(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
 
     let lines = BufReader::new(GzDecoder::new(file)).lines();
-    lines.map(|line| serde_json::from_str(&line.expect("compressed text")).expect("a recorded pod"))
+    lines.map(|line| {
+        let mut case: Case = serde_json::from_str(&line.expect("compressed text")).expect("a recorded pod");
+        let mut status = Status::default();
+        for (at, json) in case.statuses.drain(..) {
+            status.update(at, json, &mut case.trace);
+        }
+
+        case.trace.sort_by_key(|entry| entry.at);
+        case
+    })
 }

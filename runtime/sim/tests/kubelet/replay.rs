@@ -1,74 +1,109 @@
 //! Plays a case through the core, and returns a trace in the form of `tests/kubelet/condense.py`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use husk_core::io::{Hook, PodUid};
+use husk_api::{Gates, Subresource, WallClockEpoch, k8s};
+use husk_core::io::{Hook, InstanceRef, PodUid};
 use husk_core::spec::{PodMeta, PodSpec};
-use husk_core::status::{ContainerState, PodStatus, Terminated};
+use husk_core::status::PodStatus;
 use husk_core::{Action, Input, Instant, Node};
 use husk_sim::{Scenario, Subject, Watch};
 use serde_json::{Value, json};
 
 use super::recording::{Case, Entry, Millis};
+use super::status::Status;
 
 /// Limit of virtual time, which no generated pod reaches.
 const UNTIL: Duration = Duration::from_secs(240);
-
-/// The values of a status, by subject and topic.
-type Fields = BTreeMap<(String, String), String>;
 
 /// Returns Husk's trace of a case.
 pub(super) fn replay(case: &Case) -> Vec<Entry> {
     // As on the recorded node, another pod holds a part of the only CPU.
     let ballast = json!({"containers": [{"name": "app", "image": "i", "resources": {"requests": {"cpu": "100m"}}}]});
-    let subjects = Subject::from_pods([pod(&case.name, &case.spec), pod("ballast", &ballast)]);
-    let scenario = json!({"node": {"allocatable": {"cpu": "1"}}, "pods": {&case.name: {"containers": case.scripts}}});
+    let mut object = pod(&case.name, &case.spec);
+    let subjects = Subject::from_pods([&object, &pod("ballast", &ballast)].map(core_pod));
+
+    let set_up = json!({"takes": 0.1, "fails": if lacks_volume(&object) { 1000 } else { 0 }});
+    let scripts = json!({&case.name: {"containers": case.scripts, "setUp": set_up}});
+    let scenario = json!({"node": {"allocatable": {"cpu": "1"}}, "pods": scripts});
     let mut scenario: Scenario = serde_json::from_value(scenario).expect("a scenario");
 
     // A fact is timed from a step, whose time is known from a run with the earlier facts.
-    let mut trace = play(&subjects, &scenario);
+    let mut run = play(&subjects, &scenario);
     for fact in &case.facts {
         let when = &fact.when;
-        let mut steps = trace.iter().filter(|entry| entry.is(&when.container, "step", &when.step));
+        let mut steps = run.trace.iter().filter(|entry| entry.is(&when.container, "step", &when.step));
         let Some(step) = steps.nth(when.index) else { break };
+        let at = step.at + (when.seconds * 1000.0).round() as Millis;
 
-        let fact = json!({"at": step.at as f64 / 1000.0 + when.seconds, "what": fact.what});
+        if let Some(change) = fact.what.pointer("/update/change/resources") {
+            object.status = run.statuses.iter().rfind(|(since, _)| *since <= at).map(|(_, it)| api_status(it));
+            resize(&mut object, change);
+        }
+
+        let fact = json!({"at": at as f64 / 1000.0, "what": fact.what});
         scenario.facts.push(serde_json::from_value(fact).expect("a fact"));
-        trace = play(&subjects, &scenario);
+        run = play(&subjects, &scenario);
     }
-    trace
+    run.trace
 }
 
-fn pod(name: &str, spec: &Value) -> (PodMeta, PodSpec) {
-    let metadata = json!({"name": name, "namespace": "default"});
+fn pod(name: &str, spec: &Value) -> k8s::Pod {
+    let metadata = json!({"name": name, "namespace": "default", "resourceVersion": "1"});
     let object = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
     let mut pod = husk_api::pod_from_json(&object).expect("a pod");
     husk_api::default_pod(&mut pod);
-    (husk_api::core_meta(&pod), husk_api::core_spec(&pod))
+    pod
 }
 
-/// Returns the trace of the first subject.
-fn play(subjects: &[Subject], scenario: &Scenario) -> Vec<Entry> {
+fn core_pod(pod: &k8s::Pod) -> (PodMeta, PodSpec) {
+    (husk_api::core_meta(pod), husk_api::core_spec(pod))
+}
+
+/// Returns whether the pod uses a volume whose source is missing. The generator names such a source `absent`.
+fn lacks_volume(pod: &k8s::Pod) -> bool {
+    let unused = husk_api::internal::unused_volumes(&pod.metadata, pod.spec.as_ref());
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+
+    let mut used = volumes.filter(|volume| !unused.contains(&volume.name.as_str())).map(|it| json!(it).to_string());
+    used.any(|volume| volume.contains("absent") && !volume.contains("optional"))
+}
+
+/// Applies a resize that kube-apiserver has accepted, and checks that Husk's API does so with Husk's status.
+fn resize(pod: &mut k8s::Pod, change: &Value) {
+    let old = pod.clone();
+    let spec = pod.spec.as_mut().expect("a spec");
+    let mut containers = spec.init_containers.iter_mut().flatten().chain(&mut spec.containers);
+    let container = containers.find(|container| container.name == change["container"]).expect("the container");
+    container.resources = serde_json::from_value(json!({"requests": change["requests"]})).expect("resources");
+
+    let errors = husk_api::validate_pod_update(&old, pod, Subresource::Resize, &Gates::default());
+    assert!(errors.is_empty(), "{:?}: {errors:?}", pod.metadata.name);
+}
+
+/// Returns the observations of the first subject.
+fn play(subjects: &[Subject], scenario: &Scenario) -> Tracer {
     let pod = PodUid::from(subjects[0].id.as_str());
-    let mut tracer = Tracer { pod, trace: Vec::new(), status: PodStatus::default(), fields: Fields::new() };
+    let mut tracer =
+        Tracer { pod, trace: Vec::new(), statuses: Vec::new(), status: Status::default(), signalled: Vec::new() };
     husk_sim::play(subjects, scenario, UNTIL, &mut tracer).expect("no invariant is violated");
-    tracer.trace
+    tracer
 }
 
 struct Tracer {
     pod: PodUid,
     trace: Vec<Entry>,
-    /// The last status in the trace, and its fields.
-    status: PodStatus,
-    fields: Fields,
+    statuses: Vec<(Millis, PodStatus)>,
+    /// The fields of the last status.
+    status: Status,
+    /// The instances whose stop timeouts are not in the trace yet.
+    signalled: Vec<InstanceRef>,
 }
 
 impl Tracer {
     fn push(&mut self, now: Instant, subject: &str, topic: &str, value: &str) {
-        let at = now.since_epoch().as_millis() as Millis;
         let value = value.replace(&format!("({})", self.pod), "(UID)");
-        self.trace.push(Entry { at, subject: subject.into(), topic: topic.into(), value });
+        self.trace.push(Entry { at: millis(now), subject: subject.into(), topic: topic.into(), value });
     }
 
     fn step(&mut self, now: Instant, pod: &PodUid, subject: &str, step: &str) {
@@ -96,70 +131,53 @@ impl Watch for Tracer {
     fn action(&mut self, now: Instant, action: &Action) {
         let (instance, step) = match action {
             Action::Record { event } if event.pod == self.pod => {
-                let text = words(&[event.kind.as_str(), &event.reason, &event.message]);
-                return self.push(now, event.container().unwrap_or("pod"), "event", &text);
+                // A scenario cannot name the cause of a failed setup, which here is always a volume.
+                let reason = event.reason.replace("FailedCreatePodSandBox", "FailedMount");
+                let text = format!("{} {reason} {}", event.kind.as_str(), event.message);
+                return self.push(now, event.container().unwrap_or("pod"), "event", text.trim_end());
             }
             Action::Gone { pod } => return self.step(now, pod, "pod", "gone"),
             Action::RunHook { instance, hook: Hook::PostStart } => (instance, "postStart"),
             Action::RunHook { instance, hook: Hook::PreStop } => (instance, "preStop"),
-            Action::Signal { instance, .. } => (instance, "stop"),
+            Action::Signal { instance, .. } => {
+                self.signalled.extend((instance.pod == self.pod).then(|| instance.clone()));
+                (instance, "stop")
+            }
             _ => return,
         };
         self.step(now, &instance.pod, &instance.container, step);
     }
 
-    fn settled(&mut self, _now: Instant, _node: &Node) {}
+    fn settled(&mut self, now: Instant, node: &Node) {
+        for instance in std::mem::take(&mut self.signalled) {
+            let kill_at = node.stopping(now, &instance).and_then(|stop| stop.kill_at);
+            let timeout = kill_at.map_or(0.0, |at| (at - now).as_secs_f64());
+            self.push(now, &instance.container, "stopTimeout", &timeout.to_string());
+        }
+    }
 
     fn decided(&mut self, now: Instant, node: &Node) {
-        let Some(status) = node.status(&self.pod).filter(|status| **status != self.status) else { return };
-        self.status = status.clone();
+        let Some(mut status) = node.status(&self.pod).cloned() else { return };
 
-        // A field that has disappeared becomes empty.
-        let mut new: Fields = self.fields.keys().map(|key| (key.clone(), String::new())).collect();
-        new.extend(fields(status));
-        for (key, value) in &new {
-            if self.fields.get(key).map_or("", String::as_str) != value {
-                self.push(now, &key.0, &key.1, value);
-            }
+        // The API server counts a deletion as a generation, and the simulator does not.
+        if self.trace.iter().any(|entry| entry.is("pod", "step", "delete")) {
+            status.observed_generation += 1;
+            status.conditions.iter_mut().for_each(|condition| condition.observed_generation += 1);
         }
-        self.fields = new;
+        if self.statuses.last().is_some_and(|(_, last)| *last == status) {
+            return;
+        }
+
+        let text = json!(api_status(&status)).to_string().replace(&format!("({})", self.pod), "(UID)");
+        self.status.update(millis(now), text.parse().expect("JSON"), &mut self.trace);
+        self.statuses.push((millis(now), status));
     }
 }
 
-fn fields(status: &PodStatus) -> Fields {
-    let mut fields = Fields::new();
-    let mut set = |subject: &str, topic: &str, value: String| fields.insert((subject.into(), topic.into()), value);
-
-    set("pod", "phase", words(&[status.phase.as_str(), &status.reason]));
-    set("pod", "qosClass", status.qos_class.map(|class| format!("{class:?}")).unwrap_or_default());
-    for condition in &status.conditions {
-        let text = words(&[&format!("{:?}", condition.status), &condition.reason, &condition.message]);
-        set("pod", &condition.kind, text);
-    }
-
-    for container in status.init_container_statuses.iter().chain(&status.container_statuses) {
-        let name = &container.name;
-        let cpu = container.allocated_resources.get("cpu");
-        let state = match &container.state {
-            ContainerState::Waiting { reason, message } => words(&["waiting", reason, message]),
-            ContainerState::Running { .. } => "running".into(),
-            ContainerState::Terminated(end) => terminated(end),
-        };
-
-        set(name, "state", state);
-        set(name, "lastState", container.last_state.as_ref().map(terminated).unwrap_or_default());
-        set(name, "allocatedResources", cpu.map(ToString::to_string).unwrap_or_default());
-        set(name, "ready", container.ready.to_string());
-        set(name, "started", container.started.to_string());
-        set(name, "restartCount", container.restart_count.to_string());
-    }
-    fields
+fn api_status(status: &PodStatus) -> k8s::PodStatus {
+    husk_api::status_object(status, &WallClockEpoch(Default::default()))
 }
 
-fn terminated(end: &Terminated) -> String {
-    words(&["terminated", &end.reason, &end.exit_code.to_string()])
-}
-
-fn words(parts: &[&str]) -> String {
-    parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+fn millis(instant: Instant) -> Millis {
+    instant.since_epoch().as_millis() as Millis
 }
