@@ -66,7 +66,7 @@ pub use signals::Signal;
 /// entry point.
 ///
 /// A microcontroller guest also needs `#![cfg_attr(target_os = "none", no_std, no_main)]`, and is linked with
-/// `--page-size=1` and `-zstack-size=4096`. `husk new --template mcu-rust` creates such a project.
+/// `--page-size=1` and `-zstack-size=8192`. `husk new --template mcu-rust` creates such a project.
 #[macro_export]
 macro_rules! entry {
     ($main:path) => {
