@@ -31,7 +31,6 @@ enum Kind {
     Disk,
     Descriptors,
     ApiClients,
-    Watches,
     Lookups,
     Compilations,
     Ports,
@@ -40,7 +39,7 @@ enum Kind {
     P3,
 }
 
-const KINDS: [Kind; 17] = [
+const KINDS: [Kind; 16] = [
     Kind::Leak,
     Kind::FinishedJobs,
     Kind::HungFiles,
@@ -57,7 +56,6 @@ const KINDS: [Kind; 17] = [
     Kind::Compilations,
     Kind::SlowVolume,
     Kind::Lookups,
-    Kind::Watches,
 ];
 
 /// Seeds in whose mixes every kind of neighbour comes first once.
@@ -131,7 +129,7 @@ impl Mix {
     pub fn guests(&self) -> BTreeSet<&'static str> {
         let guest = |neighbour: &Neighbour| match neighbour.kind {
             Kind::P3 => Some("p3-tool"),
-            Kind::ApiClients | Kind::Watches | Kind::Lookups => Some("looper"),
+            Kind::ApiClients | Kind::Lookups => Some("looper"),
             _ => None,
         };
         self.neighbours.iter().filter_map(guest).collect()

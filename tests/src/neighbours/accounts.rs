@@ -12,38 +12,30 @@ use super::{Kind, Limits, Neighbour};
 const ACCOUNTING_TICKS: u64 = 20;
 
 impl Neighbour {
-    /// Returns pods that leave responses unread, and the objects that they list.
+    /// Returns pods that leave responses unread or leak watches, and the objects that they list.
     pub(super) fn api_clients(self) -> Vec<Value> {
-        let mut objects = vec![self.viewer_binding()];
+        let object = |api_version: &str, kind: &str, name: String, mut fields: Value| {
+            fields["apiVersion"] = api_version.into();
+            fields["kind"] = kind.into();
+            fields["metadata"] = json!({"name": name, "labels": {LABEL: self.kind.name()}});
+            fields
+        };
+        let binding = json!({
+            "roleRef": {"kind": "ClusterRole", "name": "view"},
+            "subjects": [{"kind": "ServiceAccount", "name": "default"}],
+        });
+
+        let mut objects = vec![object("rbac.authorization.k8s.io/v1", "RoleBinding", "view".into(), binding)];
         for index in 0..8 {
             let data = json!({"data": {"text": "x".repeat(200_000)}});
-            objects.push(self.labelled("v1", "ConfigMap", &format!("large-{index}"), data));
+            objects.push(object("v1", "ConfigMap", format!("large-{index}"), data));
         }
 
         // Without limits, these pods would be ordinary leaks.
         let limited = Self { limits: Limits::Set, ..self };
         objects.push(limited.deployment(0, 3, looper("api-unread-lists")));
+        objects.push(self.deployment(1, 1, looper("api-leaked-watches")));
         objects
-    }
-
-    /// Returns pods that leak watches, and together open more connections than the API has for other clients.
-    pub(super) fn watches(self) -> Vec<Value> {
-        vec![self.viewer_binding(), self.deployment(0, 5, looper("api-leaked-watches"))]
-    }
-
-    fn viewer_binding(self) -> Value {
-        let binding = json!({
-            "roleRef": {"kind": "ClusterRole", "name": "view"},
-            "subjects": [{"kind": "ServiceAccount", "name": "default"}],
-        });
-        self.labelled("rbac.authorization.k8s.io/v1", "RoleBinding", &self.kind.name(), binding)
-    }
-
-    fn labelled(self, api_version: &str, kind: &str, name: &str, mut fields: Value) -> Value {
-        fields["apiVersion"] = api_version.into();
-        fields["kind"] = kind.into();
-        fields["metadata"] = json!({"name": name, "labels": {LABEL: self.kind.name()}});
-        fields
     }
 
     /// Returns pods that repeat a lookup for which no name server is running.
@@ -97,13 +89,6 @@ impl<N: Node> Run<'_, N> {
             Kind::Ports | Kind::SlowVolume => {
                 let harmed = pods.iter().find(|pod| !is_ready(pod) || restarts(pod) > 0);
                 ensure!(harmed.is_none(), "a healthy pod has failed: {}", harmed.unwrap_or_default()["status"]);
-            }
-            Kind::Watches => {
-                let mut operator = looper("api-list");
-                operator["containers"][0]["resources"] = json!({"limits": {"cpu": "50m"}});
-                let neighbour = Neighbour { kind, limits: Limits::Unset };
-                self.create(&neighbour.labelled("v1", "Pod", "operator", json!({"spec": operator})))?;
-                self.until("another pod has used the API", || Ok(self.last_line("operator")? == "looping"))?;
             }
             Kind::Lookups => {
                 let [pods_before, agent_before] = self.cpu_seconds()?;

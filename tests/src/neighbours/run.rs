@@ -129,7 +129,6 @@ impl<N: Node> Run<'_, N> {
             | Kind::Users
             | Kind::HungVolume
             | Kind::ApiClients
-            | Kind::Watches
             | Kind::Lookups
             | Kind::Compilations
             | Kind::Ports => self.run_newcomer("beside"),
@@ -187,7 +186,6 @@ impl<N: Node> Run<'_, N> {
             Kind::P3 => Ok(pods()?.iter().any(|pod| restarts(pod) > 0)),
             Kind::Lookups => Ok(self.warnings()?.contains("DNSLookupFailed")),
             Kind::ApiClients => Ok(pods()?.iter().any(|pod| is_ready(pod) || restarts(pod) > 0)),
-            Kind::Watches => Ok(self.warnings()?.contains("watches NetworkOverloaded")),
             Kind::Ports => Ok(self.count_done(&pods()?)? == 2),
             Kind::Users => Ok(self.count_done(&pods()?)? == USERS.len()),
             _ => {

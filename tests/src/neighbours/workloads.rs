@@ -84,7 +84,6 @@ impl Neighbour {
             Kind::FinishedJobs => vec![self.job()],
             Kind::StuckCronJobs => (0..20).map(|number| self.cron_job(number)).collect(),
             Kind::ApiClients => self.api_clients(),
-            Kind::Watches => self.watches(),
             Kind::Lookups => self.lookups(),
             Kind::Compilations => self.compilations(&node.costly_image()),
             Kind::Ports => self.ports(),
