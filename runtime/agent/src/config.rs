@@ -208,7 +208,7 @@ pub struct CrashLoopBackOff {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct UserNamespaces {
-    /// Number of IDs for each pod with `hostUsers: false`, a multiple of 65536. Pods that already have a range keep it.
+    /// Number of IDs for each pod with `hostUsers: false`, a multiple of 65536. Pods that already have their own range keep it.
     /// Default: `65536`.
     pub ids_per_pod: Option<u32>,
 }

@@ -108,7 +108,7 @@ fn pull_is_cancelled_when_its_pod_is_deleted() {
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     let volume = serde_json::json!({
         "volumes": [{"name": "files", "image": {"reference": registry.name("files:1")}}],
-        "containers": [{"name": "app", "image": "busybox"}],
+        "containers": [{"name": "app", "image": "busybox", "volumeMounts": [{"name": "files", "mountPath": "/files"}]}],
     });
     for (n, pod) in ["app", "volume"].into_iter().enumerate() {
         if pod == "volume" {

@@ -47,6 +47,7 @@ fn temporarily_unwritable_directory_stops_no_pod() {
     // Only a pod with a volume has a directory.
     let mut spec = shell("sleep 100000");
     spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     world.create("web", &spec);
     let before = world.wait_until_running("web");
     let pods = world.data.join("pods");

@@ -126,7 +126,8 @@ fn missing_host_path_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let missing = directory.path().join("missing");
     let spec = format!(
-        "  volumes:\n  - {{name: v, hostPath: {{path: {}, type: Directory}}}}\n  containers:\n  - {{name: app, image: busybox}}",
+        "  volumes:\n  - {{name: v, hostPath: {{path: {}, type: Directory}}}}\n  containers:\n  \
+         - {{name: app, image: busybox, volumeMounts: [{{name: v, mountPath: /v}}]}}",
         missing.display()
     );
     let rejection = run_rejected(directory.path(), &pod(&spec));

@@ -73,3 +73,25 @@ spec:
     assert_eq!(ended.code, Some(TIMED_OUT), "{}", ended.stderr);
     assert_eq!(ended.log("app"), ["trapped", "bye"]);
 }
+
+#[test]
+fn pod_without_grace_period_gets_its_signal() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let script = "trap 'echo >/host/flushed; exit' TERM; echo trapped; while true; do sleep 0.1; done";
+    let pod = serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "hasty"}, "spec": {
+        "terminationGracePeriodSeconds": 0,
+        "volumes": [{"name": "host", "hostPath": {"path": directory.path()}}],
+        "containers": [{
+            "name": "app", "image": "busybox", "command": ["sh", "-c", script],
+            "volumeMounts": [{"name": "host", "mountPath": "/host"}],
+        }],
+    }});
+    let manifest = directory.path().join("pod.json");
+    std::fs::write(&manifest, pod.to_string()).expect("written");
+
+    let mut run = start(&manifest, &[]);
+    run.wait_for_log("app", "trapped");
+    run.interrupt();
+    run.finish();
+    assert!(directory.path().join("flushed").exists());
+}

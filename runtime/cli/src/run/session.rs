@@ -31,6 +31,8 @@ use crate::out::err;
 const TICK: Duration = Duration::from_millis(200);
 /// Grace period in seconds after the second Ctrl-C, counted from the first.
 const SHORT_GRACE: i64 = 2;
+/// Number of interrupts after which the run ends without waiting for containers.
+const INTERRUPTS_TO_KILL: u32 = 3;
 /// Time without progress after which a run that was interrupted or timed out stops waiting for its reader.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to wait for standard error, which may be the same pipe as a stalled standard output.
@@ -86,6 +88,8 @@ pub(crate) struct Session<'a> {
     timed_out: bool,
     /// Number of interrupts received.
     interrupt_count: u32,
+    /// The pods without a grace period that are gone, while their containers still stop.
+    lingering: Vec<PodUid>,
 }
 
 /// A pod of the manifests, whose versions run one after the other.
@@ -168,6 +172,7 @@ impl<'a> Session<'a> {
             timeout,
             timed_out: false,
             interrupt_count: 0,
+            lingering: Vec::new(),
         }
     }
 
@@ -276,7 +281,7 @@ impl<'a> Session<'a> {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut service_problems, mut reported) = (self.node.network().service_problems(), Vec::new());
         service_problems.mark_changed();
-        while self.changes.is_some() || !self.pods.values().all(|pod| pod.gone) {
+        while self.changes.is_some() || !self.pods.values().all(|pod| pod.gone) || self.awaits_lingering_pods() {
             tokio::select! {
                 // Order matters: user input first, and log lines only after all earlier notifications.
                 biased;
@@ -325,6 +330,10 @@ impl<'a> Session<'a> {
         let outcome = self.outcome(verdict.as_ref());
         let limits = self.suggested_limits();
         self.end(outcome, Summary { limits, verdict }).await
+    }
+
+    fn awaits_lingering_pods(&self) -> bool {
+        !self.lingering.is_empty() && self.interrupt_count < INTERRUPTS_TO_KILL
     }
 
     /// Stops the pods once `--healthy-for` needs no more from them.
@@ -453,10 +462,8 @@ impl<'a> Session<'a> {
                 let Some(state) = self.pods.get(&pod) else { return };
                 (at, pod, Update::Gone(state.usage.suggestions()))
             }
-            NodeUpdate::Moved { .. }
-            | NodeUpdate::Forgotten { .. }
-            | NodeUpdate::Node { .. }
-            | NodeUpdate::ShutDown { .. } => return,
+            NodeUpdate::Forgotten { pod, .. } => return self.lingering.retain(|other| *other != pod),
+            NodeUpdate::Moved { .. } | NodeUpdate::Node { .. } | NodeUpdate::ShutDown { .. } => return,
         };
         let Some(state) = self.pods.get_mut(&pod) else { return };
         self.printer.update(at.since_epoch().saturating_sub(self.offset), &state.pod_ref, update.clone());
@@ -477,6 +484,7 @@ impl<'a> Session<'a> {
             }
             Update::Gone(_) => {
                 state.gone = true;
+                self.lingering.extend((!state.phase.is_terminal()).then_some(pod));
                 let index = state.pod_ref.index;
                 self.replace(index);
             }
@@ -491,7 +499,7 @@ impl<'a> Session<'a> {
         let (grace, note) = match self.interrupt_count {
             1 => (None, "stopping gracefully; Ctrl-C again to shorten the grace period"),
             2 => (Some(SHORT_GRACE), "stopping with a short grace period; Ctrl-C again to kill"),
-            _ => (Some(0), "killing"),
+            0 | INTERRUPTS_TO_KILL.. => (Some(0), "killing"),
         };
         self.note(note);
         self.delete_all(grace);

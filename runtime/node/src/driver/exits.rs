@@ -15,8 +15,10 @@ impl Driver {
     /// Sends an instance its stop signal. The image's signal replaces `signal` unless the container specifies one.
     pub(super) fn send_stop_signal(&self, instance: &InstanceRef, signal: &str) {
         let Some(Slot::Running(container)) = self.instances.get(instance) else { return };
-        let spec = self.node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));
-        let is_default = spec.is_some_and(|(_, container)| container.stop_signal.is_none());
+
+        // After a forced deletion, the core no longer shows the pod's spec.
+        let spec = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
+        let is_default = spec.is_some_and(|spec| spec.lifecycle.iter().all(|it| it.stop_signal.is_none()));
         let signal = container.image_stop_signal().filter(|_| is_default).unwrap_or(signal);
 
         match self.node.stopping(self.now(), instance).map(|stopping| stopping.reason) {

@@ -134,7 +134,7 @@ impl Sandbox {
         let (volume_context, owner) = (deps.volume_context(pod, &images), VolumeOwner::of(pod, users));
         let volumes =
             Volumes::make(volume_context, &dir.join("volumes"), owner, history).map_err(VolumeError::into_event)?;
-        if let Some(range) = users.filter(|_| scope != IdScope::Own) {
+        if let Some(range) = users.filter(|_| scope == IdScope::Host) {
             adopt_pod_files(pod, &volumes, range);
         }
 

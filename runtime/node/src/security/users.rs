@@ -58,7 +58,7 @@ pub(crate) enum IdScope {
     Own,
     /// It mounts a claim, whose files have the host's IDs as in Kubernetes. It can reach no file of the host.
     Host,
-    /// It mounts a claim and also files of the host, which it must not own. All such pods have one range.
+    /// It mounts a claim and also files of the host, which it must not own. All such pods have the first range.
     Common,
 }
 
@@ -100,8 +100,11 @@ impl Users {
             _ if !self.assigns_range(pod) => return Ok(None),
             IdScope::Own => return self.allocate(dir).map(Some),
             IdScope::Host => 0,
-            // Own ranges count up from 1, and never get this far. Some tools take higher IDs for negative numbers.
-            IdScope::Common => (i32::MAX.cast_unsigned() / self.ids_per_pod).max(1),
+            // A pod from before an upgrade keeps its range. Its successors get the one that it most likely has.
+            IdScope::Common => match UserRange::of(dir)? {
+                Some(recorded) => return Ok(Some(recorded)),
+                None => 1,
+            },
         };
         UserRange::new(number, self.ids_per_pod).map(Some).ok_or_else(|| io::Error::other("idsPerPod is too large"))
     }
@@ -313,11 +316,6 @@ impl UserRange {
 
     fn length(self) -> u32 {
         self.last - self.first + 1
-    }
-
-    /// Returns whether a host ID lies beyond the host's own users, and so in the range of some pod.
-    pub(crate) fn is_shifted(self, id: u32) -> bool {
-        id >= self.length()
     }
 
     /// Maps a host ID from any range to the same position in this one.

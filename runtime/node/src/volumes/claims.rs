@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 
 use super::fs_group::{self, ChangePolicy};
 use super::host_path::HostPath;
-use super::owners::{self, Adopted};
+use super::owners;
 use super::{
     FieldError, Problem, VolumeContext, VolumeHistory, create_private_dir, empty_dir, host_path, lost, markers, usage,
 };
@@ -99,9 +99,9 @@ fn resolve(volume: &Volume, pod: &Pod, references: &dyn References) -> Result<Bo
     Ok(claim)
 }
 
-/// Returns the origin of the directory of a volume's claim, if it has one.
-pub(super) fn origin(volume: &Volume, pod: &Pod, references: &dyn References) -> Option<Origin> {
-    is_claim(volume).then(|| Some(resolve(volume, pod, references).ok()?.origin)).flatten()
+/// Returns whether a volume's claim is known to be in a directory that the node has created.
+pub(super) fn is_provisioned(volume: &Volume, pod: &Pod, references: &dyn References) -> bool {
+    is_pod_owned(volume, references) || resolve(volume, pod, references).is_ok_and(|claim| claim.origin == Origin::Node)
 }
 
 /// Returns whether a pod has a volume that refers to a claim.
@@ -169,9 +169,10 @@ pub(super) fn mount(
         let HostPath { path, held } =
             host_path::create(&claim.source, claim.origin, context).map_err(|(_, why)| ("", why))?;
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
-        if let Some(range) = owner.range() {
-            let is_own = claim.origin == Origin::Node && !is_read_only;
-            owners::adopt(&path, range, if is_own { Adopted::All } else { Adopted::Shifted });
+
+        // In any other directory, high IDs may be those of real users.
+        if let Some(range) = owner.range().filter(|_| claim.origin == Origin::Node && !is_read_only) {
+            owners::adopt(&path, range);
         }
         if let Some(group) = owner.host_group().filter(|_| claim.applies_fs_group && !is_read_only) {
             fs_group::apply(&path, group, policy)

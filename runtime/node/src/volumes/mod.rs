@@ -208,7 +208,10 @@ impl Volumes {
         };
         let unused = unused_volumes(&context.pod.metadata, context.pod.spec.as_ref());
         let all = volumes(context.pod.spec.as_ref()).enumerate();
-        all.filter(|(_, volume)| !unused.contains(&volume.name.as_str())).filter_map(check).collect()
+
+        // The admission waits for a claim even if it is unused.
+        let needed = all.filter(|(_, volume)| claims::is_claim(volume) || !unused.contains(&volume.name.as_str()));
+        needed.filter_map(check).collect()
     }
 
     /// Updates the files that come from objects, and the sizes of claims. A volume whose sources are unavailable keeps

@@ -9,22 +9,13 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Volume};
 use rustix::fs::{AtFlags, CWD, Gid, Uid};
 use rustix::io::Errno;
 
 use super::{Volumes, claims, usage, volumes};
 use crate::references::References;
-use crate::references::bound::Origin;
 use crate::security::users::{IdScope, UserRange};
-
-/// The files that are given to a range of IDs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Adopted {
-    All,
-    /// Not the files of the host's users.
-    Shifted,
-}
 
 /// Returns the IDs that a pod with `hostUsers: false` needs for its volumes.
 pub(crate) fn id_scope(pod: &Pod, references: &dyn References) -> IdScope {
@@ -32,9 +23,16 @@ pub(crate) fn id_scope(pod: &Pod, references: &dyn References) -> IdScope {
         return IdScope::Own;
     }
 
-    let is_on_host = |volume| claims::origin(volume, pod, references) == Some(Origin::User);
-    let mut all = volumes(pod.spec.as_ref());
-    if all.any(|volume| volume.host_path.is_some() || is_on_host(volume)) { IdScope::Common } else { IdScope::Host }
+    let is_path = |image: &Option<String>| image.as_ref().is_some_and(|name| name.starts_with(['.', '/']));
+    let is_on_host = |volume: &Volume| {
+        volume.host_path.is_some()
+            || volume.image.as_ref().is_some_and(|image| is_path(&image.reference))
+            || claims::is_claim(volume) && !claims::is_provisioned(volume, pod, references)
+    };
+
+    let spec = pod.spec.as_ref();
+    let has_host_files = volumes(spec).any(is_on_host) || husk_api::containers(spec).any(|it| is_path(&it.image));
+    if has_host_files { IdScope::Common } else { IdScope::Host }
 }
 
 /// Gives a pod the volumes that it has filled under another range, before an upgrade of the agent.
@@ -43,22 +41,22 @@ pub(crate) fn adopt_pod_files(pod: &Pod, created: &Volumes, range: UserRange) {
         volume.host_path.is_none() && volume.image.is_none() && volume.persistent_volume_claim.is_none()
     });
     for volume in owned.filter_map(|volume| created.created.get(&volume.name)) {
-        adopt(&volume.path, range, Adopted::Shifted);
+        adopt(&volume.path, range);
     }
 }
 
 /// Gives the files of a volume to the same users and groups in `range`. As with `fsGroup`, a failure is only logged.
-pub(super) fn adopt(volume: &Path, range: UserRange, adopted: Adopted) {
+pub(super) fn adopt(volume: &Path, range: UserRange) {
     let mut failure = None;
     let walked = volume.canonicalize().and_then(|top| {
-        adopt_entry(CWD, &top, range, Adopted::Shifted)?;
+        adopt_entry(CWD, &top, range)?;
         if !top.is_dir() {
             return Ok(());
         }
 
         usage::visit(&top, &mut |dir, name| {
             let name = Path::new(OsStr::from_bytes(name.to_bytes()));
-            failure = adopt_entry(dir, name, range, adopted).err().filter(|error| *error != Errno::NOENT).or(failure);
+            failure = adopt_entry(dir, name, range).err().filter(|error| *error != Errno::NOENT).or(failure);
         })
     });
 
@@ -68,12 +66,9 @@ pub(super) fn adopt(volume: &Path, range: UserRange, adopted: Adopted) {
 }
 
 /// Changes the owner of one file. One that has the right owner is not written, which spares the flash.
-fn adopt_entry(dir: BorrowedFd<'_>, name: &Path, range: UserRange, adopted: Adopted) -> Result<(), Errno> {
+fn adopt_entry(dir: BorrowedFd<'_>, name: &Path, range: UserRange) -> Result<(), Errno> {
     let stat = rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    let [user, group] = [stat.st_uid, stat.st_gid].map(|id| {
-        let is_kept = adopted == Adopted::Shifted && !range.is_shifted(id);
-        Some(range.rebase(id)).filter(|new| *new != id && !is_kept)
-    });
+    let [user, group] = [stat.st_uid, stat.st_gid].map(|id| Some(range.rebase(id)).filter(|new| *new != id));
 
     if user.is_none() && group.is_none() {
         return Ok(());

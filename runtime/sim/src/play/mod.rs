@@ -52,7 +52,7 @@ pub enum End {
 /// The condition that ends a simulation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stop {
-    /// All pods have been removed.
+    /// All pods have been removed, and their containers have stopped.
     Gone,
     /// No inputs or timers are pending.
     Idle,
@@ -166,7 +166,7 @@ impl<W: Watch, R: Records> Simulation<'_, W, R> {
             self.send(input)?;
         }
         while self.steps < MAX_STEPS {
-            if stop == Stop::Gone && self.gone.len() == self.subjects.len() {
+            if stop == Stop::Gone && self.gone.len() == self.subjects.len() && !self.node.has_terminating_pods() {
                 return Ok(End::Over(self.now + self.lag));
             }
             let next = match (self.world.next_due(), self.node.next_wake()) {

@@ -171,7 +171,10 @@ impl Agent<'_> {
     /// Advances a trial or an update that is in progress.
     pub(crate) fn advance_update(&mut self) {
         match self.update_state {
-            UpdateState::ShuttingDown if self.node.pods().next().is_none() => self.reset(Cause::Update),
+            // A pod without a grace period is gone before its containers have stopped.
+            UpdateState::ShuttingDown if self.node.pods().next().is_none() && !self.node.has_terminating_pods() => {
+                self.reset(Cause::Update)
+            }
             UpdateState::Settled | UpdateState::ShuttingDown => {}
             UpdateState::OnTrial(mut trial) => {
                 let health = if self.is_ready() { Health::Healthy { restarts: 0 } } else { Health::Unhealthy };
