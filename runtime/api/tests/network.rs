@@ -263,3 +263,16 @@ fn conflicts_name_the_service() {
         assert!(error.starts_with("Service default/a: ") && error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn shared_address_is_free_after_its_last_release() {
+    let mut service = objects(&[service("a", "clusterIP: 10.96.0.9, ports: [{port: 80}]")]).services.remove(0);
+    let mut allocator = husk_api::ServiceAllocator::new(husk_api::DEFAULT_SERVICE_RANGE);
+    allocator.reserve(&service);
+    allocator.reserve(&service);
+
+    for is_free in [false, true] {
+        allocator.release(&service);
+        assert_eq!(allocator.allocate(&mut service, None).is_ok(), is_free);
+    }
+}

@@ -18,6 +18,7 @@ use serde_json::Value;
 use crate::metadata::{can_remove, now};
 use crate::objects::converting::View;
 use crate::objects::event_correlator::Correlator;
+use crate::registry::services::reservations::Reservations;
 use crate::resources::versions::{CONVERSIONS, Conversion};
 use crate::resources::{EVENTS, EVENTS_AS_V1};
 use crate::storage::changes::Watch;
@@ -43,8 +44,8 @@ pub struct Objects {
     old_events: Arc<tokio::sync::Mutex<event_expiry::OldEvents>>,
     /// Aggregation and rate-limiting state for events.
     pub(crate) correlator: Arc<Mutex<Correlator>>,
-    /// Lock that serializes the allocation of cluster IPs and node ports.
-    pub(crate) service_allocation: Arc<tokio::sync::Mutex<()>>,
+    /// Lock that serializes the allocation of cluster IPs and node ports, with those that were in use at the last one.
+    pub(crate) service_allocation: Arc<tokio::sync::Mutex<Option<Reservations>>>,
     /// Lock that serializes the writes that a quota limits. It is taken after `service_allocation`.
     pub(crate) quota_accounting: Arc<tokio::sync::Mutex<()>>,
 }

@@ -61,14 +61,35 @@ pub(super) struct Failure {
 #[derive(Clone, Debug)]
 pub struct ServiceAllocator {
     range: Ipv4Net,
-    addresses: BTreeSet<u32>,
-    ports: BTreeSet<u32>,
+    addresses: Used,
+    ports: Used,
+}
+
+/// Sorted values, each repeated for every use, so that a value that two Services have stays in use until both are gone.
+#[derive(Clone, Debug, Default)]
+struct Used(Vec<u32>);
+
+impl Used {
+    fn contains(&self, value: u32) -> bool {
+        self.0.binary_search(&value).is_ok()
+    }
+
+    fn insert(&mut self, value: u32) {
+        let (Ok(index) | Err(index)) = self.0.binary_search(&value);
+        self.0.insert(index, value);
+    }
+
+    fn remove(&mut self, value: u32) {
+        if let Ok(index) = self.0.binary_search(&value) {
+            self.0.remove(index);
+        }
+    }
 }
 
 impl ServiceAllocator {
     /// Creates an allocator for the cluster IPs in `range`, with nothing in use.
     pub fn new(range: Ipv4Net) -> Self {
-        Self { range: range.trunc(), addresses: BTreeSet::new(), ports: BTreeSet::new() }
+        Self { range: range.trunc(), addresses: Used::default(), ports: Used::default() }
     }
 
     /// Returns the first address of the range, which only the Service `default/kubernetes` can get.
@@ -78,9 +99,24 @@ impl ServiceAllocator {
 
     /// Marks the cluster IP and the node ports of a Service as in use.
     pub fn reserve(&mut self, service: &Service) {
+        self.change(service, Used::insert);
+    }
+
+    /// Undoes one call of [`reserve`](Self::reserve) for the same Service.
+    #[doc(hidden)]
+    pub fn release(&mut self, service: &Service) {
+        self.change(service, Used::remove);
+    }
+
+    fn change(&mut self, service: &Service, change: fn(&mut Used, u32)) {
         let Some(spec) = &service.spec else { return };
-        self.addresses.extend(cluster_ip(spec).map(u32::from));
-        self.ports.extend(node_ports(spec).chain(spec.health_check_node_port).map(i32::cast_unsigned));
+
+        if let Some(ip) = cluster_ip(spec) {
+            change(&mut self.addresses, ip.into());
+        }
+        for port in node_ports(spec).chain(spec.health_check_node_port) {
+            change(&mut self.ports, port.cast_unsigned());
+        }
     }
 
     /// Checks the cluster IP and the node ports that a valid Service requests, and allocates the missing ones.
@@ -115,7 +151,7 @@ impl ServiceAllocator {
 
     fn allocate_cluster_ip(&self, spec: &mut ServiceSpec, seed: u64, is_kubernetes: bool) -> Result<(), Failure> {
         let usable = self.usable_addresses();
-        let is_free = |address| !self.addresses.contains(&address) && (is_kubernetes || address != usable.start);
+        let is_free = |address| !self.addresses.contains(address) && (is_kubernetes || address != usable.start);
         if let Some(ip) = cluster_ip(spec) {
             let cause = if !usable.contains(&ip.into()) {
                 format!("the provided IP ({ip}) is not in the valid range. The range of valid IPs is {}", self.range)
@@ -170,7 +206,7 @@ impl ServiceAllocator {
         }
         // A new port must not receive the traffic of one that this update removes.
         let released = old.into_iter().flat_map(|old| node_ports(old).chain(old.health_check_node_port));
-        used.extend(released.map(i32::cast_unsigned));
+        released.for_each(|number| used.insert(number.cast_unsigned()));
         if allocates_node_ports(spec) {
             let ports = spec.ports.iter().flatten();
             let mut assigned: BTreeSet<_> = ports.map(|port| (port.node_port, port.protocol.clone())).collect();
@@ -197,19 +233,19 @@ fn cluster_ip(spec: &ServiceSpec) -> Option<Ipv4Addr> {
 }
 
 /// Checks a requested node port. The error is upstream's message.
-fn check_node_port(number: i32, used: &BTreeSet<u32>) -> Result<(), String> {
+fn check_node_port(number: i32, used: &Used) -> Result<(), String> {
     if !u16::try_from(number).is_ok_and(|number| NODE_PORT_RANGE.contains(&number)) {
         let (first, last) = NODE_PORT_RANGE.into_inner();
         return Err(format!("provided port is not in the valid range. The range of valid ports is {first}-{last}"));
     }
-    if used.contains(&number.cast_unsigned()) { Err("provided port is already allocated".into()) } else { Ok(()) }
+    if used.contains(number.cast_unsigned()) { Err("provided port is already allocated".into()) } else { Ok(()) }
 }
 
 /// Returns a free node port and adds it to `used`. `purpose` names the port in the error.
-fn next_node_port(used: &mut BTreeSet<u32>, seed: u64, purpose: &str) -> Result<i32, Failure> {
+fn next_node_port(used: &mut Used, seed: u64, purpose: &str) -> Result<i32, Failure> {
     let range = u32::from(*NODE_PORT_RANGE.start())..u32::from(*NODE_PORT_RANGE.end()) + 1;
     let number =
-        find_free(range, STATIC_NODE_PORTS, seed, &|number| !used.contains(&number)).ok_or_else(|| Failure {
+        find_free(range, STATIC_NODE_PORTS, seed, &|number| !used.contains(number)).ok_or_else(|| Failure {
             field: None,
             cause: format!("failed to allocate a {purpose}: range is full"),
             remedy: "remove a Service that has node ports",

@@ -49,11 +49,12 @@ impl NetworkObjects {
         }
         // Reserve the requested values first, so that none of them is allocated to a Service earlier in the file.
         let mut allocator = ServiceAllocator::new(range);
-        for index in 0..self.services.len() {
-            let mut others = allocator.clone();
-            self.services[index + 1..].iter().for_each(|later| others.reserve(later));
-            others.allocate(&mut self.services[index], None)?;
-            allocator.reserve(&self.services[index]);
+        self.services.iter().for_each(|service| allocator.reserve(service));
+
+        for service in &mut self.services {
+            allocator.release(service);
+            allocator.allocate(service, None)?;
+            allocator.reserve(service);
         }
         Ok(())
     }

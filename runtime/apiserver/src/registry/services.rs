@@ -3,6 +3,8 @@
 //! The stored Services are the only record of what is allocated. A lock covers the time from reading them to storing
 //! the new one.
 
+pub(crate) mod reservations;
+
 use husk_api::internal::view;
 use husk_api::{
     DEFAULT_NAMESPACE, DEFAULT_SERVICE_RANGE, KUBERNETES_SERVICE, ServiceAllocator, from_json, kubernetes_service,
@@ -12,6 +14,7 @@ use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
+use self::reservations::Reservations;
 use crate::metadata::set_identity;
 use crate::registry::Registry;
 use crate::registry::admission::quotas::Charge;
@@ -41,7 +44,7 @@ impl Default for ServiceConfig {
 /// The locks that keep other writes from taking the addresses or the quota of an object until it is stored.
 #[derive(Default)]
 pub(super) struct Allocation {
-    addresses: Option<OwnedMutexGuard<()>>,
+    addresses: Option<OwnedMutexGuard<Option<Reservations>>>,
     quota: Option<Charge>,
 }
 
@@ -102,16 +105,21 @@ async fn lock_allocator(
     registry: &Registry,
     replaced: Option<&Service>,
 ) -> Result<(ServiceAllocator, Allocation), ApiError> {
-    let identity = |service: &Service| (service.metadata.namespace.clone(), service.metadata.name.clone());
-    let lock = registry.objects().service_allocation.clone().lock_owned().await;
-    let stored = registry.objects().snapshot(&SERVICES.scope(None)).await;
-    let mut allocator = ServiceAllocator::new(registry.service_config().range);
-    let failed = |error| api_error(error, &SERVICES, "");
-    for other in stored.map_err(failed)? {
-        let other = decode(&other.map_err(failed)?.without_managed_fields())?;
-        if Some(identity(&other)) != replaced.map(identity) {
-            allocator.reserve(&other);
-        }
+    let objects = registry.objects();
+    let mut lock = objects.service_allocation.clone().lock_owned().await;
+
+    // It is read first, so that a concurrent deletion, which takes no lock, cannot leave its values reserved.
+    let mut stored = None;
+    if let Some(Service { metadata, .. }) = replaced {
+        let [namespace, name] = [&metadata.namespace, &metadata.name].map(|text| text.as_deref().unwrap_or_default());
+        stored =
+            objects.read(&SERVICES.key(namespace, name)).await.map_err(|error| api_error(error, &SERVICES, name))?;
+    }
+
+    let reservations = Reservations::read(objects, registry.service_config().range, lock.take()).await?;
+    let mut allocator = lock.insert(reservations).allocator.clone();
+    if let Some(stored) = stored {
+        allocator.release(&decode(&stored.without_managed_fields())?);
     }
     Ok((allocator, Allocation { addresses: Some(lock), quota: None }))
 }

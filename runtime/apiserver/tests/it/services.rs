@@ -192,3 +192,20 @@ async fn condition_needs_no_time() {
     assert_eq!(changed["status"]["conditions"], json!([condition]));
     server.shut_down().await;
 }
+
+#[tokio::test]
+async fn allocations_survive_an_expired_history() {
+    let objects = Objects::new(Arc::new(Memory::new(2)));
+    let registry = api(&objects, "10.0.0.0/30", None).registry().clone();
+    registry.create_default_namespaces().await.expect("created");
+
+    for (name, is_free) in [("a", true), ("b", false)] {
+        let object = husk_api::RawObject { value: of_type(name, "ClusterIP"), repeated: Vec::new() };
+        let target = husk_apiserver::ObjectRef::new(&SERVICES, "default", "");
+        assert_eq!(registry.create(target, object, &husk_apiserver::WriteOptions::default()).await.is_ok(), is_free);
+
+        for namespace in ["x", "y", "z"] {
+            objects.create(&husk_apiserver::CONFIG_MAPS.key(namespace, name), json!({})).await.expect("stored");
+        }
+    }
+}
