@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_apiserver::{ENDPOINTS, Memory, NodeReport, Objects, PODS, SERVICES, controllers};
+use husk_api::RawObject;
+use husk_apiserver::{ENDPOINTS, Memory, NodeReport, ObjectRef, Objects, PODS, SERVICES, WriteOptions, controllers};
 use husk_test_support::async_wait::until;
+use husk_test_support::counting::total_bytes;
 use serde_json::{Value, json};
 
 use crate::it::client::{Client, MERGE};
@@ -183,4 +185,55 @@ async fn controllers_write_only_changes() {
     let running = start();
     assert_eq!(writes().await, 0, "a restart changes nothing");
     running.abort();
+}
+
+/// The measure is the number of allocated bytes. The paused clock advances only when the controllers are idle.
+#[tokio::test(start_paused = true)]
+async fn change_costs_the_same_among_many_services() {
+    let objects = Objects::new(Arc::new(Memory::default()));
+    let registry = api(&objects, "10.96.0.0/12", None).registry().clone();
+    registry.create_default_namespaces().await.expect("created");
+    let running = tokio::spawn(controllers::run(registry.clone()));
+
+    let create = async |value: Value| {
+        let object = RawObject { value, repeated: Vec::new() };
+        registry
+            .create(ObjectRef::new(&SERVICES, "default", ""), object, &WriteOptions::default())
+            .await
+            .expect("valid");
+    };
+    let other =
+        |number: u32| service(&format!("s{number}"), json!({"selector": {"app": "other"}, "ports": [{"port": 80}]}));
+    let settled_bytes = async || {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        total_bytes()
+    };
+    create(web()).await;
+    store_ready_pod(&objects, 1).await;
+
+    let mut costs = Vec::new();
+    for number in 1..=100 {
+        let start = settled_bytes().await;
+        create(other(number)).await;
+        let created = settled_bytes().await;
+        change_pod(&objects, |pod| pod["status"]["podIP"] = format!("127.1.0.{number}").into()).await;
+        costs.push([created - start, settled_bytes().await - created]);
+    }
+
+    let [few, many] = [costs[4], costs[99]];
+    assert!(many[0] < 2 * few[0] && many[1] < 2 * few[1], "a new Service and a pod's change: {few:?}, {many:?}");
+    running.abort();
+}
+
+#[tokio::test]
+async fn slice_that_names_another_service_is_repaired() {
+    let server = Server::start().await;
+    let client = server.client();
+    client.post(PATH, &web()).await.ok();
+    let slices = wait_for(&client, WEB_SLICES, "/items/0/addressType", json!("IPv4")).await;
+
+    let slice = format!("{SLICES}/{}", slices["items"][0]["metadata"]["name"].as_str().expect("a name"));
+    client.patch(&slice, MERGE, &json!({"metadata": {"labels": {"kubernetes.io/service-name": "other"}}})).await.ok();
+    wait_for(&client, WEB_SLICES, "/items/0/addressType", json!("IPv4")).await;
+    server.shut_down().await;
 }

@@ -1,4 +1,4 @@
-//! Computes the Endpoints, EndpointSlices and load balancer addresses that a namespace should have. No I/O.
+//! Computes the Endpoints, EndpointSlices and load balancer addresses that Services should have. No I/O.
 
 use std::hash::Hasher as _;
 
@@ -25,7 +25,7 @@ const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// Maximum number of endpoints that the API allows in one slice.
 const MAX_SLICE_ENDPOINTS: usize = 1000;
 
-/// The state from which the derived objects of one namespace are computed.
+/// The state from which the derived objects of some Services of one namespace are computed.
 pub(super) struct Inputs<'a> {
     pub(super) services: &'a [Shared],
     pub(super) pods: &'a [Object],
@@ -37,14 +37,14 @@ pub(super) struct Inputs<'a> {
     pub(super) secure_port: Option<u16>,
 }
 
-/// The derived objects that a namespace should contain, without server-managed metadata.
+/// The derived objects that the Services should have, without server-managed metadata.
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) endpoints: Vec<Value>,
     pub(super) slices: Vec<Value>,
 }
 
-/// Returns the derived objects of a namespace.
+/// Returns the derived objects of the Services.
 pub(super) fn plan(inputs: &Inputs<'_>) -> Plan {
     let stored: SmallMap<&str, &Shared> = inputs.endpoints.iter().map(|object| (name(object), object)).collect();
     let mut plan = Plan::default();
@@ -107,6 +107,11 @@ pub(super) fn is_derived<'a>(resource: &Resource, labels: view::Map<'a, &'a str>
     } else {
         matches!(labels.get(SLICE_MANAGED_BY), Some(SLICE_CONTROLLER | MIRRORING_CONTROLLER))
     }
+}
+
+/// Returns the name of the Service to which an EndpointSlice belongs. It is empty if the slice lacks the label.
+pub(super) fn service_name(slice: &Object) -> &str {
+    slice.labels().get(SERVICE_NAME).unwrap_or_default()
 }
 
 pub(super) fn has_selector(service: &Value) -> bool {

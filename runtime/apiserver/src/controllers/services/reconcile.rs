@@ -1,4 +1,4 @@
-//! Writes the differences between the stored objects of a namespace and their [`plan`].
+//! Writes the differences between the stored objects of Services and their [`plan`].
 //!
 //! The writes bypass admission and validation, so no quota holds them back.
 
@@ -17,11 +17,21 @@ use crate::resources::{ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NODES, PODS, SERV
 use crate::status::{ApiError, api_error};
 use crate::storage::{Key, Object, Shared};
 
-/// Reconciles one namespace. `deleted` names the Services that were deleted since the last reconciliation.
+/// The changes in one namespace since the last reconciliation.
+#[derive(Default)]
+pub(super) struct Pending {
+    /// The names of the Services whose derived objects may be outdated. They need not exist.
+    pub(super) services: BTreeSet<String>,
+    /// The names of those that were deleted.
+    pub(super) deleted: BTreeSet<String>,
+}
+
+/// Reconciles the pending Services of one namespace. `derived_slices` has entries of the form `NAMESPACE/SERVICE/NAME`.
 pub(super) async fn namespace(
     registry: &Registry,
     namespace: &str,
-    deleted: &BTreeSet<String>,
+    pending: &Pending,
+    derived_slices: &BTreeSet<String>,
 ) -> Result<(), ApiError> {
     let store = Store { registry, namespace };
     // The namespace controller deletes everything in a terminating namespace, and repairs would work against it.
@@ -33,9 +43,9 @@ pub(super) async fn namespace(
     if namespace == DEFAULT_NAMESPACE && store.get(&SERVICES, husk_api::KUBERNETES_SERVICE).await?.is_none() {
         result = registry.create_kubernetes_service().await;
     }
-    let mut services = store.list(&SERVICES).await?;
+    let mut services = store.read_named(&SERVICES, &pending.services).await?;
     services.retain(|service| !husk_api::replica::is_replica(service));
-    let (endpoints, slices) = (store.list(&ENDPOINTS).await?, store.list(&ENDPOINT_SLICES).await?);
+    let endpoints = store.read_named(&ENDPOINTS, &pending.services).await?;
     let needs_pods = services.iter().any(|service| plan::has_selector(service));
     let pods = if needs_pods { store.read_all(&PODS).await? } else { Vec::new() };
     let node = store.get(&NODES, &registry.node_info().node_name).await?;
@@ -49,8 +59,18 @@ pub(super) async fn namespace(
         secure_port,
     });
 
+    let mut slice_names = BTreeSet::new();
+    slice_names.extend(plan.slices.iter().map(|slice| name(slice).to_owned()));
+    for service in &pending.services {
+        let prefix = format!("{namespace}/{service}/");
+        let known = derived_slices.range(prefix.clone()..).map_while(|entry| entry.strip_prefix(&prefix));
+        slice_names.extend(known.map(str::to_owned));
+    }
+    let slices = store.read_named(&ENDPOINT_SLICES, &slice_names).await?;
+
     // As upstream, an Endpoints object that a client wrote is also deleted with its Service.
-    let is_orphan = |name: &str| deleted.contains(name) && !services.iter().any(|service| plan::name(service) == name);
+    let is_orphan =
+        |name: &str| pending.deleted.contains(name) && !services.iter().any(|service| plan::name(service) == name);
     result = result.and(store.sync(&ENDPOINTS, &endpoints, plan.endpoints, &is_orphan).await);
     result = result.and(store.sync(&ENDPOINT_SLICES, &slices, plan.slices, &|_| false).await);
     for service in &services {
@@ -79,8 +99,13 @@ impl Store<'_> {
         objects.map_err(|error| api_error(error, resource, ""))
     }
 
-    async fn list(&self, resource: &Resource) -> Result<Vec<Shared>, ApiError> {
-        Ok(self.read_all(resource).await?.iter().map(|object| object.without_managed_fields().into()).collect())
+    /// Returns those of the named objects that exist.
+    async fn read_named(&self, resource: &Resource, names: &BTreeSet<String>) -> Result<Vec<Shared>, ApiError> {
+        let mut objects = Vec::new();
+        for name in names {
+            objects.extend(self.get(resource, name).await?.map(|object| object.without_managed_fields().into()));
+        }
+        Ok(objects)
     }
 
     /// Writes the `desired` objects, and deletes the other `stored` objects that are derived or orphaned.
