@@ -3,7 +3,7 @@
 pub(crate) mod bound;
 pub(crate) mod required;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use husk_api::NetworkObjects;
@@ -59,6 +59,19 @@ pub trait References: Send + Sync + 'static {
         objects
     }
 
+    /// Returns the present version of the network objects and the namespaces.
+    #[doc(hidden)]
+    fn network_version(&self) -> u64 {
+        0
+    }
+
+    /// Returns the changes after a [version](Self::network_version), or `None` if all objects must be read again.
+    /// A source that returns changes lists its policies in the order of their namespaces and names.
+    #[doc(hidden)]
+    fn network_update(&self, _version: u64) -> Option<NetworkUpdate> {
+        None
+    }
+
     /// Returns the named PersistentVolumeClaim with its volume.
     fn claim(&self, _namespace: &str, _name: &str) -> Result<BoundClaim, ClaimError> {
         Err(ClaimError::NotFound)
@@ -90,6 +103,21 @@ pub trait References: Send + Sync + 'static {
     fn cluster(&self) -> Option<&dyn References> {
         None
     }
+}
+
+/// The network objects and the namespaces of one source that have changed.
+#[derive(Debug, Default)]
+pub struct NetworkUpdate {
+    /// Whether the source is a cluster that the node has joined.
+    pub is_replica: bool,
+    /// The namespaces and names of the Services that have changed, or whose listed endpoints have.
+    pub services: BTreeSet<(String, String)>,
+    /// The namespaces and names of the changed NetworkPolicies.
+    pub policies: BTreeSet<(String, String)>,
+    /// Those of the named objects that exist, and all listed endpoints of the Services.
+    pub objects: NetworkObjects,
+    /// The names of the changed namespaces, with their labels if they have any.
+    pub namespaces: Vec<(String, Option<Labels>)>,
 }
 
 /// Returns the source in which a pod's references are resolved.

@@ -2,9 +2,10 @@
 
 #[cfg(feature = "cluster")]
 mod cluster;
+mod network;
 pub(crate) mod resident;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use husk_apiserver::{
 };
 use husk_apiserver::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use husk_core::selector::Labels;
+use husk_node::internal::NetworkUpdate;
 use husk_node::volumes::{BoundClaim, ClaimError};
 use husk_node::{References, ServiceAccounts};
 use husk_store::{Object, ObjectKey, Scope, Store};
@@ -50,6 +52,8 @@ pub(crate) struct StoredReferences {
     /// The decoded Services, and the versions of the objects that they were decoded from. Each container start needs
     /// them.
     services: Mutex<(Vec<u64>, Arc<[Service]>)>,
+    /// The EndpointSlices that clients have written, each as `NAMESPACE/SERVICE/NAME`.
+    client_slices: Mutex<BTreeSet<String>>,
     accounts: OnceLock<Arc<StoredAccounts>>,
     #[cfg(feature = "cluster")]
     cluster: ClusterReferences,
@@ -68,6 +72,7 @@ impl StoredReferences {
             network_changes,
             read_failed,
             services: Mutex::default(),
+            client_slices: Mutex::default(),
             accounts: OnceLock::new(),
         }
     }
@@ -122,12 +127,20 @@ impl StoredReferences {
 
     /// Returns the objects of a resource, except for replicas and those that a controller has derived.
     fn list<T: DeserializeOwned>(&self, resource: &Resource) -> Vec<T> {
-        let decode = |object: &Arc<Object>| {
-            let json = parse(object).filter(|json| !is_derived(object.key.resource(), view::meta(json).labels()));
-            decode(object, &json.filter(|json| !is_replica(json))?)
-        };
-        self.stored(resource).iter().filter_map(decode).collect()
+        self.stored(resource).iter().filter_map(|object| decode_listed(object)).collect()
     }
+}
+
+/// Decodes an object, unless it is a replica or a controller has derived it.
+fn decode_listed<T: DeserializeOwned>(object: &Object) -> Option<T> {
+    let json = parse(object).filter(|json| !is_derived(object.key.resource(), view::meta(json).labels()));
+    decode(object, &json.filter(|json| !is_replica(json))?)
+}
+
+fn labels(object: &Object) -> Option<Labels> {
+    let json = parse(object)?;
+    let pairs = json["metadata"]["labels"].as_object()?.iter();
+    Some(pairs.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect())
 }
 
 /// Notifies subscribers of each change of a resource. Never returns.
@@ -235,12 +248,22 @@ impl References for StoredReferences {
     }
 
     fn network_objects(&self) -> NetworkObjects {
+        self.index_slices();
+
         let mut objects = NetworkObjects::default();
         objects.services = self.services().to_vec();
         objects.endpoints = self.list(&ENDPOINTS);
         objects.endpoint_slices = self.list(&ENDPOINT_SLICES);
         objects.policies = self.list(&NETWORK_POLICIES);
         objects
+    }
+
+    fn network_version(&self) -> u64 {
+        self.store.version()
+    }
+
+    fn network_update(&self, version: u64) -> Option<NetworkUpdate> {
+        self.changed_since(version)
     }
 
     fn claim(&self, namespace: &str, name: &str) -> Result<BoundClaim, ClaimError> {
@@ -256,13 +279,8 @@ impl References for StoredReferences {
     }
 
     fn namespace_labels(&self) -> BTreeMap<String, Labels> {
-        let labels = |object: &Arc<Object>| {
-            let json = parse(object)?;
-            let pairs = json["metadata"]["labels"].as_object()?.iter();
-            let labels = pairs.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
-            Some((object.key.name().to_owned(), labels.collect()))
-        };
-        self.stored(&NAMESPACES).iter().filter_map(labels).collect()
+        let entry = |object: &Arc<Object>| Some((object.key.name().to_owned(), labels(object)?));
+        self.stored(&NAMESPACES).iter().filter_map(entry).collect()
     }
 
     fn network_changes(&self) -> watch::Receiver<u64> {

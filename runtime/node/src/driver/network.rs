@@ -68,10 +68,7 @@ impl Driver {
     /// Loads the Services and policies.
     pub(super) fn load_network_objects(&mut self) {
         self.network_changes.mark_unchanged();
-        let references = &self.deps.references;
-        let mut objects = references.network_objects();
-        objects.extend(references.cluster().map(|cluster| cluster.network_objects()).unwrap_or_default());
-        self.network.set_objects(&objects, references.namespace_labels());
+        self.network.load_objects(&*self.deps.references);
         self.publisher.reconcile();
     }
 

@@ -1,15 +1,13 @@
 //! The node's network: the routing table, shared between the kubelet's task and the guests' threads.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 
-use husk_api::NetworkObjects;
 use husk_core::event::Event;
 use husk_core::io::PodUid;
-use husk_core::selector::Labels;
 use husk_engine::Engine;
 use husk_engine::internal::LinkAddress;
 use husk_engine::net::{HttpClient, Network as _, Protocol};
@@ -27,6 +25,7 @@ use super::resolver::{NodeSettings, Resolvers};
 use super::routing::Denial;
 use super::table::Table;
 use crate::host::clock::Clock;
+use crate::references::References;
 
 /// A handle to the network of a node.
 #[derive(Clone)]
@@ -163,9 +162,9 @@ impl NodeNetwork {
         self.0.addresses.borrow().clone()
     }
 
-    /// Replaces the Services and policies.
-    pub(crate) fn set_objects(&self, objects: &NetworkObjects, namespaces: BTreeMap<String, Labels>) {
-        self.table_mut().set_objects(objects, namespaces);
+    /// Loads the Services and policies that have changed since the last call.
+    pub(crate) fn load_objects(&self, references: &dyn References) {
+        Table::load_objects(&self.0.table, references);
     }
 
     /// Adds a pod that has just got its address.

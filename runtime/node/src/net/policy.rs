@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::pod_info::{PodInfo, namespace, protocol};
+use crate::references::NetworkUpdate;
 
 /// The label that every namespace has.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
@@ -83,6 +84,30 @@ enum PeerMatcher {
 impl Policies {
     pub(super) fn new(policies: &[NetworkPolicy], namespaces: BTreeMap<String, Labels>) -> Self {
         Self { policies: policies.iter().filter_map(Policy::new).collect(), namespaces }
+    }
+
+    /// Replaces the changed policies and namespaces. The policies must be sorted by namespace and name.
+    pub(super) fn update(&mut self, update: NetworkUpdate) {
+        for (namespace, name) in &update.policies {
+            if let Ok(index) = self.position(namespace, name) {
+                self.policies.remove(index);
+            }
+        }
+        for policy in update.objects.policies.iter().filter_map(Policy::new) {
+            let (Ok(index) | Err(index)) = self.position(&policy.namespace, &policy.name);
+            self.policies.insert(index, policy);
+        }
+
+        for (name, labels) in update.namespaces {
+            match labels {
+                Some(labels) => self.namespaces.insert(name, labels),
+                None => self.namespaces.remove(&name),
+            };
+        }
+    }
+
+    fn position(&self, namespace: &str, name: &str) -> Result<usize, usize> {
+        self.policies.binary_search_by(|policy| (&*policy.namespace, &*policy.name).cmp(&(namespace, name)))
     }
 
     /// Evaluates a connection between `pod` and `peer`. `port` is the server's.

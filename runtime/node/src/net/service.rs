@@ -208,7 +208,7 @@ fn listed((in_namespace, name, is_replica): &ServiceKey, objects: &NetworkObject
     let port = |name: &Option<String>, number: i32| Some((name.clone().unwrap_or_default(), port_number(number)?));
     let mut all = Vec::new();
     for object in objects.endpoints.iter().filter(|object| is_replica_metadata(&object.metadata) == *is_replica) {
-        if namespace(&object.metadata) != *in_namespace || object.metadata.name.as_ref() != Some(name) {
+        if object.metadata.name.as_ref() != Some(name) || namespace(&object.metadata) != *in_namespace {
             continue;
         }
         for subset in object.subsets.iter().flatten() {
@@ -221,7 +221,7 @@ fn listed((in_namespace, name, is_replica): &ServiceKey, objects: &NetworkObject
     }
     for slice in objects.endpoint_slices.iter().filter(|_| !is_replica) {
         let service = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME));
-        if namespace(&slice.metadata) != *in_namespace || service != Some(name) {
+        if service != Some(name) || namespace(&slice.metadata) != *in_namespace {
             continue;
         }
         let ports: Vec<_> = slice.ports.iter().flatten().filter_map(|each| port(&each.name, each.port?)).collect();

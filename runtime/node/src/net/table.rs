@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::sync::{PoisonError, RwLock};
 
 use husk_api::{DEFAULT_NAMESPACE, NetworkObjects};
 use husk_core::selector::Labels;
@@ -13,6 +14,7 @@ use super::host_addresses::NodeAddresses;
 use super::pod_info::PodInfo;
 use super::policy::Policies;
 use super::service::{Endpoint, Listed, Service, ServiceKey, ServicePort, Stage};
+use crate::references::{NetworkUpdate, References};
 
 #[derive(Debug)]
 pub(super) struct Table {
@@ -25,6 +27,8 @@ pub(super) struct Table {
     /// The Services by address and origin. The node and a cluster allocate their addresses independently.
     cluster_ips: HashMap<(IpAddr, bool), ServiceKey>,
     pub(super) policies: Policies,
+    /// The version of the loaded Services and policies.
+    version: Option<u64>,
     /// The namespaces and names of the cluster's Services that were used while they had no endpoint on this node.
     pub(super) remote_services: watch::Sender<BTreeSet<(String, String)>>,
 }
@@ -57,7 +61,17 @@ impl Exposure {
 impl Table {
     pub(super) fn new(config: NetworkConfig, node: NodeAddresses) -> Self {
         let (pods, services, cluster_ips, policies, remote_services) = Default::default();
-        Self { config, node, pods, http_ports: Vec::new(), services, cluster_ips, policies, remote_services }
+        Self {
+            config,
+            node,
+            pods,
+            http_ports: Vec::new(),
+            services,
+            cluster_ips,
+            policies,
+            version: None,
+            remote_services,
+        }
     }
 
     /// Adds or updates a pod. Returns `false` if nothing changed.
@@ -78,10 +92,60 @@ impl Table {
         }
     }
 
+    /// Loads the Services and policies that have changed since the last call. They are read without the lock.
+    pub(super) fn load_objects(table: &RwLock<Self>, references: &dyn References) {
+        let lock = || table.write().unwrap_or_else(PoisonError::into_inner);
+        let cluster = references.cluster();
+
+        // The version is taken first, so that a change during the reads is loaded again.
+        let version = references.network_version();
+        let loaded = lock().version.replace(version);
+        let update = |source: &dyn References| source.network_update(loaded?);
+
+        if let Some(own) = update(references)
+            && let Some(copies) = cluster.map_or(Some(NetworkUpdate::default()), update)
+        {
+            let mut table = lock();
+            table.update_objects(own);
+            table.update_objects(copies);
+            return;
+        }
+
+        let mut objects = references.network_objects();
+        objects.extend(cluster.map(|cluster| cluster.network_objects()).unwrap_or_default());
+        let namespaces = references.namespace_labels();
+        lock().set_objects(&objects, namespaces);
+    }
+
     /// Replaces the Services and policies.
     pub(super) fn set_objects(&mut self, objects: &NetworkObjects, namespaces: BTreeMap<String, Labels>) {
         let previous = std::mem::take(&mut self.services);
         self.cluster_ips.clear();
+
+        self.add_services(objects, &previous);
+        self.policies = Policies::new(&objects.policies, namespaces);
+    }
+
+    fn update_objects(&mut self, mut update: NetworkUpdate) {
+        let mut previous = BTreeMap::new();
+        for (namespace, name) in std::mem::take(&mut update.services) {
+            let key = (namespace, name, update.is_replica);
+            let Some(service) = self.services.remove(&key) else { continue };
+
+            // Another Service may have got the address already.
+            let address = service.cluster_ip.map(|ip| (ip, update.is_replica));
+            if let Some(address) = address.filter(|address| self.cluster_ips.get(address) == Some(&key)) {
+                self.cluster_ips.remove(&address);
+            }
+            previous.insert(key, service);
+        }
+
+        self.add_services(&update.objects, &previous);
+        self.policies.update(update);
+    }
+
+    /// Adds Services. Each continues the selection of endpoints of its version in `previous`.
+    fn add_services(&mut self, objects: &NetworkObjects, previous: &BTreeMap<ServiceKey, Service>) {
         for mut service in objects.services.iter().filter_map(|service| Service::new(service, objects)) {
             if let Some(previous) = previous.get(&service.key).filter(|previous| previous.uid == service.uid) {
                 service.balancer = previous.balancer.clone();
@@ -90,7 +154,6 @@ impl Table {
             self.cluster_ips.extend(service.cluster_ip.map(|ip| ((ip, service.is_replica()), service.key.clone())));
             self.services.insert(service.key.clone(), service);
         }
-        self.policies = Policies::new(&objects.policies, namespaces);
     }
 
     /// Returns the Service with this address. If both the node and the cluster have one, `for_replica` selects the

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use husk_core::io::PodUid;
 use husk_engine::net::{Egress, Protocol, Route};
+use k8s_openapi::api::core::v1 as k8s;
 
 use super::config::NetworkConfig;
 use super::dns::{DnsSettings, PodDns};
@@ -14,6 +17,7 @@ use super::host_addresses::{NodeAddresses, default_interface};
 use super::pod_info::PodInfo;
 use super::routing::{DenyRule, Rejection};
 use super::table::Table;
+use crate::references::{NetworkUpdate, References};
 
 const NODE: &str = "198.51.100.10";
 const CLIENT: Ipv4Addr = Ipv4Addr::new(127, 40, 0, 1);
@@ -358,4 +362,69 @@ fn frontend_needs_matching_pod_port_and_protocol() {
         let table = table(NetworkConfig::default(), "", &service(spec));
         assert_eq!(table.frontend(CLIENT, 8080).as_deref(), expected, "{spec}");
     }
+}
+
+/// A source that returns prepared updates, and counts the reads of all its objects.
+#[derive(Default)]
+struct Updates {
+    next: Mutex<Option<NetworkUpdate>>,
+    full_reads: AtomicUsize,
+}
+
+impl References for Updates {
+    fn config_map(&self, _: &str, _: &str) -> Option<Arc<k8s::ConfigMap>> {
+        None
+    }
+
+    fn secret(&self, _: &str, _: &str) -> Option<Arc<k8s::Secret>> {
+        None
+    }
+
+    fn services(&self) -> Arc<[k8s::Service]> {
+        self.full_reads.fetch_add(1, Ordering::Relaxed);
+        Arc::default()
+    }
+
+    fn changes(&self) -> tokio::sync::watch::Receiver<u64> {
+        tokio::sync::watch::channel(0).1
+    }
+
+    fn network_update(&self, _: u64) -> Option<NetworkUpdate> {
+        self.next.lock().expect("a lock").take()
+    }
+}
+
+#[test]
+fn updates_change_routes_without_a_full_read() {
+    let table = RwLock::new(table(NetworkConfig::default(), "", ""));
+    let source = Updates::default();
+    Table::load_objects(&table, &source);
+
+    let connect_after = |services: &[&str], policies: &[&str], objects: &str| {
+        let names = |names: &[&str]| names.iter().map(|name| ("default".to_owned(), (*name).to_owned())).collect();
+        let objects = husk_api::check_manifest(objects, "objects.yaml").1;
+        let update =
+            NetworkUpdate { services: names(services), policies: names(policies), objects, ..Default::default() };
+        *source.next.lock().expect("a lock") = Some(update);
+
+        Table::load_objects(&table, &source);
+        route(&table.read().expect("a lock"), Protocol::Tcp, 0, "10.96.0.9:80", Instant::now())
+    };
+    let web = service("selector: {app: web}, ports: [{port: 80, targetPort: 8080}]");
+
+    let first = connect_after(&["s"], &[], &web);
+    let second = connect_after(&["s"], &[], &web);
+    assert!(matches!((&first, &second), (Ok(Route::Pod(_)), Ok(Route::Pod(_)))) && first != second);
+
+    let isolating = policy("podSelector: {}, policyTypes: [Ingress]");
+    assert!(matches!(connect_after(&[], &["p"], &isolating), Err(Rejection::Denied(_))));
+    assert!(matches!(connect_after(&[], &["p"], ""), Ok(Route::Pod(_))));
+
+    assert!(matches!(connect_after(&["t"], &[], &web.replace("name: s", "name: t")), Ok(Route::Pod(_))));
+    assert!(matches!(connect_after(&["s"], &[], ""), Ok(Route::Pod(_))), "the address has moved");
+    assert!(matches!(connect_after(&["t"], &[], ""), Ok(Route::Host(_))));
+    assert_eq!(source.full_reads.load(Ordering::Relaxed), 1);
+
+    Table::load_objects(&table, &source);
+    assert_eq!(source.full_reads.load(Ordering::Relaxed), 2, "the source has lost its history");
 }

@@ -7,6 +7,7 @@ use husk_api::NetworkObjects;
 use husk_api::internal::trial::RESTORED;
 use husk_api::replica::is_replica;
 use husk_cluster::{CopyKind, stored_token, token_name};
+use husk_node::internal::NetworkUpdate;
 use husk_node::volumes::{BoundClaim, ClaimError};
 use husk_node::{References, ServiceAccounts};
 use husk_store::{Object, ObjectKey, Scope, Store};
@@ -15,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use super::{decode, kept_name, key_for, load, parse, read_error};
+use super::{decode, kept_name, key_for, load, network, parse, read_error};
 
 /// The copies whose changes affect the volumes and the environment of pods.
 pub(crate) const FILE_KINDS: [CopyKind; 4] = [CopyKind::ConfigMap, CopyKind::Secret, CopyKind::Claim, CopyKind::Token];
@@ -58,6 +59,11 @@ impl Copies {
             let object = load(&self.store, &self.read_failed, &key_for(resource, namespace, name))?;
             parse(&object).filter(is_replica).map(|json| (object, json))
         })
+    }
+
+    /// Returns those of the [`candidates`](Self::candidates) that have this name.
+    fn named(&self, kind: CopyKind, namespace: &str, name: &str) -> Vec<Arc<Object>> {
+        kind.resources().filter_map(|resource| self.store.object(&ObjectKey::new(resource, namespace, name))).collect()
     }
 
     /// Returns the objects of the resources that may hold copies.
@@ -115,6 +121,21 @@ impl References for ClusterReferences {
         objects.services = self.services().to_vec();
         objects.endpoints = decode_copies(&self.copies.candidates(CopyKind::Endpoints));
         objects
+    }
+
+    fn network_update(&self, version: u64) -> Option<NetworkUpdate> {
+        let mut update = NetworkUpdate { is_replica: true, ..NetworkUpdate::default() };
+        for resource in NETWORK_KINDS.into_iter().flat_map(CopyKind::resources) {
+            for change in network::changes(&self.copies.store, resource, version)? {
+                update.services.insert(network::name(&change));
+            }
+        }
+
+        for (namespace, name) in &update.services {
+            update.objects.services.extend(decode_copies(&self.copies.named(CopyKind::Service, namespace, name)));
+            update.objects.endpoints.extend(decode_copies(&self.copies.named(CopyKind::Endpoints, namespace, name)));
+        }
+        Some(update)
     }
 
     fn claim(&self, namespace: &str, name: &str) -> Result<BoundClaim, ClaimError> {
