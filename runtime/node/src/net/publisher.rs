@@ -12,7 +12,7 @@ use husk_util::internal::SmallMap;
 use super::node::{NodeNetwork, ServiceProblem};
 use super::pod::PodNetwork;
 use super::routing::Rejection;
-use super::table::{Exposure, Target};
+use super::table::{Exposure, Table, Target};
 
 /// The listeners of all Services.
 pub(crate) struct Publisher {
@@ -25,20 +25,32 @@ impl Publisher {
         Self { network, listeners: SmallMap::default() }
     }
 
-    /// Opens and closes listeners to match the routing table. A Service without endpoints has none, so that the kernel
-    /// refuses its clients.
+    /// Opens and closes the listeners of the Services that have changed or have a problem. A Service without endpoints
+    /// has none, so that the kernel refuses its clients.
     pub(crate) fn reconcile(&mut self) {
-        let wanted: SmallMap<Exposure, (String, String, String)> = {
-            let table = self.network.table();
-            let served =
-                table.service_exposures().filter(|(_, service, port)| !table.pod_endpoints(service, port).is_empty());
-            served
-                .map(|(exposure, service, _)| {
-                    (exposure, (service.key.0.clone(), service.key.1.clone(), service.uid.clone()))
-                })
-                .collect()
-        };
-        self.listeners.retain(|exposure, _| wanted.contains_key(exposure));
+        let mut changed = std::mem::take(&mut self.network.table_mut().changed);
+        for problem in self.network.0.problems.borrow().iter() {
+            for is_replica in [false, true] {
+                changed.insert((problem.namespace.clone(), problem.name.clone(), is_replica), ());
+            }
+        }
+
+        let mut wanted = SmallMap::default();
+        let table = self.network.table();
+        for service in changed.keys().filter_map(|key| table.services.get(key)) {
+            for (exposure, port) in Table::service_exposures(service) {
+                if !table.pod_endpoints(service, port).is_empty() {
+                    wanted.insert(exposure, (service.key.0.clone(), service.key.1.clone(), service.uid.clone()));
+                }
+            }
+        }
+        drop(table);
+
+        self.listeners.retain(|exposure, _| match &exposure.target {
+            Target::Service { key, .. } if changed.contains_key(key) => wanted.contains_key(exposure),
+            Target::Service { .. } | Target::Pod(_) => true,
+        });
+
         let mut problems = super::server::unserved_targets(&self.network);
         for (exposure, (namespace, name, uid)) in wanted {
             if !self.listeners.contains_key(&exposure) {

@@ -179,7 +179,7 @@ impl Table {
         if !is_local && !self.services.values().any(|service| service.external_ips.contains(&ip)) {
             return None;
         }
-        let services = self.service_exposures().map(|(exposure, ..)| exposure);
+        let services = self.services.values().flat_map(Self::service_exposures).map(|(exposure, ..)| exposure);
         self.pods.values().flat_map(PodInfo::exposures).chain(services).find(is_match)
     }
 

@@ -7,6 +7,7 @@ use std::sync::{PoisonError, RwLock};
 use husk_api::{DEFAULT_NAMESPACE, NetworkObjects};
 use husk_core::selector::Labels;
 use husk_engine::net::Protocol;
+use husk_util::internal::SmallMap;
 use tokio::sync::watch;
 
 use super::config::NetworkConfig;
@@ -27,6 +28,8 @@ pub(super) struct Table {
     /// The Services by address and origin. The node and a cluster allocate their addresses independently.
     cluster_ips: HashMap<(IpAddr, bool), ServiceKey>,
     pub(super) policies: Policies,
+    /// The Services that have changed, or whose pods have, since their listeners were last reconciled.
+    pub(super) changed: SmallMap<ServiceKey, ()>,
     /// The version of the loaded Services and policies.
     version: Option<u64>,
     /// The namespaces and names of the cluster's Services that were used while they had no endpoint on this node.
@@ -60,7 +63,7 @@ impl Exposure {
 
 impl Table {
     pub(super) fn new(config: NetworkConfig, node: NodeAddresses) -> Self {
-        let (pods, services, cluster_ips, policies, remote_services) = Default::default();
+        let (pods, services, cluster_ips, policies, changed, remote_services) = Default::default();
         Self {
             config,
             node,
@@ -69,6 +72,7 @@ impl Table {
             services,
             cluster_ips,
             policies,
+            changed,
             version: None,
             remote_services,
         }
@@ -79,7 +83,14 @@ impl Table {
         if self.pods.get(&pod.ip) == Some(&pod) {
             return false;
         }
-        self.services.values_mut().for_each(|service| service.update_member(&pod));
+
+        for service in self.services.values_mut() {
+            let was_member = service.members.contains(&pod.ip);
+            service.update_member(&pod);
+            if was_member || service.members.contains(&pod.ip) {
+                self.changed.insert(service.key.clone(), ());
+            }
+        }
         self.pods.insert(pod.ip, pod);
         true
     }
@@ -88,7 +99,9 @@ impl Table {
         self.pods.remove(&ip);
         self.http_ports.retain(|address| *address.ip() != ip);
         for service in self.services.values_mut() {
-            service.members.remove(&ip);
+            if service.members.remove(&ip) {
+                self.changed.insert(service.key.clone(), ());
+            }
         }
     }
 
@@ -146,12 +159,17 @@ impl Table {
 
     /// Adds Services. Each continues the selection of endpoints of its version in `previous`.
     fn add_services(&mut self, objects: &NetworkObjects, previous: &BTreeMap<ServiceKey, Service>) {
+        for key in previous.keys() {
+            self.changed.insert(key.clone(), ());
+        }
+
         for mut service in objects.services.iter().filter_map(|service| Service::new(service, objects)) {
             if let Some(previous) = previous.get(&service.key).filter(|previous| previous.uid == service.uid) {
                 service.balancer = previous.balancer.clone();
             }
             self.pods.values().for_each(|pod| service.update_member(pod));
             self.cluster_ips.extend(service.cluster_ip.map(|ip| ((ip, service.is_replica()), service.key.clone())));
+            self.changed.insert(service.key.clone(), ());
             self.services.insert(service.key.clone(), service);
         }
     }
@@ -244,22 +262,20 @@ impl Table {
         Some(format!("Service {}", service.key.1))
     }
 
-    /// Returns the node ports, load balancer ports and external addresses of all Services.
-    pub(super) fn service_exposures(&self) -> impl Iterator<Item = (Exposure, &Service, &ServicePort)> {
-        self.services.values().flat_map(|service| {
-            service.ports.iter().flat_map(move |port| {
-                let node_port = port.node_port.map(|number| (None, number, false));
-                let load_balancer = service.is_load_balancer.then_some((None, port.port, true));
-                // A load balancer already listens on every address.
-                let external_ips = service.external_ips.iter().filter(|_| !service.is_load_balancer);
-                let all = node_port.into_iter().chain(load_balancer);
-                all.chain(external_ips.map(|ip| (Some(*ip), port.port, false))).map(
-                    move |(ip, number, is_load_balancer)| {
-                        let target = Target::Service { key: service.key.clone(), port: port.port, is_load_balancer };
-                        (Exposure { is_udp: port.protocol == Protocol::Udp, ip, port: number, target }, service, port)
-                    },
-                )
-            })
+    /// Returns the node ports, load balancer ports and external addresses of a Service.
+    pub(super) fn service_exposures(service: &Service) -> impl Iterator<Item = (Exposure, &ServicePort)> {
+        service.ports.iter().flat_map(move |port| {
+            let node_port = port.node_port.map(|number| (None, number, false));
+            let load_balancer = service.is_load_balancer.then_some((None, port.port, true));
+            // A load balancer already listens on every address.
+            let external_ips = service.external_ips.iter().filter(|_| !service.is_load_balancer);
+            let all = node_port.into_iter().chain(load_balancer);
+            all.chain(external_ips.map(|ip| (Some(*ip), port.port, false))).map(
+                move |(ip, number, is_load_balancer)| {
+                    let target = Target::Service { key: service.key.clone(), port: port.port, is_load_balancer };
+                    (Exposure { is_udp: port.protocol == Protocol::Udp, ip, port: number, target }, port)
+                },
+            )
         })
     }
 }

@@ -315,7 +315,12 @@ fn source_range_annotation_restricts_a_load_balancer() {
         "name: s, annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: '10.0.0.0/8, 192.0.2.0/28'}";
     let objects = service("type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]").replace("name: s", metadata);
     let table = table(NetworkConfig::default(), "", &objects);
-    let (exposure, ..) = table.service_exposures().find(|(exposure, ..)| exposure.port == 80).expect("a port");
+    let (exposure, ..) = table
+        .services
+        .values()
+        .flat_map(Table::service_exposures)
+        .find(|(exposure, ..)| exposure.port == 80)
+        .expect("a port");
     let dispatch = |client: &str| table.dispatch(&exposure, client.parse().expect("an address"), Instant::now());
     assert!(dispatch("192.0.2.9:5000").is_ok());
     assert!(matches!(dispatch("192.0.2.99:5000"), Err(Rejection::Denied(_))));
@@ -427,4 +432,25 @@ fn updates_change_routes_without_a_full_read() {
 
     Table::load_objects(&table, &source);
     assert_eq!(source.full_reads.load(Ordering::Relaxed), 2, "the source has lost its history");
+}
+
+#[test]
+fn pod_change_affects_only_its_services() {
+    let other = service("selector: {app: other}, ports: [{port: 80}]").replace("name: s", "name: t");
+    let mut table =
+        table(NetworkConfig::default(), "", &(service("selector: {app: web}, ports: [{port: 80}]") + &other));
+    let take =
+        |table: &mut Table| Vec::from_iter(std::mem::take(&mut table.changed).into_iter().map(|(key, ())| key.1));
+    let ip = Ipv4Addr::new(127, 40, 0, 2);
+    assert_eq!(take(&mut table), ["s", "t"]);
+
+    table.set_pod(PodInfo::new(&pod("web", ""), ip, false, false));
+    assert_eq!(take(&mut table), ["s"]);
+    table.set_pod(PodInfo::new(&pod("other", ""), ip, true, false));
+    assert_eq!(take(&mut table), ["s", "t"]);
+    table.remove_pod(ip);
+    assert_eq!(take(&mut table), ["t"]);
+
+    table.set_objects(&Default::default(), BTreeMap::new());
+    assert_eq!(take(&mut table), ["s", "t"]);
 }
