@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use husk_util::internal::spare::{self, Removal};
@@ -20,6 +21,12 @@ const VERSION: u32 = 1;
 
 /// Maximum size of the index file in bytes.
 const MAX_INDEX: u64 = 64 << 20;
+
+/// The content of an index file, and the index in it.
+type Decoded = Option<(Vec<u8>, Arc<Index>)>;
+
+/// The file that this process has decoded or saved last. An import and the start of a pod each load the index many times.
+static LAST_DECODED: Mutex<Decoded> = Mutex::new(None);
 
 /// The index of the store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -111,11 +118,15 @@ pub(crate) struct Record {
 impl Index {
     /// Loads the index from a directory, or returns an empty one if there is none. Falls back to the previous version
     /// if the file and its spare are corrupt.
-    pub(crate) fn load(dir: &Path) -> Result<Self, StoreError> {
+    pub(crate) fn load(dir: &Path) -> Result<Arc<Self>, StoreError> {
+        if let Some(index) = unchanged(&current_path(dir)) {
+            return Ok(index);
+        }
+
         spare::repair(&current_path(dir), Removal::IsDamage, is_json);
         let damaged = match read(&current_path(dir)) {
             Ok(index) => return Ok(index),
-            Err(ReadError::Missing) if !files::may_exist(&previous_path(dir)) => return Ok(Self::default()),
+            Err(ReadError::Missing) if !files::may_exist(&previous_path(dir)) => return Ok(Arc::default()),
             Err(ReadError::Newer(version)) => return Err(newer_version_error(&current_path(dir), version)),
             Err(ReadError::Unreadable(error)) => return Err(io_error_at(&current_path(dir))(error)),
             Err(ReadError::Missing) => "the file is missing".to_owned(),
@@ -138,7 +149,7 @@ impl Index {
             Err(ReadError::Unreadable(error)) => Err(io_error_at(&previous_path(dir))(error)),
             Err(_) => {
                 tracing::warn!("{}: {damaged}; images have to be imported again", path.display());
-                Ok(Self::default())
+                Ok(Arc::default())
             }
         }
     }
@@ -161,6 +172,8 @@ impl Index {
 
         // It still has the label of the current index, as which it would return from `lost+found`.
         lost_found::label(&previous_path(dir));
+
+        *last_decoded() = Some((text, Arc::new(self.clone())));
         Ok(())
     }
 
@@ -204,13 +217,26 @@ pub(crate) enum ReadError {
     Unreadable(io::Error),
 }
 
-fn read(path: &Path) -> Result<Index, ReadError> {
+fn last_decoded() -> MutexGuard<'static, Decoded> {
+    LAST_DECODED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the index in a file that has the same bytes as [`LAST_DECODED`], and so needs no repair.
+fn unchanged(path: &Path) -> Option<Arc<Index>> {
+    let bytes = files::read(path, MAX_INDEX).ok()?;
+    last_decoded().as_ref().filter(|(known, _)| *known == bytes).map(|(_, index)| index.clone())
+}
+
+fn read(path: &Path) -> Result<Arc<Index>, ReadError> {
     // On a read-only disk, the file cannot be repaired.
     let bytes = spare::fallback(path, files::read(path, MAX_INDEX)).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => ReadError::Missing,
         _ => ReadError::Unreadable(error),
     })?;
-    decode(&bytes)
+
+    let index = Arc::new(decode(&bytes)?);
+    *last_decoded() = Some((bytes, index.clone()));
+    Ok(index)
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Index, ReadError> {
@@ -239,7 +265,8 @@ fn newer_version_error(path: &Path, version: u32) -> StoreError {
 fn keep_previous(dir: &Path) -> io::Result<()> {
     let (path, new) = (current_path(dir), dir.join("index.json.old.new"));
     // Do not overwrite the previous version with a corrupt one.
-    if read(&path).is_err() || !fs::read_to_string(&path).is_ok_and(|text| is_json(&text)) {
+    let is_intact = || read(&path).is_ok() && fs::read_to_string(&path).is_ok_and(|text| is_json(&text));
+    if unchanged(&path).is_none() && !is_intact() {
         return Ok(());
     }
     files::remove(&new)?;
@@ -254,4 +281,25 @@ pub(crate) fn current_path(dir: &Path) -> PathBuf {
 
 pub(crate) fn previous_path(dir: &Path) -> PathBuf {
     dir.join("index.json.old")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unchanged_file_is_decoded_once() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let load = || Index::load(dir.path()).expect("an index");
+
+        for name in ["a", "b"] {
+            let mut index = Index { inbox: [(name.to_owned(), Digest::of(b""))].into(), ..Index::default() };
+            index.save(dir.path()).expect("saved");
+            *last_decoded() = None;
+            assert_eq!(*load(), index);
+
+            // Another test of this process may load its own index in between.
+            assert!((0..100).any(|_| Arc::ptr_eq(&load(), &load())));
+        }
+    }
 }

@@ -66,7 +66,7 @@ pub mod internal {
     pub use crate::bundle::import::Installer;
     pub use crate::bundle::keys::key_seed;
     pub use crate::bundle::migrate::{Compilers, migrate};
-    pub use crate::bundle::objects::ObjectId;
+    pub use crate::bundle::objects::{InstalledContents, ObjectId};
     pub use crate::bundle::rebind::{known_shipments, rebind};
     pub use crate::bundle::report::{Outcome, Report, ReportedBundle, ReportedImage};
     pub use crate::bundle::settings::{Document, DocumentError, Extension, MAX_DOCUMENT_BYTES};

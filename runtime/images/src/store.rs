@@ -178,8 +178,8 @@ impl ImageStore {
         Ok((printable(text), printable(config)))
     }
 
-    /// Returns a copy of the index.
-    pub(crate) fn snapshot(&self) -> Result<Index, StoreError> {
+    /// Returns the present version of the index.
+    pub(crate) fn snapshot(&self) -> Result<Arc<Index>, StoreError> {
         let _lock = self.lock_shared()?;
         self.index()
     }
@@ -187,19 +187,19 @@ impl ImageStore {
     /// Returns the digests of the bundles that were processed from the inbox, by file name.
     pub(crate) fn inbox(&self) -> Result<BTreeMap<String, Digest>, StoreError> {
         let _lock = self.lock_shared()?;
-        Ok(self.index()?.inbox)
+        Ok(self.index()?.inbox.clone())
     }
 
     /// Returns the imported bundles by name.
     pub(crate) fn bundles(&self) -> Result<BTreeMap<String, BundleRecord>, StoreError> {
         let _lock = self.lock_shared()?;
-        Ok(self.index()?.bundles)
+        Ok(self.index()?.bundles.clone())
     }
 
     /// Returns the versions of the last imported bundles by name.
     pub(crate) fn bundle_versions(&self) -> Result<BTreeMap<String, semver::Version>, StoreError> {
         let _lock = self.lock_shared()?;
-        Ok(self.index()?.bundle_versions)
+        Ok(self.index()?.bundle_versions.clone())
     }
 
     /// Returns whether only images from signed bundles are accepted, according to the node's last configuration.
@@ -240,8 +240,13 @@ impl ImageStore {
         }
     }
 
-    fn index(&self) -> Result<Index, StoreError> {
+    fn index(&self) -> Result<Arc<Index>, StoreError> {
         Index::load(self.folder())
+    }
+
+    /// Returns a copy of the index, for a caller that changes and saves it.
+    fn index_copy(&self) -> Result<Index, StoreError> {
+        self.index().map(Arc::unwrap_or_clone)
     }
 
     fn opened(&self) -> std::sync::MutexGuard<'_, BTreeMap<Digest, Opened>> {
@@ -271,7 +276,7 @@ impl ImageStore {
     /// Acquires the exclusive lock and removes unreferenced files.
     pub(crate) fn lock_swept(&self) -> Result<File, StoreError> {
         let lock = self.lock_exclusive()?;
-        self.sweep(&self.index()?);
+        self.sweep(&*self.index()?);
         Ok(lock)
     }
 

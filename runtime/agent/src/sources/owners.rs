@@ -52,6 +52,12 @@ impl Owners {
         node: &ForNode,
         work: impl FnOnce(Installer<'_>) -> T,
     ) -> T {
-        work(Installer { data_dir, node, catalog: Some(&ManifestKinds), owner_of: &|id| self.owner_of(id, node) })
+        work(Installer {
+            data_dir,
+            node,
+            catalog: Some(&ManifestKinds),
+            owner_of: &|id| self.owner_of(id, node),
+            installed: None,
+        })
     }
 }

@@ -53,7 +53,13 @@ impl DataDir {
         let agent = SavedStatus::load(data_dir).socket.and_then(|socket| BundleClient::for_socket(socket.into()).ok());
 
         let owner_of = |id: &ObjectId| agent.as_ref()?.owner_of(id);
-        work(Installer { data_dir, node: &self.settings.node(), catalog: Some(&ManifestKinds), owner_of: &owner_of })
+        work(Installer {
+            data_dir,
+            node: &self.settings.node(),
+            catalog: Some(&ManifestKinds),
+            owner_of: &owner_of,
+            installed: None,
+        })
     }
 }
 

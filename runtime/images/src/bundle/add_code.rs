@@ -65,7 +65,7 @@ mod tests {
         take(&path("old.tar"), &path("data"), &trust, &ForNode::default()).expect("imported");
         // Make the store look as if an earlier engine had imported the bundle.
         let store = ImageStore::of(&path("data"));
-        let mut index = Index::load(store.folder()).expect("an index");
+        let mut index = Index::clone(&Index::load(store.folder()).expect("an index"));
         for code in index.images.values_mut().flat_map(|record| &mut record.code) {
             code.engine = "old".into();
         }

@@ -1,7 +1,6 @@
 //! Imports a bundle atomically: its images go into the store, and its pods into a static pod directory. Everything is
 //! validated, staged and compared with the node first.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,7 +11,7 @@ use husk_util::internal::is_disk_fault;
 use super::build::io_error_at;
 use super::compare::{Action, Comparison, Decision, Effect, Owner};
 use super::error::BundleError;
-use super::objects::{Contents, ObjectId, read_installed};
+use super::objects::{Contents, InstalledContents, ObjectId, read_installed};
 use super::pods::{ForNode, check, images_lines, join};
 use super::pods_file::{ImportLock, PodsFile, notify_agent, recover_staged_files};
 use super::read::{Bundle, Image};
@@ -63,6 +62,8 @@ pub struct Installer<'a> {
     pub catalog: Option<&'a dyn Catalog>,
     /// Returns the source of an object, if a running agent has it.
     pub owner_of: &'a dyn Fn(&ObjectId) -> Option<Owner>,
+    /// The manifests that the earlier imports of a series have read.
+    pub installed: Option<&'a InstalledContents>,
 }
 
 /// Callback that updates the index, given the digest of the imported bundle.
@@ -81,7 +82,7 @@ struct Checked {
 impl<'a> Installer<'a> {
     /// Creates an installer that knows only the data directory.
     pub fn new(data_dir: &'a Path, node: &'a ForNode) -> Self {
-        Self { data_dir, node, catalog: None, owner_of: &|_| None }
+        Self { data_dir, node, catalog: None, owner_of: &|_| None, installed: None }
     }
 
     /// Like [`take`], and also returns the effect.
@@ -202,7 +203,7 @@ impl<'a> Installer<'a> {
     fn stage(&self, checked: &Checked, trust: &Trust, store: &ImageStore) -> Result<Vec<Staged>, BundleError> {
         let Checked { bundle, signed, .. } = checked;
         if !trust.allows_downgrade {
-            bundle.check_not_older(store.bundle_versions()?.get(bundle.name()))?;
+            bundle.check_not_older(store.snapshot()?.bundle_versions.get(bundle.name()))?;
         }
 
         let mut all = Vec::new();
@@ -236,7 +237,8 @@ impl<'a> Installer<'a> {
         let Effect { changes, warnings } = &mut decision.effect;
 
         // Repeating an object does not repair it.
-        let release = SavedStatus::load(self.data_dir).releases.remove(bundle.name());
+        let has_unchanged = changes.iter().any(|it| it.action == Action::Unchanged);
+        let release = has_unchanged.then(|| SavedStatus::load(self.data_dir).releases.remove(bundle.name())).flatten();
         let release = release.filter(|it| index.bundles.get(&it.name).is_some_and(|record| record.digest == it.digest));
         let is_unchanged = |cause: &&Cause| {
             changes.iter().any(|it| it.action == Action::Unchanged && it.object.to_string() == cause.object)
@@ -253,11 +255,20 @@ impl<'a> Installer<'a> {
 
     /// Compares the next version of a bundle with the installed bundles.
     pub(super) fn compare(&self, index: &Index, name: &str, new: &Contents) -> Decision {
-        let mut installed = BTreeMap::new();
+        let own = InstalledContents::default();
+        let mut installed = self.installed.unwrap_or(&own).0.borrow_mut();
+        installed.retain(|name, contents| index.bundles.get(name).is_some_and(|record| record.pods == contents.file));
+
         let mut unreadable = Vec::new();
         for (name, record) in &index.bundles {
+            if installed.contains_key(name) {
+                continue;
+            }
             match read_installed(self.data_dir, name, record) {
-                Ok(text) => drop(installed.insert(name.clone(), Contents::read(&text, self.catalog, self.node))),
+                Ok(text) => {
+                    let contents = Contents::read(&text, self.catalog, self.node);
+                    installed.insert(name.clone(), Contents { file: record.pods, ..contents });
+                }
                 Err(error) => unreadable.push(format!("the installed bundle {name} is not compared: {error}")),
             }
         }
@@ -271,15 +282,17 @@ impl<'a> Installer<'a> {
     fn shared_names(&self, bundle: &Bundle, index: &Index) -> Vec<String> {
         let store = ImageStore::of(self.data_dir);
         let mut warnings = Vec::new();
+        let own = Vec::from_iter(bundle.images.iter().map(|image| (image.name.tagged(), image)));
 
         for (other, record) in index.bundles.iter().filter(|(other, _)| *other != bundle.name()) {
             let names = index.names_of(record);
-            let differs = |image: &&Image| {
-                let theirs = names.get(&image.name.tagged()).and_then(|digest| store.manifest(*digest).ok());
+            let differs = |(name, image): &&(String, &Image)| {
+                let theirs = names.get(name).filter(|digest| **digest != image.descriptor.digest);
+                let theirs = theirs.and_then(|digest| store.manifest(*digest).ok());
                 theirs.is_some_and(|(_, theirs)| describe_content(&theirs) != describe_content(&image.manifest))
             };
 
-            let shared = Vec::from_iter(bundle.images.iter().filter(differs).map(|image| image.name.tagged()));
+            let shared = Vec::from_iter(own.iter().filter(differs).map(|(name, _)| name.as_str()));
             if !shared.is_empty() {
                 warnings.push(format!(
                     "{}: the bundle {other} has another image of this name. The pods of each bundle keep their own, and \

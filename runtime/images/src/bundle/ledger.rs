@@ -41,11 +41,11 @@ impl Installer<'_> {
         superseded: &[(&Path, Digest)],
     ) -> Result<Option<(TakenBundle, Effect)>, BundleError> {
         let store = ImageStore::of(self.data_dir);
-        let installed = store.bundles()?.remove(&header.name).filter(|installed| installed.digest == header.digest);
-        let became_trusted =
-            installed.as_ref().is_some_and(|installed| installed.signed_by.is_none_or(|key| !trust.knows(key)))
-                && matches!(trust.check_header(header), Ok(Signed::By(_)));
-        if !became_trusted && store.inbox()?.get(&file_name(path)) == Some(&header.digest) {
+        let index = store.snapshot()?;
+        let installed = index.bundles.get(&header.name).filter(|installed| installed.digest == header.digest);
+        let became_trusted = installed.is_some_and(|installed| installed.signed_by.is_none_or(|key| !trust.knows(key)))
+            && matches!(trust.check_header(header), Ok(Signed::By(_)));
+        if !became_trusted && index.inbox.get(&file_name(path)) == Some(&header.digest) {
             return Ok(None);
         }
         let record = |index: &mut Index, digest| {

@@ -1,5 +1,6 @@
 //! Reads the objects in the manifest file of a bundle.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -12,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::pods::ForNode;
-use crate::StoreError;
 use crate::error::io_error_at;
 use crate::index::BundleRecord;
 use crate::paths::pods_path;
+use crate::{Digest, StoreError};
 
 /// The identity of an object, as its manifest gives it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -38,7 +39,13 @@ impl std::fmt::Display for ObjectId {
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     pub(super) items: BTreeMap<ObjectId, Item>,
+    /// The digest that the index records for the file, if the bundle is installed.
+    pub(super) file: Option<Digest>,
 }
+
+/// The objects of the installed bundles, by name. With it, a series of imports parses each bundle's file only once.
+#[derive(Debug, Default)]
+pub struct InstalledContents(pub(super) RefCell<BTreeMap<String, Contents>>);
 
 /// One definition of an object.
 #[derive(Debug)]
@@ -82,7 +89,7 @@ impl Contents {
             };
             items.insert(ObjectId { kind: entry.kind.to_owned(), namespace: entry.namespace, name: entry.name }, item);
         }
-        Self { items }
+        Self { items, file: None }
     }
 }
 

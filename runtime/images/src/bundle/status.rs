@@ -141,19 +141,19 @@ impl SavedStatus {
         let index = ImageStore::of(data_dir).snapshot()?;
         let mut all = Vec::new();
 
-        for (name, record) in index.bundles {
+        for (name, record) in &index.bundles {
             let saved =
-                self.releases.get(&name).filter(|it| (it.digest, it.imported) == (record.digest, record.imported));
+                self.releases.get(name).filter(|it| (it.digest, it.imported) == (record.digest, record.imported));
             all.push(Release {
                 digest: record.digest,
-                version: index.bundle_versions.get(&name).map(ToString::to_string),
+                version: index.bundle_versions.get(name).map(ToString::to_string),
                 imported: record.imported,
                 images: record.images.len(),
                 has_manifests: record.pods.is_some(),
                 signed_by: record.signed_by,
                 state: saved.map(|it| it.state).unwrap_or_default(),
                 causes: saved.map(|it| it.causes.clone()).unwrap_or_default(),
-                name,
+                name: name.clone(),
             });
         }
         Ok(all)

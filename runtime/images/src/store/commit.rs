@@ -23,8 +23,8 @@ impl ImageStore {
         after_commit: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
-        let mut before = index.clone();
+        let before = self.index()?;
+        let mut index = Index::clone(&before);
         let digests: Vec<Digest> = staged.iter().map(|image| image.digest).collect();
         for image in staged {
             self.place(image, &mut index)?;
@@ -33,8 +33,8 @@ impl ImageStore {
         index.save(self.folder())?;
         let result = after_commit();
         if result.is_err() {
-            before.save(self.folder())?;
-            index = before;
+            index = Index::clone(&before);
+            index.save(self.folder())?;
         }
         digests.iter().for_each(|digest| drop(self.opened().remove(digest)));
         self.sweep(&index);
@@ -80,10 +80,10 @@ impl ImageStore {
     /// exclusive lock.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Index) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
-        let before = index.clone();
+        let before = self.index()?;
+        let mut index = Index::clone(&before);
         let changed = change(&mut index)?;
-        if index != before {
+        if index != *before {
             index.save(self.folder())?;
         }
         Ok(changed)
@@ -92,7 +92,7 @@ impl ImageStore {
     /// Adds names to a stored image.
     pub(crate) fn add_names(&self, digest: Digest, names: &[String]) -> Result<(), StoreError> {
         let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
+        let mut index = self.index_copy()?;
         if names.iter().all(|name| index.references.get(name) == Some(&digest)) {
             return Ok(());
         }

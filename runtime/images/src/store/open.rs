@@ -125,7 +125,7 @@ impl ImageStore {
             tracing::warn!("files of image {digest} differ from the original import, although its layers are intact");
         }
         let lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
+        let mut index = self.index_copy()?;
         staging.move_root_into_store(&self.root(digest), found)?;
         if let Some(record) = index.images.get_mut(&digest).filter(|record| record.files != Some(found)) {
             record.files = Some(found);

@@ -72,7 +72,7 @@ impl ImageStore {
     /// Adds trusted code, whose blobs are in `staging`, to the signed images that contain the same modules.
     pub(crate) fn add_code(&self, staging: &Staging, code: &[AcceptedCode]) -> Result<(), StoreError> {
         let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
+        let mut index = self.index_copy()?;
         let modules: Vec<_> =
             index.images.iter().map(|(digest, record)| self.signed_modules(*digest, record)).collect();
         for new in code {

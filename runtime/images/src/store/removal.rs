@@ -16,7 +16,7 @@ impl ImageStore {
     /// digest, removes the image with all its names.
     pub fn remove(&self, name: &str) -> Result<Vec<String>, StoreError> {
         let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
+        let mut index = self.index_copy()?;
         let digest = resolve(&index, name)?;
         let names = index.names(digest);
         let tagged = name.parse().ok().filter(Reference::has_tag).map(|name| name.tagged()).unwrap_or_default();
@@ -45,7 +45,7 @@ impl ImageStore {
     /// and the bytes freed.
     pub(crate) fn remove_unused(&self, digests: &[Digest]) -> Result<(Vec<Digest>, u64), StoreError> {
         let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
+        let mut index = self.index_copy()?;
         let before = self.bytes();
         let retained = self.retained_images(&index)?;
         let removed: Vec<Digest> = digests

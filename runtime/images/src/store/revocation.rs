@@ -45,7 +45,7 @@ impl ImageStore {
     #[cfg(feature = "pull")]
     pub(crate) fn add_signers(&self, digest: Digest, signers: &[Digest]) -> Result<(), StoreError> {
         let _lock = self.lock_exclusive()?;
-        let mut index = self.index()?;
+        let mut index = self.index_copy()?;
         if let Some(record) = index.images.get_mut(&digest) {
             record.also_signed_by.extend(signers);
         }

@@ -1,12 +1,16 @@
 //! Tests for importing and removing bundles.
 
+use std::cell::Cell;
 use std::fs;
 
+use husk_api::manifest::{Catalog, Review, ServedKind};
 use husk_engine::{ENGINE_VERSION, Metering, Target};
-use husk_images::bundle::{ForNode, Signed, Trust, installed, remove, sign, take};
+use husk_images::ImageTable;
+use husk_images::bundle::{ForNode, Plan, Signed, Trust, build, installed, remove, sign, take};
+use husk_images::internal::{InstalledContents, Installer};
 use serde_json::json;
 
-use crate::bundles::support::{BundleDir, Fixture, blob_path, key};
+use crate::bundles::support::{BundleDir, Fixture, blob_path, fake_compile, file, key, pod};
 
 /// Returns the names of the pods in the node's bundle pods file.
 fn pods(fixture: &Fixture) -> Vec<String> {
@@ -204,4 +208,48 @@ fn bundle_without_usable_code_is_rejected_without_compiler() {
         );
         assert_eq!(fixture.snapshot(), before, "{message}");
     }
+}
+
+/// A catalog that counts the files that are read with it.
+#[derive(Default)]
+struct CountingCatalog(Cell<usize>);
+
+impl Catalog for CountingCatalog {
+    fn kinds(&self) -> Vec<ServedKind> {
+        self.0.set(self.0.get() + 1);
+        Vec::new()
+    }
+
+    fn review(&self, _: &serde_json::Value, _: &husk_api::Gates) -> Review {
+        Review::default()
+    }
+}
+
+#[test]
+fn series_of_imports_parses_each_bundle_once() {
+    let fixture = Fixture::new();
+    let data = fixture.data();
+    let node = ForNode::default();
+    let catalog = CountingCatalog::default();
+    let contents = InstalledContents::default();
+    let installer = Installer { catalog: Some(&catalog), installed: Some(&contents), ..Installer::new(&data, &node) };
+
+    // Returns the number of reads and of conflicts.
+    let import = |name: &str, pod_name: &str| {
+        let images = ImageTable::new([(name.to_owned(), fixture.module(name))]);
+        let pods = vec![(file("a.yaml", &pod(pod_name, name)), fixture.path("."))];
+        let plan = Plan { name, pods, images: &images, targets: &[], metering: Metering::Fuel, compile: &fake_compile };
+        let path = fixture.path(&format!("{name}-{pod_name}.tar"));
+        build(plan, &path).expect("a bundle");
+
+        let (_, effect) = installer.import(&path, &Trust::default()).expect("imported");
+        (catalog.0.take(), effect.conflicts())
+    };
+
+    let reads = ["a", "b", "c", "d", "e"].map(|name| import(name, name).0);
+    assert!(reads[1] > 0 && reads[4] == reads[1], "{reads:?}");
+
+    assert_eq!(import("a", "new").1, 0);
+    assert_eq!(import("f", "a").1, 0, "the new version of a bundle has given up the pod");
+    assert_eq!(import("g", "new").1, 1);
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use husk_images::bundle::{BundleError, BundleHeader, ForNode, Trust, installed, ledger};
-use husk_images::internal::{Installer, Report, managed_keys_or};
+use husk_images::internal::{InstalledContents, Installer, Report, managed_keys_or};
 use husk_images::{Digest, is_layout};
 use husk_util::internal::{SmallMap, idle, next_tick, run_blocking};
 use tokio::sync::Notify;
@@ -250,8 +250,9 @@ impl Inbox {
             InboxEvent::Ignored(format!("{}: {reason}", path.display()))
         }));
 
+        let contents = InstalledContents::default();
         for path in paths {
-            match self.import(&path, &trust) {
+            match self.import(&path, &trust, &contents) {
                 Ok(Some(imported)) => events.push(InboxEvent::Imported(path, Box::new(imported))),
                 Ok(None) => {}
                 // The same directory may also be used for plain images.
@@ -270,7 +271,12 @@ impl Inbox {
 
     /// Imports a bundle, unless it was already imported from this file or is already installed. A bundle that has
     /// become trusted since is imported again.
-    fn import(&mut self, path: &Path, trust: &Trust) -> Result<Option<Report>, BundleError> {
+    fn import(
+        &mut self,
+        path: &Path,
+        trust: &Trust,
+        contents: &InstalledContents,
+    ) -> Result<Option<Report>, BundleError> {
         let header = BundleHeader::open(path)?;
         // Versions that were rejected earlier must not replace this one when they become acceptable.
         let superseded: Vec<(&Path, Digest)> = (self.seen.iter())
@@ -279,7 +285,9 @@ impl Inbox {
                 Some((other.as_path(), *digest))
             })
             .collect();
-        let import = |installer: Installer<'_>| installer.import_once(path, &header, trust, &superseded);
+        let import = |installer: Installer<'_>| {
+            Installer { installed: Some(contents), ..installer }.import_once(path, &header, trust, &superseded)
+        };
         let imported = match &self.owners {
             Some(owners) => owners.with_installer(&self.data_dir, &self.node, import),
             None => import(Installer::new(&self.data_dir, &self.node)),
