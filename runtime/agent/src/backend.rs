@@ -4,12 +4,14 @@ mod logs;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use husk_apiserver::internal::LogTail;
 use husk_apiserver::{ApiError, Attached, Backend, BoxFuture, Exit, LogSource, Streams, Target, node_pod_uid};
 use husk_apiserver::{NodeUsage, PodUsage, Usage};
 use husk_core::io::PodUid;
 use husk_engine::{Container, Detached};
 use husk_node::Metrics;
 use husk_node::container::logs::{Logs, Output};
+use husk_node::internal::Tail;
 use husk_node::net::NodeNetwork;
 use husk_node::stats::histories::Histories;
 use husk_timeline::Document;
@@ -82,7 +84,17 @@ impl Backend for Containers {
     }
 
     async fn logs(&self, target: Target<'_>, previous: bool, follow: bool) -> Result<LogSource, ApiError> {
-        logs::read(&self.logs, target, previous, follow).await
+        logs::read(&self.logs, target, previous, follow, Tail::ALL).await
+    }
+
+    async fn log_tail(
+        &self,
+        target: Target<'_>,
+        previous: bool,
+        follow: bool,
+        tail: LogTail,
+    ) -> Result<LogSource, ApiError> {
+        logs::read(&self.logs, target, previous, follow, Tail::new(tail.lines, tail.since.map(Into::into))).await
     }
 
     async fn exec(

@@ -24,6 +24,18 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the logs of a container, or of its previous instance if `previous` is set.
     async fn logs(&self, target: Target<'_>, previous: bool, follow: bool) -> Result<LogSource, ApiError>;
 
+    /// Like [`logs`](Self::logs), but may leave out the lines before `tail`.
+    #[doc(hidden)]
+    async fn log_tail(
+        &self,
+        target: Target<'_>,
+        previous: bool,
+        follow: bool,
+        _tail: LogTail,
+    ) -> Result<LogSource, ApiError> {
+        self.logs(target, previous, follow).await
+    }
+
     /// Starts a process in a container. Dropping the returned future terminates the process.
     async fn exec(
         &self,
@@ -143,6 +155,15 @@ pub struct LogSource {
     pub lines: Vec<LogLine>,
     /// Subsequent lines, if the request follows the log. The channel closes when no more can be written.
     pub more: Option<mpsc::Receiver<LogLine>>,
+}
+
+/// The end of a log that a request selects.
+#[derive(Clone, Copy, Debug)]
+pub struct LogTail {
+    /// The number of lines.
+    pub lines: u64,
+    /// The time before which lines do not count.
+    pub since: Option<Timestamp>,
 }
 
 /// A line of output.

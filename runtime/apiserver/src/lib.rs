@@ -81,6 +81,7 @@ pub mod internal {
         pub use crate::preparation::{Entry, Preparation, Preparer, Stage};
     }
 
+    pub use crate::backend::LogTail;
     pub use crate::controllers::runner::{Controller, Next, Watches, run_controller};
     pub use crate::storage::LAST_APPLIED;
     pub use husk_api::internal::object::Object;

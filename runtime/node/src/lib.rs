@@ -88,6 +88,7 @@ pub mod internal {
     pub use crate::backlog::Backlog;
     pub use crate::config::KubeletSettings;
     pub use crate::container::log_store::format::{cut_note, saved_raw_lines};
+    pub use crate::container::log_store::tail::Tail;
     pub use crate::exits::{Exit, ExitObserver};
     pub use crate::findings::{Finding, FindingKind, ObjectName};
     pub use crate::hooks::HOOK_FAILED;

@@ -192,3 +192,39 @@ fn bytes_that_are_not_utf8_are_kept() {
     world.start();
     assert_eq!(log(&world), b"21\xb0C\n\xff");
 }
+
+#[test]
+fn tail_does_not_copy_the_whole_log() {
+    let mut world = World::configured(
+        "{containerLogMaxSize: 16Mi, \
+         husk: {logs: {persist: All, maxFileSize: 32Mi, maxSize: 256Mi, writesPerDay: 1Ti, flushInterval: 1s}}}",
+    );
+    let lines = vec!["x".repeat(200); 300].join("\n");
+    let script = format!("lines='{lines}'; {}echo done; sleep 1000", "echo \"$lines\"; ".repeat(200));
+    world.create("web", &shell(&script));
+    let pod = world.wait_until_running("web");
+    world.until("the output is saved", |world| is_saved(world, &pod, "stdout F done").then_some(()));
+
+    // A copy of the log would need 3,000 new pages, and the kernel counts a fault for each.
+    let assert_small_tail = |world: &World, flag: &str| {
+        let faults = || {
+            let stat = fs::read_to_string(format!("/proc/{}/stat", world.pid())).expect("readable");
+            let field = stat.rsplit_once(')').and_then(|(_, fields)| fields.split_whitespace().nth(7));
+            field.and_then(|field| field.parse::<u64>().ok()).expect("a number")
+        };
+
+        let before = faults();
+        assert_eq!(world.husk_stdout(&["logs", "web", "--tail=2", flag]), format!("{}\ndone\n", "x".repeat(200)));
+        let pages = faults() - before;
+        assert!(pages < 1000, "{flag}: {pages} pages");
+    };
+    assert_small_tail(&world, "--container=app");
+
+    kill_and_resume(&mut world, "web", 1);
+    world.until("the second instance has ended its output", |world| {
+        let files = fs::read_dir(directory(world, &pod)).into_iter().flatten().flatten();
+        let complete = files.filter(|file| fs::read_to_string(file.path()).is_ok_and(|log| log.contains("F done")));
+        (complete.count() == 2).then_some(())
+    });
+    assert_small_tail(&world, "--previous");
+}

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use husk_apiserver::{ApiError, LogLine, LogSource, Target};
 use husk_core::io::PodUid;
-use husk_engine::internal::{RawLine, next_raw_line, raw_lines, wait_for_first_slice};
+use husk_engine::internal::{RawLine, last_raw_lines, next_raw_line, wait_for_first_slice};
 use husk_node::container::log_store::{LogStore, SavedExit, SavedLog};
 use husk_node::container::logs::{Instance, Instances, Logs, Output, State};
-use husk_node::internal::{cut_note, saved_raw_lines};
+use husk_node::internal::{Tail, cut_note, saved_raw_lines};
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
@@ -22,17 +22,23 @@ const MAX_START_DELAY: Duration = Duration::from_secs(1);
 const GAP_NOTE: &str = "husk: lines may be missing here, because the container logs faster than its output is saved";
 const STATUS_LISTS: [&str; 3] = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
 
-/// Returns the log of the current or the previous instance of a container.
-pub(super) async fn read(logs: &Logs, target: Target<'_>, previous: bool, follow: bool) -> Result<LogSource, ApiError> {
+/// Returns the log of the current or the previous instance of a container. Lines before `tail` may be left out.
+pub(super) async fn read(
+    logs: &Logs,
+    target: Target<'_>,
+    previous: bool,
+    follow: bool,
+    tail: Tail,
+) -> Result<LogSource, ApiError> {
     let output = logs.output(&PodUid::from(target.uid()), target.container).unwrap_or_default();
     let Instances { last, previous: before_last } = output.instances.borrow().clone();
     let id = requested_id(target, previous).unwrap_or_default().to_owned();
     let exact = last.iter().chain(&before_last).find(|instance| instance.id() == id).cloned();
     // The status may lag behind the node, so the instances in memory take precedence.
     if let Some(instance) = if previous { exact.or(before_last) } else { last.clone() } {
-        return Ok(from_memory(logs, target, output, instance, follow).await);
+        return Ok(from_memory(logs, target, output, instance, follow, tail).await);
     }
-    if let Some(log) = from_disk(logs, target, move |store, pod, name| store.read(pod, name, &id)).await {
+    if let Some(log) = from_disk(logs, target, move |store, pod, name| store.read_tail(pod, name, &id, tail)).await {
         return Ok(LogSource { lines: saved_raw_lines(&log).iter().map(log_line).collect(), more: None });
     }
     if !previous {
@@ -41,7 +47,10 @@ pub(super) async fn read(logs: &Logs, target: Target<'_>, previous: bool, follow
     // An instance that ended with the agent has no saved tail, and must not hide the failure before it.
     let running = status(target)["containerID"].as_str().filter(|_| status(target)["state"]["waiting"].is_null());
     let current: Vec<String> = last.iter().map(Instance::id).chain(running).map(str::to_owned).collect();
-    let earlier = from_disk(logs, target, move |store, pod, name| store.read_newest(pod, name, &current)).await;
+    let earlier = from_disk(logs, target, move |store, pod, name| {
+        store.read_tail(pod, name, &store.newest_id(pod, name, &current)?, tail)
+    })
+    .await;
     let earlier = earlier.ok_or_else(|| no_output(target, previous))?;
     let mut lines: Vec<LogLine> = saved_raw_lines(&earlier).iter().map(log_line).collect();
     if let Some(last) = lines.last_mut() {
@@ -67,19 +76,29 @@ fn requested_id(target: Target<'_>, previous: bool) -> Option<&str> {
 }
 
 /// Returns the log of an instance of this run of the agent. Lines that no longer fit in memory come from disk.
-async fn from_memory(logs: &Logs, target: Target<'_>, output: Output, instance: Instance, follow: bool) -> LogSource {
+async fn from_memory(
+    logs: &Logs,
+    target: Target<'_>,
+    output: Output,
+    instance: Instance,
+    follow: bool,
+    tail: Tail,
+) -> LogSource {
     if let State::Running(container) = &instance.state {
         wait_for_first_slice(container, MAX_START_DELAY).await;
     }
 
     let end = output.instances.borrow().end_of(&instance);
-    let is_from_instance = |line: &RawLine| line.seq >= instance.first && end.is_none_or(|end| line.seq < end);
-    let lines: Vec<RawLine> = raw_lines(&output.log).into_iter().filter(is_from_instance).collect();
+    let mut rest = tail;
+    let numbers = instance.first..end.unwrap_or(u64::MAX);
+    let lines = last_raw_lines(&output.log, numbers, &mut |line| rest.count(line.time, line.partial));
+
     let mut older = Vec::new();
     let missing = lines.first().map(|line| line.seq).or(end).map_or(0, |first| first.saturating_sub(instance.first));
-    if missing > 0 {
+    if missing > 0 && !rest.is_empty() {
         let id = instance.id().to_owned();
-        let saved = from_disk(logs, target, move |store, pod, name| store.read(pod, name, &id)).await;
+        let tail = lines.first().map_or(tail, |first| tail.before(first.time, lines.len()));
+        let saved = from_disk(logs, target, move |store, pod, name| store.read_tail(pod, name, &id, tail)).await;
         older = saved.map(|saved| lines_before(saved_raw_lines(&saved), lines.first())).unwrap_or_default();
 
         // As under a kubelet, the log of a running container is rotated without a note.

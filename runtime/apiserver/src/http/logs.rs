@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use jiff::{SignedDuration, Timestamp};
 use tokio::sync::mpsc;
 
-use crate::backend::{LogLine, LogSource, Target};
+use crate::backend::{LogLine, LogSource, LogTail, Target};
 use crate::http::api::Api;
 use crate::http::container;
 use crate::http::query::Query;
@@ -108,9 +108,13 @@ pub(crate) async fn start(
 
     let handshake = upgrade::is_websocket(request).then(|| Handshake::websocket(request, &websocket::PROTOCOLS));
     let handshake = handshake.transpose()?;
-    let source = match saved {
-        Some(saved) => saved,
-        None => api.backend().logs(target, previous, query.flag("follow")).await?,
+    let follow = query.flag("follow");
+    let source = match (saved, options.tail) {
+        (Some(saved), _) => saved,
+        (None, None) => api.backend().logs(target, previous, follow).await?,
+        (None, Some(lines)) => {
+            api.backend().log_tail(target, previous, follow, LogTail { lines, since: options.since }).await?
+        }
     };
     let (chunks, receiver) = mpsc::channel(QUEUE_LENGTH);
     api.spawn(Box::pin(async move {

@@ -20,7 +20,7 @@ pub use crate::host::peripherals::{
 };
 use crate::host::stdio::Sink as _;
 use crate::host::stdio::log::{Line, Log};
-pub use crate::host::stdio::log::{RawLine, next_raw_line, raw_lines};
+pub use crate::host::stdio::log::{RawLine, last_raw_lines, next_raw_line, raw_lines};
 pub use crate::host::stdio::pipe::PipeReader;
 pub use crate::host::stdio::work_report::{DutyReport, WorkReport};
 pub use crate::host::wall_clock::report_clock_with;

@@ -1,6 +1,7 @@
 //! The bounded log of a container: the last lines of its output, with stream and time.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -94,6 +95,18 @@ impl From<&RawLine> for Line {
 /// Like [`Log::lines`], with the original bytes.
 pub fn raw_lines(log: &Log) -> Vec<RawLine> {
     log.ring().lines.iter().cloned().collect()
+}
+
+/// Returns the retained lines with these sequence numbers, back to the first one for which `is_first` is true. It is
+/// called for the newest line first.
+pub fn last_raw_lines(log: &Log, numbers: Range<u64>, is_first: &mut dyn FnMut(&RawLine) -> bool) -> Vec<RawLine> {
+    let ring = log.ring();
+    let position = |seq: u64| ring.lines.partition_point(|line| line.seq < seq);
+    let end = position(numbers.end);
+    let start = position(numbers.start).min(end);
+
+    let first = ring.lines.range(start..end).rposition(is_first).unwrap_or(0);
+    ring.lines.range(start + first..end).cloned().collect()
 }
 
 /// Like [`Follower::next`], with the original bytes.

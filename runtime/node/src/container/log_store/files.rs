@@ -12,7 +12,7 @@ mod retention;
 
 use std::collections::HashSet;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,6 +24,7 @@ use husk_util::internal::is_disk_fault;
 use super::format::{self, SavedLog};
 use super::policy::LogPolicy;
 use super::queue::Chunk;
+use super::tail::Tail;
 use crate::container::histories::MAX_REMOVED_PODS;
 
 const TIMELINE: &str = "timeline";
@@ -87,21 +88,35 @@ impl Directory {
 
     /// Reads the log of the instance with this `containerID`.
     pub(super) fn read(&self, pod: &PodUid, container: &str, id: &str) -> Option<SavedLog> {
-        let (mut log, id) = (None, file_id(id));
-        for file in self.files(pod, container).iter().filter(|file| file.id == id) {
-            // The file may have been rotated out since it was listed.
-            if let Ok(bytes) = read_past_errors(&file.path) {
-                log.get_or_insert_with(SavedLog::default).append_file(&bytes);
+        self.read_tail(pod, container, id, Tail::ALL)
+    }
+
+    /// Reads ever larger parts of the end of an instance's log, until one includes `tail`.
+    pub(super) fn read_tail(&self, pod: &PodUid, container: &str, id: &str, tail: Tail) -> Option<SavedLog> {
+        let id = file_id(id);
+        let mut files = self.files(pod, container);
+        files.retain(|file| file.id == id);
+
+        let sizes = Vec::from_iter(files.iter().map(|file| stat(&file.path).1));
+        let total: u64 = sizes.iter().sum();
+        let mut length = if tail == Tail::ALL { total } else { PAGE };
+        loop {
+            let log = read_from(&files, &sizes, total.saturating_sub(length));
+            if length >= total || log.as_ref().is_some_and(|log| tail.is_within(&log.lines)) {
+                return log;
             }
+            length = length.saturating_mul(4);
         }
-        log
     }
 
     /// Reads the log of the newest instance that has none of the given IDs.
     pub(super) fn read_newest(&self, pod: &PodUid, container: &str, except: &[String]) -> Option<SavedLog> {
+        self.read(pod, container, &self.newest_id(pod, container, except)?)
+    }
+
+    pub(super) fn newest_id(&self, pod: &PodUid, container: &str, except: &[String]) -> Option<String> {
         let files = self.files(pod, container);
-        let newest = files.iter().rev().find(|file| except.iter().all(|id| file_id(id) != file.id))?;
-        self.read(pod, container, &newest.id)
+        Some(files.into_iter().rfind(|file| except.iter().all(|id| file_id(id) != file.id))?.id)
     }
 
     pub(super) fn timeline(&self, pod: &PodUid) -> Option<Vec<u8>> {
@@ -315,20 +330,42 @@ fn log_files(dir: &Path) -> Vec<LogFile> {
     files
 }
 
-/// Reads a log file, with a line break in place of each unreadable page.
-fn read_past_errors(path: &Path) -> io::Result<Vec<u8>> {
-    fs::read(path).or_else(|_| {
-        let file = File::open(path)?;
-        let mut bytes = Vec::new();
-        let mut page = [0; PAGE as usize];
-        for number in 0..file.metadata()?.len().div_ceil(PAGE) {
-            match file.read_at(&mut page, number * PAGE) {
-                Ok(length) => bytes.extend_from_slice(&page[..length]),
-                Err(_) => bytes.push(b'\n'),
-            }
+/// Reads consecutive files, which have these sizes, without about the first `skipped` bytes.
+fn read_from(files: &[LogFile], sizes: &[u64], mut skipped: u64) -> Option<SavedLog> {
+    let mut log = None;
+    for (file, size) in files.iter().zip(sizes) {
+        let start = skipped;
+        skipped = skipped.saturating_sub(*size);
+        if start > 0 && start >= *size {
+            continue;
         }
-        Ok(bytes)
-    })
+
+        // The file may have been rotated out since it was listed.
+        let Ok(bytes) = read_past_errors(&file.path, start) else { continue };
+        let whole_lines = if start == 0 { Some(&bytes[..]) } else { bytes.splitn(2, |byte| *byte == b'\n').nth(1) };
+        log.get_or_insert_with(SavedLog::default).append_file(whole_lines.unwrap_or_default());
+    }
+    log
+}
+
+/// Reads a log file from the page of the offset `start` on, with a line break in place of each unreadable page.
+fn read_past_errors(path: &Path, start: u64) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?;
+    let mut bytes = Vec::new();
+    let first = start / PAGE;
+    if file.seek(SeekFrom::Start(first * PAGE)).and_then(|_| file.read_to_end(&mut bytes)).is_ok() {
+        return Ok(bytes);
+    }
+
+    bytes.clear();
+    let mut page = [0; PAGE as usize];
+    for number in first..file.metadata()?.len().div_ceil(PAGE) {
+        match file.read_at(&mut page, number * PAGE) {
+            Ok(length) => bytes.extend_from_slice(&page[..length]),
+            Err(_) => bytes.push(b'\n'),
+        }
+    }
+    Ok(bytes)
 }
 
 fn entries(dir: &Path) -> Vec<PathBuf> {

@@ -9,6 +9,7 @@ pub(crate) mod format;
 mod moves;
 mod policy;
 mod queue;
+pub(crate) mod tail;
 #[cfg(test)]
 mod tests;
 mod writing;
@@ -31,6 +32,7 @@ pub use self::format::{SavedExit, SavedLog};
 pub(crate) use self::moves::{Move, Room};
 pub use self::policy::{LogPersistence, LogPolicy};
 use self::queue::{Chunk, Queue, Step};
+use self::tail::Tail;
 use crate::container::histories::Histories;
 use crate::host::clock::Clock;
 use crate::write_budget::WriteBudget;
@@ -137,6 +139,18 @@ impl LogStore {
     /// Reads the newest saved log of a container, ignoring the instances with the given IDs. Blocks on disk I/O.
     pub fn read_newest(&self, pod: &PodUid, container: &str, except: &[String]) -> Option<SavedLog> {
         self.0.directory.read_newest(pod, container, except)
+    }
+
+    /// Like [`read`](Self::read), but may leave out the lines before `tail`.
+    #[doc(hidden)]
+    pub fn read_tail(&self, pod: &PodUid, container: &str, id: &str, tail: Tail) -> Option<SavedLog> {
+        self.0.directory.read_tail(pod, container, id, tail)
+    }
+
+    /// Returns the ID under which [`read_tail`](Self::read_tail) finds the log of [`read_newest`](Self::read_newest).
+    #[doc(hidden)]
+    pub fn newest_id(&self, pod: &PodUid, container: &str, except: &[String]) -> Option<String> {
+        self.0.directory.newest_id(pod, container, except)
     }
 
     /// Returns whether the log of an exit of this pod is about to reach the disk. A log that waits for the budget, or

@@ -274,3 +274,22 @@ async fn close_writes_regardless_of_the_budget() {
     writer.await.expect("the writer exits");
     assert_eq!(texts(&store.read(&pod(), "app", "husk://a").expect("a log").lines), ["last line"]);
 }
+
+#[test]
+fn tail_reads_only_the_end_of_the_files() {
+    let (_dir, directory, mut writer) = open(LogPolicy { max_file_size: 100_000, ..LogPolicy::default() });
+    let mut output = chunk("a", 0..6010, Some(exit()));
+    output.lines.range_mut(5000..5500).for_each(|line| line.partial = true);
+    writer.append(&pod(), &mut output).expect("written");
+    let whole = texts(&directory.read(&pod(), "app", "a").expect("a log").lines);
+
+    // The last file has 10 lines, and the line before the last 509 has 501 entries.
+    for (lines, entries) in [(0, 0), (5, 5), (11, 11), (510, 1010), (9999, 6010)] {
+        let log = directory.read_tail(&pod(), "app", "a", Tail::new(lines, None)).expect("a log");
+        assert!((entries..4 * entries + 200).contains(&log.lines.len()), "{lines}: {}", log.lines.len());
+        assert!(whole.ends_with(&texts(&log.lines)) && log.exit == Some(exit()), "{lines}");
+    }
+
+    let later = Some(time() + Duration::from_secs(1));
+    assert_eq!(directory.read_tail(&pod(), "app", "a", Tail::new(1, later)).expect("a log").lines.len(), whole.len());
+}
