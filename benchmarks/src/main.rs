@@ -8,6 +8,8 @@ mod compute;
 mod end_to_end;
 mod fleet;
 mod gateway;
+#[cfg(target_os = "linux")]
+mod growth;
 mod jitter;
 mod limits;
 mod logs;
@@ -65,9 +67,10 @@ enum Section {
     Weight,
     Ageing,
     Accounts,
+    Growth,
 }
 
-const SECTIONS: [(&str, Section); 24] = [
+const SECTIONS: [(&str, Section); 25] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -92,6 +95,7 @@ const SECTIONS: [(&str, Section); 24] = [
     ("weight", Section::Weight),
     ("ageing", Section::Ageing),
     ("accounts", Section::Accounts),
+    ("growth", Section::Growth),
 ];
 
 fn main() -> ExitCode {
@@ -105,6 +109,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     let pod_counts: Vec<usize> = arguments.values_from_str("--pods")?;
     let flush_ms: Option<u32> = arguments.opt_value_from_str("--flush-ms")?;
     let cron_runs = arguments.opt_value_from_str("--cron-runs")?.unwrap_or(ageing::CRON_RUNS);
+    let cases: Vec<String> = arguments.values_from_str("--case")?;
     let fleet = fleet::Settings::parse(&mut arguments)?;
     let mut selected = Vec::new();
     while let Some(name) = arguments.subcommand()? {
@@ -116,6 +121,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     xtask::reject_extra_args(arguments)?;
     ensure!(baseline.is_none() || selected.contains(&Section::Weight), "--baseline applies only to the section weight");
     ensure!(flush_ms.is_none() || selected == [Section::Peers], "--flush-ms applies only to the section peers");
+    ensure!(cases.is_empty() || selected.contains(&Section::Growth), "--case applies only to the section growth");
     let is_selected = |section| selected.is_empty() || selected.contains(&section);
     if is_selected(Section::Core) {
         run(cargo().args(["bench", "--quiet", "--package", "husk-core", "--bench", "scale"]))?;
@@ -130,6 +136,8 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         guests::build_named(&["crasher", "pause"])?;
     } else if selected == [Section::Accounts] {
         guests::build_named(&["looper"])?;
+    } else if selected == [Section::Growth] {
+        guests::build_named(&["pause"])?;
     } else if selected == [Section::Weight] {
         guests::build_named(&["hello-http"])?;
     } else if selected == [Section::Link] || selected == [Section::Jitter] {
@@ -221,6 +229,10 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if selected.contains(&Section::Ageing) {
         ageing::measure(&husk, cron_runs)?;
+    }
+    #[cfg(target_os = "linux")]
+    if selected.contains(&Section::Growth) {
+        growth::measure(&husk, &cases)?;
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ pub(crate) fn anonymous_kb(agent: &BenchAgent) -> Result<f64> {
 }
 
 /// Samples the agent's anonymous memory every millisecond while `work` runs, and returns the maximum.
-pub(super) fn peak_anonymous_kb(agent: &BenchAgent, work: impl FnOnce() -> Result<()> + Send) -> Result<f64> {
+pub(crate) fn peak_anonymous_kb(agent: &BenchAgent, work: impl FnOnce() -> Result<()> + Send) -> Result<f64> {
     thread::scope(|scope| {
         let work = scope.spawn(work);
         let mut peak = 0;
