@@ -93,8 +93,9 @@ pub fn compute(view: PodView<'_>) -> PodActions {
         with_new_sandbox(view, &mut actions);
         return actions;
     }
+    let instances = view.runtime.by_name();
     for (index, container) in view.spec.ephemeral_containers.iter().enumerate() {
-        if view.runtime.newest(&container.name).is_none() {
+        if instances.first(&container.name).is_none() {
             actions.ephemeral_containers_to_start.push(index);
         }
     }
@@ -104,7 +105,7 @@ pub fn compute(view: PodView<'_>) -> PodActions {
     }
     let mut kept = 0;
     for (index, container) in view.spec.containers.iter().enumerate() {
-        match view.runtime.newest(&container.name) {
+        match instances.first(&container.name) {
             Some(instance) if instance.state == InstanceState::Running => {
                 kept += usize::from(keep_running(view, index, container, instance, &mut actions));
             }
@@ -123,7 +124,8 @@ pub fn compute(view: PodView<'_>) -> PodActions {
 /// complete.
 pub fn any_regular_container_active(spec: &PodSpec, runtime: &RuntimeStatus) -> bool {
     let active = |instance: &Instance| matches!(instance.state, InstanceState::Created | InstanceState::Running);
-    spec.containers.iter().filter_map(|container| runtime.newest(&container.name)).any(active)
+    let instances = runtime.by_name();
+    spec.containers.iter().filter_map(|container| instances.first(&container.name)).any(active)
 }
 
 /// Returns true if a new sandbox is needed: there is none, the newest is not usable, or more than one is ready.
@@ -157,11 +159,12 @@ fn with_new_sandbox(view: PodView<'_>, actions: &mut PodActions) {
         actions.create_sandbox = false;
         return;
     }
+    let instances = view.runtime.by_name();
     let to_start: Vec<usize> = (0..spec.containers.len())
         .filter(|&index| {
             let container = &spec.containers[index];
             let policy = restart::effective_policy(container, spec.restart_policy);
-            policy != RestartPolicy::OnFailure || !succeeded(view.runtime, container)
+            policy != RestartPolicy::OnFailure || !succeeded(instances.first(&container.name))
         })
         .collect();
     if to_start.is_empty() && init::any_regular_container_created(view) {
@@ -177,8 +180,7 @@ fn with_new_sandbox(view: PodView<'_>, actions: &mut PodActions) {
 
 /// Returns true if the container completed by itself. Exit code 0 after a stop signal from the node is not a
 /// completion.
-fn succeeded(runtime: &RuntimeStatus, container: &ContainerSpec) -> bool {
-    let newest = runtime.newest(&container.name);
+fn succeeded(newest: Option<&Instance>) -> bool {
     newest.is_some_and(|i| i.state == InstanceState::Exited && i.exit_code == 0 && i.stopped_for.is_none())
 }
 

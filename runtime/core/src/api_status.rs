@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use crate::actions;
 use crate::conditions::{self, ConditionInput};
+use crate::lookup::{ByName, Named};
 use crate::phase::{self, PhaseInput};
 use crate::reasons;
 use crate::restart;
@@ -14,7 +15,7 @@ use crate::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec};
 use crate::status::{
     Condition, ConditionStatus, ContainerState, ContainerStatus, CowStr, Phase, PodStatus, Terminated,
 };
-use crate::statuses::Statuses;
+use crate::statuses::{self, Statuses};
 use crate::time::Instant;
 
 /// The inputs from which a pod status is generated.
@@ -51,6 +52,12 @@ pub struct StartFailure {
     pub message: String,
 }
 
+impl Named for StartFailure {
+    fn name(&self) -> &str {
+        &self.container
+    }
+}
+
 /// Generates the status of a pod.
 ///
 /// Pass the result through [`crate::status_manager::merge`] before publishing it.
@@ -58,7 +65,8 @@ pub fn generate(input: StatusInput<'_>) -> PodStatus {
     let StatusInput { meta, spec, runtime, old, .. } = input;
     // Nothing restarts in a terminal pod, regardless of exit codes.
     let restarting_all = !input.terminal && actions::restart_all_wanted(spec, runtime, old);
-    let generator = Generator { input, restarting_all };
+    let failures = ByName::new(input.start_failures);
+    let generator = Generator { input, instances: runtime.by_name(), failures, restarting_all };
     let mut status = PodStatus {
         observed_generation: meta.generation,
         // A terminated pod keeps reporting its IP addresses.
@@ -87,8 +95,9 @@ pub fn generate(input: StatusInput<'_>) -> PodStatus {
 
 /// Returns true if an app container exists in the current sandbox.
 pub fn has_initialized(spec: &PodSpec, runtime: &RuntimeStatus) -> bool {
+    let instances = runtime.by_name();
     runtime.sandboxes.first().is_some_and(|sandbox| sandbox.ready)
-        && spec.containers.iter().any(|c| runtime.newest(&c.name).is_some())
+        && spec.containers.iter().any(|c| instances.first(&c.name).is_some())
 }
 
 fn set_phase(status: &mut PodStatus, input: StatusInput<'_>) {
@@ -126,8 +135,9 @@ fn set_phase(status: &mut PodStatus, input: StatusInput<'_>) {
 
 /// Returns true if an app container that the node stopped will be restarted.
 fn will_restart(input: StatusInput<'_>) -> bool {
+    let instances = input.runtime.by_name();
     input.spec.containers.iter().any(|container| {
-        let stopped = input.runtime.newest(&container.name).filter(|instance| instance.stopped_for.is_some());
+        let stopped = instances.first(&container.name).filter(|instance| instance.stopped_for.is_some());
         stopped.is_some_and(|instance| {
             restart::should_start(container, input.spec.restart_policy, input.deleting, Some(instance))
         })
@@ -138,15 +148,17 @@ fn will_restart(input: StatusInput<'_>) -> bool {
 fn set_probed(status: &mut PodStatus, input: StatusInput<'_>) {
     let PodStatus { init_container_statuses, container_statuses, ephemeral_container_statuses, .. } = status;
     let PodSpec { init_containers, containers, ephemeral_containers, .. } = input.spec;
+    let instances = input.runtime.by_name();
     for (kind, statuses, specs) in [
         (ContainerKind::Init, init_container_statuses, init_containers),
         (ContainerKind::App, container_statuses, containers),
         (ContainerKind::Ephemeral, ephemeral_container_statuses, ephemeral_containers),
     ] {
         let init = kind == ContainerKind::Init;
-        for status in statuses {
-            let Some(spec) = specs.iter().find(|spec| spec.name == status.name) else { continue };
-            let verdicts = input.runtime.newest(&spec.name).map(|i| i.verdicts).unwrap_or_default();
+        for (index, spec) in specs.iter().enumerate() {
+            let Some(position) = statuses::position(statuses, index, &spec.name) else { continue };
+            let status = &mut statuses[position];
+            let verdicts = instances.first(&spec.name).map(|i| i.verdicts).unwrap_or_default();
             status.started = is_started(spec, status, verdicts.startup);
             status.ready = match &status.state {
                 // The kubelet never reports an ephemeral container as ready.
@@ -210,15 +222,19 @@ fn conditions_of(status: &PodStatus, input: StatusInput<'_>) -> Vec<Condition> {
 /// Generates the container statuses of one pod.
 struct Generator<'a> {
     input: StatusInput<'a>,
+    instances: ByName<'a, Instance>,
+    failures: ByName<'a, StartFailure>,
     /// Whether all containers are restarting, according to the previous status or an exited container.
     restarting_all: bool,
 }
 
 impl Generator<'_> {
     fn statuses(&self, kind: ContainerKind, specs: &[ContainerSpec], old: &[ContainerStatus]) -> Vec<ContainerStatus> {
+        let previous = |index, name: &str| old.get(statuses::position(old, index, name)?);
         let mut all: Vec<_> = specs
             .iter()
-            .map(|spec| self.status(kind, spec, old.iter().find(|status| status.name == spec.name)))
+            .enumerate()
+            .map(|(index, spec)| self.status(kind, spec, previous(index, &spec.name)))
             .collect();
         // Init containers keep their spec order (INIT-05). The others are sorted by name, as upstream.
         if kind != ContainerKind::Init {
@@ -228,14 +244,13 @@ impl Generator<'_> {
     }
 
     fn status(&self, kind: ContainerKind, spec: &ContainerSpec, old: Option<&ContainerStatus>) -> ContainerStatus {
-        let mut instances = self.input.runtime.instances_of(&spec.name);
-        let newest = instances.next();
+        let newest = self.instances.first(&spec.name);
         let mut status = match (newest, old) {
             (Some(instance), _) => self.status_from_instance(spec, instance, old),
             (None, Some(old)) => self.status_from_previous(spec, old),
             (None, None) => self.initial_status(spec),
         };
-        if let Some(previous) = instances.next() {
+        if let Some(previous) = self.instances.second(&spec.name) {
             status.last_state = terminated(previous);
         }
         self.apply_start_failure(kind, spec, newest, &mut status);
@@ -332,7 +347,7 @@ impl Generator<'_> {
         newest: Option<&Instance>,
         status: &mut ContainerStatus,
     ) {
-        let Some(failure) = self.input.start_failures.iter().find(|f| f.container == spec.name) else { return };
+        let Some(failure) = self.failures.first(&spec.name) else { return };
         let done = kind == ContainerKind::Init && newest.and_then(terminated).is_some_and(|end| end.is_success());
         let policy = self.input.spec.restart_policy;
         if done || !restart::should_start(spec, policy, self.input.deleting, newest) {

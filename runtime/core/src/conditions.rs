@@ -141,15 +141,21 @@ fn initialized_finding(input: ConditionInput<'_>) -> Finding {
             false => Finding::unmet(reasons::UNKNOWN_CONTAINER_STATUSES, String::new()),
         };
     };
-    let blocking = BlockingContainers::collect(input.spec.init_containers.iter(), statuses, |container, status| {
-        if container.is_sidecar() { status.started } else { status.ready }
-    });
+    let init = input.spec.init_containers.iter().enumerate();
+    let blocking =
+        BlockingContainers::collect(
+            init,
+            statuses,
+            |container, status| {
+                if container.is_sidecar() { status.started } else { status.ready }
+            },
+        );
     if input.phase == Phase::Succeeded && blocking.unknown.is_empty() {
         return Finding { holds: true, reason: Cow::Borrowed(reasons::POD_COMPLETED), message: String::new() };
     }
     // Once initialized or started, a pod stays initialized while sidecars, or all containers, restart.
     let already = is_true(&input.old.conditions, reasons::INITIALIZED)
-        || input.spec.containers.iter().any(|c| has_started(c, statuses));
+        || input.spec.containers.iter().enumerate().any(|(index, c)| has_started(index, c, statuses));
     if already || blocking.is_empty() {
         return Finding::without_reason(true);
     }
@@ -160,9 +166,9 @@ fn containers_ready_finding(input: ConditionInput<'_>) -> Finding {
     let Some(statuses) = input.statuses else {
         return Finding::unmet(reasons::UNKNOWN_CONTAINER_STATUSES, String::new());
     };
-    let sidecars = input.spec.init_containers.iter().filter(|c| c.is_sidecar());
-    let blocking =
-        BlockingContainers::collect(sidecars.chain(&input.spec.containers), statuses, |_, status| status.ready);
+    let sidecars = input.spec.init_containers.iter().enumerate().filter(|(_, c)| c.is_sidecar());
+    let apps = input.spec.containers.iter().enumerate();
+    let blocking = BlockingContainers::collect(sidecars.chain(apps), statuses, |_, status| status.ready);
     match terminal_reason(input.phase) {
         Some(reason) if input.phase == Phase::Failed || blocking.unknown.is_empty() => {
             Finding::unmet(reason, String::new())
@@ -201,13 +207,13 @@ struct BlockingContainers<'a> {
 
 impl<'a> BlockingContainers<'a> {
     fn collect(
-        containers: impl Iterator<Item = &'a ContainerSpec>,
+        containers: impl Iterator<Item = (usize, &'a ContainerSpec)>,
         statuses: Statuses<'_>,
         satisfies: impl Fn(&ContainerSpec, &ContainerStatus) -> bool,
     ) -> Self {
         let mut blocking = Self::default();
-        for container in containers {
-            match statuses.find(&container.name) {
+        for (index, container) in containers {
+            match statuses.find_at(index, &container.name) {
                 None => blocking.unknown.push(&container.name),
                 Some(status) if !satisfies(container, status) => blocking.lacking.push(&container.name),
                 Some(_) => {}
@@ -230,7 +236,8 @@ impl<'a> BlockingContainers<'a> {
     }
 }
 
-fn has_started(container: &ContainerSpec, statuses: Statuses<'_>) -> bool {
+fn has_started(index: usize, container: &ContainerSpec, statuses: Statuses<'_>) -> bool {
     // As upstream, a container that is waiting to be restarted does not count.
-    statuses.find(&container.name).is_some_and(|status| !matches!(status.state, ContainerState::Waiting { .. }))
+    let status = statuses.find_at(index, &container.name);
+    status.is_some_and(|status| !matches!(status.state, ContainerState::Waiting { .. }))
 }

@@ -56,6 +56,7 @@ pub mod group;
 pub mod host_ports;
 mod ids;
 pub mod io;
+mod lookup;
 pub mod memory;
 mod messages;
 pub mod names;

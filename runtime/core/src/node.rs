@@ -3,6 +3,7 @@
 //! Decisions that involve several pods, such as admission, preemption and eviction, are in the submodules.
 
 mod allocations;
+mod batch;
 pub(crate) mod bound;
 mod collect;
 mod dispatch;
@@ -78,6 +79,8 @@ pub struct Node {
     freed_at: Instant,
     shutdown: Option<Shutdown>,
     gc: PodGc,
+    /// The pods that are synced at the end of the current batch, or `None` outside a batch.
+    unsynced: Option<Vec<PodUid>>,
 }
 
 impl Node {
@@ -282,7 +285,9 @@ impl Node {
     }
 
     fn update_clock(&mut self, now: Instant) -> Instant {
-        self.now = self.now.max(now);
+        if self.unsynced.is_none() {
+            self.now = self.now.max(now);
+        }
         self.now
     }
 
@@ -372,8 +377,15 @@ impl Node {
         self.allocations.cancel_retry();
     }
 
-    /// Syncs a pod and updates its timer.
+    /// Syncs a pod and updates its timer, or leaves that to the end of the batch.
     fn sync_pod(&mut self, now: Instant, uid: &PodUid) {
+        if let Some(unsynced) = &mut self.unsynced {
+            if !unsynced.contains(uid) {
+                unsynced.push(uid.clone());
+            }
+            return;
+        }
+
         let Some(pod) = self.pods.get_mut(uid) else { return };
         pod.sync(&mut SyncContext { now, config: &self.config, actions: &mut self.actions });
         if pod.is_finished() {

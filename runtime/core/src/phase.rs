@@ -61,8 +61,8 @@ struct Init {
 impl Init {
     fn count(input: PhaseInput<'_>) -> Self {
         let mut init = Self::default();
-        for container in input.spec.init_containers.iter().filter(|c| !c.is_sidecar()) {
-            match Stage::from_status(container, input.statuses) {
+        for (index, container) in input.spec.init_containers.iter().enumerate().filter(|(_, c)| !c.is_sidecar()) {
+            match Stage::from_status(index, container, input.statuses) {
                 Stage::Unknown | Stage::Waiting | Stage::Running { .. } => init.pending = true,
                 Stage::Ended(last_exit) | Stage::WaitingAgain(last_exit) => {
                     init.failed |=
@@ -96,8 +96,8 @@ struct Containers {
 impl Containers {
     fn count(input: PhaseInput<'_>) -> Self {
         let mut all = Self::default();
-        for sidecar in input.spec.init_containers.iter().filter(|c| c.is_sidecar()) {
-            match Stage::from_status(sidecar, input.statuses) {
+        for (index, sidecar) in input.spec.init_containers.iter().enumerate().filter(|(_, c)| c.is_sidecar()) {
+            match Stage::from_status(index, sidecar, input.statuses) {
                 Stage::Unknown => all.unknown = true,
                 Stage::Waiting => {
                     all.waiting = true;
@@ -111,8 +111,8 @@ impl Containers {
                 Stage::Ended(_) | Stage::WaitingAgain(_) => {}
             }
         }
-        for app in &input.spec.containers {
-            let stage = Stage::from_status(app, input.statuses);
+        for (index, app) in input.spec.containers.iter().enumerate() {
+            let stage = Stage::from_status(index, app, input.statuses);
             match stage {
                 Stage::Unknown => all.unknown = true,
                 Stage::Waiting => all.waiting = true,
@@ -139,8 +139,8 @@ enum Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    fn from_status(container: &ContainerSpec, statuses: Statuses<'a>) -> Self {
-        let Some(status) = statuses.find(&container.name) else { return Self::Unknown };
+    fn from_status(index: usize, container: &ContainerSpec, statuses: Statuses<'a>) -> Self {
+        let Some(status) = statuses.find_at(index, &container.name) else { return Self::Unknown };
         match (&status.state, &status.last_state) {
             (ContainerState::Running { .. }, _) => Self::Running { started: status.started },
             (ContainerState::Terminated(end), _) => Self::Ended(end),

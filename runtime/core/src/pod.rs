@@ -6,6 +6,7 @@ mod admission_state;
 mod disruption;
 mod first_period;
 mod generation;
+mod index;
 mod observe;
 mod persisting;
 mod probing;
@@ -104,6 +105,10 @@ pub(crate) struct Pod {
     generation: Generation,
     /// The state of each container, in the order of the spec: init, app, then ephemeral containers.
     slots: Vec<Slot>,
+    /// The indexes of the slots, sorted by container name.
+    #[serde(skip)]
+    name_order: Vec<usize>,
+    /// The sandboxes and the instances. The instances are sorted by container name.
     runtime: RuntimeStatus,
     sandbox: SandboxState,
     /// The termination state, or `None` until the pod starts to terminate.
@@ -155,6 +160,7 @@ impl Pod {
             resize: Resize::default(),
             generation: Generation::default(),
             slots: Vec::new(),
+            name_order: Vec::new(),
             runtime: RuntimeStatus::default(),
             sandbox: SandboxState::None { retry_at: None },
             ending: None,
@@ -196,7 +202,7 @@ impl Pod {
                 SlotState::Starting { .. } | SlotState::Live(_) => {}
             }
             let (name, started) = (slot.name.clone(), slot.started_hash);
-            if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *name) {
+            if let Some(newest) = self.runtime.newest_mut(&name) {
                 newest.changed = started.is_some_and(|started| started != hash);
             }
         }
@@ -219,7 +225,7 @@ impl Pod {
     }
 
     pub(crate) fn probe_verdict(&self, container: &str, kind: ProbeKind) -> Option<bool> {
-        let verdicts = self.runtime.newest(container)?.verdicts;
+        let verdicts = self.runtime.sorted().first(container)?.verdicts;
         let verdict = match kind {
             ProbeKind::Liveness => verdicts.liveness,
             ProbeKind::Readiness => verdicts.readiness,
@@ -233,12 +239,11 @@ impl Pod {
     }
 
     pub(crate) fn retry_at(&self, container: &str) -> Option<Instant> {
-        let slot = self.slots.iter().find(|slot| *slot.name == *container)?;
-        slot.hold.as_ref()?.retry_at
+        self.slots[self.slot_named(container)?].hold.as_ref()?.retry_at
     }
 
     pub(crate) fn awaits_image(&self, container: &str, attempt: u32) -> bool {
-        self.slots.iter().any(|slot| *slot.name == *container && slot.awaits_image(attempt))
+        self.slot_named(container).is_some_and(|index| self.slots[index].awaits_image(attempt))
     }
 
     /// Adds a slot for every container that has none. The container lists only grow, through ephemeral containers.
@@ -248,9 +253,10 @@ impl Pod {
             self.spec.all_containers().skip(existing_count).map(|(kind, c)| (kind, c.name.clone())).collect();
         self.slots.reserve_exact(new.len());
         for (kind, name) in new {
-            let index = self.slots.iter().filter(|slot| slot.kind == kind).count();
+            let index = self.slots.last().filter(|last| last.kind == kind).map_or(0, |last| last.index + 1);
             self.slots.push(Slot::new(kind, index, &name));
         }
+        self.index_slots();
     }
 
     fn container(&self, slot: usize) -> &ContainerSpec {
@@ -267,11 +273,12 @@ impl Pod {
     }
 
     fn slot_of(&self, kind: ContainerKind, index: usize) -> Option<usize> {
-        self.slots.iter().position(|slot| slot.kind == kind && slot.index == index)
-    }
-
-    fn slot_named(&self, name: &str) -> Option<usize> {
-        self.slots.iter().position(|slot| *slot.name == *name)
+        let first = match kind {
+            ContainerKind::Init => 0,
+            ContainerKind::App => self.spec.init_containers.len(),
+            ContainerKind::Ephemeral => self.spec.init_containers.len() + self.spec.containers.len(),
+        };
+        self.slots.get(first + index).filter(|slot| slot.kind == kind).map(|_| first + index)
     }
 
     fn instance_ref(&self, slot: usize, attempt: u32) -> InstanceRef {

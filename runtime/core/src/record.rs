@@ -93,7 +93,8 @@ impl PodRecord {
         postcard::to_slice(&(VERSION, saved_at, pod), buffer).ok().map(|bytes| bytes.len())
     }
 
-    pub(crate) fn into_pod(self) -> Pod {
+    pub(crate) fn into_pod(mut self) -> Pod {
+        self.pod.rebuild_index();
         self.pod
     }
 

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::lookup::{self, ByName, Named};
 use crate::status::CowStr;
 use crate::time::Instant;
 
@@ -129,11 +130,22 @@ pub enum StopReason {
 impl RuntimeStatus {
     /// Returns the instances of a container, newest first.
     pub fn instances_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Instance> {
-        self.instances.iter().filter(move |i| i.name == name)
+        self.instances.iter().filter(move |i| lookup::is_same(&i.name, name))
     }
 
     /// Returns the newest instance of a container.
     pub fn newest(&self, name: &str) -> Option<&Instance> {
-        self.instances.iter().find(|i| i.name == name)
+        self.instances.iter().find(|i| lookup::is_same(&i.name, name))
+    }
+
+    /// Returns the instances for repeated lookups. The first one of a container is its newest.
+    pub(crate) fn by_name(&self) -> ByName<'_, Instance> {
+        ByName::new(&self.instances)
+    }
+}
+
+impl Named for Instance {
+    fn name(&self) -> &str {
+        &self.name
     }
 }

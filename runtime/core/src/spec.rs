@@ -287,6 +287,6 @@ impl PodSpec {
 
     /// Returns the container with the given name, and its kind.
     pub fn container(&self, name: &str) -> Option<(ContainerKind, &ContainerSpec)> {
-        self.all_containers().find(|(_, c)| c.name == name)
+        self.all_containers().find(|(_, c)| crate::lookup::is_same(&c.name, name))
     }
 }

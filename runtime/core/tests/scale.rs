@@ -4,6 +4,7 @@
 use husk_core::Instant;
 use husk_test_support::counting::{allocations, live_bytes};
 
+use crate::fleet::large_pod::{self, Delivery};
 use crate::fleet::{EVENTS, Fleet};
 
 const FEW: usize = 10;
@@ -74,4 +75,24 @@ fn event_allocations_are_independent_of_pod_count() {
         assert!(few.max(many) <= MAX_ALLOCATIONS_PER_EVENT, "{}: {few} and {many}", event.name);
         assert!(few.abs_diff(many) <= LEAF_TOLERANCE, "{}: {few} beside {FEW} pods, {many} beside {MANY}", event.name);
     }
+}
+
+#[test]
+fn batches_keep_a_pod_linear_in_its_containers() {
+    let [(few, small), (many, large)] =
+        [30, 300].map(|apps| allocations(|| large_pod::live(large_pod::spec([2, 2, apps]), Delivery::Batched)));
+
+    assert_eq!((small.statuses, small.records), (large.statuses, large.records));
+    assert!(many <= 12 * few, "{few} and {many} allocations");
+}
+
+#[test]
+fn batches_lead_to_the_same_actions_and_status() {
+    let [single, batched] = [Delivery::Single, Delivery::Batched].map(|delivery| {
+        let life = large_pod::live(large_pod::spec([3, 3, 12]), delivery);
+        let mut actions = Vec::from_iter(life.actions.iter().map(|action| format!("{action:?}")));
+        actions.sort();
+        (actions, life.running)
+    });
+    assert_eq!(single, batched);
 }

@@ -30,8 +30,9 @@ pub(super) fn compute(view: PodView<'_>, actions: &mut PodActions) -> bool {
     // True once a later container is known to have been started. Only sidecars need handling after that.
     let mut later_started = initialized;
     let mut start = alloc::vec::Vec::new();
+    let instances = view.runtime.by_name();
     for (index, container) in containers.iter().enumerate().rev() {
-        let Some(instance) = view.runtime.newest(&container.name) else {
+        let Some(instance) = instances.first(&container.name) else {
             if later_started && container.is_sidecar() {
                 start.push(index);
             }
@@ -63,7 +64,8 @@ pub(super) fn compute(view: PodView<'_>, actions: &mut PodActions) -> bool {
 
 /// Returns true if any app container has an instance.
 pub(super) fn any_regular_container_created(view: PodView<'_>) -> bool {
-    view.spec.containers.iter().any(|c| view.runtime.newest(&c.name).is_some())
+    let instances = view.runtime.by_name();
+    view.spec.containers.iter().any(|c| instances.first(&c.name).is_some())
 }
 
 /// Queues the start or stop that one init container needs, and returns whether the next container can start.

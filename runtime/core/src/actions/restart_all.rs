@@ -16,8 +16,9 @@ pub fn wanted(spec: &PodSpec, runtime: &RuntimeStatus, status: &PodStatus) -> bo
     let in_progress = |condition: &Condition| {
         condition.kind == ALL_CONTAINERS_RESTARTING && condition.status == ConditionStatus::True
     };
+    let instances = runtime.by_name();
     let triggered_in_status = |container: &ContainerSpec| {
-        if !runtime.newest(&container.name).is_some_and(has_ended) {
+        if !instances.first(&container.name).is_some_and(has_ended) {
             return false;
         }
         let statuses = status.init_container_statuses.iter().chain(&status.container_statuses);
@@ -29,13 +30,14 @@ pub fn wanted(spec: &PodSpec, runtime: &RuntimeStatus, status: &PodStatus) -> bo
     };
     status.conditions.iter().any(in_progress)
         || find_trigger(spec, runtime).is_some()
-        || restarted_containers(spec).any(triggered_in_status)
+        || possible_triggers(spec).any(triggered_in_status)
 }
 
 /// Returns the container whose exit triggers a restart of all containers, and its exit code.
 pub(crate) fn find_trigger<'a>(spec: &'a PodSpec, runtime: &RuntimeStatus) -> Option<(&'a ContainerSpec, i32)> {
-    restarted_containers(spec).find_map(|container| {
-        let newest = runtime.newest(&container.name)?;
+    let instances = runtime.by_name();
+    possible_triggers(spec).find_map(|container| {
+        let newest = instances.first(&container.name)?;
         let triggers = has_ended(newest) && restart::asks_to_restart_all(container, newest.exit_code);
         triggers.then_some((container, newest.exit_code))
     })
@@ -43,7 +45,8 @@ pub(crate) fn find_trigger<'a>(spec: &'a PodSpec, runtime: &RuntimeStatus) -> Op
 
 /// Returns true if no init or app container has an instance left.
 pub fn cleaned_up(spec: &PodSpec, runtime: &RuntimeStatus) -> bool {
-    restarted_containers(spec).all(|c| runtime.newest(&c.name).is_none())
+    let instances = runtime.by_name();
+    restarted_containers(spec).all(|c| instances.first(&c.name).is_none())
 }
 
 /// Returns the instances to remove: app containers first, then init containers. Ephemeral containers are kept.
@@ -69,6 +72,10 @@ pub(super) fn reset_list(view: PodView<'_>) -> Vec<ContainerToReset> {
 
 fn has_ended(instance: &Instance) -> bool {
     instance.state == InstanceState::Exited
+}
+
+fn possible_triggers(spec: &PodSpec) -> impl Iterator<Item = &ContainerSpec> {
+    restarted_containers(spec).filter(|container| !container.restart_policy_rules.is_empty())
 }
 
 fn restarted_containers(spec: &PodSpec) -> impl Iterator<Item = &ContainerSpec> {

@@ -278,7 +278,8 @@ impl Node {
 
     /// Retries deferred resizes and then pending pods, for as long as a retry is requested.
     pub(super) fn retry_pending(&mut self, now: Instant) {
-        while core::mem::take(&mut self.allocations.needs_retry) {
+        // Each admission must be accounted before the next one, which takes a sync.
+        while self.unsynced.is_none() && core::mem::take(&mut self.allocations.needs_retry) {
             self.retry_resizes(now);
             let queue: Vec<PodUid> = self.allocations.queue.iter().map(|(.., uid)| uid.clone()).collect();
             for uid in queue {

@@ -48,7 +48,7 @@ impl Pod {
         let replacing = self
             .slots
             .iter()
-            .any(|slot| slot.is_live() && self.runtime.newest(&slot.name).is_some_and(|newest| newest.changed));
+            .any(|slot| slot.is_live() && self.runtime.sorted().first(&slot.name).is_some_and(|newest| newest.changed));
         if !replacing && !self.resize_in_progress() {
             self.generation.observed = self.meta.generation;
         }

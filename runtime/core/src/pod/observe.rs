@@ -143,15 +143,11 @@ impl Pod {
     }
 
     fn push_instance(&mut self, instance: Instance) {
+        let newest = self.runtime.insert_sorted(instance);
         let instances = &mut self.runtime.instances;
-        instances.reserve_exact(1);
-        instances.insert(0, instance);
-        let mut seen = 0;
-        let name = instances[0].name.clone();
-        instances.retain(|i| {
-            seen += usize::from(i.name == name);
-            i.name != name || seen <= MAX_INSTANCES_KEPT
-        });
+        while instances.get(newest + MAX_INSTANCES_KEPT).is_some_and(|old| old.name == instances[newest].name) {
+            instances.remove(newest + MAX_INSTANCES_KEPT);
+        }
     }
 
     pub(crate) fn start_failed(
@@ -243,7 +239,7 @@ impl Pod {
                 context.emit(Action::CancelHook { instance: instance.clone(), hook });
             }
         }
-        if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *instance.container) {
+        if let Some(newest) = self.runtime.newest_mut(&instance.container) {
             newest.state = InstanceState::Exited;
             newest.finished_at = Some(context.now);
             newest.exit_code = outcome.exit_code();
@@ -325,7 +321,7 @@ impl Pod {
     /// Marks the container as Running and starts its probes (HOOK-01).
     pub(super) fn post_start_finished(&mut self, index: usize, context: &mut SyncContext<'_>) {
         let name = self.slots[index].name.clone();
-        if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *name) {
+        if let Some(newest) = self.runtime.newest_mut(&name) {
             newest.state = InstanceState::Running;
         }
         self.arm_probes(index, context);

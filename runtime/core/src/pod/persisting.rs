@@ -3,6 +3,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use postcard::ser_flavors::Flavor;
 use serde::ser::SerializeTuple;
@@ -35,7 +36,15 @@ impl Pod {
 
     /// Returns a copy of the pod without the fields that are not persisted.
     pub(crate) fn to_record(&self) -> Self {
-        Self { persisted: None, charged: None, deferred: None, queued: false, suspended: false, ..self.clone() }
+        Self {
+            persisted: None,
+            charged: None,
+            deferred: None,
+            queued: false,
+            suspended: false,
+            name_order: Vec::new(),
+            ..self.clone()
+        }
     }
 
     /// Marks the current state as persisted.

@@ -140,7 +140,7 @@ impl Pod {
     /// startup probe if it has one (PROBE-03).
     fn probe_origin(&self, index: usize, kind: ProbeKind, context: &SyncContext<'_>) -> Option<Instant> {
         let slot = &self.slots[index];
-        let since = slot.started_up.or(self.runtime.newest(&slot.name)?.started_at)?;
+        let since = slot.started_up.or(self.runtime.sorted().first(&slot.name)?.started_at)?;
         let period = Duration::from_secs(self.container(index).probe(kind)?.period_seconds.into());
 
         // Containers that started within one period of `spread_probes_after` get jitter, so that their probes do not
@@ -158,7 +158,7 @@ impl Pod {
             return false;
         };
         let origin = self.probe_origin(index, kind, context);
-        let newest = self.runtime.newest(&name);
+        let newest = self.runtime.sorted().first(&name);
         let view = View {
             phase: self.status.phase,
             deleting: !self.may_start_containers(),
@@ -273,7 +273,7 @@ impl Pod {
     /// Stores a probe's verdict in the container's newest instance. Returns true if the verdict changed.
     fn publish(&mut self, index: usize, kind: ProbeKind, verdict: Option<Verdict>) -> bool {
         let name = &self.slots[index].name;
-        let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == **name) else { return false };
+        let Some(newest) = self.runtime.newest_mut(name) else { return false };
         core::mem::replace(verdict_mut(&mut newest.verdicts, kind), verdict) != verdict
     }
 }

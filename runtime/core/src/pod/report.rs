@@ -117,12 +117,12 @@ impl Pod {
         }
     }
 
-    /// Returns the reasons why containers that should run do not. Empty for a terminating pod.
+    /// Returns the reasons why containers that should run do not, sorted by name. Empty for a terminating pod.
     fn start_failures(&self) -> Vec<StartFailure> {
         if self.ending.is_some() {
             return Vec::new();
         }
-        self.slots.iter().filter_map(|slot| self.start_failure(slot)).collect()
+        self.name_order.iter().filter_map(|&index| self.start_failure(&self.slots[index])).collect()
     }
 
     fn start_failure(&self, slot: &Slot) -> Option<StartFailure> {

@@ -168,7 +168,7 @@ impl Pod {
 
     /// Returns the resources that a new instance of the container starts with.
     pub(crate) fn allocated(&self, container: &str) -> Option<&Resources> {
-        self.spec.container(container).map(|(_, container)| &container.resources)
+        Some(&self.container(self.slot_named(container)?).resources)
     }
 
     /// Records that an instance is about to start with the currently allocated resources.
@@ -253,7 +253,7 @@ impl Pod {
             && self.slots.iter().any(|slot| {
                 let name = &*slot.name;
                 let restarting = || {
-                    let newest = self.runtime.newest(name);
+                    let newest = self.runtime.sorted().first(name);
                     newest.is_some_and(|newest| {
                         newest.state == InstanceState::Exited && newest.stopped_for == Some(StopReason::Resize)
                     })

@@ -109,7 +109,7 @@ impl Pod {
 
     /// Returns the newest instance of a container if it was interrupted by an agent restart or a reboot.
     pub(super) fn interrupted(&self, slot: &Slot) -> Option<&Instance> {
-        self.runtime.newest(&slot.name).filter(|newest| newest.stopped_for == Some(StopReason::Interrupted))
+        self.runtime.sorted().first(&slot.name).filter(|newest| newest.stopped_for == Some(StopReason::Interrupted))
     }
 
     /// Returns true if an init or app container was interrupted and does not run again, which fails the pod.
@@ -119,7 +119,7 @@ impl Pod {
 
     /// Returns true if policy or rules start the container again after its newest instance.
     pub(super) fn restarts(&self, slot: &Slot) -> bool {
-        let newest = self.runtime.newest(&slot.name);
+        let newest = self.runtime.sorted().first(&slot.name);
         slot.kind != ContainerKind::Ephemeral
             && restart::should_start(self.container_of(slot), self.spec.restart_policy, false, newest)
     }
@@ -165,7 +165,7 @@ impl Pod {
             _ => (reasons::ERROR, ""),
         };
         let name = slot.name.clone();
-        if let Some(newest) = self.runtime.instances.iter_mut().find(|instance| *instance.name == *name) {
+        if let Some(newest) = self.runtime.newest_mut(&name) {
             *newest = Instance {
                 state: InstanceState::Exited,
                 finished_at: Some(context.now),
@@ -200,38 +200,33 @@ impl Pod {
         }
     }
 
-    /// Returns true if the container must wait for interrupted sidecars, which restart before the containers they
-    /// serve, as at the first start (SIDE-01). A sidecar that fails while restarting stops blocking the others and is
-    /// handled like any other crash.
-    pub(super) fn waits_for_lost_sidecars(&self, index: usize) -> bool {
-        let waiting_slot = &self.slots[index];
-        let is_recovering = |slot: &Slot| {
-            let container = self.container_of(slot);
-            let mut instances = self.runtime.instances_of(&slot.name);
-            let lost = |instance: Option<&Instance>| {
-                instance.is_some_and(|instance| instance.stopped_for == Some(StopReason::Interrupted))
-            };
-            match instances.next() {
-                Some(Instance { state: InstanceState::Created, .. }) => lost(instances.next()),
-                Some(newest @ Instance { state: InstanceState::Running, .. }) => {
-                    !has_started(container, newest) && lost(instances.next())
-                }
-                newest => lost(newest),
-            }
+    /// Returns true for an interrupted sidecar that has not started again. It restarts before the containers it serves,
+    /// as at the first start (SIDE-01). A sidecar that fails while restarting stops blocking the others and is handled
+    /// like any other crash.
+    pub(super) fn is_lost_sidecar(&self, slot: &Slot) -> bool {
+        let container = self.container_of(slot);
+        if slot.kind != ContainerKind::Init || !container.is_sidecar() {
+            return false;
+        }
+
+        let instances = self.runtime.sorted();
+        let lost = |instance: Option<&Instance>| {
+            instance.is_some_and(|instance| instance.stopped_for == Some(StopReason::Interrupted))
         };
-        let before = self.slots.iter().filter(|slot| match waiting_slot.kind {
-            ContainerKind::Init => slot.kind == ContainerKind::Init && slot.index < waiting_slot.index,
-            ContainerKind::App => slot.kind == ContainerKind::Init,
-            ContainerKind::Ephemeral => false,
-        });
-        before.filter(|slot| self.container_of(slot).is_sidecar()).any(is_recovering)
+        match instances.first(&slot.name) {
+            Some(Instance { state: InstanceState::Created, .. }) => lost(instances.second(&slot.name)),
+            Some(newest @ Instance { state: InstanceState::Running, .. }) => {
+                !has_started(container, newest) && lost(instances.second(&slot.name))
+            }
+            newest => lost(newest),
+        }
     }
 
     /// Drops the instances of init containers so that they run again, because a reboot loses their effects unless those
     /// were on disk (INIT-06).
     pub(super) fn forget_init_containers(&mut self) {
         for slot in self.slots.iter_mut().filter(|slot| slot.kind == ContainerKind::Init) {
-            let newest = self.runtime.newest(&slot.name);
+            let newest = self.runtime.sorted().first(&slot.name);
             if newest.is_some_and(|i| i.state == InstanceState::Exited && i.exit_code == 0 && i.stopped_for.is_none()) {
                 // Rerunning a completed container is not a crash, so no back-off applies.
                 (slot.hold, slot.last_exit) = (None, None);

@@ -7,18 +7,9 @@
 use super::Pod;
 use super::slot::{HookRun, Slot, SlotState};
 use crate::runtime::StopReason;
-use crate::spec::ContainerKind;
 use crate::time::Instant;
 
 impl Pod {
-    /// Returns whether an earlier container of the spec delays the start of this one.
-    ///
-    /// An ephemeral container never waits, so that a hook that hangs can be debugged.
-    pub(super) fn waits_for_post_start(&self, index: usize) -> bool {
-        self.slots[index].kind != ContainerKind::Ephemeral
-            && self.slots[..index].iter().any(|slot| self.blocks_later_containers(slot))
-    }
-
     /// Returns whether the container has a postStart hook and is being started, runs the hook, or is being stopped.
     ///
     /// A container in back-off blocks nothing: the kubelet also continues with the next container when a start fails.
@@ -34,7 +25,7 @@ impl Pod {
     /// Returns whether the container exited at `now`, either by itself or because its postStart hook failed.
     pub(super) fn has_just_failed(&self, index: usize, now: Instant) -> bool {
         let slot = &self.slots[index];
-        let stopped_for = self.runtime.newest(&slot.name).map(|instance| instance.stopped_for);
+        let stopped_for = self.runtime.sorted().first(&slot.name).map(|instance| instance.stopped_for);
         slot.last_exit == Some(now) && matches!(stopped_for, Some(None | Some(StopReason::PostStartHook)))
     }
 }

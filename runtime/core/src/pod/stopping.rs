@@ -120,7 +120,7 @@ impl Pod {
             return;
         }
         let instance = self.instance_ref(index, attempt);
-        if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *instance.container) {
+        if let Some(newest) = self.runtime.newest_mut(&instance.container) {
             newest.state = InstanceState::Running;
         }
         self.withhold_readiness(index);
@@ -180,7 +180,8 @@ impl Pod {
     /// Returns true if the container must wait for others to exit before it is sent its stop signal (SIDE-04).
     pub(super) fn waits_for_other_containers(&self, index: usize) -> bool {
         let stop = self.slots[index].live().and_then(|live| live.stop.as_ref());
-        stop.is_some_and(|stop| stop.waits_for.iter().any(|&other| !matches!(self.slots[other].state, SlotState::Idle)))
+        // The next sidecar is the last in the list, and the last to exit.
+        stop.is_some_and(|stop| stop.waits_for.iter().rev().any(|&other| !self.slots[other].is_idle()))
     }
 
     fn stop_signal(&self, index: usize) -> CowStr {

@@ -89,7 +89,7 @@ impl Pod {
     pub(super) fn all_app_containers_finished(&self) -> bool {
         let policy = self.spec.restart_policy;
         let has_finished = |container: &ContainerSpec| {
-            let newest = self.runtime.newest(&container.name);
+            let newest = self.runtime.sorted().first(&container.name);
             newest.is_some_and(|newest| {
                 newest.state == InstanceState::Exited && !restart::should_restart_exited(container, policy, newest)
             })
@@ -180,7 +180,12 @@ impl Pod {
         ];
         let positions = lists.into_iter().flat_map(|(kind, list)| list.iter().map(move |&position| (kind, position)));
         let slots = positions.filter_map(|(kind, position)| self.slot_of(kind, position));
-        slots.filter(|&index| !self.waits_for_lost_sidecars(index) && !self.waits_for_post_start(index))
+
+        // An ephemeral container never waits, so that a hook that hangs can be debugged.
+        let last = self.slots.iter().position(|slot| self.is_lost_sidecar(slot) || self.blocks_later_containers(slot));
+        slots.filter(move |&index| {
+            last.is_none_or(|last| index <= last) || self.slots[index].kind == ContainerKind::Ephemeral
+        })
     }
 
     /// Performs `RestartAllContainers`: kills and removes all instances, then restarts the pod in its sandbox
@@ -217,7 +222,7 @@ impl Pod {
     /// Returns true if this container's exit triggered the restart of all containers. It then keeps its back-off, so
     /// that restarts cannot loop without a delay.
     fn triggered_restart_all(&self, index: usize) -> bool {
-        let newest = self.runtime.newest(&self.slots[index].name);
+        let newest = self.runtime.sorted().first(&self.slots[index].name);
         newest.is_some_and(|instance| {
             let by_itself = matches!(
                 instance.stopped_for,
@@ -233,7 +238,7 @@ impl Pod {
     fn in_restart_all_backoff(&self, index: usize) -> bool {
         // Any other exited container still has an instance.
         let slot = &self.slots[index];
-        slot.last_exit.is_some() && self.runtime.newest(&slot.name).is_none()
+        slot.last_exit.is_some() && self.runtime.sorted().first(&slot.name).is_none()
     }
 
     /// Completes `sleep` hooks, which the core times itself.

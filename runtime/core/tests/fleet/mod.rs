@@ -3,6 +3,8 @@
 
 #![allow(dead_code, reason = "each target uses only part of this module")]
 
+pub(crate) mod large_pod;
+
 use std::time::Duration;
 
 use husk_core::io::{Action, Input, InstanceRef, Outcome, PodUid, ProbeOutcome};
@@ -103,15 +105,7 @@ impl Fleet {
 
     /// Adds a pod with one app container that is probed every `period_seconds`. Returns once it is running and ready.
     fn apply(&mut self, name: &str, period_seconds: u32) {
-        let probe = Probe {
-            handler: Handler::HttpGet,
-            initial_delay_seconds: 0,
-            period_seconds,
-            timeout_seconds: 1,
-            success_threshold: 1,
-            failure_threshold: 3,
-            termination_grace_period_seconds: None,
-        };
+        let probe = probe(period_seconds);
         let app = ContainerSpec {
             name: "app".into(),
             image: "registry.example/team/app:1.0".into(),
@@ -210,6 +204,18 @@ impl Fleet {
     fn persist(&mut self) {
         let bytes = self.node.record(&self.busy).map(|record| record.to_bytes());
         std::hint::black_box(bytes);
+    }
+}
+
+fn probe(period_seconds: u32) -> Probe {
+    Probe {
+        handler: Handler::HttpGet,
+        initial_delay_seconds: 0,
+        period_seconds,
+        timeout_seconds: 1,
+        success_threshold: 1,
+        failure_threshold: 3,
+        termination_grace_period_seconds: None,
     }
 }
 
