@@ -20,6 +20,7 @@ use husk_core::{Input, Instant, Node, reasons};
 use husk_node::container::logs::{Instance, Logs};
 use husk_node::internal::container_statuses;
 use husk_node::{ContainerView, PodState};
+use husk_util::internal::SmallMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, Pod, PodIP, ResourceRequirements};
 use serde_json::Value;
@@ -236,11 +237,15 @@ pub(crate) fn encode_status(
     let mut new = status_object(&state.status, wall);
     ContainerView::complete(&state.views, &mut new);
     if let Some((logs, uid)) = instances {
+        let own = own_stop_signals(spec);
+        let mut earlier = None;
         for container in container_statuses(&mut new).filter(|status| status.container_id.is_some()) {
-            let name = &container.name;
-            container.stop_signal = own_stop_signal(spec, name)
+            let name = &*container.name;
+            container.stop_signal = own
+                .get(name)
+                .map(|signal| (*signal).to_owned())
                 .or_else(|| logs.output(uid, name)?.instances.borrow().last.as_ref().map(Instance::stop_signal))
-                .or_else(|| earlier_stop_signal(old, name));
+                .or_else(|| Some((*earlier.get_or_insert_with(|| earlier_stop_signals(old)).get(name)?).to_owned()));
         }
     }
 
@@ -307,17 +312,17 @@ fn pod_resources(
     granted.is_set().then(|| husk_api::from_json(&granted.to_value()).ok()).flatten()
 }
 
-/// Returns the stop signal that a container specifies.
-fn own_stop_signal(spec: view::PodSpec<'_>, name: &str) -> Option<String> {
-    let container = spec.init_containers().chain(spec.containers()).find(|container| container.name() == name)?;
-    Some(container.lifecycle().stop_signal().to_owned()).filter(|signal| !signal.is_empty())
+/// Returns the stop signals that containers specify, by container.
+fn own_stop_signals(spec: view::PodSpec<'_>) -> SmallMap<&str, &str> {
+    let all = spec.init_containers().chain(spec.containers()).map(|it| (it.name(), it.lifecycle().stop_signal()));
+    all.filter(|(_, signal)| !signal.is_empty()).collect()
 }
 
-/// Returns the stop signal in a status, for a container that the kubelet has forgotten or did not start itself.
-fn earlier_stop_signal(status: view::PodStatus<'_>, name: &str) -> Option<String> {
+/// Returns the stop signals in a status, for containers that the kubelet has forgotten or did not start itself.
+fn earlier_stop_signals(status: view::PodStatus<'_>) -> SmallMap<&str, &str> {
     let lists = [status.init_container_statuses(), status.container_statuses(), status.ephemeral_container_statuses()];
-    let container = lists.into_iter().flatten().find(|container| container.name() == name)?;
-    Some(container.stop_signal().to_owned()).filter(|signal| !signal.is_empty())
+    let all = lists.into_iter().flatten().map(|container| (container.name(), container.stop_signal()));
+    all.filter(|(_, signal)| !signal.is_empty()).collect()
 }
 
 /// Returns the mirror pod for a static pod, or `None` for any other pod.

@@ -3,6 +3,7 @@
 //!
 //! Slow work runs in separate tasks that report back through a channel. Only this task accesses the core.
 
+mod batch;
 mod checkpoint;
 mod claims;
 mod containers;
@@ -38,6 +39,7 @@ use husk_util::internal::{delayed_ticks, idle, ticks};
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::AbortHandle;
 
+use self::batch::Results;
 use self::disk_usage::Measuring;
 use self::disks::Disks;
 pub(crate) use self::messages::Command;
@@ -106,6 +108,8 @@ pub(crate) struct Driver {
     shutdown_reported: bool,
     pods: HashMap<PodUid, Box<LocalPod>>,
     instances: HashMap<InstanceRef, Slot>,
+    /// The instances that the current batch of results has created. They run once their pods are synced.
+    created: Vec<(InstanceRef, Container)>,
     hooks: HashMap<(InstanceRef, Hook), AbortHandle>,
     /// Image pulls in progress.
     pulls: HashMap<InstanceRef, AbortHandle>,
@@ -118,7 +122,7 @@ pub(crate) struct Driver {
     measuring: Measuring,
     pub(crate) pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
     result_sender: mpsc::UnboundedSender<TaskResult>,
-    results: mpsc::UnboundedReceiver<TaskResult>,
+    results: Results,
     pub(crate) updates: broadcast::Sender<NodeUpdate>,
     pub(crate) logs: Logs,
     pub(crate) metrics: Metrics,
@@ -176,6 +180,7 @@ impl Driver {
             shutdown_reported: false,
             pods: HashMap::new(),
             instances: HashMap::new(),
+            created: Vec::new(),
             hooks: HashMap::new(),
             pulls: HashMap::new(),
             updating: Updating::Idle,
@@ -187,7 +192,7 @@ impl Driver {
             measuring: Measuring::default(),
             pressure_conditions: watch::Sender::default(),
             result_sender,
-            results,
+            results: Results::new(results),
             updates: broadcast::Sender::new(update_capacity()),
             logs,
             metrics,
@@ -238,7 +243,7 @@ impl Driver {
                                 Some(Command::End) | None => return self.kill_all_and_clean_up().await,
                                 Some(command) => self.command(command),
                             },
-                            Some(result) = self.results.recv() => self.handle_task_result(result),
+                            Some(result) = self.results.recv(&self.node) => self.handle_task_results(result),
                             Ok(()) = changes.changed() => self.references_changed(),
                             Ok(()) = self.network_changes.changed() => self.load_network_objects(),
                             Some(event) = self.network_events.recv() => self.execute(Action::Record { event }),

@@ -56,6 +56,11 @@ impl PodObject {
         self.whole = None;
     }
 
+    /// Keeps the Pod in one piece again, so that the containers that start together share one copy.
+    pub(crate) fn expand(&mut self) {
+        self.whole = Some(self.to_pod());
+    }
+
     /// Returns the Pod in one piece.
     pub(crate) fn to_pod(&self) -> Arc<Pod> {
         self.whole.clone().unwrap_or_else(|| {

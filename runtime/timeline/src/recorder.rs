@@ -53,6 +53,8 @@ struct LaneTracker {
     is_pulling: bool,
     is_starting: bool,
     is_stopping: bool,
+    /// The lane of the container that was at this lane's position in the last status, which is in another order.
+    status_lane: u16,
 }
 
 impl Recorder {
@@ -242,10 +244,22 @@ impl Recorder {
             };
             self.log.push(now, &change);
         }
-        for container in containers(status) {
-            let Some(lane) = self.lane(&container.name) else { continue };
+        for (position, container) in containers(status).enumerate() {
+            let Some(lane) = self.lane_in_status(position, &container.name) else { continue };
             self.observe_container(now, lane, container);
         }
+    }
+
+    /// Returns the lane of the container at a position of the status. Only a changed position takes a search.
+    fn lane_in_status(&mut self, position: usize, name: &str) -> Option<u16> {
+        let known = self.lanes.get(position).map(|lane| lane.status_lane);
+        let is_current = |number: &u16| self.lanes.get(usize::from(*number)).is_some_and(|lane| *lane.name == *name);
+        let number = known.filter(is_current).or_else(|| self.lane(name))?;
+
+        if let Some(lane) = self.lanes.get_mut(position) {
+            lane.status_lane = number;
+        }
+        Some(number)
     }
 
     /// Adopts a status as the current state without logging changes, because they are already in the log.
@@ -325,6 +339,8 @@ impl Recorder {
     }
 
     pub(crate) fn lane(&self, name: &str) -> Option<u16> {
+        #[cfg(test)]
+        tests::SEARCHES.set(tests::SEARCHES.get() + 1);
         let index = self.lanes.iter().position(|lane| *lane.name == *name)?;
         u16::try_from(index).ok()
     }
@@ -356,6 +372,7 @@ impl LaneTracker {
             is_pulling: false,
             is_starting: false,
             is_stopping: false,
+            status_lane: 0,
         }
     }
 
@@ -393,5 +410,36 @@ fn last_termination(container: &ContainerStatus) -> Option<&Terminated> {
     match &container.state {
         ContainerState::Terminated(end) => Some(end),
         _ => container.last_state.as_ref(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use husk_core::spec::ContainerSpec;
+
+    use super::*;
+
+    thread_local! {
+        /// Number of searches for a lane on this thread.
+        pub(super) static SEARCHES: Cell<u32> = const { Cell::new(0) };
+    }
+
+    #[test]
+    fn later_statuses_search_for_no_lane() {
+        let containers = ["c", "a", "b"].map(|name| ContainerSpec { name: name.into(), ..ContainerSpec::default() });
+        let spec = PodSpec { containers: containers.into(), ..PodSpec::default() };
+        let mut recorder = Recorder::new(Instant::ZERO, &PodMeta::default(), &spec);
+
+        let statuses = ["a", "b", "c"].map(|name| ContainerStatus { name: name.into(), ..ContainerStatus::default() });
+        let mut status = PodStatus { container_statuses: statuses.into(), ..PodStatus::default() };
+        recorder.settled(Instant::ZERO, &status);
+
+        SEARCHES.set(0);
+        status.container_statuses[0].restart_count = 1;
+        recorder.settled(Instant::ZERO, &status);
+        assert_eq!(SEARCHES.get(), 0);
+        assert_eq!(Vec::from_iter(recorder.lanes.iter().map(|lane| lane.restarts)), [0, 1, 0]);
     }
 }

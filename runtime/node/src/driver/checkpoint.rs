@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use husk_core::Input;
-use husk_core::io::{InstanceRef, Urgency};
+use husk_core::io::InstanceRef;
 
 use super::{Driver, TaskResult};
 
@@ -12,18 +12,15 @@ use super::{Driver, TaskResult};
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Driver {
-    /// Returns a future that resolves when the guest may run. The core has already marked the container as started.
+    /// Returns a future that resolves when the guest may run. The record of its start has already been passed to the
+    /// checkpointer.
     ///
     /// A container that runs at most once waits until its start is on the disk. The first start of any other container
     /// waits for one write, which records that the init containers have completed, and proceeds even if that write
     /// fails. All other starts do not wait.
     pub(super) fn checkpoint_before_start(&self, instance: &InstanceRef) -> impl Future<Output = ()> + use<> {
         let is_required = self.node.runs_at_most_once(instance);
-        let checkpointer =
-            self.checkpointer.clone().filter(|_| is_required || self.is_first_start_after_init(instance));
-        if checkpointer.is_some() {
-            self.persist(&instance.pod, Urgency::Soon);
-        }
+        let checkpointer = self.checkpointer.clone().filter(|_| self.needs_checkpoint(instance));
         let (sender, instance) = (self.result_sender.clone(), instance.clone());
         async move {
             let Some(checkpointer) = checkpointer else { return };
@@ -42,6 +39,11 @@ impl Driver {
                 }
             }
         }
+    }
+
+    /// Returns whether an instance waits for a write of its pod's record.
+    pub(super) fn needs_checkpoint(&self, instance: &InstanceRef) -> bool {
+        self.node.runs_at_most_once(instance) || self.is_first_start_after_init(instance)
     }
 
     fn is_first_start_after_init(&self, instance: &InstanceRef) -> bool {

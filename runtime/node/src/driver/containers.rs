@@ -60,6 +60,7 @@ impl Slot {
 
 impl Driver {
     pub(super) fn pull(&mut self, instance: InstanceRef) {
+        self.expand(&instance.pod);
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let image = local.container(&instance.container).and_then(|c| c.image.clone()).unwrap_or_default();
         let images = self.deps.images.for_pod(&local.pod.metadata, local.pod.spec());
@@ -119,6 +120,12 @@ impl Driver {
             }
         });
         self.pulls.insert(key, task);
+    }
+
+    fn expand(&mut self, pod: &PodUid) {
+        if let Some(local) = self.pods.get_mut(pod) {
+            local.pod.expand();
+        }
     }
 
     fn toolbox(&self) -> Arc<Toolbox> {
@@ -190,6 +197,7 @@ impl Driver {
         }
 
         self.catch_up_with_network_objects();
+        self.expand(&instance.pod);
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let target = local.target_of(&instance.container).and_then(|target| {
             let dir = pod_dir(&self.config.data_dir, &instance.pod).join("targets").join(&*instance.container);
@@ -298,20 +306,24 @@ impl Driver {
         if let Some(local) = self.pods.get_mut(&instance.pod) {
             local.users.insert(instance.container.to_string(), user);
             local.end_wait(Some(&instance.container));
-            local.pod.compact();
         }
         self.handle_input(Input::Started { instance: instance.clone(), id });
         self.report_warnings(&instance, &container);
+
+        let probe =
+            self.pods.get(&instance.pod).and_then(|local| local.probe(&instance.container, ProbeKind::Liveness));
+        self.findings.reset(&instance, probe.map(|_| FindingKind::Unprobed));
+        self.follow_variables(&instance, variables);
+        self.created.push((instance, container));
+    }
+
+    /// Runs a created instance, and reports its exit. Its pod must have been synced since the core received its start.
+    pub(super) fn run_instance(&self, instance: InstanceRef, container: Container) {
         // The task lasts as long as the instance, and would keep room for two copies of an unboxed future.
         let checkpoint = Box::pin(self.checkpoint_before_start(&instance));
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
         let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
         let findings = self.findings.clone();
-        findings.reset(&instance, definition.and_then(|it| it.liveness_probe.as_ref()).map(|_| FindingKind::Unprobed));
-        self.follow_variables(&instance, variables);
-        if self.deps.devices.simulated().next().is_some() {
-            self.publish_guest_conditions(&instance.pod);
-        }
 
         let log = self.logs.output(&instance.pod, &instance.container).unwrap_or_default().log;
         let sender = self.result_sender.clone();

@@ -89,10 +89,7 @@ impl Driver {
         self.logs.ended(&instance);
         let slot = self.instances.remove(&instance);
         self.limit_exited_logs(&instance);
-
-        // The exit changes the status, which is then published without the instance's conditions.
         self.forget_variables(&instance);
-        self.update_guest_conditions(&instance.pod);
 
         let now = self.now();
         if let Some(Slot::Running(container)) = slot {

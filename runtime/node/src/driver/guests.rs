@@ -134,8 +134,6 @@ impl Driver {
     pub(super) fn follow_variables(&mut self, instance: &InstanceRef, variables: Variables) {
         if let Some(local) = self.pods.get_mut(&instance.pod).filter(|_| !variables.is_empty()) {
             local.variables.push((instance.clone(), variables));
-            // An object may have changed while the instance was being created.
-            self.check_variables();
         }
     }
 

@@ -24,8 +24,8 @@ impl Driver {
         let idle = async {
             while self.is_busy() {
                 // Actions that the core returns from here on are not executed.
-                let Some(result) = self.results.recv().await else { break };
-                self.handle_task_result(result);
+                let Some(result) = self.results.recv(&self.node).await else { break };
+                self.handle_task_results(result);
             }
         };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, idle).await.is_err() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use husk_core::io::PodUid;
 use husk_core::spec::{ContainerSpec, ProbeKind};
 use husk_core::status::PodStatus;
+use k8s_openapi::api::core::v1::{Container, LinuxContainerUser};
 
 use super::Driver;
 use crate::updates::NodeUpdate;
@@ -41,23 +42,41 @@ impl Driver {
 
     fn views(&self, pod: &PodUid) -> Arc<[ContainerView]> {
         let containers = self.node.spec(pod).into_iter().flat_map(|spec| spec.all_containers());
-        containers.map(|(_, container)| self.view(pod, container)).collect()
+        let local = self.pods.get(pod);
+        let mut definitions = local.into_iter().flat_map(|local| local.containers());
+        let mut whole = None;
+
+        let view = |(_, container): (_, &ContainerSpec)| {
+            // The two lists have the same order, unless the core has ignored an update.
+            let name = &container.name;
+            let definition = definitions.next().filter(|it| it.name == *name).or_else(|| local?.container(name));
+
+            // For a container that a previous run of the agent started, derive the user from the manifest.
+            let user = local.zip(definition).and_then(|(local, definition)| {
+                let started = local.users.get(name).cloned();
+                started.or_else(|| {
+                    self.deps.users.user_from_manifest(whole.get_or_insert_with(|| local.pod.to_pod()), definition)
+                })
+            });
+            self.view(pod, container, definition, user)
+        };
+        containers.map(view).collect()
     }
 
-    fn view(&self, pod: &PodUid, container: &ContainerSpec) -> ContainerView {
+    fn view(
+        &self,
+        pod: &PodUid,
+        container: &ContainerSpec,
+        definition: Option<&Container>,
+        user: Option<LinuxContainerUser>,
+    ) -> ContainerView {
         let name = &container.name;
-        let local = self.pods.get(pod).and_then(|local| Some((local, local.container(name)?)));
-        // For a container that a previous run of the agent started, derive the user from the manifest.
-        let user = local.and_then(|(local, container)| {
-            let started = local.users.get(name).cloned();
-            started.or_else(|| self.deps.users.user_from_manifest(&local.pod.to_pod(), container))
-        });
         let kinds = ProbeKind::ALL.into_iter().filter(|kind| container.probe(*kind).is_some());
         ContainerView {
             verdicts: kinds.map(|kind| (kind, self.node.probe_verdict(pod, name, kind))).collect(),
             back_off_until: self.node.retry_at(pod, name),
             user,
-            mounts: local.map(|(_, container)| view::mounts(container)).unwrap_or_default(),
+            mounts: definition.map(view::mounts).unwrap_or_default(),
             name: name.clone(),
         }
     }

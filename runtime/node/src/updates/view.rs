@@ -6,6 +6,7 @@ use std::sync::Arc;
 use husk_api::containers;
 use husk_core::Instant;
 use husk_core::spec::ProbeKind;
+use husk_util::internal::SmallMap;
 use k8s_openapi::api::core::v1::{
     Container, ContainerStatus, ContainerUser, LinuxContainerUser, PodSpec, PodStatus, VolumeMount, VolumeMountStatus,
 };
@@ -36,8 +37,9 @@ impl ContainerView {
 
     /// Fills in `user` and `volumeMounts` in a pod's status (STATE-05).
     pub fn complete(views: &[Self], status: &mut PodStatus) {
+        let by_name: SmallMap<&str, &Self> = views.iter().map(|view| (&*view.name, view)).collect();
         for container in container_statuses(status) {
-            let Some(view) = views.iter().find(|view| view.name == container.name) else { continue };
+            let Some(view) = by_name.get(&*container.name) else { continue };
             container.volume_mounts = (!view.mounts.is_empty()).then(|| view.mounts.clone());
             // As upstream, a container without an instance has no user.
             let user = view.user.clone().filter(|_| container.container_id.is_some());

@@ -10,6 +10,7 @@ use husk_core::eviction::Signal;
 use husk_core::io::{InstanceRef, PodUid, ProbeOutcome};
 use husk_core::spec::ProbeKind;
 use husk_core::status::{ContainerState, ContainerStatus, Phase, PodStatus};
+use husk_util::internal::SmallMap;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -130,7 +131,8 @@ struct TrackedPod {
     counts: Counts,
     /// The name and waiting reason of each container that could not be started.
     errors: Vec<(String, String)>,
-    containers: Vec<ContainerLabels>,
+    /// The start time in the series of each container that has run.
+    start_times: SmallMap<String, Instant>,
     probes: Vec<ProbeLabels>,
 }
 
@@ -321,17 +323,13 @@ impl Pods {
             match &container.state {
                 ContainerState::Running { started_at } => {
                     counts.running += 1;
-                    let labels = ContainerLabels {
-                        container: container.name.clone(),
-                        pod: known.name.clone(),
-                        namespace: known.namespace.clone(),
-                    };
-                    let time = (self.epoch + started_at.since_epoch()).duration_since(UNIX_EPOCH).unwrap_or_default();
-                    self.start_times.get_or_create(&labels).set(time.as_secs_f64());
-                    if !known.containers.contains(&labels) {
-                        known.containers.reserve_exact(1);
-                        known.containers.push(labels);
+                    if known.start_times.get(&container.name) == Some(started_at) {
+                        continue;
                     }
+
+                    let time = (self.epoch + started_at.since_epoch()).duration_since(UNIX_EPOCH).unwrap_or_default();
+                    self.start_times.get_or_create(&known.labels(&container.name)).set(time.as_secs_f64());
+                    known.start_times.insert(container.name.clone(), *started_at);
                 }
                 ContainerState::Terminated(_) => counts.exited += 1,
                 ContainerState::Waiting { reason, .. } => {
@@ -366,8 +364,8 @@ impl Pods {
                 self.probe_durations.remove(labels);
             }
         }
-        for labels in known.containers.iter().filter(|_| !has_successor) {
-            self.start_times.remove(labels);
+        for container in known.start_times.keys().filter(|_| !has_successor) {
+            self.start_times.remove(&known.labels(container));
         }
         self.update_totals(known.counts, Counts::default());
     }
@@ -379,6 +377,12 @@ impl Pods {
         {
             self.running_containers.get_or_create(&StateLabels { container_state }).inc_by(change);
         }
+    }
+}
+
+impl TrackedPod {
+    fn labels(&self, container: &str) -> ContainerLabels {
+        ContainerLabels { container: container.into(), pod: self.name.clone(), namespace: self.namespace.clone() }
     }
 }
 
