@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use husk_core::io::{InstanceRef, PodUid, Urgency};
+use husk_core::io::{InstanceRef, PodUid, ProbeOutcome, Urgency};
 use husk_core::{Input, Node};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -46,6 +46,13 @@ impl TaskResult {
         if apps.iter().any(|app| *app.name == *instance.container) { apps.len() - 1 } else { 0 }
     }
 
+    /// Returns whether this is the result of a probe that agrees with its verdict, and so causes no sync.
+    fn confirms_verdict(&self, node: &Node) -> bool {
+        let Self::Input(Input::ProbeResult { instance, kind, result, .. }) = self else { return false };
+        let has_passed = matches!(result, ProbeOutcome::Success | ProbeOutcome::Warning);
+        node.probe_verdict(&instance.pod, &instance.container, *kind) == Some(has_passed)
+    }
+
     fn can_join(&self, batch: &[Self]) -> bool {
         match self {
             // A failed probe or hook must stop its container first, because that decides whether the container restarts.
@@ -75,10 +82,9 @@ impl Results {
             let is_full = self.receiver.len() >= MAX_BATCH;
             let peers = first.peers(node);
 
-            // Probes run for as long as their pod does, and most of their results cause no sync.
-            let is_probe = matches!(first, TaskResult::Input(Input::ProbeResult { .. }));
             let delay = DELAY_PER_CONTAINER * peers.min(MAX_AWAITED_CONTAINERS) as u32;
-            let delay = if is_probe || is_full || delay < MIN_DELAY { Duration::ZERO } else { delay };
+            let delay =
+                if is_full || delay < MIN_DELAY || first.confirms_verdict(node) { Duration::ZERO } else { delay };
             self.first = Some((first, Instant::now() + delay));
 
             // A result wakes the driver ahead of the tasks of the other containers. The subscribers also need a turn
