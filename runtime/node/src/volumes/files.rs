@@ -10,6 +10,10 @@ use k8s_openapi::api::core::v1::{
 use super::VolumeContext;
 use crate::references::{accounts_for, stored_name};
 
+// These are the kubelet's messages.
+const MISSING_CONFIG_KEY: &str = "configmap references non-existent config key";
+const MISSING_SECRET_KEY: &str = "references non-existent secret key";
+
 /// Default mode of the files.
 const DEFAULT_MODE: i32 = 0o644;
 
@@ -100,7 +104,7 @@ impl Files {
         };
         let text = object.data.iter().flatten().map(|(key, value)| (key.as_str(), value.as_bytes()));
         let binary = object.binary_data.iter().flatten().map(|(key, value)| (key.as_str(), value.0.as_slice()));
-        self.add("config", &text.chain(binary).collect(), source.items.as_deref(), optional, files)
+        self.add(MISSING_CONFIG_KEY, &text.chain(binary).collect(), source.items.as_deref(), optional, files)
     }
 
     fn secret(
@@ -116,13 +120,13 @@ impl Files {
             return error.map_or_else(|| absent("secret", &source.name, optional), Err);
         };
         let data = object.data.iter().flatten().map(|(key, value)| (key.as_str(), value.0.as_slice()));
-        self.add("secret", &data.collect(), source.items.as_deref(), optional, files)
+        self.add(MISSING_SECRET_KEY, &data.collect(), source.items.as_deref(), optional, files)
     }
 
     /// Adds the keys of an object that `items` selects, or all of them.
     fn add(
         &self,
-        kind: &str,
+        missing_key: &str,
         data: &BTreeMap<&str, &[u8]>,
         items: Option<&[KeyToPath]>,
         optional: bool,
@@ -139,7 +143,7 @@ impl Files {
                     files.insert(item.path.clone(), self.file(bytes.to_vec(), item.mode, item.user));
                 }
                 None if optional => {}
-                None => return Err(format!("references non-existent {kind} key: {}", item.key)),
+                None => return Err(format!("{missing_key}: {}", item.key)),
             }
         }
         Ok(())

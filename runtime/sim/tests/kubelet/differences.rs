@@ -27,7 +27,6 @@ pub(super) const RULES: &[(&str, Rule)] = &[
     ("back-off-after-kill", Rule::Event(skipped_back_off_event)),
     ("start-retry", Rule::Time(start_retry)),
     ("probe-schedule", Rule::Time(probe_schedule_kill)),
-    ("probe-schedule", Rule::Time(probe_schedule_sidecar)),
     ("probe-schedule", Rule::Status(probe_schedule_started)),
     ("probe-schedule", Rule::Event(probe_schedule_events)),
     ("probe-schedule", Rule::Status(probe_schedule_late_success)),
@@ -38,13 +37,11 @@ pub(super) const RULES: &[(&str, Rule)] = &[
     ("deletion-in-hook", Rule::Status(deletion_in_hook_phase)),
     ("deletion-in-hook", Rule::Status(deletion_in_hook_status)),
     ("shorter-grace", Rule::Time(shorter_grace)),
-    ("last-probe-kill", Rule::Time(last_probe_kill_grace)),
     ("last-probe-kill", Rule::Event(last_probe_kill_message)),
     ("status-in-hook", Rule::Status(status_in_hook)),
     ("status-in-hook", Rule::Status(unprobed_in_hook)),
     ("status-in-stop", Rule::Status(status_in_stop)),
     ("status-in-back-off", Rule::Status(status_in_back_off)),
-    ("status-in-init-retry", Rule::Status(status_in_init_retry)),
     ("final-phase", Rule::Status(final_phase)),
     ("last-state", Rule::Status(last_state)),
     ("observed-generation", Rule::Status(observed_generation)),
@@ -60,7 +57,12 @@ pub(super) const RULES: &[(&str, Rule)] = &[
     ("created-event", Rule::Event(created_event)),
     ("probe-in-stop", Rule::Event(probe_after_exit)),
     ("probe-in-stop", Rule::Event(sidecar_probe_after_deletion)),
+    ("probe-schedule", Rule::Time(probe_schedule_sidecar)),
+    ("last-probe-kill", Rule::Time(last_probe_kill_grace)),
+    ("status-in-init-retry", Rule::Status(status_in_init_retry)),
 ];
+/// Number of rules at the end of [`RULES`] whose situations the generator draws only from other seeds.
+pub(super) const RARE_RULES: usize = 3;
 
 /// Returns the index of the first rule that accepts a mismatch.
 pub(super) fn explain(case: &Case, mismatch: &Mismatch<'_>) -> Option<usize> {

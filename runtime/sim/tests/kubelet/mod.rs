@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::env;
 
 use self::compare::{Mismatch, compare};
-use self::differences::{RULES, explain};
+use self::differences::{RARE_RULES, RULES, explain};
 use self::recording::COMMITTED;
 use self::replay::replay;
 
@@ -20,7 +20,7 @@ use self::replay::replay;
 fn recorded_pods_agree() {
     let trial = env::var("HUSK_KUBELET_RECORDING").ok();
     let cases: Vec<_> = recording::read(trial.as_deref().unwrap_or(COMMITTED)).collect();
-    let mut unused: BTreeSet<_> = (0..RULES.len()).collect();
+    let mut unused: BTreeSet<_> = (0..RULES.len() - RARE_RULES).collect();
     let mut failed = BTreeSet::new();
 
     for case in &cases {
