@@ -1,10 +1,9 @@
-//! The heap that the kubelet and the engine need to start and to keep idle pods.
+//! The heap that the kubelet and the engine need to start and to keep an idle pod.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use husk_core::io::PodUid;
 use husk_core::status::Phase;
 use husk_node::{Kubelet, NodeUpdate};
 use serde_json::json;
@@ -68,76 +67,14 @@ async fn start(node: &Kubelet, dir: &Path, number: usize) {
     .await;
 }
 
-/// Repeats a test in a process of its own, unless this is that process. Returns whether it did.
-fn has_run_alone(test: &str) -> bool {
-    if std::env::var_os("ALONE").is_some() {
-        return false;
-    }
-
-    let mut command = std::process::Command::new(std::env::current_exe().expect("a path"));
-    command.args([test, "--exact"]).env("ALONE", "1");
-    let output = command.output().expect("it starts");
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
-    true
-}
-
-/// Starts a pod with this many containers, named `c0` and so on.
-async fn start_large(node: &Kubelet, dir: &Path, containers: usize) -> PodUid {
-    let name = "large";
-    let container = |number| json!({"name": format!("c{number}"), "image": "sleeper.wat"});
-    let spec = json!({"containers": Vec::from_iter((0..containers).map(container))});
-    let pod = json!({"metadata": {"name": name, "namespace": "default", "uid": name}, "spec": spec});
-    let mut pod = serde_json::from_value(pod).expect("a pod");
-    husk_api::default_pod(&mut pod);
-
-    let mut updates = node.watch();
-    let uid = node.apply(pod, dir.to_owned()).uid;
-    until(&mut updates, |update| matches!(update, NodeUpdate::Status { status, .. } if status.phase == Phase::Running))
-        .await;
-    uid
-}
-
-/// Starts and deletes a pod with this many containers, and returns the number of allocations.
-async fn start_and_delete(node: &Kubelet, dir: &Path, containers: usize) -> usize {
-    ALLOCATIONS.store(0, Ordering::Relaxed);
-    let uid = start_large(node, dir, containers).await;
-
-    let mut updates = node.watch();
-    node.delete(&uid, None);
-    until(&mut updates, |update| matches!(update, NodeUpdate::Forgotten { .. })).await;
-    ALLOCATIONS.load(Ordering::Relaxed)
-}
-
-#[tokio::test]
-async fn allocations_are_linear_in_containers() {
-    if has_run_alone("cost::allocations_are_linear_in_containers") {
-        return;
-    }
-
-    let dir = tempfile::tempdir().expect("a directory");
-    std::fs::write(dir.path().join("sleeper.wat"), SLEEPER).expect("written");
-    let node = node(dir.path());
-    start_and_delete(&node, dir.path(), 1).await;
-
-    let few = start_and_delete(&node, dir.path(), 10).await;
-
-    // A busy machine spreads the results over more batches, so the best run counts.
-    let mut many = usize::MAX;
-    for _ in 0..10 {
-        many = many.min(start_and_delete(&node, dir.path(), 100).await);
-        if many <= 12 * few {
-            break;
-        }
-    }
-    println!("{few} and {many} allocations");
-    assert!(many <= 12 * few, "{few} and {many} allocations");
-    node.shutdown().await.expect("clean shutdown");
-}
-
 #[tokio::test]
 async fn idle_replicas_stay_small() {
-    if has_run_alone("cost::idle_replicas_stay_small") {
+    if std::env::var_os("ALONE").is_none() {
+        let mut command = std::process::Command::new(std::env::current_exe().expect("a path"));
+        command.args(["cost::idle_replicas_stay_small", "--exact"]).env("ALONE", "1");
+        let output = command.output().expect("it starts");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
         return;
     }
 

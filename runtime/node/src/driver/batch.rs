@@ -53,6 +53,14 @@ impl TaskResult {
         node.probe_verdict(&instance.pod, &instance.container, *kind) == Some(has_passed)
     }
 
+    /// Returns whether this is the exit of a container whose `postStart` hook delays later containers (HOOK-01). Its
+    /// restart must have begun before the core learns of their exits.
+    fn ends_batch(&self, node: &Node) -> bool {
+        let Self::Exited { instance, .. } = self else { return false };
+        let container = node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));
+        container.is_some_and(|(_, container)| container.post_start.is_some())
+    }
+
     fn can_join(&self, batch: &[Self]) -> bool {
         match self {
             // A failed probe or hook must stop its container first, because that decides whether the container restarts.
@@ -67,11 +75,13 @@ pub(super) struct Results {
     receiver: mpsc::UnboundedReceiver<TaskResult>,
     /// The first result of the next batch, and the time at which that batch is due.
     first: Option<(TaskResult, Instant)>,
+    /// Whether the last batch has left results behind. They have waited already, so delays do not add up.
+    is_behind: bool,
 }
 
 impl Results {
     pub(super) const fn new(receiver: mpsc::UnboundedReceiver<TaskResult>) -> Self {
-        Self { receiver, first: None }
+        Self { receiver, first: None, is_behind: false }
     }
 
     /// Waits until a batch is due, and returns its first result. This is cancel-safe.
@@ -79,12 +89,12 @@ impl Results {
         if self.first.is_none() {
             let first = self.receiver.recv().await?;
             let is_backlog = !self.receiver.is_empty();
-            let is_full = self.receiver.len() >= MAX_BATCH;
+            let is_overdue = self.is_behind || self.receiver.len() >= MAX_BATCH;
             let peers = first.peers(node);
 
             let delay = DELAY_PER_CONTAINER * peers.min(MAX_AWAITED_CONTAINERS) as u32;
             let delay =
-                if is_full || delay < MIN_DELAY || first.confirms_verdict(node) { Duration::ZERO } else { delay };
+                if is_overdue || delay < MIN_DELAY || first.confirms_verdict(node) { Duration::ZERO } else { delay };
             self.first = Some((first, Instant::now() + delay));
 
             // A result wakes the driver ahead of the tasks of the other containers. The subscribers also need a turn
@@ -108,11 +118,14 @@ impl Driver {
         let mut batch = Vec::new();
         let mut next = Some(first);
         while let Some(result) = next.take_if(|result| result.can_join(&batch)) {
+            let is_last = result.ends_batch(&self.node);
             batch.push(result);
-            if batch.len() < MAX_BATCH {
+            if !is_last && batch.len() < MAX_BATCH {
                 next = self.results.receiver.try_recv().ok();
             }
         }
+
+        self.results.is_behind = !self.results.receiver.is_empty();
 
         // A result that cannot join is the first of the next batch, unless it is the first of all.
         match next {
