@@ -227,6 +227,11 @@ fn unchanged(path: &Path) -> Option<Arc<Index>> {
     last_decoded().as_ref().filter(|(known, _)| *known == bytes).map(|(_, index)| index.clone())
 }
 
+/// Frees the copy of the index that is kept for the next load.
+pub fn forget_decoded_index() {
+    *last_decoded() = None;
+}
+
 fn read(path: &Path) -> Result<Arc<Index>, ReadError> {
     // On a read-only disk, the file cannot be repaired.
     let bytes = spare::fallback(path, files::read(path, MAX_INDEX)).map_err(|error| match error.kind() {

@@ -27,6 +27,7 @@ pub(super) async fn trim_periodically(store: Arc<Store>) {
             if checks_left == 0 {
                 store.shorten_history();
             }
+            husk_images::internal::forget_decoded_index();
             let _ = husk_engine::task::spawn_blocking(husk_engine::trim_heap).await;
             trimmed_pages = resident_pages();
         }

@@ -141,6 +141,7 @@ impl Table {
 
     fn update_objects(&mut self, mut update: NetworkUpdate) {
         let mut previous = BTreeMap::new();
+        let mut released = Vec::new();
         for (namespace, name) in std::mem::take(&mut update.services) {
             let key = (namespace, name, update.is_replica);
             let Some(service) = self.services.remove(&key) else { continue };
@@ -149,12 +150,20 @@ impl Table {
             let address = service.cluster_ip.map(|ip| (ip, update.is_replica));
             if let Some(address) = address.filter(|address| self.cluster_ips.get(address) == Some(&key)) {
                 self.cluster_ips.remove(&address);
+                released.push(address);
             }
             previous.insert(key, service);
         }
 
         self.add_services(&update.objects, &previous);
         self.policies.update(update);
+
+        // A cluster's copies are replaced one at a time, so two can have the same address for a while.
+        released.retain(|address| !self.cluster_ips.contains_key(address));
+        for (ip, is_replica) in released {
+            let heir = self.services.values().find(|it| it.cluster_ip == Some(ip) && it.is_replica() == is_replica);
+            self.cluster_ips.extend(heir.map(|service| ((ip, is_replica), service.key.clone())));
+        }
     }
 
     /// Adds Services. Each continues the selection of endpoints of its version in `previous`.

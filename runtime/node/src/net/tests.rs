@@ -427,6 +427,8 @@ fn updates_change_routes_without_a_full_read() {
 
     assert!(matches!(connect_after(&["t"], &[], &web.replace("name: s", "name: t")), Ok(Route::Pod(_))));
     assert!(matches!(connect_after(&["s"], &[], ""), Ok(Route::Pod(_))), "the address has moved");
+    assert!(matches!(connect_after(&["s"], &[], &web), Ok(Route::Pod(_))));
+    assert!(matches!(connect_after(&["s"], &[], ""), Ok(Route::Pod(_))), "the address has moved back");
     assert!(matches!(connect_after(&["t"], &[], ""), Ok(Route::Host(_))));
     assert_eq!(source.full_reads.load(Ordering::Relaxed), 1);
 
