@@ -7,6 +7,7 @@ pub(crate) mod event_record;
 pub(crate) mod extended_resources;
 mod lease;
 pub(crate) mod node_object;
+pub(crate) mod reservations;
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
@@ -18,7 +19,7 @@ use serde_json::Value;
 use crate::metadata::{can_remove, now};
 use crate::objects::converting::View;
 use crate::objects::event_correlator::Correlator;
-use crate::registry::services::reservations::Reservations;
+use crate::objects::reservations::Reservations;
 use crate::resources::versions::{CONVERSIONS, Conversion};
 use crate::resources::{EVENTS, EVENTS_AS_V1};
 use crate::storage::changes::Watch;

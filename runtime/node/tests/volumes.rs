@@ -192,7 +192,7 @@ async fn pod_waits_for_missing_volume_sources() {
         .await;
     fixture.references.put_config_map(config_map("conf", &[("other", "x")]));
     let message = fixture.wait_for_event("FailedMount").await;
-    assert_eq!(message, "MountVolume.SetUp failed for volume \"v\" : references non-existent config key: k");
+    assert_eq!(message, "MountVolume.SetUp failed for volume \"v\" : configmap references non-existent config key: k");
     fixture.references.put_config_map(config_map("conf", &[("k", "value\n")]));
     let message = fixture.wait_for_event("FailedMount").await;
     assert_eq!(message, "MountVolume.SetUp failed for volume \"v\" : secret \"key\" not found");

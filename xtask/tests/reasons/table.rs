@@ -122,7 +122,7 @@ pub(super) const SECTIONS: &[Section] = &[
           the one in the message."),
         ("InterfaceUnavailable",
          "No granted interface is up with a suitable address. Connect one, or correct `interfaces`."),
-        ("FailedToJoinGroup", "A multicast group cannot be joined. Free its port, or list fewer `interfaces`."),
+        ("FailedToJoinGroup", "A multicast group cannot be joined. Free its port, allow binding it, or list fewer `interfaces`."),
         ("NodeAddressChanged", "The node has a new address."),
     ]},
     Section { heading: "Peripherals and volumes", column: REMEDY, rows: &[
@@ -211,7 +211,7 @@ pub(super) const SECTIONS: &[Section] = &[
         ("FilesystemIsReadOnly",
          "The condition `ReadonlyFilesystem`: the disk cannot be written. Check it, and remount it."),
         ("DiskAvailable DiskWritable FilesystemIsNotReadOnly", "The disk has space again, or can be written again."),
-        ("StateNotWritten StateCopyFailed", "The store, or one of its copies, cannot be written. Check the disk."),
+        ("StateNotWritten StateCopyFailed", "The store, or one of its copies, cannot be written. Check the disk or flash."),
         ("StateRepaired",
          "A [damaged file](../guide/recovery.md#damaged-files) was repaired. If that repeats, replace the disk."),
         ("StateSetAside",
@@ -225,7 +225,7 @@ pub(super) const SECTIONS: &[Section] = &[
          "The [key of Secrets](../guide/security.md#secrets) is missing. Restore it, or create the Secrets again."),
         ("StateIntact", "`StateLost` is false."),
         ("ObjectUnreadable",
-         "A stored object cannot be parsed. [Create it again](../../runtime/apiserver/README.md#unreadable-objects)."),
+         "A stored object cannot be read whole. [Create it again](../../runtime/apiserver/README.md#unreadable-objects)."),
         ("LoopStalled LoopRestarted",
          "A loop of the agent made no progress, or was therefore restarted. Restart the agent if \
           [`/livez`](../guide/production.md#health-checks) fails."),

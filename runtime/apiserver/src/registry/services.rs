@@ -3,19 +3,15 @@
 //! The stored Services are the only record of what is allocated. A lock covers the time from reading them to storing
 //! the new one.
 
-pub(crate) mod reservations;
-
 use husk_api::internal::view;
-use husk_api::{
-    DEFAULT_NAMESPACE, DEFAULT_SERVICE_RANGE, KUBERNETES_SERVICE, ServiceAllocator, from_json, kubernetes_service,
-};
+use husk_api::{DEFAULT_NAMESPACE, DEFAULT_SERVICE_RANGE, KUBERNETES_SERVICE, ServiceAllocator, kubernetes_service};
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
-use self::reservations::Reservations;
 use crate::metadata::set_identity;
+use crate::objects::reservations::{Reservations, decode};
 use crate::registry::Registry;
 use crate::registry::admission::quotas::Charge;
 use crate::resource::Resource;
@@ -122,10 +118,6 @@ async fn lock_allocator(
         allocator.release(&decode(&stored.without_managed_fields())?);
     }
     Ok((allocator, Allocation { addresses: Some(lock), quota: None }))
-}
-
-fn decode(service: &Value) -> Result<Service, ApiError> {
-    from_json(service).map_err(|error| ApiError::internal(format!("cannot decode a Service: {error}")))
 }
 
 impl Registry {

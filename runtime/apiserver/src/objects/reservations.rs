@@ -1,25 +1,26 @@
 //! The cluster IPs and node ports of the stored Services.
 
 use futures_util::FutureExt as _;
-use husk_api::ServiceAllocator;
+use husk_api::{ServiceAllocator, from_json};
 use ipnet::Ipv4Net;
+use k8s_openapi::api::core::v1::Service;
+use serde_json::Value;
 use tokio::task::coop::unconstrained;
 
-use super::decode;
-use crate::objects::Objects;
+use super::Objects;
 use crate::resources::SERVICES;
 use crate::status::{ApiError, api_error};
 
 /// An allocator in which the Services of one revision are reserved.
 pub(crate) struct Reservations {
-    pub(super) allocator: ServiceAllocator,
+    pub(crate) allocator: ServiceAllocator,
     range: Ipv4Net,
     revision: u64,
 }
 
 impl Reservations {
     /// Returns the present reservations. All Services are read only if `earlier` cannot be brought up to date.
-    pub(super) async fn read(objects: &Objects, range: Ipv4Net, earlier: Option<Self>) -> Result<Self, ApiError> {
+    pub(crate) async fn read(objects: &Objects, range: Ipv4Net, earlier: Option<Self>) -> Result<Self, ApiError> {
         if let Some(updated) = earlier.filter(|earlier| earlier.range == range).and_then(|it| it.catch_up(objects)) {
             return Ok(updated);
         }
@@ -52,4 +53,8 @@ impl Reservations {
         self.revision = watch.revision();
         (self.revision >= end).then_some(self)
     }
+}
+
+pub(crate) fn decode(service: &Value) -> Result<Service, ApiError> {
+    from_json(service).map_err(|error| ApiError::internal(format!("cannot decode a Service: {error}")))
 }
