@@ -145,7 +145,8 @@ fn full_tmpfs_evicts_its_largest_user() {
     }
 
     // Volumes alone cannot take the last blocks.
-    fs::write(format!("/proc/{}/root/run/other", world.pid()), vec![0; 4 << 20]).expect_err("the tmpfs is full");
+    let view = format!("/proc/{}/root", world.pid());
+    fs::write(format!("{view}/run/other"), vec![0; 4 << 20]).expect_err("the tmpfs is full");
     let pod = world.pod_until("large", |pod| pod["status"]["reason"] == "Evicted");
     assert!(pod["status"]["message"].to_string().contains("low on resource: tmpfs"), "{pod}");
     assert_undisturbed(&mut world, "small");
