@@ -41,10 +41,13 @@ impl Neighbour {
     /// Returns pods that repeat a lookup for which no name server is running.
     pub(super) fn lookups(self) -> Vec<Value> {
         let mut pod = looper("lookup");
-        pod["hostNetwork"] = true.into();
         pod["dnsPolicy"] = "None".into();
         pod["dnsConfig"] = json!({"nameservers": ["127.0.0.153"]});
-        vec![self.deployment(0, 8, pod)]
+
+        // Only a pod with `hostNetwork` waits for this server. Another's lookups fail at once, and keep the agent busy.
+        let busy = self.deployment(1, 1, pod.clone());
+        pod["hostNetwork"] = true.into();
+        vec![self.deployment(0, 8, pod), busy]
     }
 
     /// Returns a pod that takes half of the free memory within its request, and one whose compiler needs more than all.
@@ -96,7 +99,8 @@ impl<N: Node> Run<'_, N> {
                 let [pods, agent] = self.cpu_seconds()?;
 
                 let share = (pods - pods_before) / (agent - agent_before);
-                ensure!(share > 0.6, "only {share:.2} of the agent's CPU time was charged to pods");
+                println!("{share:.2} of the agent's CPU time was charged to pods");
+                ensure!(share > 0.8, "only {share:.2} of the agent's CPU time was charged to pods");
             }
             _ => {}
         }
