@@ -100,7 +100,7 @@ impl<N: Node> Run<'_, N> {
 
                 let share = (pods - pods_before) / (agent - agent_before);
                 println!("{share:.2} of the agent's CPU time was charged to pods");
-                ensure!(share > 0.8, "only {share:.2} of the agent's CPU time was charged to pods");
+                ensure!(share > N::MIN_CHARGED, "only {share:.2} of the agent's CPU time was charged to pods");
             }
             _ => {}
         }

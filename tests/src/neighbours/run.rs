@@ -27,6 +27,8 @@ const PILE_UP_TICKS: u64 = 40;
 pub trait Node {
     /// Time after which a wait is considered stuck.
     const TIMEOUT: Duration;
+    /// Smallest part of a busy agent's CPU time that pods must be charged. The rest answers the test's own requests.
+    const MIN_CHARGED: f64;
 
     /// Sends one request to the API. Returns `None` if there is no response.
     fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Option<Response>;

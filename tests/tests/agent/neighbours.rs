@@ -65,6 +65,7 @@ fn compile(world: &World, guest: &str) -> fs::DirEntry {
 
 impl Node for SmallNode {
     const TIMEOUT: Duration = wait::TIMEOUT;
+    const MIN_CHARGED: f64 = 0.8;
 
     fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Option<Response> {
         send_request(&self.world.path("husk.sock"), method, path, body)

@@ -18,6 +18,7 @@ const SHARE: &str = "data/volumes/share";
 
 impl Node for Board {
     const TIMEOUT: Duration = Duration::from_secs(900);
+    const MIN_CHARGED: f64 = 0.5;
 
     fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Option<Response> {
         self.try_request(method, path, body)
