@@ -35,14 +35,16 @@ pub(super) const SECTIONS: &[Section] = &[
          "An [object from a file](../guide/agent.md#other-objects-in-files) or a bundle cannot be applied. Correct \
           it."),
         ("FailedScheduling Unschedulable OutOf…",
-         "The pod's constraints or requests do not fit (`Insufficient …`), or a peripheral is [held or \
-          unavailable](../guide/peripherals.md#claiming-a-peripheral)."),
+         "The pod's constraints or requests do not fit (`Insufficient …`), its claim is missing or unbound, or a \
+          peripheral is [held or unavailable](../guide/peripherals.md#claiming-a-peripheral). Change the pod, or \
+          provide the resource."),
         ("UnknownRuntimeHandler", "The RuntimeClass has an unknown handler, which is ignored. Use `wasmtime`."),
         ("FailedCreatePodSandBox",
-         "The pod's sandbox cannot be set up, and the agent retries. Another process may have the `hostPort`."),
+         "The pod's sandbox cannot be set up, and the agent retries. If another process has the `hostPort`, free it. \
+          If the agent lacks file descriptors, raise `LimitNOFILE=` in its unit."),
         ("FailedMount CreateContainerConfigError",
-         "A ConfigMap, Secret, key or host path is missing, or an annotation is invalid. The pod continues when that \
-          is corrected."),
+         "A ConfigMap, Secret, key or host path is missing, a volume's disk does not respond, or an annotation or the \
+          security context is invalid. The pod continues when that is corrected."),
         ("ErrImagePull ImagePullBackOff",
          "The image cannot be fetched, or has no WebAssembly. [Short names are not \
           pulled](../guide/images.md#registries). With `kubectl`, an image path must be absolute."),
@@ -54,7 +56,8 @@ pub(super) const SECTIONS: &[Section] = &[
          "The module needs an [unsupported feature or import](guest-runtime.md#requirements), compilation or the \
           arguments exceed a [limit](limits.md), the [compiler](../guide/images.md#compiled-code) or the \
           [node](limits.md#shortages) lacks resources, or a [peripheral is \
-          blocked](../guide/peripherals.md#availability)."),
+          blocked](../guide/peripherals.md#availability). If a microcontroller cannot load the code, sign it with the \
+          `husk` of the firmware's version."),
         ("FailedCheckpoint",
          "The container must not run twice, and its start cannot be recorded. [Free disk \
           space](../guide/recovery.md#a-full-or-read-only-disk)."),
@@ -68,7 +71,8 @@ pub(super) const SECTIONS: &[Section] = &[
           `requests.memory`."),
         ("Evicted",
          "The node has ended the pod because of [node pressure](../guide/agent.md#eviction), a [volume \
-          limit](limits.md#io-and-storage) or a [failed drive](../guide/storage.md#drives-that-fail-or-arrive-late)."),
+          limit](limits.md#io-and-storage) or a [failed drive](../guide/storage.md#drives-that-fail-or-arrive-late). \
+          The pod does not run again unless a controller replaces it, or it is `Readmitted`."),
         ("AgentRestarted NodeRebooted",
          "The container [ended abruptly](../guide/agent.md#restarts-and-shutdown) with the agent or the machine."),
         ("Terminated", "The node shut down, or interrupted a container that then exited with 0."),
@@ -83,7 +87,8 @@ pub(super) const SECTIONS: &[Section] = &[
           paths."),
         ("AmbiguousPreopenOrder",
          "The guest may select its directories by position. Set the [order](guest-runtime.md#preopen-order)."),
-        ("LogThrottled", "The container is slowed, because it exceeds `husk.containerLogRate`. Log less."),
+        ("LogThrottled",
+         "The container is slowed, because it exceeds `husk.containerLogRate`. Log less, or raise that limit."),
         ("ContainerWarning",
          "The guest has [logged](../guide/guests.md#configuration-and-logging) this message as an event."),
         ("DutyFailed",
@@ -122,12 +127,14 @@ pub(super) const SECTIONS: &[Section] = &[
           the one in the message."),
         ("InterfaceUnavailable",
          "No granted interface is up with a suitable address. Connect one, or correct `interfaces`."),
-        ("FailedToJoinGroup", "A multicast group cannot be joined. Free its port, allow binding it, or list fewer `interfaces`."),
+        ("FailedToJoinGroup",
+         "A multicast group cannot be joined. Free its port, allow binding it, or list fewer `interfaces`."),
         ("NodeAddressChanged", "The node has a new address."),
     ]},
     Section { heading: "Peripherals and volumes", column: REMEDY, rows: &[
         ("DeviceUnavailable DeviceAvailable",
-         "A peripheral [cannot be used](../guide/peripherals.md#availability), or has returned."),
+         "A peripheral [cannot be used](../guide/peripherals.md#availability), or has returned. Check its connection, \
+          its settings and the agent's permissions."),
         ("DeviceWarning",
          "A claimed peripheral has a risky or [unconfirmed setting](../guide/peripherals.md#checked-settings). Verify \
           it."),
@@ -138,8 +145,9 @@ pub(super) const SECTIONS: &[Section] = &[
         ("HostPathCreated",
          "A missing `hostPath` was created where a later mount would hide it. Set `type: Directory`."),
         ("VolumeFailed",
-         "The volume's [drive has failed](../guide/storage.md#drives-that-fail-or-arrive-late). The pod stops until it \
-          returns."),
+         "The volume's [drive has failed](../guide/storage.md#drives-that-fail-or-arrive-late). The pod stops, and \
+          starts again when the drive is back. A pod that may not restart gets `Evicted` instead, and must be created \
+          again."),
         ("VolumeLost", "A claim's directory was missing, and is now empty. Restore a backup, or search `lost+found`."),
         ("VolumeRecovered", "A claim has its data back, from `lost+found` or from a volume whose object was lost."),
         ("VolumeFailedDelete VolumeFailedRecycle",
@@ -147,19 +155,20 @@ pub(super) const SECTIONS: &[Section] = &[
     ]},
     Section { heading: "Workloads and trials", column: REMEDY, rows: &[
         ("RolloutBlocked HeldByOldPod",
-         "A Deployment's old pod [holds what the new one needs](../guide/workloads.md#rollouts). Use `Recreate`, or \
-          raise `maxUnavailable`."),
+         "A Deployment's old pod [holds what the new one needs](../guide/workloads.md#rollouts). Raise \
+          `maxUnavailable` to the value in the message, so that an old pod stops first."),
         ("SurgeBlocked",
-         "A DaemonSet's old pod holds what the new one needs. Set `maxSurge: 0` and `maxUnavailable: 1`."),
+         "A DaemonSet's old pod holds what the new one needs. Set `maxSurge: 0` and `maxUnavailable: 1`. To unblock \
+          only this rollout, delete the old pod."),
         ("NoMatchingNode", "A DaemonSet does not select the node. Label the node, or change the template."),
         ("WaitingForClaim", "A StatefulSet's pod waits until its old claim is deleted."),
         ("WaitingForTime",
-         "A CronJob, or a Job with a deadline, waits until the [time is known](../guide/boards.md#time). Provide a \
-          time server, or run `husk time set`."),
+         "On a board, a CronJob or a Job with a deadline waits until the [time is known](../guide/boards.md#time), \
+          for at most `time.waitSeconds` after the boot. Provide a time server, or run `husk time set`."),
         ("ClockSetBack", "A CronJob continues from an earlier time. If that is wrong, set the clock."),
         ("SkippedRun",
          "A CronJob skips runs that it had passed before the clock was set back. To run one, use `kubectl create job \
-          --from`."),
+          --from`. To resume the schedule at once, create the CronJob again."),
         ("FailedSync", "A controller cannot read a stored object. Correct or delete it."),
         ("OwnerRefCycle", "Objects own each other, and are never collected. Remove a reference."),
         ("Preparing", "The old pod runs until this one is ready to [take over](../guide/fleet.md#the-hand-over)."),
@@ -182,24 +191,29 @@ pub(super) const SECTIONS: &[Section] = &[
          "A bundle was imported or removed. A warning means that some of its objects \
           [conflict](../guide/images.md#what-a-bundle-owns)."),
         ("BundleRefused",
-         "Nothing was changed. A board needs a trusted signature, and a run-only board also code for its target and \
-          [engine](../guide/images.md#migrating)."),
+         "Nothing was changed, and the message has the cause. A board needs a trusted signature, and a run-only board \
+          or a microcontroller also code for its target and [engine](../guide/images.md#migrating)."),
         ("BundleCommitted", "The release runs as it was shipped."),
         ("BundleStuck BundleReverted",
          "The [release](../guide/images.md#the-verdict-on-a-release) does not run as it was shipped. `husk bundle ls` \
           names each object and its cause."),
-        ("FileIgnored", "A file in the bundle directory is not imported. Rename or remove it."),
+        ("FileIgnored",
+         "An entry of the bundle directory is not imported, such as a subdirectory or a file whose name does not end \
+          in `.tar`. Follow the message."),
         ("InvalidKey", "A trusted key's file is invalid, and is ignored. Replace it."),
         ("UpdateStaged UpdateOnTrial UpdateCommitted",
-         "A [system update](../guide/updates.md#updating-through-the-node) is installed, has booted, or has passed its \
-          trial."),
+         "A [system update](../guide/updates.md#updating-through-the-node) or a microcontroller's firmware is \
+          installed, has booted, or has passed its trial."),
         ("UpdateFailed UpdateRolledBack",
-         "An update could not be installed, or has failed its trial. The previous system runs."),
+         "An update could not be installed, or has failed its trial. The previous system runs. Correct the cause in \
+          the message, and [request the update again](../guide/updates.md#updating-through-the-node)."),
         ("UpdateRequestInvalid",
          "The Node's [update annotations](annotations.md#node-annotations) are invalid. Correct them."),
         ("SettingsOnTrial SettingsCommitted",
          "The node restarts to [try new settings](../guide/fleet.md#the-trial-of-settings), or they are in force."),
-        ("SettingsRefused", "The settings are untrusted, outdated or invalid. Correct them, and sign them again."),
+        ("SettingsRefused",
+         "The settings are untrusted, outdated or invalid. Correct them, and sign them with a trusted key and a \
+          version above the node's."),
         ("PodCannotRestart",
          "After a key's forced removal, a pod's image fails its check. [Sign \
           it](../guide/fleet.md#rotating-a-signing-key) with a current key."),
@@ -211,12 +225,13 @@ pub(super) const SECTIONS: &[Section] = &[
         ("FilesystemIsReadOnly",
          "The condition `ReadonlyFilesystem`: the disk cannot be written. Check it, and remount it."),
         ("DiskAvailable DiskWritable FilesystemIsNotReadOnly", "The disk has space again, or can be written again."),
-        ("StateNotWritten StateCopyFailed", "The store, or one of its copies, cannot be written. Check the disk or flash."),
+        ("StateNotWritten StateCopyFailed",
+         "The store, or one of its copies, cannot be written. Check the disk or flash."),
         ("StateRepaired",
          "A [damaged file](../guide/recovery.md#damaged-files) was repaired. If that repeats, replace the disk."),
         ("StateSetAside",
-         "The store was unusable, so the agent renamed it and created an empty one. Only static pods run. Restore a \
-          backup, or apply the objects again."),
+         "The store was unusable, so the agent renamed it and created an empty one. Only static pods run. [Restore a \
+          backup, or apply the objects again](../guide/recovery.md#lost-state)."),
         ("StateDamaged StateUnreadable",
          "The condition `StateLost`: stored data is lost, or cannot be read. [Restore it, and acknowledge the \
           loss](../guide/recovery.md#lost-state). As an event, `StateUnreadable` names a pod whose record cannot be \
@@ -230,10 +245,12 @@ pub(super) const SECTIONS: &[Section] = &[
          "A loop of the agent made no progress, or was therefore restarted. Restart the agent if \
           [`/livez`](../guide/production.md#health-checks) fails."),
         ("NotSynchronized RTCBehind",
-         "The condition `TimeUnknown`: the clock is not set, or the real-time clock is behind the last saved time. \
-          Provide a time server, or run `husk time set`."),
+         "The condition `TimeUnknown`: the clock is not synchronised, or a board's real-time clock is behind the last \
+          saved time. On a board, provide a [time server](../guide/boards.md#time), or run `husk time set`. On a \
+          host, enable NTP, as with `timedatectl set-ntp true`."),
         ("Synchronized SetManually SetFromRTC",
-         "The time is known from a time server, from `husk time set` or from the real-time clock."),
+         "The time is known from a time server or the host's operating system, from `husk time set` or from the \
+          real-time clock."),
     ]},
     Section { heading: "Clusters", column: REMEDY, rows: &[
         ("ClusterConnected", "The node has reached its cluster."),
@@ -255,23 +272,35 @@ pub(super) const SECTIONS: &[Section] = &[
           under another name."),
     ]},
     Section { heading: "Microcontrollers", column: REMEDY, rows: &[
-        ("KubeletNotReady", "The gateway has no session with the board. Check its power and its line."),
+        ("KubeletNotReady", "The gateway has no session with the microcontroller. Check its power and its line."),
         ("LineNoisy FramesDamaged", "The serial line damages frames. Check its cable and its ground."),
         ("FramesIntact", "The condition `LineNoisy` is false."),
         ("WrongBoard",
-         "[Another board](../guide/microcontrollers.md#behind-a-gateway) is on the line. Check the cable, or change \
-          `id`."),
+         "[Another microcontroller](../guide/microcontrollers.md#behind-a-gateway) is on the line. Check the cable, \
+          or change `id`."),
         ("UnknownPods",
-         "The board runs pods that the gateway's store lacks. [Restore a backup, or acknowledge the \
+         "The microcontroller runs pods that the gateway's store lacks. [Restore a backup, or acknowledge the \
           loss](../guide/recovery.md#lost-state)."),
         ("UnsupportedBoard",
-         "The board accepts no pods from this gateway. Flash current firmware with the gateway's key."),
-        ("CodeRefused", "The board has rejected or failed to store the pod's code. The message has the cause."),
-        ("OutOfflash OutOfpods", "The board has no room for the pod. Shrink its modules, or delete another pod."),
+         "The microcontroller has no identity, has another gateway's key, or runs firmware that cannot be a node. \
+          Flash an image from [`husk board image --gateway-key`](../guide/microcontrollers.md#behind-a-gateway) with \
+          the public half of `husk.microcontrollers.key`."),
+        ("CodeRefused",
+         "The microcontroller has rejected the pod's code, or cannot write its flash. If the message names the \
+          signature, [sign the module](../guide/microcontrollers.md#running-pods) with the key in the \
+          microcontroller's image."),
+        ("OutOfflash",
+         "The microcontroller lacks enough consecutive free sectors. Shrink the pod's modules, or delete another pod. \
+          If two replicas do not fit, give the Deployment the strategy `Recreate`."),
+        ("OutOfpods",
+         "The microcontroller has its [maximum number of pods](../guide/microcontrollers.md#hardware). The pod starts \
+          when you delete another."),
         ("Updating", "A pod's old version runs while the gateway fetches and writes the new one."),
         ("Stopped", "A container has ended."),
         ("BundleAccepted", "The pods of a new [bundle](../guide/microcontrollers.md#bundles) are Ready."),
-        ("RolledBack", "A new bundle's pods were not Ready in time or before a reset, so the previous bundle runs."),
+        ("RolledBack",
+         "A new bundle's pods were not Ready in time or before a reset, so the previous bundle runs. If the pods need \
+          more time, raise `--ready-within`."),
     ]},
     Section { heading: "As in Kubernetes", column: "Topic", rows: &[
         ("Scheduled SchedulingGated Preempted TaintManagerEviction", "Scheduling"),
