@@ -258,11 +258,12 @@ pub(super) const SECTIONS: &[Section] = &[
          "The node cannot reach its cluster. Pods [keep running](../guide/cluster.md#outages). Check the link, or look \
           up the [error](../guide/troubleshooting.md#clusters)."),
         ("WaitingForResources",
-         "The pod [waits](../guide/cluster.md#admission) for a terminating pod's resources, a local pod's host port or \
-          a late peripheral."),
+         "The pod [waits](../guide/cluster.md#admission) for a terminating pod's resources, a local pod's host port, \
+          or a peripheral that is late after a reboot."),
         ("UndecodablePod UnsupportedPod",
-         "The node or microcontroller cannot decode or does not support a field. Change it, or use another node."),
-        ("PodNameConflict", "A local pod has the same name. Delete or rename one."),
+         "The node or microcontroller cannot decode or does not support the field or module in the message. Change \
+          it, or use another node."),
+        ("PodNameConflict", "A local pod has the same namespace and name. Delete or rename one."),
         ("OwnerUnknown",
          "The node may not read a held pod's workload, so a missing successor counts as a deletion. Run `husk \
           manifests \\| kubectl apply -f -`."),
