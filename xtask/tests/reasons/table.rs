@@ -72,7 +72,7 @@ pub(super) const SECTIONS: &[Section] = &[
         ("Evicted",
          "The node has ended the pod because of [node pressure](../guide/agent.md#eviction), a [volume \
           limit](limits.md#io-and-storage) or a [failed drive](../guide/storage.md#drives-that-fail-or-arrive-late). \
-          The pod does not run again unless a controller replaces it, or it is `Readmitted`."),
+          Raise the pod's requests or that limit, or repair the drive."),
         ("AgentRestarted NodeRebooted",
          "The container [ended abruptly](../guide/agent.md#restarts-and-shutdown) with the agent or the machine."),
         ("Terminated", "The node shut down, or interrupted a container that then exited with 0."),
@@ -240,7 +240,8 @@ pub(super) const SECTIONS: &[Section] = &[
          "The [key of Secrets](../guide/security.md#secrets) is missing. Restore it, or create the Secrets again."),
         ("StateIntact", "`StateLost` is false."),
         ("ObjectUnreadable",
-         "A stored object cannot be read whole. [Create it again](../../runtime/apiserver/README.md#unreadable-objects)."),
+         "A stored object cannot be read whole. [Create it \
+          again](../../runtime/apiserver/README.md#unreadable-objects)."),
         ("LoopStalled LoopRestarted",
          "A loop of the agent made no progress, or was therefore restarted. Restart the agent if \
           [`/livez`](../guide/production.md#health-checks) fails."),
