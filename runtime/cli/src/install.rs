@@ -87,6 +87,9 @@ impl Install {
             user.prepare_dirs(account, &settings)?;
             user.warn_about_access(&program, config.as_deref(), &settings);
         }
+        if user.is_none() {
+            service_user::warn_if_replaced(&dir.join(UNIT));
+        }
         write_file(&dir, UNIT, &unit)?;
         let systemctl = if is_system { "systemctl" } else { "systemctl --user" };
         out(format_args!("now:  {systemctl} daemon-reload && {systemctl} enable --now husk"));

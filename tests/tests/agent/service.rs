@@ -166,6 +166,22 @@ fn service_user_gets_a_unit_and_an_account() {
 }
 
 #[test]
+fn losing_the_service_user_causes_a_warning() {
+    let world = World::without_agent(&[]);
+    let units = world.path("units").display().to_string();
+    let warns = |flags: &[&str]| {
+        let install = output(&[&["install", "--units", &units], flags].concat());
+        assert!(install.status.success(), "{install:?}");
+        String::from_utf8_lossy(&install.stderr).contains("repeat this command with --service-user edge")
+    };
+
+    assert!(!warns(&["--service-user", "edge"]));
+    assert!(!warns(&["--service-user", "edge"]));
+    assert!(warns(&[]));
+    assert!(!warns(&[]));
+}
+
+#[test]
 fn unit_reboots_only_after_a_disk_failure() {
     let install = ["install", "--print", "--service-user", "--reboot-on-disk-failure"];
     let unit = String::from_utf8(output(&install).stdout).expect("text");

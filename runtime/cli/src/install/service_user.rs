@@ -34,6 +34,18 @@ AmbientCapabilities=CAP_NET_BIND_SERVICE
 CapabilityBoundingSet=CAP_NET_BIND_SERVICE
 ";
 
+/// Warns if the unit that is about to be replaced by one without a service user has such a user.
+pub(super) fn warn_if_replaced(unit: &Path) {
+    let text = fs::read_to_string(unit).unwrap_or_default();
+    let Some(name) = text.lines().find_map(|line| line.strip_prefix("User=")) else { return };
+
+    err(format_args!(
+        "{}: the service ran as {name}, and will now run as root; to keep that user, repeat this command with \
+         --service-user {name} and its --group flags",
+        style::yellow("warning")
+    ));
+}
+
 /// A system user and the supplementary groups of its service.
 pub(super) struct ServiceUser<'a> {
     name: &'a str,
