@@ -17,7 +17,7 @@ const MAX_BYTES_PER_POD: usize = 45_000;
 const MAX_ALLOCATIONS_PER_START: usize = 1400;
 
 /// A guest that sleeps for an hour.
-const SLEEPER: &str = r#"(module
+pub(crate) const SLEEPER: &str = r#"(module
   (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
   (memory (export "memory") 1)
   (func (export "_start")

@@ -1,5 +1,6 @@
 //! Tests of the agent's public API, with a guest that never exits by itself.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +9,11 @@ use husk_core::status::Phase;
 use husk_images::{ImageTable, ImagesConfig};
 use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
 use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
+
+use crate::cost::SLEEPER;
 
 const POD: &str = "
 apiVersion: v1
@@ -81,6 +85,35 @@ async fn immediately_deleted_pod_leaves_no_files() {
     node.delete(&handle.uid, Some(0));
     node.shutdown().await.expect("clean shutdown");
     assert!(!dir.path().join("data/pods/u-1").exists());
+}
+
+/// A status covers all containers, so one for each start would make the work grow with their square.
+#[tokio::test]
+async fn containers_that_start_together_share_statuses() {
+    const CONTAINERS: usize = 200;
+
+    let dir = tempfile::tempdir().expect("temp dir");
+    let node = node(dir.path());
+    std::fs::write(dir.path().join("sleeper.wat"), SLEEPER).expect("written");
+    let containers = (0..CONTAINERS).map(|number| json!({"name": format!("c{number}"), "image": "sleeper.wat"}));
+    let spec = json!({"containers": containers.collect::<Vec<_>>()});
+    let pod = json!({"metadata": {"name": "wide", "namespace": "default", "uid": "wide"}, "spec": spec});
+    let mut pod = serde_json::from_value(pod).expect("a pod");
+    husk_api::default_pod(&mut pod);
+
+    let mut updates = node.watch();
+    let statuses = Cell::new(0);
+    node.apply(pod, dir.path().to_owned());
+    until(&mut updates, |update| {
+        let NodeUpdate::Status { status, .. } = update else { return false };
+        statuses.set(statuses.get() + 1);
+        status.phase == Phase::Running
+    })
+    .await;
+
+    println!("{} statuses", statuses.get());
+    assert!(statuses.get() < CONTAINERS / 2);
+    node.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test(flavor = "multi_thread")]
