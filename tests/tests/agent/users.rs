@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use husk_test_support::world::{World, shell};
+use husk_test_support::world::{World, is_ready, restarts, shell};
 use serde_json::{Value, json};
 
 /// Number of IDs in the range of a pod with `hostUsers: false`.
@@ -368,9 +368,25 @@ fn claim_keeps_its_owners_from_pod_to_pod() {
     append_row(&mut world, "upgraded", false, None);
     assert_eq!(owner(&rows), (1000, 2000));
 
-    // A pod that also mounts a directory of the host is still a stranger there.
+    // A pod that declares both the claim and a directory of the host, but mounts only one, takes no file from others.
     let host = world.path("host");
     fs::create_dir(&host).expect("a directory");
+    for mounted in ["data", "host"] {
+        let mut spec = shell("sleep 1000");
+        spec["hostUsers"] = false.into();
+        spec["containers"][0]["volumeMounts"] = json!([{"name": mounted, "mountPath": "/v"}]);
+        spec["volumes"] = json!([
+            {"name": "data", "persistentVolumeClaim": {"claimName": "data"}},
+            {"name": "host", "hostPath": {"path": host}},
+        ]);
+
+        let name = format!("only-{mounted}");
+        world.create(&name, &spec);
+        world.wait_until_running(&name);
+        assert_eq!(owner(&rows), (1000, 2000), "{name}");
+    }
+
+    // A pod that also mounts a directory of the host is still a stranger there.
     fs::write(host.join("secret"), "secret\n").expect("written");
     chown(host.join("secret"), Some(1000), Some(2000)).expect("changed");
     fs::set_permissions(host.join("secret"), Permissions::from_mode(0o660)).expect("closed");
@@ -380,4 +396,32 @@ fn claim_keeps_its_owners_from_pod_to_pod() {
 
     world.husk_stdout(&["exec", "third", "--", "sh", "-c", "echo again >>/data/db/rows && ! cat /host/secret"]);
     assert!(append_row(&mut world, "last", false, None).ends_with("upgraded\nthird\nfourth\nagain\nlast\n"));
+}
+
+// spec: META-07
+#[test]
+fn pod_from_before_an_upgrade_leaves_the_files_of_others_on_its_claim() {
+    let mut world = World::new(&[]);
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    let claim = json!({"metadata": {"name": "data"}, "spec": spec});
+    world.send("POST", "/api/v1/namespaces/default/persistentvolumeclaims", &claim).ok();
+    let host = world.path("host");
+    fs::create_dir(&host).expect("a directory");
+    append_row(&mut world, "old", false, Some(&host));
+    let pod = world.wait_until_running("old");
+    if !is_root() {
+        return;
+    }
+
+    // Earlier releases gave each such pod a range, and recorded it on the pod's directory.
+    world.kill();
+    let dir = world.path("data/pods").join(pod["metadata"]["uid"].as_str().expect("a UID"));
+    fs::create_dir_all(&dir).expect("a directory");
+    chown(&dir, Some(2 * IDS_PER_POD), Some(3 * IDS_PER_POD - 1)).expect("changed");
+    world.start();
+    world.pod_until("old", |pod| restarts(pod) > 0 && is_ready(pod));
+
+    let mut volumes = fs::read_dir(world.path("data/volumes")).expect("a directory").flatten();
+    let rows = volumes.find_map(|entry| Some(entry.path().join("db/rows")).filter(|path| path.exists()));
+    assert_eq!(owner(&rows.expect("the claim's file")), (IDS_PER_POD + 1000, IDS_PER_POD + 2000));
 }

@@ -310,6 +310,11 @@ impl UserRange {
         Ok((is_range && (last - first) % IDS_PER_POD == IDS_PER_POD - 1).then_some(Self { first, last }))
     }
 
+    /// Returns whether this range was allocated to the pod with this directory, as opposed to being a fixed one.
+    pub(crate) fn is_recorded_on(self, dir: &Path) -> bool {
+        Self::of(dir).is_ok_and(|recorded| recorded == Some(self))
+    }
+
     fn overlaps(self, other: Self) -> bool {
         self.first <= other.last && other.first <= self.last
     }
@@ -338,6 +343,11 @@ impl VolumeOwner {
 
     pub(crate) fn range(self) -> Option<UserRange> {
         self.range
+    }
+
+    /// Returns whether the pod has `hostUsers: false` and yet the host's IDs.
+    pub(crate) fn has_host_range(self) -> bool {
+        self.range.is_some_and(|range| range.first == 0)
     }
 
     /// Returns whether the pod has an `fsGroup`, which can read the volumes and write to the writable ones.

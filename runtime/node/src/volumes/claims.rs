@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use husk_api::internal::unused_volumes;
 use husk_api::storage;
 use husk_engine::Quota;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
@@ -169,12 +170,16 @@ pub(super) fn mount(
         let HostPath { path, held } =
             host_path::create(&claim.source, claim.origin, context).map_err(|(_, why)| ("", why))?;
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
+        let unused = unused_volumes(&context.pod.metadata, context.pod.spec.as_ref());
+        let is_written = !is_read_only && !unused.contains(&volume.name.as_str());
 
-        // In any other directory, high IDs may be those of real users.
-        if let Some(range) = owner.range().filter(|_| claim.origin == Origin::Node && !is_read_only) {
+        // In any other directory, high IDs may be those of real users. A pod from before an upgrade still has its own
+        // range, into which it must not move the files of other pods.
+        let is_adopted = is_written && claim.origin == Origin::Node;
+        if let Some(range) = owner.range().filter(|range| is_adopted && !range.is_recorded_on(pod_dir)) {
             owners::adopt(&path, range);
         }
-        if let Some(group) = owner.host_group().filter(|_| claim.applies_fs_group && !is_read_only) {
+        if let Some(group) = owner.host_group().filter(|_| claim.applies_fs_group && is_written) {
             fs_group::apply(&path, group, policy)
                 .and_then(|()| owner.claim_for_range(&path))
                 .map_err(|error| failed(&path, error))?;

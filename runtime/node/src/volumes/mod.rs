@@ -184,8 +184,14 @@ impl Volumes {
         let unused = unused_volumes(&context.pod.metadata, context.pod.spec.as_ref());
 
         for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
+            let is_unused = unused.contains(&volume.name.as_str());
+            // The pod has the host's IDs only because it uses no file of the host.
+            if is_unused && owner.has_host_range() && owners::is_on_host(volume, context.pod, context.references) {
+                continue;
+            }
+
             let made = make(volume, context, dir, &mut all, history);
-            let one = match (made, unused.contains(&volume.name.as_str())) {
+            let one = match (made, is_unused) {
                 (Ok(one), false) => one,
                 (Ok(one), true) => CreatedVolume { disk: None, ..one },
                 (Err(problem), false) => return Err(VolumeError::new(n, volume, problem)),

@@ -9,6 +9,7 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use husk_api::internal::unused_volumes;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use rustix::fs::{AtFlags, CWD, Gid, Uid};
 use rustix::io::Errno;
@@ -17,22 +18,34 @@ use super::{Volumes, claims, usage, volumes};
 use crate::references::References;
 use crate::security::users::{IdScope, UserRange};
 
-/// Returns the IDs that a pod with `hostUsers: false` needs for its volumes.
+/// Returns the IDs that a pod with `hostUsers: false` needs for the volumes that it uses.
 pub(crate) fn id_scope(pod: &Pod, references: &dyn References) -> IdScope {
-    if !claims::has_claims(pod.spec.as_ref()) {
+    let spec = pod.spec.as_ref();
+    if !claims::has_claims(spec) {
         return IdScope::Own;
     }
 
-    let is_path = |image: &Option<String>| image.as_ref().is_some_and(|name| name.starts_with(['.', '/']));
-    let is_on_host = |volume: &Volume| {
-        volume.host_path.is_some()
-            || volume.image.as_ref().is_some_and(|image| is_path(&image.reference))
-            || claims::is_claim(volume) && !claims::is_provisioned(volume, pod, references)
-    };
+    let unused = unused_volumes(&pod.metadata, spec);
+    let used = || volumes(spec).filter(|volume| !unused.contains(&volume.name.as_str()));
+    let has_host_files = used().any(|volume| is_on_host(volume, pod, references))
+        || husk_api::containers(spec).any(|container| is_path(container.image.as_deref()));
 
-    let spec = pod.spec.as_ref();
-    let has_host_files = volumes(spec).any(is_on_host) || husk_api::containers(spec).any(|it| is_path(&it.image));
-    if has_host_files { IdScope::Common } else { IdScope::Host }
+    match (used().any(claims::is_claim), has_host_files) {
+        (false, _) => IdScope::Own,
+        (true, false) => IdScope::Host,
+        (true, true) => IdScope::Common,
+    }
+}
+
+/// Returns whether a volume may contain files that the node has not created for pods.
+pub(super) fn is_on_host(volume: &Volume, pod: &Pod, references: &dyn References) -> bool {
+    volume.host_path.is_some()
+        || volume.image.as_ref().is_some_and(|image| is_path(image.reference.as_deref()))
+        || claims::is_claim(volume) && !claims::is_provisioned(volume, pod, references)
+}
+
+fn is_path(image: Option<&str>) -> bool {
+    image.is_some_and(|name| name.starts_with(['.', '/']))
 }
 
 /// Gives a pod the volumes that it has filled under another range, before an upgrade of the agent.
