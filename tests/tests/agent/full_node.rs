@@ -78,6 +78,22 @@ fn pod_furthest_beyond_its_request_yields_memory() {
 }
 
 #[test]
+fn force_deleted_pod_yields_memory_first() {
+    let mut world = small_node("None");
+    let mut hog = holding(&world, 1, 48);
+    hog["containers"][0]["resources"] = json!({"requests": {"memory": "50Mi"}});
+    hog["containers"][0]["lifecycle"] = json!({"preStop": {"sleep": {"seconds": 30}}});
+    world.create("hog", &hog);
+    wait_for_log(&mut world, "hog", "held\n");
+
+    // The hook keeps the hog's memory in use for another second.
+    world.send("DELETE", &format!("{PODS}/hog"), &json!({"gracePeriodSeconds": 0})).ok();
+    world.create("service", &holding(&world, 1, 24));
+    wait_for_log(&mut world, "service", "held\n");
+    assert_undisturbed(&mut world, "service");
+}
+
+#[test]
 fn replicas_that_do_not_fit_wait_for_room() {
     let mut world = small_node("None");
     let spec = holding(&world, 14, 14);

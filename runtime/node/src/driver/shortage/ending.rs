@@ -125,14 +125,20 @@ impl Driver {
         let mut candidates = Vec::new();
         let mut total = 0;
         for (uid, local) in &self.pods {
-            let (Some(spec), Some(share)) = (self.node.spec(uid), &local.share) else { continue };
+            let Some(share) = &local.share else { continue };
+            // After a forced deletion, containers run on without a spec. They yield before all others.
+            let spec = self.node.spec(uid);
+            if spec.is_none() && !guests.contains_key(uid) {
+                continue;
+            }
+
             let awaited = if resource == Shared::Allocatable { share.awaited() } else { 0 };
             let own = guests.get(uid).map_or(0, |it| it.total) + awaited + self.evictable_volumes(uid, local, resource);
             if own == 0 {
                 continue;
             }
 
-            let memory_request = shares::memory_request(spec);
+            let memory_request = spec.map_or(0, shares::memory_request);
             let (usage, request) = match resource {
                 Shared::Memory | Shared::Allocatable => {
                     (ranked_memory(own, held(local), memory_request), memory_request)
@@ -142,7 +148,8 @@ impl Driver {
                 // Descriptors and mappings cannot be requested, so a memory request stands for a part of them.
                 _ => (own, if memory_request > 0 { supply.capacity / 4 } else { 0 }),
             };
-            let priority = if resource == Shared::Memory && self.is_critical(uid) { i32::MAX } else { spec.priority() };
+            let is_spared = resource == Shared::Memory && self.is_critical(uid);
+            let priority = if is_spared { i32::MAX } else { spec.map_or(i32::MIN, |spec| spec.priority()) };
             let pod = (uid, usage.saturating_sub(request));
             candidates.push(Candidate { pod, priority, usage: Some(bytes(usage)), request: bytes(request) });
             total += own;
