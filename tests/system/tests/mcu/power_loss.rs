@@ -141,6 +141,21 @@ fn crash_loops_stay_within_flash_write_budget() {
     );
 }
 
+#[test]
+fn forced_deletion_outlasts_a_power_cut_before_the_kill() {
+    let deaf = actor("app", "lines=1 spin", "resources: {limits: {cpu: 100m}}");
+    let pods = pod_with_containers("deaf", "Always", &[deaf]) + &single_actor_pod("other", "lines=1 wait");
+    let mut board = Board::with_pods(&pods);
+    board.wait_for_output("logs deaf", "line");
+
+    board.query("delete pod deaf --force --wait=false");
+    board.cut_power();
+    board.switch_on(Sleep::Real);
+
+    board.wait_for_container("other", "app", |status| status["ready"] == true);
+    assert!(!board.query("get pods").contains("deaf"));
+}
+
 // spec: TERM-11
 #[test]
 fn never_policy_is_not_rerun_after_a_power_cut() {

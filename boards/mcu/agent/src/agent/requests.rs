@@ -80,12 +80,16 @@ impl Agent<'_> {
     #[inline(never)]
     fn delete(&mut self, number: u8, grace_seconds: Option<u32>) -> Result<(), Refusal> {
         self.object(number)?;
-        match self.pod(number).map(|pod| pod.uid.clone()) {
-            Ok(pod) => self.send_input(Input::DeleteRequested { pod, grace_seconds: grace_seconds.map(i64::from) }),
-            Err(_) if self.slots.is_deleted(number) => {}
-            Err(_) => self.forget(number),
+        let uid = self.pod(number).ok().map(|pod| pod.uid.clone());
+        if let Some(pod) = uid.clone() {
+            self.send_input(Input::DeleteRequested { pod, grace_seconds: grace_seconds.map(i64::from) });
         }
         self.execute_actions();
+
+        // A pod without a grace period is gone before its containers have stopped, and must stay so after a reset.
+        if uid.is_none_or(|uid| self.node.status(&uid).is_none()) && !self.slots.is_deleted(number) {
+            self.forget(number);
+        }
         self.save_records();
         Ok(())
     }
