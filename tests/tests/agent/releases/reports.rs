@@ -140,7 +140,7 @@ fn blocked_rollout_is_stuck_until_it_gets_the_strategy_recreate() {
     ship(&world, "edge-1", std::slice::from_ref(&deployment), "").ok();
     wait_for_release(&mut world, "web", "edge-1");
     let stuck = ship(&world, "edge-2", std::slice::from_ref(&deployment), "--wait").failed();
-    assert!(stuck.contains("is stuck") && stuck.contains("Set spec.strategy.type to Recreate"), "{stuck}");
+    assert!(stuck.contains("is stuck") && stuck.contains("maxUnavailable to 1"), "{stuck}");
     assert!(husk(&world, "bundle ls").err.contains("bundles/edge.yaml is stuck in Deployment default/web"));
 
     deployment["spec"]["strategy"] = json!({"type": "Recreate"});
