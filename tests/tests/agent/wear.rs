@@ -90,6 +90,9 @@ fn waiting_pods_write_nothing() {
         let mut spec = shell("true");
         spec["securityContext"] = json!({"runAsUser": 7, "fsGroup": 7});
         spec["volumes"] = earlier.iter().chain(volume).cloned().collect();
+        if volume.is_some() {
+            spec["containers"][0]["volumeMounts"] = json!([{"name": "c", "mountPath": "/c"}]);
+        }
         for (field, value) in fields.as_object().expect("an object") {
             spec["containers"][0][field] = value.clone();
         }
