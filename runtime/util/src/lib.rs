@@ -15,6 +15,7 @@ mod http;
 #[cfg(feature = "http-client")]
 mod http_client;
 mod inodes;
+mod inotify;
 mod interner;
 mod limited;
 mod lost_found;
@@ -113,6 +114,7 @@ pub mod internal {
     pub use crate::heap::trim_heap;
     pub use crate::http::{Tunnel, USER_AGENT, open_tunnel, percent_encode};
     pub use crate::inodes::{has_space, separate_inode};
+    pub use crate::inotify::{Inotify, WatchId, Writes};
     pub use crate::interner::Interner;
     pub use crate::limited::{check_size, read_file_limited, read_limited};
     pub use crate::noexec::is_noexec;

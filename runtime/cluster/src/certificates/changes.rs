@@ -1,13 +1,10 @@
 //! Waits for changes of the files that record a node's membership.
 
 use std::future::pending;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_util::internal::parent_dir;
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use husk_util::internal::{Inotify, Writes, parent_dir};
 use tokio::net::UnixDatagram;
 use tokio::time::sleep;
 
@@ -25,7 +22,7 @@ pub(super) struct Changes {
     doorbell: Option<UnixDatagram>,
     /// The watched directories, which need not exist yet. There are none outside a cluster.
     dirs: Vec<PathBuf>,
-    inotify: Option<AsyncFd<OwnedFd>>,
+    inotify: Option<Inotify>,
 }
 
 impl Changes {
@@ -34,7 +31,7 @@ impl Changes {
         self.doorbell = self.doorbell.take().or_else(|| doorbell::listen(parent_dir(&config.dir)).ok());
         let configured = config.kubeconfig.iter().chain(&config.bootstrap_kubeconfig).map(|path| parent_dir(path));
         self.dirs = configured.chain(is_member.then_some(config.dir.as_path())).map(Path::to_owned).collect();
-        self.inotify = if self.dirs.is_empty() { None } else { self.inotify.take().or_else(inotify::open) };
+        self.inotify = if self.dirs.is_empty() { None } else { self.inotify.take().or_else(|| Inotify::open().ok()) };
         self.add_watches();
     }
 
@@ -46,8 +43,7 @@ impl Changes {
         };
         let notified = async {
             let Some(inotify) = &self.inotify else { return pending().await };
-            let read = |fd: &OwnedFd| Ok(rustix::io::read(fd, &mut [0_u8; 1024][..])?);
-            let _ = inotify.async_io(Interest::READABLE, read).await;
+            let _ = inotify.changed().await;
         };
         let has_files = !self.dirs.is_empty();
         let must_poll = self.doorbell.is_none() || (has_files && self.inotify.is_none());
@@ -66,7 +62,7 @@ impl Changes {
         let watch = |dir: &PathBuf| loop {
             let closest = || dir.ancestors().find(|dir| dir.is_dir());
             let Some(existing) = closest() else { break false };
-            let is_watched = inotify::watch(inotify, existing);
+            let is_watched = inotify.watch(existing, Writes::Completed).is_ok();
             // A subdirectory that appeared before the watch was added has caused no event.
             if !is_watched || closest() == Some(existing) {
                 break is_watched;
@@ -75,37 +71,5 @@ impl Changes {
         if !self.dirs.iter().all(watch) {
             self.inotify = None;
         }
-    }
-}
-
-#[cfg(target_os = "linux")]
-mod inotify {
-    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-
-    use super::{AsyncFd, Interest, OwnedFd, Path};
-
-    pub(super) fn open() -> Option<AsyncFd<OwnedFd>> {
-        let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?;
-        // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
-        unsafe { AsyncFd::register_with_interest(inotify, Interest::READABLE) }.ok()
-    }
-
-    pub(super) fn watch(inotify: &AsyncFd<OwnedFd>, dir: &Path) -> bool {
-        let flags = WatchFlags::CREATE | WatchFlags::CLOSE_WRITE | WatchFlags::DELETE | WatchFlags::MOVE;
-        inotify::add_watch(inotify.get_ref(), dir, flags).is_ok()
-    }
-}
-
-/// Other systems poll.
-#[cfg(not(target_os = "linux"))]
-mod inotify {
-    use super::{AsyncFd, OwnedFd, Path};
-
-    pub(super) fn open() -> Option<AsyncFd<OwnedFd>> {
-        None
-    }
-
-    pub(super) fn watch(_: &AsyncFd<OwnedFd>, _: &Path) -> bool {
-        false
     }
 }
