@@ -6,6 +6,8 @@
 //!
 //! [`serve_kubelet_api`] serves logs, exec and metrics to the cluster, directly or through a [`Relay`].
 
+#![forbid(unsafe_code)]
+
 mod addresses;
 mod backoff;
 mod certificates;
