@@ -5,7 +5,7 @@
 //! therefore keeps its range across agent restarts for as long as the directory exists, and the range is freed with the
 //! directory. (Nothing prevents a pod that shares the host's users from running as one of those IDs.)
 //!
-//! Pods that mount a claim have a fixed range instead: see [`IdScope`].
+//! Pods that mount a claim have a fixed range instead: see `IdScope`.
 
 use std::fs;
 use std::io;
