@@ -43,7 +43,7 @@ impl Rollout<'_> {
         Some(format!(
             "The pods of ReplicaSet {:?} wait for {held}, which the pods of the old ReplicaSet {holder:?} hold until \
              a new pod is available. Set spec.strategy.rollingUpdate.maxUnavailable to {}, or create the Deployment \
-             anew with the strategy Recreate. The scheduler reports: {cause}",
+             again with the strategy Recreate. The scheduler reports: {cause}",
             new.name(),
             self.max_unavailable + 1,
         ))
