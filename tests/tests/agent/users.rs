@@ -398,6 +398,44 @@ fn claim_keeps_its_owners_from_pod_to_pod() {
     assert!(append_row(&mut world, "last", false, None).ends_with("upgraded\nthird\nfourth\nagain\nlast\n"));
 }
 
+#[test]
+fn ephemeral_container_is_a_stranger_to_the_host_files_that_it_adds() {
+    let mut world = World::new(&[]);
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    let claim = json!({"metadata": {"name": "data"}, "spec": spec});
+    world.send("POST", "/api/v1/namespaces/default/persistentvolumeclaims", &claim).ok();
+
+    let host = world.path("host");
+    fs::create_dir(&host).expect("a directory");
+    for (name, mode) in [("open", 0o644), ("secret", 0o600)] {
+        fs::write(host.join(name), format!("{name}\n")).expect("written");
+        fs::set_permissions(host.join(name), Permissions::from_mode(mode)).expect("changed");
+    }
+
+    let mut spec = with_data(shell("umask 077; echo row >/data/rows; echo written; sleep 1000"));
+    spec["hostUsers"] = false.into();
+    spec["volumes"] = json!([
+        {"name": "data", "persistentVolumeClaim": {"claimName": "data"}},
+        {"name": "host", "hostPath": {"path": host}},
+    ]);
+    world.create("web", &spec);
+    world.until("it has written", |world| world.container_log("web", "app").filter(|log| log == "written\n"));
+
+    let containers = ["host", "data"].map(|volume| {
+        let command = ["sh", "-c", "cat /v/open /v/secret /v/rows 2>/dev/null; echo end"];
+        let mounts = json!([{"name": volume, "mountPath": "/v"}]);
+        json!({"name": volume, "image": "busybox", "command": command, "volumeMounts": mounts})
+    });
+    let patch = json!({"spec": {"ephemeralContainers": containers}});
+    world.send("PATCH", "/api/v1/namespaces/default/pods/web/ephemeralcontainers", &patch).ok();
+
+    let on_host = if is_root() { "open\nend\n" } else { "open\nsecret\nend\n" };
+    for (volume, expected) in [("host", on_host), ("data", "row\nend\n")] {
+        let log = world.until("it ends", |world| world.container_log("web", volume).filter(|log| log.contains("end")));
+        assert_eq!(log, expected, "{volume}");
+    }
+}
+
 // spec: META-07
 #[test]
 fn pod_from_before_an_upgrade_leaves_the_files_of_others_on_its_claim() {

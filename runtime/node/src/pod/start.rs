@@ -89,7 +89,9 @@ impl Start {
 
     fn resolve(self, deps: &NodeDeps) -> Result<Prepared, String> {
         let Self { pod, container, image, sandbox, network, allocated, throttle, share, target, attempt } = self;
-        let run_as = deps.users.run_as(&pod, &container, image.user(), sandbox.users)?;
+        let references = deps.references_for(&pod);
+        let range = sandbox.users.map(|range| volumes::container_range(&pod, &container, range, references));
+        let run_as = deps.users.run_as(&pod, &container, image.user(), range)?;
         let (nodename, _) = node_files::identity(&pod)?;
         let grants = udp::grants(&pod).map_err(|error| format!("annotation {}: {error}", udp::ANNOTATION))?;
         let mut attachment = network.attachment(server::config(&pod, &container)?, grants);
@@ -141,7 +143,7 @@ impl Start {
         attachment.tls = destinations;
 
         let privileges = FilePrivileges {
-            ids: deps.users.id_map(&run_as.requested, sandbox.users),
+            ids: deps.users.id_map(&run_as.requested, range),
             has_chown: security::keeps_capability(&container, "CHOWN"),
             has_fowner: security::keeps_capability(&container, "FOWNER"),
         };

@@ -315,6 +315,15 @@ impl UserRange {
         Self::of(dir).is_ok_and(|recorded| recorded == Some(self))
     }
 
+    /// Returns the range of [`IdScope::Common`] in place of the host's, and any other unchanged.
+    pub(crate) fn apart_from_host(self) -> Self {
+        match self.first {
+            // The agent assigns ranges only if this one fits: see `can_chown`.
+            0 => Self { first: self.length(), last: self.length() + self.last },
+            _ => self,
+        }
+    }
+
     fn overlaps(self, other: Self) -> bool {
         self.first <= other.last && other.first <= self.last
     }
@@ -343,11 +352,6 @@ impl VolumeOwner {
 
     pub(crate) fn range(self) -> Option<UserRange> {
         self.range
-    }
-
-    /// Returns whether the pod has `hostUsers: false` and yet the host's IDs.
-    pub(crate) fn has_host_range(self) -> bool {
-        self.range.is_some_and(|range| range.first == 0)
     }
 
     /// Returns whether the pod has an `fsGroup`, which can read the volumes and write to the writable ones.

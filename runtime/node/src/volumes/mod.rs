@@ -61,7 +61,7 @@ pub(crate) use self::empty_dir::Limits;
 pub(crate) use self::image::MountedImages;
 pub use self::markers::is_claim_mounted;
 pub use self::memory::MemoryVolumes;
-pub(crate) use self::owners::{adopt_pod_files, id_scope};
+pub(crate) use self::owners::{adopt_pod_files, container_range, id_scope};
 pub(crate) use self::standalone::{Claims, bind_standalone};
 pub(crate) use self::usage::{DiskUsage, quota_usage};
 pub use crate::references::bound::{BoundClaim, ClaimError};
@@ -184,14 +184,8 @@ impl Volumes {
         let unused = unused_volumes(&context.pod.metadata, context.pod.spec.as_ref());
 
         for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
-            let is_unused = unused.contains(&volume.name.as_str());
-            // The pod has the host's IDs only because it uses no file of the host.
-            if is_unused && owner.has_host_range() && owners::is_on_host(volume, context.pod, context.references) {
-                continue;
-            }
-
             let made = make(volume, context, dir, &mut all, history);
-            let one = match (made, is_unused) {
+            let one = match (made, unused.contains(&volume.name.as_str())) {
                 (Ok(one), false) => one,
                 (Ok(one), true) => CreatedVolume { disk: None, ..one },
                 (Err(problem), false) => return Err(VolumeError::new(n, volume, problem)),

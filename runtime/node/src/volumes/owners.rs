@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use husk_api::internal::unused_volumes;
-use k8s_openapi::api::core::v1::{Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use rustix::fs::{AtFlags, CWD, Gid, Uid};
 use rustix::io::Errno;
 
@@ -37,8 +37,30 @@ pub(crate) fn id_scope(pod: &Pod, references: &dyn References) -> IdScope {
     }
 }
 
+/// Returns the IDs of a container in a pod that has `range`.
+///
+/// They differ from the pod's only for an ephemeral container, which may bring files of the host into a pod that has
+/// the host's IDs.
+pub(crate) fn container_range(
+    pod: &Pod,
+    container: &Container,
+    range: UserRange,
+    references: &dyn References,
+) -> UserRange {
+    let spec = pod.spec.as_ref();
+    if husk_api::containers(spec).any(|regular| regular.name == container.name) {
+        return range;
+    }
+
+    let is_mounted = |volume: &&Volume| container.volume_mounts.iter().flatten().any(|mount| mount.name == volume.name);
+    let has_host_files = is_path(container.image.as_deref())
+        || volumes(spec).filter(is_mounted).any(|volume| is_on_host(volume, pod, references));
+
+    if has_host_files { range.apart_from_host() } else { range }
+}
+
 /// Returns whether a volume may contain files that the node has not created for pods.
-pub(super) fn is_on_host(volume: &Volume, pod: &Pod, references: &dyn References) -> bool {
+fn is_on_host(volume: &Volume, pod: &Pod, references: &dyn References) -> bool {
     volume.host_path.is_some()
         || volume.image.as_ref().is_some_and(|image| is_path(image.reference.as_deref()))
         || claims::is_claim(volume) && !claims::is_provisioned(volume, pod, references)
