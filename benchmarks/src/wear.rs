@@ -130,6 +130,10 @@ fn waiting_pod(n: usize) -> Value {
         6 => volumes.push(json!({"name": "v", "persistentVolumeClaim": {"claimName": "gone"}})),
         _ => volumes.push(json!({"name": "v", "hostPath": {"path": "/nonexistent/husk", "type": "Directory"}})),
     }
+
+    // An unused volume does not keep a pod from starting.
+    let mounts = ["spool", "v"].map(|name| json!({"name": name, "mountPath": format!("/{name}")}));
+    container["volumeMounts"] = mounts[..volumes.len()].into();
     spec["volumes"] = volumes.into();
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": format!("p{n}")}, "spec": spec})
 }
