@@ -31,7 +31,7 @@ fn cluster(mut arguments: Arguments) -> Result<()> {
     reject_extra_args(arguments)?;
     setup::targets(&[WASIP2, WASIP1])?;
     setup::control_plane()?;
-    eprintln!("cluster: building husk (about 20 minutes on two cores the first time, because it includes a compiler)");
+    eprintln!("cluster: building husk (10 to 20 minutes on two cores the first time, because it includes a compiler)");
     let (husk, mut cluster) = (build("husk")?, Command::new(build("local-cluster")?));
     cluster.arg(target_dir().join("cluster")).arg(husk).arg(root().join("deploy")).arg(agents.to_string());
     // The cluster replaces this process, so that a signal to it stops everything.

@@ -31,7 +31,7 @@ fn demo(arguments: Arguments) -> Result<()> {
         guests::build_named(&guests::BUILT_IN.lines().collect::<Vec<_>>())?;
     }
 
-    eprintln!("demo: building husk (about 20 minutes on two cores the first time, because it includes a compiler)");
+    eprintln!("demo: building husk (10 to 20 minutes on two cores the first time, because it includes a compiler)");
     let mut husk = Command::new(build("husk")?);
     husk.current_dir(root()).arg("run").args(arguments.finish()).arg(POD);
     eprintln!("demo: {}", line(&husk));
