@@ -13,7 +13,7 @@ use self::cost::Cost;
 const FACTOR: usize = 10;
 const MAX_LINEAR_RATIO: f64 = 12.0;
 const MAX_CONSTANT_RATIO: f64 = 2.0;
-/// Maximum number of measurements of a case. CPU times vary both ways, so sizes are compared only within one.
+/// Maximum number of measurements of a case. Other programs can only add to a cost, so the lowest counts.
 const ATTEMPTS: usize = 3;
 /// The smallest cost that a ratio is taken of. Lower ones are mostly noise.
 const FLOOR: Cost = Cost { cpu_ms: 20.0, peak_mib: 1.0 };
@@ -40,16 +40,16 @@ enum Growth {
 impl Case {
     /// Returns the costs at the usual and at the large size.
     fn costs(&self, husk: &Path) -> Result<[Cost; 2]> {
-        let measure = || anyhow::Ok([(self.measure)(husk, self.usual)?, (self.measure)(husk, FACTOR * self.usual)?]);
-
-        let mut costs = measure()?;
-        for _ in 1..ATTEMPTS {
-            if self.accepts(costs) {
+        let mut lowest = [Cost { cpu_ms: f64::MAX, peak_mib: f64::MAX }; 2];
+        for _ in 0..ATTEMPTS {
+            for (cost, size) in lowest.iter_mut().zip([self.usual, FACTOR * self.usual]) {
+                *cost = cost.min((self.measure)(husk, size)?);
+            }
+            if self.accepts(lowest) {
                 break;
             }
-            costs = measure()?;
         }
-        Ok(costs)
+        Ok(lowest)
     }
 
     fn accepts(&self, costs: [Cost; 2]) -> bool {

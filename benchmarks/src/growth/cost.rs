@@ -27,6 +27,10 @@ impl Cost {
         Self { cpu_ms: self.cpu_ms + next.cpu_ms, peak_mib: self.peak_mib.max(next.peak_mib) }
     }
 
+    pub(super) fn min(self, other: Self) -> Self {
+        Self { cpu_ms: self.cpu_ms.min(other.cpu_ms), peak_mib: self.peak_mib.min(other.peak_mib) }
+    }
+
     pub(super) fn above(self, idle: Self) -> Self {
         Self { cpu_ms: (self.cpu_ms - idle.cpu_ms).max(0.0), peak_mib: (self.peak_mib - idle.peak_mib).max(0.0) }
     }
