@@ -42,14 +42,28 @@ impl Case {
     fn costs(&self, husk: &Path) -> Result<[Cost; 2]> {
         let mut lowest = [Cost { cpu_ms: f64::MAX, peak_mib: f64::MAX }; 2];
         for _ in 0..ATTEMPTS {
-            for (cost, size) in lowest.iter_mut().zip([self.usual, FACTOR * self.usual]) {
-                *cost = cost.min((self.measure)(husk, size)?);
+            for (lowest, cost) in lowest.iter_mut().zip(self.attempt(husk)?) {
+                *lowest = lowest.min(cost);
             }
             if self.accepts(lowest) {
                 break;
             }
         }
         Ok(lowest)
+    }
+
+    /// Does the same amount of work at both sizes, and returns the cost of one run of each.
+    ///
+    /// A single short run can fall into a fast or a slow phase of the machine, which a long run averages out. The short runs
+    /// surround the long one, so that a drift affects both sizes alike.
+    fn attempt(&self, husk: &Path) -> Result<[Cost; 2]> {
+        let half = || (0..FACTOR / 2).map(|_| (self.measure)(husk, self.usual)).collect::<Result<Vec<_>>>();
+
+        let before = half()?;
+        let large = (self.measure)(husk, FACTOR * self.usual)?;
+        let after = half()?;
+
+        Ok([Cost::mean(&[before, after].concat()), large])
     }
 
     fn accepts(&self, costs: [Cost; 2]) -> bool {

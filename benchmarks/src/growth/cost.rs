@@ -27,6 +27,11 @@ impl Cost {
         Self { cpu_ms: self.cpu_ms + next.cpu_ms, peak_mib: self.peak_mib.max(next.peak_mib) }
     }
 
+    pub(super) fn mean(costs: &[Self]) -> Self {
+        let mean = |field: fn(&Self) -> f64| costs.iter().map(field).sum::<f64>() / costs.len() as f64;
+        Self { cpu_ms: mean(|cost| cost.cpu_ms), peak_mib: mean(|cost| cost.peak_mib) }
+    }
+
     pub(super) fn min(self, other: Self) -> Self {
         Self { cpu_ms: self.cpu_ms.min(other.cpu_ms), peak_mib: self.peak_mib.min(other.peak_mib) }
     }
