@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use husk_test_support::registry::{Image, Registry};
 use husk_test_support::world::{PODS, World, restarts, shell};
+use husk_util::internal::lost_found;
 use serde_json::{Value, json};
 
 use crate::agent::pulls::{insecure, pod_with_image};
@@ -18,6 +19,15 @@ fn inodes(path: &Path) -> BTreeSet<(PathBuf, i64, i64)> {
     let own = fs::symlink_metadata(path).map(|metadata| (path.to_owned(), metadata.ctime(), metadata.ctime_nsec()));
     let children = fs::read_dir(path).into_iter().flatten().flatten();
     children.flat_map(|child| inodes(&child.path())).chain(own).collect()
+}
+
+/// Returns the [`inodes`] after labelling them. The agent labels a new file once, at its next periodic pass, and that write
+/// would otherwise fall into some runs of a test.
+fn labelled_inodes(path: &Path) -> BTreeSet<(PathBuf, i64, i64)> {
+    for (path, ..) in inodes(path) {
+        lost_found::label(&path);
+    }
+    inodes(path)
 }
 
 fn metric(world: &World, name: &str) -> u64 {
@@ -46,7 +56,7 @@ fn wait_for_attempts(world: &mut World, pods: &[&str], count: u64) {
 
 fn assert_retries_write_nothing(world: &mut World, pods: &[&str]) {
     wait_for_attempts(world, pods, 2);
-    let before = inodes(&world.data);
+    let before = labelled_inodes(&world.data);
     wait_for_attempts(world, pods, 3);
 
     let after = inodes(&world.data);
@@ -110,7 +120,7 @@ fn unusable_image_is_unpacked_once_until_its_tag_moves() {
     world.create("first", &spec);
     wait_for_attempts(&mut world, &["first"], 1);
 
-    let before = inodes(&world.data.join("images"));
+    let before = labelled_inodes(&world.data.join("images"));
     world.create("second", &spec);
     wait_for_attempts(&mut world, &["second"], 1);
     assert_eq!(inodes(&world.data.join("images")), before);
