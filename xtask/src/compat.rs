@@ -3,7 +3,7 @@
 //! The programs come from `tests/fixtures/*/sources.tar.gz`, so no Git history is needed. Each check uses the target
 //! directory, lock file, profile and flags of the corresponding build of this checkout, and so reuses its dependencies.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::clang::Clang;
 use crate::guests;
-use crate::run::{build, cargo, output, root, run, run_quietly, target_dir};
+use crate::run::{build, cargo, output, root, run, run_quietly, rustc, target_dir};
 use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2};
 use crate::{Task, boards, setup};
 
@@ -133,6 +133,8 @@ struct Libraries {
     metadata: Value,
     /// The crate name and `.rmeta` file of each library, by package ID.
     checked: HashMap<String, (String, String)>,
+    /// The output directory of each crate, including the macros that the libraries use.
+    directories: BTreeSet<PathBuf>,
 }
 
 impl Libraries {
@@ -141,8 +143,12 @@ impl Libraries {
         let mut check = cargo();
         check.args(["check", "--workspace", "--lib", "--examples", "--message-format=json-render-diagnostics"]);
         let mut checked = HashMap::new();
+        let mut directories = BTreeSet::new();
         for line in output(check.stderr(Stdio::inherit()))?.lines() {
             let message: Value = serde_json::from_str(line).context("cargo check printed invalid JSON")?;
+            let files = array(&message["filenames"]).iter().map(|file| Path::new(text(file)));
+            directories.extend(files.filter_map(Path::parent).map(Path::to_owned));
+
             // Libraries that are compiled for build scripts also have an `.rlib` file.
             if let [file] = array(&message["filenames"])
                 && text(file).ends_with(".rmeta")
@@ -152,7 +158,11 @@ impl Libraries {
                 checked.insert(text(&message["package_id"]).to_owned(), library);
             }
         }
-        Ok(Self { metadata: metadata(cargo().args(["metadata", "--filter-platform", "host-tuple"]))?, checked })
+        Ok(Self {
+            metadata: metadata(cargo().args(["metadata", "--filter-platform", "host-tuple"]))?,
+            checked,
+            directories,
+        })
     }
 
     /// Type-checks `program` against the package in `runtime/{directory}` and the dependencies of that package.
@@ -164,10 +174,12 @@ impl Libraries {
         let nodes = array(&self.metadata["resolve"]["nodes"]).iter().filter(|node| node["id"] == *id);
         let ids = nodes.flat_map(|node| array(&node["dependencies"])).chain([id]);
 
-        let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+        let mut rustc = rustc();
         rustc.args(["--edition=2024", "--emit=metadata", "--cap-lints=allow"]).arg(program);
         rustc.arg("-o").arg(program.with_extension("rmeta"));
-        rustc.arg("-L").arg(format!("dependency={}", target_dir().join("debug/deps").display()));
+        for directory in &self.directories {
+            rustc.arg("-L").arg(format!("dependency={}", directory.display()));
+        }
         for (name, file) in ids.filter_map(|id| self.checked.get(text(id))) {
             rustc.arg("--extern").arg(format!("{name}={file}"));
         }

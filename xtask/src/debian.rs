@@ -18,9 +18,6 @@ pub(crate) use self::store::{Deb, fetch, fetch_one, resolve};
 pub(crate) use crate::packages::{install, program};
 use crate::run::which;
 
-/// Debian's security updates include a recent Rust compiler for Firefox, with the sources of the standard library.
-pub(crate) const RUST_PACKAGES: &[&str] = &["rustc-web", "cargo-web", "rust-web-src"];
-
 /// The suite whose wasi-libc supports WASI preview 2, and has every function that Rust's standard library calls.
 const NEWER_SUITE: &str = "sid";
 

@@ -26,7 +26,7 @@ const POD: &str = "examples/pods/demo.yaml";
 
 fn demo(arguments: Arguments) -> Result<()> {
     setup::targets(&[WASIP2])?;
-    // The build script of husk compiles the built-in images beside the other crates, but only with Cargo's own compiler.
+    // The build script of husk compiles the built-in images beside the other crates, but only with a prebuilt target.
     if !matches!(Toolchain::require(WASIP2)?, Toolchain::InUse) {
         guests::build_named(&guests::BUILT_IN.lines().collect::<Vec<_>>())?;
     }

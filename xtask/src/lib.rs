@@ -103,7 +103,7 @@ See `cargo xtask COMMAND --help` for details on a command.
 Environment:
   CARGO_TARGET_DIR   build directory; guests are written to guests/ in it (default: target)
   XDG_CACHE_HOME     cache for the Wasm standard library, if it has to be built (default: ~/.cache)
-  HUSK_TOOLCHAIN     rustup or debian: use only this source for the Wasm targets (default: rustup, then debian)
+  HUSK_TOOLCHAIN     rustup (prebuilt) or debian (built here): the only source of the Wasm targets (default: both)
   WASI_SDK_PATH      a wasi-sdk for the C guests (default: the distribution's clang and wasi-libc)";
 
 /// Converts the result of a task to an exit code, and prints its error.

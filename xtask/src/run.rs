@@ -36,6 +36,11 @@ pub fn cargo() -> Command {
     tool(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
+/// Returns a command for the compiler that Cargo uses.
+pub(crate) fn rustc() -> Command {
+    Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
+}
+
 /// Returns a command for a build tool, without the variables that `cargo run` sets for this package.
 ///
 /// Some build scripts (ring's) depend on those variables, so their crates would be rebuilt whenever cargo and xtask
@@ -179,7 +184,6 @@ pub(crate) fn sysroot_in_use() -> Result<PathBuf> {
     if let Some(found) = FOUND.get() {
         return Ok(found.clone());
     }
-    let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let sysroot = PathBuf::from(output(Command::new(rustc).args(["--print", "sysroot"]))?);
+    let sysroot = PathBuf::from(output(rustc().args(["--print", "sysroot"]))?);
     Ok(FOUND.get_or_init(|| sysroot).clone())
 }

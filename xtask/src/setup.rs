@@ -17,7 +17,7 @@ use crate::debian;
 use crate::missing::{self, Missing};
 use crate::packages::{self, Manager};
 use crate::run::{cache_dir, cargo, output, run, which};
-use crate::sysroot::{self, Compiler};
+use crate::sysroot;
 use crate::toolchain::{BARE_WASM, Source, Toolchain, WASIP1, WASIP2};
 
 /// Debian's name for the registry of the Distribution project.
@@ -26,8 +26,7 @@ const REGISTRY: &str = "docker-registry";
 /// Debian's suite with a recent kubectl. That of Debian 12 is version 1.20.
 const KUBECTL_SUITE: &str = "trixie";
 
-/// Version of cargo-nextest that is installed if there is none, and the oldest that is accepted. It builds with Rust
-/// 1.91.
+/// Version of cargo-nextest that is installed if there is none, and the oldest that is accepted.
 const NEXTEST_VERSION: &str = "0.9.143";
 
 /// Packages with programs that tests start.
@@ -57,9 +56,6 @@ const TEST_PACKAGES: &[&str] = &[
 
 /// Packages of Debian and Ubuntu that compile C for WASI, with the distribution's default version of LLVM.
 const C_PACKAGES: &[&str] = &["clang", "lld", "wasi-libc", "libclang-rt-dev-wasm32"];
-
-/// Lowest minor version of Rust 1.x that the workspace builds with.
-const MINOR_VERSION: u32 = 95;
 
 /// Installs the prerequisites of `cargo xtask test --quick`.
 pub(crate) fn install_basic() -> Result<()> {
@@ -167,7 +163,7 @@ pub fn targets(targets: &[&str]) -> Result<()> {
         }
         let outcome = match source {
             Source::Rustup => install_with_rustup(&missing),
-            Source::Debian => install_from_debian(&missing),
+            Source::Debian => build_from_sources(&missing),
         };
         if let Err(problem) = outcome {
             eprintln!("setup: installing from {source:?} failed: {problem:#}");
@@ -178,10 +174,8 @@ pub fn targets(targets: &[&str]) -> Result<()> {
         bail!(
             "there is no compiler for {0} and none could be installed, for the reasons above.\n\
              On a machine with rustup and a network, `rustup target add {0}` is all that is needed.\n\
-             On Debian, as root: apt-get install {1}; then run `cargo xtask setup` again.\n\
-             On other distributions, install their Rust standard library for these targets.",
+             Without rustup, install the distribution's Rust standard library for these targets.",
             missing.join(" "),
-            debian::RUST_PACKAGES.join(" "),
         );
     }
     for target in targets {
@@ -211,30 +205,26 @@ fn install_with_rustup(targets: &[&str]) -> Result<()> {
     outcomes.into_iter().collect()
 }
 
-fn install_from_debian(targets: &[&str]) -> Result<()> {
-    if !debian::is_debian() {
-        bail!("this is not a Debian-based system");
-    }
-    debian::install(debian::RUST_PACKAGES)?;
-    let compiler = Compiler::find()?.context("the packages are installed, but the compiler is not under /usr")?;
-    if compiler.minor().is_none_or(|minor| minor < MINOR_VERSION) {
-        bail!("Debian's rustc is {}, but 1.{MINOR_VERSION} is needed; enable the security updates", compiler.release());
-    }
+fn build_from_sources(targets: &[&str]) -> Result<()> {
+    sysroot::sources()?;
+
     for target in targets {
-        eprintln!(
-            "setup: building Rust's standard library for {target} with rustc {} (a minute or two, once)",
-            compiler.release()
-        );
+        eprintln!("setup: building Rust's standard library for {target} (a minute or two, once)");
         match *target {
             // Debian 12's own wasi-libc lacks functions that the standard library calls, such as `realpath`.
             WASIP1 | WASIP2 => {
+                ensure!(
+                    debian::is_debian(),
+                    "the C library for {target} comes from Debian, and this is another system"
+                );
+
                 let scratch = cache_dir()?.join(format!("apt-{}", std::process::id()));
-                let outcome = debian::newer_wasi_libc(&scratch)
-                    .and_then(|libc| sysroot::build(&compiler, target, Some(&libc.join(target))));
+                let outcome =
+                    debian::newer_wasi_libc(&scratch).and_then(|libc| sysroot::build(target, Some(&libc.join(target))));
                 let _ = fs::remove_dir_all(&scratch);
                 outcome?;
             }
-            _ => sysroot::build(&compiler, target, None)?,
+            _ => sysroot::build(target, None)?,
         }
     }
     Ok(())

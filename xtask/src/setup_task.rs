@@ -15,11 +15,9 @@ Usage: cargo xtask setup
 Safe to run repeatedly; it changes nothing if nothing is missing.
 
 Rust targets: wasm32-wasip2, wasm32-wasip1 (guests) and wasm32v1-none (guests for
-microcontrollers). Rustup is tried first. If that fails,
-Debian's packages are used (rustc-web cargo-web rust-web-src, and a newer
-wasi-libc that is unpacked but not installed), and the standard library is built from
-their sources: once per target and compiler, one to two minutes each, kept in
-~/.cache/husk. Installing packages needs root.
+microcontrollers). Rustup is tried first. If that fails, the standard library is built from
+rust-src: once per target and compiler, one to two minutes each, kept in ~/.cache/husk.
+For WASI, this unpacks a wasi-libc from Debian without installing it.
 
 Guests in C: a wasi-sdk if WASI_SDK_PATH names one, else any clang that can link a
 program for WASI.

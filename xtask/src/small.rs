@@ -4,18 +4,15 @@
 //! unwind tables make the linker keep such tables for all other code: 1.7 MB on aarch64. This needs unstable flags, so
 //! a new compiler may require changes here. The sources themselves use no unstable features.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Mutex;
 use std::{env, fs};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-use crate::debian;
-use crate::missing::Missing;
-use crate::run::{cargo, output, root, run, sysroot_in_use, target_dir};
-use crate::sysroot::Compiler;
-use crate::toolchain::{Source, rust_lld};
+use crate::run::{cargo, output, root, rustc, target_dir};
+use crate::sysroot;
+use crate::toolchain::rust_lld;
 
 /// Flags for all crates.
 const FLAGS: &[&str] = &[
@@ -51,12 +48,14 @@ pub(crate) const FINAL_FLAGS: [&str; 3] = [
 pub(crate) fn cargo_for(subcommand: &str, target: &str, library: &str, extra_flags: &[&str]) -> Result<Command> {
     let mut flags: Vec<String> = FLAGS.iter().chain(extra_flags).map(ToString::to_string).collect();
     flags.push(format!("-Clinker={}", rust_lld()?.display()));
-    let (mut command, sources) = with_sources()?;
+    let sources = sysroot::sources()?;
     // Keep host paths out of the binary.
     let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cargo")));
     let registries = home.into_iter().flat_map(|home| home.join("registry/src").read_dir()).flatten().flatten();
     let prefixes = registries.map(|registry| registry.path()).chain([sources, root()]);
     flags.extend(prefixes.map(|prefix| format!("--remap-path-prefix={}=", prefix.display())));
+
+    let mut command = cargo();
     command.args([
         subcommand,
         "--target",
@@ -79,7 +78,7 @@ pub(crate) fn tail_calls(profile: &str) -> [String; 3] {
 /// Writes a target spec that is Rust's own except that it allows omitting the frame pointer, and returns its path. On
 /// Thumb the frame pointer takes one of eight registers, and no flag frees it.
 pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {
-    let mut rustc = Command::new("rustc");
+    let mut rustc = rustc();
     rustc.args(["-Zunstable-options", "--print", "target-spec-json", "--target", target]).env("RUSTC_BOOTSTRAP", "1");
     let text = output(&mut rustc)?.replace(r#""frame-pointer": "always""#, r#""frame-pointer": "may-omit""#);
     let file = target_dir().join(format!("{target}.json"));
@@ -87,29 +86,4 @@ pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {
         fs::write(&file, text)?;
     }
     Ok(file.display().to_string())
-}
-
-/// Returns a cargo whose compiler has the standard library sources, and the path of those sources.
-pub(crate) fn with_sources() -> Result<(Command, PathBuf)> {
-    const SOURCES: &str = "lib/rustlib/src/rust/library";
-    // Concurrent rustup invocations interfere with each other.
-    static RUSTUP_LOCK: Mutex<()> = Mutex::new(());
-    let _guard = RUSTUP_LOCK.lock();
-    for source in Source::allowed()? {
-        match source {
-            Source::Rustup => {
-                let sources = sysroot_in_use()?.join(SOURCES);
-                if sources.is_dir() || run(Command::new("rustup").args(["component", "add", "rust-src"])).is_ok() {
-                    return Ok((cargo(), sources));
-                }
-            }
-            Source::Debian if debian::is_debian() => {
-                debian::install(debian::RUST_PACKAGES)?;
-                let compiler = Compiler::find()?.context("Debian's compiler is not under /usr")?;
-                return Ok((compiler.cargo(), Path::new("/usr").join(SOURCES)));
-            }
-            Source::Debian => {}
-        }
-    }
-    Err(Missing::error("the Rust standard library sources are missing: run rustup component add rust-src"))
 }

@@ -1,7 +1,7 @@
-//! Selects the compiler for a target.
+//! Selects the standard library for a target.
 //!
-//! Rustup's is used if it has the target. Otherwise the distribution's compiler is used, with a standard library that
-//! `sysroot` has built. The lookup has no side effects and takes a few milliseconds.
+//! Rustup's is used if it has the target, and otherwise one that `sysroot` has built. The lookup has no side effects and
+//! takes a few milliseconds.
 
 use std::env;
 use std::ffi::OsString;
@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Result, bail};
 
 use crate::run::{cargo, output, sysroot_in_use};
-use crate::sysroot::{self, Compiler};
+use crate::sysroot;
 
 /// Target for guests that are WASI components.
 pub const WASIP2: &str = "wasm32-wasip2";
@@ -24,6 +24,7 @@ pub(crate) const BARE_WASM: &str = "wasm32v1-none";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Source {
     Rustup,
+    /// A local build of the standard library. For WASI, it links Debian's C library.
     Debian,
 }
 
@@ -43,8 +44,8 @@ impl Source {
 pub(crate) enum Toolchain {
     /// The active compiler supports the target.
     InUse,
-    /// The distribution's compiler, with a locally built standard library.
-    Distribution { compiler: Compiler, sysroot: PathBuf },
+    /// The active compiler, with a locally built standard library.
+    Built { sysroot: PathBuf },
 }
 
 impl Toolchain {
@@ -53,10 +54,10 @@ impl Toolchain {
         for source in Source::allowed()? {
             let found = match source {
                 Source::Rustup => has_target(&sysroot_in_use()?, target).then_some(Self::InUse),
-                Source::Debian => Compiler::find()?.and_then(|compiler| {
-                    let sysroot = sysroot::path(&compiler).ok()?;
-                    has_target(&sysroot, target).then_some(Self::Distribution { compiler, sysroot })
-                }),
+                Source::Debian => {
+                    let sysroot = sysroot::path()?;
+                    has_target(&sysroot, target).then_some(Self::Built { sysroot })
+                }
             };
             if found.is_some() {
                 return Ok(found);
@@ -75,12 +76,12 @@ impl Toolchain {
 
     /// Returns a cargo command that can build with `--target TARGET`.
     pub(crate) fn cargo(&self, target: &str) -> Command {
-        let Self::Distribution { compiler, sysroot } = self else { return cargo() };
+        let Self::Built { sysroot } = self else { return cargo() };
         let mut flags = OsString::from("--sysroot=");
         flags.push(sysroot);
         // The flags apply only to the target, so build scripts keep the compiler's own library.
         let variable = format!("CARGO_TARGET_{}_RUSTFLAGS", target.to_uppercase().replace('-', "_"));
-        let mut command = compiler.cargo();
+        let mut command = cargo();
         command.env(variable, flags).env_remove("RUSTFLAGS");
         command
     }
@@ -89,9 +90,7 @@ impl Toolchain {
     pub(crate) fn origin(&self) -> String {
         match self {
             Self::InUse => "the active Rust toolchain".to_owned(),
-            Self::Distribution { compiler, sysroot } => {
-                format!("{} with {}", compiler.rustc.display(), sysroot.display())
-            }
+            Self::Built { sysroot } => format!("the standard library in {}", sysroot.display()),
         }
     }
 }

@@ -66,7 +66,7 @@ fn modules(out: &Path) -> Result<PathBuf, String> {
     if has_wasm_target()? {
         return compile(&guests.join("build"));
     }
-    // Without rustup, `cargo xtask guests` compiles them with the distribution's compiler.
+    // Without the target, `cargo xtask guests` compiles them with a standard library that it builds.
     prebuilt(guests).map_err(|_| {
         format!(
             "the Rust target {WASM_TARGET}, which Husk's built-in images need, is not installed: \

@@ -197,11 +197,13 @@ fn root() -> &'static Path {
 
 fn profile_dir() -> PathBuf {
     let test = env::current_exe().expect("tests have a path");
-    test.ancestors().nth(2).expect("tests are in TARGET/PROFILE/deps").to_owned()
+    let build = test.ancestors().nth(4).filter(|build| build.ends_with("build"));
+    build.and_then(Path::parent).expect("tests are in TARGET/PROFILE/build/PACKAGE/HASH/out").to_owned()
 }
 
-fn target_dir() -> PathBuf {
-    profile_dir().parent().expect("tests are in TARGET/PROFILE/deps").to_owned()
+/// Returns Cargo's target directory, which contains the running test.
+pub fn target_dir() -> PathBuf {
+    profile_dir().parent().expect("a profile is in the target directory").to_owned()
 }
 
 #[cfg(test)]

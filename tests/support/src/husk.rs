@@ -38,8 +38,7 @@ pub fn root() -> PathBuf {
 
 /// Returns the directory `CARGO_TARGET_TMPDIR`. Cargo does not set that variable for a library.
 pub fn target_tmp() -> PathBuf {
-    let test = std::env::current_exe().expect("tests have a path");
-    test.ancestors().nth(3).expect("tests are in TARGET/PROFILE/deps").join("tmp")
+    husk_prerequisites::built::target_dir().join("tmp")
 }
 
 /// Returns the path of a manifest in `examples/pods`.

@@ -7,15 +7,15 @@ use husk_update::Version;
 
 use super::cross::{self, Cross};
 use super::{Board, kernel, loader, mcu, programs, roots, wifi};
+use crate::debian;
 use crate::run::root;
 use crate::sbom::{Features, Inventory, Kind, Program};
-use crate::{debian, small};
 
 /// Writes the documents of a Linux image into `slot`, the directory with a slot's files, and beside the image.
 pub(super) fn write_for_image(board: &Board, version: &Version, crates: &[Program], slot: &Path) -> Result<()> {
     let mut inventory = Inventory::new(Kind::OperatingSystem, &format!("husk-{}", board.name), &version.to_string());
     inventory.add_programs(&root().join("Cargo.toml"), &board.target, crates)?;
-    inventory.add_rust(&small::with_sources()?.0)?;
+    inventory.add_rust()?;
     inventory.add_libgcc(Cross::find(&board.target)?.gcc)?;
 
     let mut requests = vec![
@@ -44,6 +44,6 @@ pub(super) fn write_for_image(board: &Board, version: &Version, crates: &[Progra
 pub(super) fn write_for_firmware(package: &str, target: &str, output: &Path) -> Result<()> {
     let mut inventory = Inventory::new(Kind::Firmware, &format!("husk-{package}"), env!("CARGO_PKG_VERSION"));
     inventory.add_programs(&mcu::manifest(), target, &[Program { package, features: Features::Default }])?;
-    inventory.add_rust(&small::with_sources()?.0)?;
+    inventory.add_rust()?;
     inventory.render()?.write_beside(output, "firmware").map(drop)
 }

@@ -122,7 +122,6 @@ impl Program {
         // These flags trade speed for size. The compiler is not kept in RAM, and pods wait for it.
         let is_shrunk = self == Self::Husk && board.optimization == Optimization::Full;
         if is_shrunk && linker_lto::is_used_for(&board.target) {
-            linker_lto::check_compiler(&cargo)?;
             cargo.args(linker_lto::flags()).args(p256::flags(cross.gcc, &build_dir)?);
         } else if is_shrunk {
             // Outlining everything would slow the interpreter of a 32-bit board down by 18 %.

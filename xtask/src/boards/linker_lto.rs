@@ -3,12 +3,6 @@
 //! rustc's single round inlines across crates, but barely simplifies the result. Much of the gain of further rounds is
 //! from small structs that are passed in registers once the attributes of their callees are known.
 
-use std::process::Command;
-
-use anyhow::{Context, Result, ensure};
-
-use crate::run::output;
-
 /// LLVM's standard pipelines, in the order in which they run. More rounds gain almost nothing.
 const ROUNDS: [&str; 3] = ["thinlto-pre-link<Oz>", "lto<Oz>", "default<Oz>"];
 
@@ -55,21 +49,4 @@ pub(super) fn flags() -> Vec<String> {
 
     flags.extend(OPTIONS.iter().map(|option| format!("-Clink-arg=--mllvm={option}")));
     flags
-}
-
-/// Fails if `cargo` uses another compiler, such as Debian's, whose bitcode is too new for the active toolchain's LLD.
-pub(super) fn check_compiler(cargo: &Command) -> Result<()> {
-    let Some((_, Some(rustc))) = cargo.get_envs().find(|(name, _)| *name == "RUSTC") else { return Ok(()) };
-    ensure!(
-        llvm_major(Command::new(rustc))? <= llvm_major(Command::new("rustc"))?,
-        "{} has a newer LLVM than rust-lld; run `rustup component add rust-src` or `rustup update`",
-        rustc.display()
-    );
-    Ok(())
-}
-
-fn llvm_major(mut rustc: Command) -> Result<u32> {
-    let text = output(rustc.arg("-vV"))?;
-    let major = text.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next()?.parse().ok());
-    major.context("`rustc -vV` prints no LLVM version")
 }

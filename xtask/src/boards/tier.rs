@@ -21,7 +21,7 @@ use crate::missing::{self, Missing, Policy};
 use crate::nextest::{SYSTEM_SOURCES, Suite};
 use crate::run::{build_tested_binaries, target_dir};
 use crate::tier::Tier;
-use crate::{debian, guests, packages, setup, small};
+use crate::{debian, guests, packages, setup, sysroot};
 
 /// Returns whether the tier includes the microcontroller.
 pub(super) fn includes(tier: Tier, board: &str) -> bool {
@@ -45,14 +45,14 @@ pub(super) fn check_linux(board: &Board) -> Result<()> {
             return Err(Missing::error("the image needs apt and Debian's archive; see docs/guide/boards.md"));
         }
         packages::install(&linux_packages(board).iter().map(String::as_str).collect::<Vec<_>>())?;
-        small::with_sources().map(drop)
+        sysroot::sources().map(drop)
     };
     check().with_context(|| board.name.clone())
 }
 
 /// Installs the prerequisites of a microcontroller, or returns [`Missing`].
 fn check_mcu(mcu: &Mcu) -> Result<()> {
-    mcu.install_emulator().and_then(|()| small::with_sources().map(drop)).with_context(|| mcu.name.clone())
+    mcu.install_emulator().and_then(|()| sysroot::sources().map(drop)).with_context(|| mcu.name.clone())
 }
 
 /// Installs the prerequisites of the boards, and returns one [`Missing`] for all boards that cannot be built here.

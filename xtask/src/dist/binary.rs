@@ -3,9 +3,9 @@
 //! Every architecture links glibc: Rust ships a standard library for it on all four, and with musl a 32-bit program
 //! cannot represent times after 2038.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 use husk_prerequisites::find_program;
@@ -13,7 +13,7 @@ use object::{Object as _, ObjectSection as _};
 
 use crate::boards::cross::Cross;
 use crate::guests;
-use crate::run::{cargo, output, run, run_quietly};
+use crate::run::{cargo, output, run, run_quietly, rustc};
 
 /// An architecture for which releases are built.
 #[derive(Debug, PartialEq, Eq)]
@@ -141,10 +141,6 @@ fn host() -> Result<String> {
     output(rustc().args(["--print", "host-tuple"]))
 }
 
-fn rustc() -> Command {
-    Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,7 +161,7 @@ mod tests {
     #[test]
     #[cfg(not(target_feature = "crt-static"))]
     fn dynamic_binary_is_rejected() {
-        let error = ensure_static(&env::current_exe().expect("a path")).expect_err("tests are linked dynamically");
+        let error = ensure_static(&std::env::current_exe().expect("a path")).expect_err("tests are linked dynamically");
         assert!(error.to_string().contains("linked dynamically"), "{error}");
     }
 }

@@ -4,9 +4,8 @@ use anyhow::Result;
 
 use super::binary::Target;
 use crate::boards::cross::Cross;
-use crate::run::{cargo, root};
+use crate::run::root;
 use crate::sbom::{Documents, Features, Inventory, Kind, Program};
-use crate::toolchain::{Toolchain, WASIP2};
 
 /// Returns the documents for the archives of a target.
 pub(super) fn documents(target: &Target) -> Result<Documents> {
@@ -15,9 +14,8 @@ pub(super) fn documents(target: &Target) -> Result<Documents> {
     let husk = Program { package: "husk", features: Features::Default };
     inventory.add_programs(&root().join("Cargo.toml"), target.triple, &[husk])?;
 
-    inventory.add_rust(&cargo())?;
+    inventory.add_rust()?;
     // The built-in guests may come from another compiler.
-    inventory.add_rust(&Toolchain::require(WASIP2)?.cargo(WASIP2))?;
 
     let gcc = Cross::with_glibc(target.architecture)?.gcc;
     inventory.add_glibc(gcc)?;

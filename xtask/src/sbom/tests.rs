@@ -4,7 +4,7 @@ use flate2::read::MultiGzDecoder;
 use serde_json::Value;
 
 use super::*;
-use crate::run::{cargo, output, root};
+use crate::run::{output, root};
 
 fn husk(features: Features) -> Inventory {
     let host = output(std::process::Command::new("rustc").args(["--print", "host-tuple"])).expect("a compiler");
@@ -32,7 +32,7 @@ fn only_linked_crates_are_listed() {
 #[test]
 fn default_build_lists_guests_and_a_text_for_everything() {
     let mut inventory = husk(Features::Default);
-    inventory.add_rust(&cargo()).expect("the standard library");
+    inventory.add_rust().expect("the standard library");
     for name in ["cranelift-codegen", "toolbox", "wasi-libc", "rust-std"] {
         assert!(has(&inventory, name), "{name}");
     }

@@ -1,14 +1,13 @@
 //! The libraries that compilers link into a program: Rust's standard library, libgcc and the C library.
 
-use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
 use super::licenses::{self, Text};
 use super::{Component, Inventory, debian, purl};
-use crate::run::{output, root};
+use crate::run::{output, root, rustc, sysroot_in_use};
 
 pub(super) const GLIBC_LICENSE: &str = "LGPL-2.1-or-later";
 const LIBGCC_LICENSE: &str = "GPL-3.0-or-later WITH GCC-exception-3.1";
@@ -18,16 +17,12 @@ const WASI_LIBC_LICENSE: &str =
     "(Apache-2.0 WITH LLVM-exception OR Apache-2.0 OR MIT) AND MIT AND BSD-2-Clause AND CC0-1.0";
 
 impl Inventory {
-    /// Adds the standard library of the compiler that a Cargo command uses.
-    pub(crate) fn add_rust(&mut self, cargo: &Command) -> Result<()> {
-        let selected = cargo.get_envs().find(|(name, _)| *name == "RUSTC").and_then(|(_, value)| value);
-        let rustc =
-            selected.map(OsStr::to_owned).or_else(|| std::env::var_os("RUSTC")).unwrap_or_else(|| "rustc".into());
-        let banner = output(Command::new(&rustc).arg("--version"))?;
+    /// Adds the standard library of the active compiler.
+    pub(crate) fn add_rust(&mut self) -> Result<()> {
+        let banner = output(rustc().arg("--version"))?;
         let version = banner.split(' ').nth(1).with_context(|| format!("`{banner}` is not a version of rustc"))?;
-        let sysroot = PathBuf::from(output(Command::new(&rustc).args(["--print", "sysroot"]))?);
 
-        let mut texts = rust_notices(&sysroot)?;
+        let mut texts = rust_notices(&sysroot_in_use()?)?;
         texts.extend(licenses::standard(RUST_LICENSE)?);
         self.add(Component {
             name: "rust-std".into(),

@@ -16,7 +16,7 @@ use crate::run::{cache_dir, run};
 
 /// This variant of the package needs no C compiler.
 const GO: &str = "go-nocgo=1.26.3";
-const NODE: &str = "nodejs=24.16.0";
+const NODE: &str = "nodejs=26.10.0";
 
 pub(crate) fn go() -> Result<Vec<PathBuf>> {
     Ok(vec![from_conda(GO)?])

@@ -200,10 +200,8 @@ fn agent_fits_the_worst_admitted_workload() {
             let containers = Vec::from_iter((0..board_type().containers / count).map(container));
             (0..count).map(|at| pod_with_containers(&format!("p{at:0length$}"), "Always", &containers)).collect()
         };
-        let image = format!(
-            "--image a={}",
-            std::env::current_exe().expect("a path").with_file_name("../../guests/mcu-actor.wasm").display()
-        );
+        let image =
+            format!("--image a={}", husk_prerequisites::built::target_dir().join("guests/mcu-actor.wasm").display());
         let board = Board::new();
         let longest =
             Vec::from_iter(1..63).partition_point(|length| board.bundle("first", &pods(*length), &image).is_ok());
