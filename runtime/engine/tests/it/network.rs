@@ -137,3 +137,10 @@ async fn microcontroller_guest_opens_eight_sockets_within_a_tiny_limit() {
     config.memory_limit = Some(8 << 10);
     assert_eq!(start(config).await.0.wait().await, Outcome::Code(8));
 }
+
+#[tokio::test]
+async fn new_udp_socket_of_rust_1_95_is_not_readable() {
+    let image = Image::open(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/udp_poll.wasm"));
+    let (_container, log) = start(ContainerConfig::new(image.expect("image"))).await;
+    assert_eq!(next_line(&log).await, "false true 4");
+}
