@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount file systems, create namespaces and use loop devices.
       options: --privileged --init --volume /dev:/dev
     env:

@@ -43,7 +43,7 @@ jobs:
         target: [x86-64, aarch64, armv7, riscv64]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
     - uses: actions/checkout@v4
       with:
@@ -62,7 +62,7 @@ jobs:
     needs: version
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
     - uses: actions/checkout@v4
       with:
@@ -82,7 +82,7 @@ jobs:
         board: [raspberry-pi, visionfive2, uefi-aarch64, uefi-x86-64, virt-aarch64, virt-armv7, virt-riscv64]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       BOARD: ${{ matrix.board }}
     steps:

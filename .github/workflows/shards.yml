@@ -11,7 +11,7 @@ jobs:
   list:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     outputs:
       shards: ${{ steps.list.outputs.shards }}
     steps:
@@ -34,7 +34,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount file systems, create namespaces and use loop devices.
       options: --privileged --init --volume /dev:/dev
     env:

@@ -44,7 +44,8 @@ impl DeviceTree {
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let block = |field: usize| bytes.get(cell(bytes, 4 * field)? as usize..);
         cell(bytes, 0).filter(|magic| *magic == MAGIC)?;
-        let reservations = block(4)?.chunks_exact(RESERVATION_SIZE).take_while(|entry| *entry != [0; RESERVATION_SIZE]);
+        let reservations =
+            block(4)?.as_chunks::<RESERVATION_SIZE>().0.iter().take_while(|entry| **entry != [0; RESERVATION_SIZE]);
 
         let mut structure = block(2)?.strip_prefix(&BEGIN_NODE.to_be_bytes())?;
         let root = Node::parse(&mut structure, block(3)?, 0)?;

@@ -128,7 +128,7 @@ impl Client {
 
     /// Deletes an object with the given `DeleteOptions`.
     pub async fn delete(&self, path: &str, options: &Value) -> Result<Value, Error> {
-        self.call(Method::DELETE, path, Some((JSON, options)).filter(|_| !options.is_null())).await
+        self.call(Method::DELETE, path, (!options.is_null()).then_some((JSON, options))).await
     }
 
     /// Waits until the node has credentials.

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use husk_update::Slot;
 
 use crate::partitions::{Partition, VENDOR_AREA};
-use crate::{Disk, SECTOR_SIZE, Sector, crc32, fat, little_endian, update};
+use crate::{Disk, SECTOR_SIZE, crc32, fat, little_endian, update};
 
 /// Name of the program in a slot that the loader starts.
 pub const KERNEL_FILE: &str = "husk.efi";
@@ -184,8 +184,7 @@ impl BootGuard {
         let partition = self.partition(slot);
         let image = fat::write::image(partition.size(), "HUSK-STATE", &[(FILE, &content)])?;
         // The content comes first, so that the directory never refers to an older copy that is still valid.
-        for (index, sector) in image.chunks_exact(size_of::<Sector>()).enumerate().rev() {
-            let sector = sector.try_into().map_err(io::Error::other)?;
+        for (index, sector) in image.as_chunks().0.iter().enumerate().rev() {
             update(disk, partition.range.start + index as u64 * SECTOR_SIZE, sector)?;
         }
         Ok(())

@@ -52,9 +52,9 @@ pub fn used_size_at(image: &impl Disk, start: u64) -> io::Result<u64> {
     let geometry = Geometry::read(image, start)?;
     let (mut clusters, mut first_unused) = (0, 0);
     for index in 0..geometry.table_size / SECTOR_SIZE {
-        for entry in image.read_sector(geometry.table + index * SECTOR_SIZE)?.chunks_exact(2) {
+        for entry in image.read_sector(geometry.table + index * SECTOR_SIZE)?.as_chunks::<2>().0 {
             clusters += 1;
-            if entry != [0, 0] {
+            if *entry != [0, 0] {
                 first_unused = clusters;
             }
         }
@@ -67,7 +67,7 @@ pub fn used_size_at(image: &impl Disk, start: u64) -> io::Result<u64> {
 pub(crate) fn find(disk: &impl Disk, start: u64, name: &[u8; 11]) -> io::Result<Option<(u64, u64)>> {
     let geometry = Geometry::read(disk, start)?;
     for index in 0..(geometry.data - geometry.root) / SECTOR_SIZE {
-        for entry in disk.read_sector(geometry.root + index * SECTOR_SIZE)?.chunks_exact(DIRECTORY_ENTRY_SIZE) {
+        for entry in disk.read_sector(geometry.root + index * SECTOR_SIZE)?.as_chunks::<DIRECTORY_ENTRY_SIZE>().0 {
             // A zero byte marks the end of the directory.
             if entry[0] == 0 {
                 return Ok(None);

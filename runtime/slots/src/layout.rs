@@ -78,13 +78,13 @@ impl PartitionTable {
         if self.entries().any(|entry| range(entry).start > start) {
             return false;
         }
-        let mut entries = self.0[ENTRIES..].chunks_exact_mut(ENTRY_SIZE);
-        let entry = entries.find(|entry| entry[4] == LINUX && range(entry).start == start && range(entry).end < end);
+        let mut entries = self.0[ENTRIES..].as_chunks_mut::<ENTRY_SIZE>().0.iter_mut();
+        let entry = entries.find(|entry| entry[4] == LINUX && range(*entry).start == start && range(*entry).end < end);
         entry.map(|entry| set_range(entry, &(start..end))).is_some()
     }
 
     fn entries(&self) -> impl Iterator<Item = &[u8]> {
-        self.0[ENTRIES..].chunks_exact(ENTRY_SIZE)
+        self.0[ENTRIES..].as_chunks::<ENTRY_SIZE>().0.iter().map(|entry| entry.as_slice())
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn record(partitions: &[(u8, Range<u64>)]) -> Sector {
     const LBA_ONLY_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
 
     let mut sector: Sector = [0; _];
-    for (entry, (kind, range)) in sector[ENTRIES..].chunks_exact_mut(ENTRY_SIZE).zip(partitions) {
+    for (entry, (kind, range)) in sector[ENTRIES..].as_chunks_mut::<ENTRY_SIZE>().0.iter_mut().zip(partitions) {
         entry[1..4].copy_from_slice(&LBA_ONLY_CHS);
         entry[4] = *kind;
         entry[5..8].copy_from_slice(&LBA_ONLY_CHS);

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::medium::RawFile;
 
@@ -83,25 +83,8 @@ impl Metered {
     pub(crate) fn new(file: Box<dyn RawFile>, meter: Arc<Meter>) -> Self {
         Self { file, meter, unsynced: Mutex::default() }
     }
-}
 
-impl StorageBackend for Metered {
-    fn len(&self) -> io::Result<u64> {
-        self.file.size()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        // The kind distinguishes this from a failed write, and `failed_reads` from damage.
-        self.meter
-            .read_file(&*self.file, offset, out)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         self.file.sync()?;
         let pages = std::mem::take(&mut *self.unsynced.lock().unwrap_or_else(PoisonError::into_inner)).len();
         self.meter.flash_bytes.fetch_add(pages as u64 * PAGE, Relaxed);
@@ -109,11 +92,36 @@ impl StorageBackend for Metered {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.file.write(offset, data)?;
         let pages = offset / PAGE..(offset + data.len() as u64).div_ceil(PAGE);
         self.unsynced.lock().unwrap_or_else(PoisonError::into_inner).extend(pages);
         self.meter.bytes.fetch_add(data.len() as u64, Relaxed);
         Ok(())
+    }
+}
+
+impl StorageBackend for Metered {
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.file.size()?)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        // The kind distinguishes this from a failed write, and `failed_reads` from damage.
+        self.meter
+            .read_file(&*self.file, offset, out)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error).into())
+    }
+
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.file.set_len(len)?)
+    }
+
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.sync()?)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.write_at(offset, data)?)
     }
 }

@@ -62,7 +62,7 @@ pub mod internal {
     /// The TLS set-up of all outgoing connections.
     #[cfg(feature = "tls")]
     pub mod tls {
-        pub use crate::tls::{Chain, Servers, client_config};
+        pub use crate::tls::{Chain, Servers, client_config, crypto_provider};
     }
 
     /// Validity periods of server certificates on a board that does not know the time.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use tokio_rustls::rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -80,9 +80,15 @@ impl Chain<'_> {
     }
 }
 
+/// Returns the algorithms of all TLS connections, incoming ones too.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but it is small enough for a board's memory")]
+pub fn crypto_provider() -> CryptoProvider {
+    crypto::ring::default_provider()
+}
+
 /// Returns the configuration of a client that presents `identity`, if there is one.
 pub fn client_config(servers: Servers, identity: Option<Arc<CertifiedKey>>) -> Result<ClientConfig, Error> {
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let verifier = Arc::new(Verifier { servers, algorithms: provider.signature_verification_algorithms });
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
 

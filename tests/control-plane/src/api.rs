@@ -5,10 +5,11 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use husk_util::internal::tls::crypto_provider;
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, crypto};
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::pki::random_hex;
 use crate::{Authority, ControlPlane, Issued, TIMEOUT, wait_for};
@@ -20,7 +21,7 @@ pub(crate) fn tls_config(authority: &Authority, user: &Issued) -> Arc<ClientConf
     let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate");
     let mut roots = RootCertStore::empty();
     roots.add(der(&authority.own().certificate)).expect("a CA");
-    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
     let builder = builder.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
     let key = PrivateKeyDer::from_pem_slice(user.key.as_bytes()).expect("a key");
     Arc::new(builder.with_client_auth_cert(vec![der(&user.certificate)], key).expect("a matching key"))

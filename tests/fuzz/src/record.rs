@@ -27,7 +27,7 @@ pub fn record(bytes: &[u8]) {
         RAW => rest.to_vec(),
         base => {
             let bases = bases();
-            rest.chunks_exact(4).fold(bases[usize::from(base) % bases.len()].clone(), mutate)
+            rest.as_chunks().0.iter().fold(bases[usize::from(base) % bases.len()].clone(), mutate)
         }
     };
     let record = match PodRecord::from_bytes(&encoded) {
@@ -62,8 +62,7 @@ fn bases() -> &'static [Vec<u8>] {
 }
 
 /// Applies one four-byte mutation: a position, a kind and two parameter bytes.
-fn mutate(mut bytes: Vec<u8>, change: &[u8]) -> Vec<u8> {
-    let [at, kind, low, value] = *change else { return bytes };
+fn mutate(mut bytes: Vec<u8>, &[at, kind, low, value]: &[u8; 4]) -> Vec<u8> {
     // Keep the version byte, or the rest would not be decoded.
     let at = 1 + (usize::from(at) << 3 | usize::from(low & 7)) % bytes.len().max(2);
     if at >= bytes.len() {

@@ -9,9 +9,10 @@ use std::thread;
 use std::time::Duration;
 
 use husk_prerequisites::{CURL, Prerequisite, find_program};
+use husk_util::internal::tls::crypto_provider;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
-use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned, crypto};
+use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// Maximum number of connections or datagrams that a server of these tests handles.
 const MAX_CLIENTS: usize = 10_000;
@@ -147,7 +148,7 @@ impl Certificates {
 
     /// Starts an HTTPS server that [reflects](reflect) requests.
     pub fn serve(&self, address: &str) {
-        let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
         let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
         let key = PrivateKeyDer::try_from(self.key.clone()).expect("a key");
         let config = Arc::new(config.with_single_cert(vec![self.server.clone().into()], key).expect("the key matches"));

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http_body_util::Full;
+use husk_util::internal::tls::crypto_provider;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::LOCATION;
 use hyper::service::service_fn;
@@ -14,7 +15,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::server::HealthReporter;
@@ -178,7 +178,7 @@ where
 fn acceptor(protocols: &[&str]) -> TlsAcceptor {
     let own = rcgen::generate_simple_self_signed(["elsewhere.example".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).expect("a key");
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let mut config = config.with_single_cert(vec![own.cert.der().clone()], key).expect("the key matches");
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();

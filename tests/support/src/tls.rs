@@ -6,10 +6,11 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use husk_prerequisites::MOSQUITTO;
+use husk_util::internal::tls::crypto_provider;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{
-    RootCertStore, ServerConfig, ServerConnection, StreamOwned, SupportedProtocolVersion, crypto, version,
+    RootCertStore, ServerConfig, ServerConnection, StreamOwned, SupportedProtocolVersion, version,
 };
 
 use crate::peers::{self, Process, program};
@@ -78,7 +79,7 @@ pub fn serve_version(
     version: &'static SupportedProtocolVersion,
     handle: impl Fn(Stream) + Send + Sync + 'static,
 ) {
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let mut roots = RootCertStore::empty();
     roots.add(pki.client.ca.clone().into()).expect("a CA");
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build().expect("valid");

@@ -12,8 +12,8 @@ use husk_test_support::client::{Response, send_request_over};
 use husk_test_support::fixtures;
 use husk_test_support::namespace::is_isolated;
 use husk_test_support::world::{PODS, World};
+use husk_util::internal::tls::crypto_provider;
 use serde_json::{Value, json};
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -57,7 +57,7 @@ fn new_token(world: &World, arguments: &[&str]) -> String {
 fn connect(world: &World) -> StreamOwned<ClientConnection, TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(world.path("credentials/tls.crt")).expect("PEM")).expect("valid");
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions");
     let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
     let tcp = TcpStream::connect(SECURE).expect("the agent listens");

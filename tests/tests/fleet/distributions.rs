@@ -14,11 +14,12 @@ use husk_control_plane::{Authority, ControlPlane, Link, Options, Proxy, wait_for
 use husk_test_support::hosts::CLUSTER;
 use husk_test_support::ports;
 use husk_test_support::world::{World, is_ready};
+use husk_util::internal::tls::crypto_provider;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned, crypto};
+use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::fleet::harness::Fleet;
 
@@ -69,7 +70,7 @@ fn start_supervisor(fleet: Arc<Fleet>, program: &'static str, api_port: u16) -> 
     let issued = fleet.plane.issue("supervisor", &[]);
     let chain = vec![CertificateDer::from_pem_slice(issued.certificate.as_bytes()).expect("a certificate")];
     let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).expect("a key");
-    let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let config = Arc::new(config.with_single_cert(chain, key).expect("the key matches"));
 

@@ -31,7 +31,7 @@ fn publish_and_kill(gateway: &mut Gateway, numbers: Range<u32>) -> Vec<String> {
     // The stream may end with a reset.
     let _ = stream.read_to_end(&mut responses);
 
-    let acks = responses.chunks_exact(4).filter(|packet| packet[0] == PUBACK);
+    let acks = responses.as_chunks::<4>().0.iter().filter(|packet| packet[0] == PUBACK);
     acks.map(|packet| reading(u16::from_be_bytes([packet[2], packet[3]]).into())).collect()
 }
 

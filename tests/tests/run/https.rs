@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_test_support::husk::{Ended, container, start};
 use husk_test_support::ports;
-use tokio_rustls::rustls::crypto::ring;
+use husk_util::internal::tls::crypto_provider;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -58,7 +58,7 @@ impl Server {
 fn tls_config() -> Arc<ServerConfig> {
     let generated = rcgen::generate_simple_self_signed(["elsewhere.example".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).expect("a key");
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     Arc::new(config.with_single_cert(vec![generated.cert.der().clone()], key).expect("the key matches"))
 }

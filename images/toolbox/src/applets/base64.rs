@@ -56,7 +56,7 @@ fn decode(input: &mut Stream, output: &mut Stream, skips_garbage: bool) -> Resul
         pending.extend(chunk.iter().filter(|byte| byte.is_ascii_alphanumeric() || kept.contains(byte)));
         let (groups, mut bytes) = (pending.len() / 4, Vec::new());
         // Groups are decoded singly, because concatenated encodings have padding in the middle.
-        let decoded = pending.chunks_exact(4).try_for_each(|group| ENGINE.decode_vec(group, &mut bytes));
+        let decoded = pending.as_chunks::<4>().0.iter().try_for_each(|group| ENGINE.decode_vec(group, &mut bytes));
         decoded.map_err(|_| "invalid input")?;
         pending.drain(..groups * 4);
         Ok(output.write_all(&bytes)?)

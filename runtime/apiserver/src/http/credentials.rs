@@ -8,9 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
+use husk_util::internal::tls::crypto_provider;
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
@@ -108,7 +108,7 @@ impl Credentials {
         key: PrivateKeyDer<'static>,
         for_other_names: Option<Arc<CertifiedKey>>,
     ) -> Result<Self, rustls::Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let certificate = Arc::new(CertifiedKey::from_der(chain, key, &provider)?);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?

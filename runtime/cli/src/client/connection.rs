@@ -92,10 +92,7 @@ impl Connection {
     /// Returns whether the agent runs on this machine.
     pub(crate) fn is_local(&self) -> bool {
         #[cfg(all(feature = "cluster", feature = "tools"))]
-        if self.kubeconfig().is_some() || self.node.is_some() {
-            return false;
-        }
-        true
+        !(self.kubeconfig().is_some() || self.node.is_some())
     }
 
     /// Returns the kind of server that the flags select.

@@ -35,7 +35,7 @@ const READINESS_PROBE: &str = "    readinessProbe:
 
 const SENSOR_DEPENDENCIES: &str = r#"lm75 = "1"
 serde = { version = "1", default-features = false, features = ["derive"] }
-serde-json-core = { version = "0.6", default-features = false }
+serde-json-core = { version = "0.7", default-features = false }
 "#;
 
 const SENSOR_VARIABLES: &str = r#"        # The name of a Service on the gateway, or any other name or address. The port is 1883.

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use husk_util::internal::tls::crypto_provider;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
@@ -25,7 +26,7 @@ const MAX_NAME_LENGTH: usize = 128;
 /// As in a kubelet, the handshake only proves that the client has the certificate's key. The caller must pass the chain
 /// to [`verify_client`], and can then report a failure to the client in a response.
 pub(crate) fn acceptor(certificate: Arc<ServingCertificate>, protocol: &[u8]) -> Result<TlsAcceptor, String> {
-    let provider = ring::default_provider();
+    let provider = crypto_provider();
     let verifier = Arc::new(KeyPossession(provider.signature_verification_algorithms));
     let builder = ServerConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
@@ -47,7 +48,7 @@ pub(crate) fn verify_client(
     let info = info.ok_or("the client certificate has no common name")?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(authorities);
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(ring::default_provider()));
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(crypto_provider()));
     let now = UnixTime::since_unix_epoch(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
     match verifier.build().map_err(|error| error.to_string())?.verify_client_cert(leaf, intermediates, now) {
         Ok(_) => Ok(info),
@@ -130,8 +131,7 @@ impl ServingCertificate {
     pub(crate) fn self_signed(name: &str) -> Result<Arc<Self>, String> {
         let generated = rcgen::generate_simple_self_signed([name.to_owned()]).map_err(|error| error.to_string())?;
         let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
-        let certified =
-            CertifiedKey::from_der(vec![generated.cert.der().clone()], key.into(), &ring::default_provider());
+        let certified = CertifiedKey::from_der(vec![generated.cert.der().clone()], key.into(), &crypto_provider());
         let current = Mutex::new(Arc::new(certified.map_err(|error| error.to_string())?));
         Ok(Arc::new(Self { files: None, current }))
     }

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use husk_cluster::{Client, Credentials, Identity};
 use husk_control_plane::{Authority, Link};
+use husk_util::internal::tls::crypto_provider;
 use hyper::body::{Body, Frame, Incoming};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::{ServerConfig, crypto};
+use tokio_rustls::rustls::ServerConfig;
 
 /// Waits for a future, and panics if it takes longer than any machine needs.
 pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
@@ -73,7 +74,7 @@ impl Server {
         let authority = Authority::generate();
         let issued = authority.issue("server", &[], validity);
         let identity = Identity::from_pem(issued.certificate.as_bytes(), issued.key.as_bytes()).expect("valid");
-        let builder = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+        let builder = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
         let builder = builder.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
         let mut config = builder.with_single_cert(identity.chain().to_vec(), identity.key()).expect("valid");
         config.alpn_protocols = vec![b"h2".to_vec()];

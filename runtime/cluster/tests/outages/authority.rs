@@ -5,13 +5,14 @@ use std::time::{Duration, SystemTime};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_cluster::{Credentials, Identity, Server};
+use husk_util::internal::tls::crypto_provider;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PublicKeyData};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateSigningRequestDer, PrivatePkcs8KeyDer, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::time_provider::TimeProvider;
-use tokio_rustls::rustls::{ServerConfig, crypto};
 
 use crate::outages::schedule::DAY;
 
@@ -39,7 +40,7 @@ pub(crate) static ACCEPTOR: LazyLock<TlsAcceptor> = LazyLock::new(|| {
     let params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
     let chain = vec![params.signed_by(&key, &*ISSUER).expect("a certificate").into()];
 
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let roots = Arc::new(anonymous().roots().expect("a CA"));
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).allow_unauthenticated();
     let mut config = ServerConfig::builder_with_details(provider, Arc::new(FrozenClock))

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use husk_cluster::{Client, Credentials, Identity, Server};
+use husk_util::internal::tls::crypto_provider;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
 
 use crate::streams::pki::Authority;
 
@@ -32,7 +32,7 @@ impl Cluster {
     pub(crate) async fn start() -> Self {
         let (authority, reviews) = (Authority::new(), Arc::new(Mutex::new(Vec::new())));
         let identity = authority.issue("kube-apiserver", "servers");
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
         let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
         let mut config = config.with_single_cert(identity.chain().to_vec(), identity.key()).expect("a certificate");
         config.alpn_protocols = vec![b"h2".to_vec()];

@@ -82,9 +82,9 @@ impl Groups {
         // A chain longer than the number of groups is a cycle.
         for _ in 0..self.known.len() {
             let Some(group) = self.known.get(&name) else { return Some(name) };
-            match parent_of(group) {
-                Some(parent) => name = parent,
-                None => return None,
+            {
+                let parent = parent_of(group)?;
+                name = parent
             }
         }
         (!self.known.contains_key(&name)).then_some(name)

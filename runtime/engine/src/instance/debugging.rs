@@ -92,7 +92,7 @@ impl Sampler {
         }
 
         let take = |time: u64| (Duration::from_nanos(time) >= INTERVAL).then_some(0);
-        let Ok(time) = self.profile.unsampled.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) else { return };
+        let Ok(time) = self.profile.unsampled.try_update(Ordering::Relaxed, Ordering::Relaxed, take) else { return };
 
         // Husk's counter reports from a function that the rewrite has added.
         let backtrace = WasmBacktrace::capture(store);

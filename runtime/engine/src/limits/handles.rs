@@ -47,7 +47,7 @@ impl HandlePool {
     /// Takes up to `requested` handles for an instance that has `held` from the pool, and returns their number.
     fn take(&self, held: usize, requested: usize) -> usize {
         let mut got = 0;
-        let _ = self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |available| {
+        let _ = self.available.try_update(Ordering::Relaxed, Ordering::Relaxed, |available| {
             got = requested.min(share_left(held as u64, available as u64) as usize);
             Some(available - got)
         });

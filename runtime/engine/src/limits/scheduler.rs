@@ -291,7 +291,7 @@ impl Wake for Ticket {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let more = |state| (state != NOT_POLLING).then_some(HAS_MORE);
-        if self.poll.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_err() {
+        if self.poll.try_update(Ordering::AcqRel, Ordering::Acquire, more).is_err() {
             let waker = self.turn().waker.clone();
             waker.into_iter().for_each(Waker::wake);
         }

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, LazyLock};
 
+use husk_util::internal::tls::crypto_provider;
 use husk_util::internal::tls::{self, Chain, Servers};
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
@@ -52,7 +52,7 @@ pub(super) fn client_config(
 fn parse_identity(pem: &[u8]) -> Option<Arc<CertifiedKey>> {
     let chain = CertificateDer::pem_slice_iter(pem).filter_map(Result::ok).collect();
     let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
-    CertifiedKey::from_der(chain, key, &ring::default_provider()).ok().map(Arc::new)
+    CertifiedKey::from_der(chain, key, &crypto_provider()).ok().map(Arc::new)
 }
 
 fn verify(

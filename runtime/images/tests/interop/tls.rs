@@ -6,9 +6,9 @@ use std::{env, thread};
 
 use base64::Engine as _;
 use husk_images::{Imported, Registries, RegistryConfig};
+use husk_util::internal::tls::crypto_provider;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use crate::interop::server::{Response, Server};
@@ -52,7 +52,7 @@ impl Identity {
     pub(super) fn server_config(&self) -> Arc<ServerConfig> {
         let key = PrivateKeyDer::Pkcs8(self.key.serialize_der().into());
         let builder =
-            ServerConfig::builder_with_provider(ring::default_provider().into()).with_safe_default_protocol_versions();
+            ServerConfig::builder_with_provider(crypto_provider().into()).with_safe_default_protocol_versions();
         let config = builder
             .expect("versions")
             .with_no_client_auth()

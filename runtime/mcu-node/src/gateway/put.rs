@@ -81,8 +81,11 @@ impl Session<'_> {
         }
 
         // The second block is code. Pods that run to completion come often, and would wear out one place.
-        let code =
-            bundle.chunks_exact(MAX_CHECKED as usize).nth(1).filter(|_| pod["spec"]["restartPolicy"] == "Always");
+        let code = bundle
+            .as_chunks::<{ MAX_CHECKED as usize }>()
+            .0
+            .get(1)
+            .filter(|_| pod["spec"]["restartPolicy"] == "Always");
         for (offset, sample) in [(0, &bundle[..DIGEST.end])].into_iter().chain(code.map(|code| (MAX_CHECKED, code))) {
             for place in (0..count).filter(|place| free.run_from(*place) >= size) {
                 match upload::has_content(self.line, Area::Place(place), offset, sample).await {

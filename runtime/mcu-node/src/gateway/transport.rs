@@ -90,7 +90,7 @@ impl Transport {
                 return session.open(&message, buffer).ok_or_else(|| io::Error::other("a message has been altered"));
             }
         };
-        Some(&buffer[..length]).filter(|_| length > 0).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        (length > 0).then_some(&buffer[..length]).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 }
 

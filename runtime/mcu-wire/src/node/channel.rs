@@ -8,7 +8,7 @@
 //! The gateway's static key is its Ed25519 key in Montgomery form. The primitives are wired up here, because
 //! `noise-rust-crypto` needs the random numbers of an operating system.
 
-use chacha20poly1305::{AeadInPlace as _, ChaCha20Poly1305, KeyInit as _, Nonce, Tag};
+use chacha20poly1305::{AeadInOut as _, ChaCha20Poly1305, KeyInit as _, Nonce, Tag};
 use curve25519_dalek::MontgomeryPoint;
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use noise_protocol::patterns::noise_ik;
@@ -182,7 +182,7 @@ impl Cipher for ChaChaPoly {
 
     fn encrypt_in_place(key: &[u8; 32], counter: u64, associated: &[u8], bytes: &mut [u8], length: usize) -> usize {
         let (text, rest) = bytes.split_at_mut(length);
-        let tag = ChaCha20Poly1305::new(key.into()).encrypt_in_place_detached(&nonce(counter), associated, text);
+        let tag = ChaCha20Poly1305::new(key.into()).encrypt_inout_detached(&nonce(counter), associated, text.into());
         // It fails only beyond 256 GiB.
         rest[..TAG].copy_from_slice(&tag.unwrap_or_default());
         length + TAG
@@ -208,7 +208,7 @@ impl Cipher for ChaChaPoly {
 
 fn decrypt(key: &[u8; 32], counter: u64, associated: &[u8], text: &mut [u8], tag: &[u8; TAG]) -> Result<(), ()> {
     let cipher = ChaCha20Poly1305::new(key.into());
-    cipher.decrypt_in_place_detached(&nonce(counter), associated, text, &Tag::from(*tag)).map_err(drop)
+    cipher.decrypt_inout_detached(&nonce(counter), associated, text.into(), &Tag::from(*tag)).map_err(drop)
 }
 
 #[derive(Default)]

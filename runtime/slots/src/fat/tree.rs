@@ -74,7 +74,7 @@ fn entries(directory: &[u8]) -> Vec<(String, &[u8])> {
     let mut found = Vec::new();
     let mut long_name = Vec::new();
 
-    for entry in directory.chunks_exact(DIRECTORY_ENTRY_SIZE).take_while(|entry| entry[0] != 0) {
+    for entry in directory.as_chunks::<DIRECTORY_ENTRY_SIZE>().0.iter().take_while(|entry| entry[0] != 0) {
         if entry[0] != DELETED && entry[11] == LONG_NAME {
             if entry[0] & LAST_LONG_ENTRY != 0 {
                 long_name.clear();
@@ -87,7 +87,7 @@ fn entries(directory: &[u8]) -> Vec<(String, &[u8])> {
 
         if entry[0] != DELETED && entry[11] & VOLUME_LABEL == 0 {
             let name = if long_name.is_empty() { short_name(entry) } else { String::from_utf16_lossy(&long_name) };
-            found.push((name, entry));
+            found.push((name, entry.as_slice()));
         }
         long_name.clear();
     }

@@ -320,7 +320,7 @@ impl Disk {
             None => self.create_database(edits).and_then(|database| self.publish(database, true)),
         };
         let database = written.inspect_err(|_| self.medium.discard()).map_err(|error| self.error(error).error)?;
-        self.database = Some(database).filter(|_| is_followed);
+        self.database = is_followed.then_some(database);
         self.renew_reserve();
 
         journaled.followed = Some(head);

@@ -5,14 +5,12 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use flate2::Decompress;
-use redb::StorageBackend as _;
-
 use crate::error::is_full;
 use crate::medium::Medium;
 use crate::meter::{Meter, Metered, READ_ATTEMPTS};
 use crate::page::{self, Header, Kind, PAGE, Page};
 use crate::value::ReadFailure;
+use flate2::Decompress;
 
 /// A page whose checksum is correct.
 type Intact = (Header, Arc<Page>);
@@ -138,7 +136,7 @@ impl Mirror {
 
     /// Returns the number of pages in the longer file.
     pub(super) fn pages(&self) -> usize {
-        let bytes = self.files.iter().flatten().filter_map(|file| file.len().ok()).max().unwrap_or(0);
+        let bytes = self.files.iter().flatten().filter_map(|file| file.file.size().ok()).max().unwrap_or(0);
         usize::try_from(bytes / PAGE as u64).unwrap_or(0)
     }
 
@@ -157,9 +155,9 @@ impl Mirror {
     ) -> io::Result<()> {
         let file = self.file(copy)?;
         for (index, position) in positions.iter().enumerate() {
-            file.write(offset(*position), &page(index)?)?;
+            file.write_at(offset(*position), &page(index)?)?;
         }
-        file.sync_data()
+        file.sync()
     }
 
     /// Appends blank pages to the open files, or to none of them. Merely allocating them would make the file system
@@ -168,17 +166,17 @@ impl Mirror {
         self.check_open()?;
 
         let files = || self.files.iter().flatten().map(|file| &**file);
-        let fill = |file: &Metered| positions.clone().try_for_each(|position| file.write(offset(position), blank));
+        let fill = |file: &Metered| positions.clone().try_for_each(|position| file.write_at(offset(position), blank));
         // Nothing is synced until both have space, so that attempts on a full disk cause no wear.
-        let extended = files().try_for_each(fill).and_then(|()| files().try_for_each(Metered::sync_data));
+        let extended = files().try_for_each(fill).and_then(|()| files().try_for_each(Metered::sync));
         extended.inspect_err(|_| self.truncate(positions.start))
     }
 
     /// Releases the space beyond a number of pages.
     pub(super) fn truncate(&self, pages: usize) {
-        for file in self.files.iter().flatten().filter(|file| file.len().is_ok_and(|len| len > offset(pages))) {
+        for file in self.files.iter().flatten().filter(|file| file.file.size().is_ok_and(|len| len > offset(pages))) {
             // Surplus pages are harmless.
-            let _ = file.set_len(offset(pages));
+            let _ = file.file.set_len(offset(pages));
         }
     }
 
@@ -194,7 +192,7 @@ impl Mirror {
             if intact[copy].as_ref().is_none_or(|(_, page)| **page != *wanted) {
                 outcome.damaged += usize::from(intact[copy].is_none());
                 outcome.written.push(position);
-                if let Err(error) = self.file(copy).and_then(|file| file.write(offset(position), wanted)) {
+                if let Err(error) = self.file(copy).and_then(|file| file.write_at(offset(position), wanted)) {
                     outcome.error = Some(error);
                 }
             }
@@ -205,7 +203,7 @@ impl Mirror {
     /// Makes the writes of [`heal`](Self::heal) durable.
     pub(super) fn sync_healed(&self, outcomes: &mut [Healed; 2]) {
         for (copy, outcome) in outcomes.iter_mut().enumerate().filter(|(_, outcome)| !outcome.written.is_empty()) {
-            if let Err(error) = self.file(copy).and_then(Metered::sync_data) {
+            if let Err(error) = self.file(copy).and_then(Metered::sync) {
                 outcome.error = Some(error);
             }
         }
@@ -214,7 +212,7 @@ impl Mirror {
     /// Makes durable what a killed process has left in the page cache, before a new frame builds on it.
     pub(super) fn sync(&self) {
         // The next write reports a failing disk.
-        self.files.iter().flatten().for_each(|file| drop(file.sync_data()));
+        self.files.iter().flatten().for_each(|file| drop(file.sync()));
     }
 
     fn read_both(&self, position: usize) -> Pair {

@@ -105,7 +105,7 @@ fn victim(path: &str) {
     let (store, now) = (opened.store, opened.now);
     let counter = body(&store, "counter").and_then(|count| count.parse::<u64>().ok()).unwrap_or(0);
     let mut out = std::io::stdout().lock();
-    for count in counter + 1.. {
+    for count in counter + 1..=u64::MAX {
         // Both objects and the record must be present together or not at all.
         let batch = put("counter", &count.to_string(), Expect::Any).put(
             pod("twin"),

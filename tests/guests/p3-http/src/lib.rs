@@ -36,7 +36,7 @@ impl wasip3::exports::http::handler::Guest for Handler {
             None => format!("hello {}{path}", request.get_authority().unwrap_or_default()),
         };
         let (mut writer, body) = wit_stream::new();
-        wasip3::spawn(async move {
+        wasip3::spawn_local(async move {
             writer.write_all(text.into_bytes()).await;
             if let Some(name) = path.strip_prefix("/flood?") {
                 while writer.write_all(vec![b'x'; 16 << 10]).await.is_empty() {}

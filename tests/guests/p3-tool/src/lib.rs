@@ -82,7 +82,7 @@ async fn begin(call: impl Future) -> impl Sized {
 /// Returns a stream that yields `data` and ends.
 fn stream(data: impl Into<Vec<u8>>) -> StreamReader<u8> {
     let ((mut writer, reader), data) = (wit_stream::new(), data.into());
-    wasip3::spawn(async move { drop(writer.write_all(data).await) });
+    wasip3::spawn_local(async move { drop(writer.write_all(data).await) });
     reader
 }
 

@@ -32,7 +32,7 @@ pub(crate) async fn perform(words: &[&str]) -> Result {
             println!("listening");
             while let Some(socket) = connections.next().await {
                 let sent = socket.send(socket.receive().0);
-                wasip3::spawn(async move { drop(sent.await) });
+                wasip3::spawn_local(async move { drop(sent.await) });
             }
         }
         ["tcp", remote, text] => {

@@ -64,14 +64,14 @@ fn hold(path: &str, flags: i32) -> io::Result<()> {
     const O_WRONLY_CREAT: i32 = 0x1000_1000;
     unsafe extern "C" {
         fn open(path: *const std::ffi::c_char, flags: i32, ...) -> i32;
-        fn write(fd: i32, bytes: *const u8, length: usize) -> isize;
+        fn write(fd: i32, bytes: *const std::ffi::c_void, length: usize) -> isize;
     }
 
     let path = std::ffi::CString::new(path)?;
     // SAFETY: the path is terminated, and the buffer has three bytes.
     let is_written = unsafe {
         let fd = open(path.as_ptr(), O_WRONLY_CREAT | flags, 0o644);
-        fd >= 0 && write(fd, b"new".as_ptr(), 3) == 3
+        fd >= 0 && write(fd, b"new".as_ptr().cast(), 3) == 3
     };
     if is_written { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use husk_util::internal::tls::crypto_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned, crypto};
+use tokio_rustls::rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
 use super::packet::{self, Fields};
 use super::service::{Account, Service, Throttle};
@@ -41,7 +42,7 @@ pub struct ServerFiles {
 
 impl ServerFiles {
     fn config(&self, service: Service) -> ServerConfig {
-        let provider = Arc::new(crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(&self.client_ca).expect("PEM")).expect("a CA");
         let clients = match service {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_test_support::client::{Response, send_request_over};
+use husk_util::internal::tls::crypto_provider;
 use serde_json::Value;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -27,7 +27,7 @@ impl Board {
     ) -> Option<Response> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.workstation.path("data/credentials/tls.crt")).ok()?).ok()?;
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
         let config =
             config.with_safe_default_protocol_versions().ok()?.with_root_certificates(roots).with_no_client_auth();
         let tls = ClientConnection::new(Arc::new(config), "husk".try_into().ok()?).ok()?;

@@ -13,7 +13,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_control_plane::Issued;
 use husk_prerequisites::{DNSMASQ, MOSQUITTO, Prerequisite, find_program};
 use husk_test_support::namespace::test_name;
-use tokio_rustls::rustls::crypto::ring;
+use husk_util::internal::tls::crypto_provider;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -157,7 +157,7 @@ pub(crate) fn serve_https_from(name: &str, body: &'static str, year: i32) -> Str
     let key = rcgen::KeyPair::generate().expect("a key");
     let certificate = parameters.self_signed(&key).expect("a certificate");
     let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![certificate.der().clone()], key).expect("the key matches"));
     let listener = TcpListener::bind(SocketAddr::new(ROUTER.parse().expect("an address"), 443)).expect("a port");

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
 use husk_control_plane::Authority;
-use tokio_rustls::rustls::crypto::ring;
+use husk_util::internal::tls::crypto_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -42,7 +42,7 @@ impl UpdateServer {
         let issued = authority.issue_for(&[HOST], HOST, &[], None);
         let certificate = CertificateDer::from_pem_slice(issued.certificate.as_bytes()).expect("a certificate");
         let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).expect("a key");
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
         let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
         let config = Arc::new(config.with_single_cert(vec![certificate], key).expect("the key matches"));
         let listener = TcpListener::bind((ROUTER, 0)).expect("a port");

@@ -211,7 +211,7 @@ impl Interface {
     /// Enters a bound socket into the port table.
     pub(crate) fn open(&self, protocol: Protocol, bound: &Bound, inbox: Inbox) -> OpenPort {
         let ip = if bound.real.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bound.real.ip() };
-        let inbox = Some(inbox).filter(|_| !bound.is_localhost);
+        let inbox = (!bound.is_localhost).then_some(inbox);
         let port = Port { bound: SocketAddr::new(ip, bound.real.port()), inbox };
         self.ports.open(protocol, SocketAddrV4::new(self.ip, bound.local.port()), port)
     }

@@ -161,11 +161,7 @@ impl Claims {
 impl Drop for Claims {
     fn drop(&mut self) {
         if !*self.is_released.get_mut() {
-            self.peripherals
-                .drain(..)
-                .collect::<Vec<_>>()
-                .into_iter()
-                .for_each(|device| drop(self.spawn_release(device)));
+            std::mem::take(&mut self.peripherals).into_iter().for_each(|device| drop(self.spawn_release(device)));
         }
     }
 }

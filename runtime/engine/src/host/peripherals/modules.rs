@@ -282,7 +282,7 @@ impl<G: PeripheralsView> Call<'_, G> {
         let count = Some(count).filter(|count| (0..=MAX_STEPS).contains(count)).ok_or(Failure::TooLong)?;
         let bytes = self.copy(pointer, count.cast_unsigned() * 12)?;
         let word = |bytes: &[u8]| bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
-        let steps = bytes.chunks_exact(12).map(|step| Step {
+        let steps = bytes.as_chunks::<12>().0.iter().map(|step| Step {
             opcode: word(&step[..4]),
             pointer: word(&step[4..8]).cast_signed(),
             length: word(&step[8..]),

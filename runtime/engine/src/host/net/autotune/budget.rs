@@ -62,7 +62,7 @@ impl Lease {
         let wanted = wanted.saturating_sub(self.bytes).min(account.room_beyond_reserve(RESERVE_DIVISOR));
 
         let mut more = 0;
-        let _ = used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
+        let _ = used.try_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
             more = wanted.min(share.saturating_sub(used));
             Some(used + more)
         });

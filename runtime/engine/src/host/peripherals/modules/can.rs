@@ -85,7 +85,7 @@ impl<G: PeripheralsView> Call<'_, G> {
         let count = u32::try_from(count).ok().filter(|count| *count <= MAX_FILTERS).ok_or(Failure::Invalid)?;
         let bytes = self.copy(pointer, count * FILTER_SIZE)?;
 
-        let filters = bytes.chunks_exact(FILTER_SIZE as usize).map(|filter| {
+        let filters = bytes.as_chunks::<{ FILTER_SIZE as usize }>().0.iter().map(|filter| {
             let flags = word(&filter[8..]);
             let decoded = Filter { id: word(filter), mask: word(&filter[4..]), extended: flags != 0 };
             (flags <= EXTENDED.into()).then_some(decoded)
