@@ -86,7 +86,9 @@ impl Session<'_> {
             .0
             .get(1)
             .filter(|_| pod["spec"]["restartPolicy"] == "Always");
-        for (offset, sample) in [(0, &bundle[..DIGEST.end])].into_iter().chain(code.map(|code| (MAX_CHECKED, code))) {
+        for (offset, sample) in
+            [(0, &bundle[..DIGEST.end])].into_iter().chain(code.map(|code| (MAX_CHECKED, &code[..])))
+        {
             for place in (0..count).filter(|place| free.run_from(*place) >= size) {
                 match upload::has_content(self.line, Area::Place(place), offset, sample).await {
                     Ok(true) => return Ok(Some(place)),
