@@ -160,6 +160,8 @@ impl Disk for Directory {
 
         #[cfg(target_os = "wasi")]
         stop_readahead(&file);
+        // On a node older than 0.6.0, a read repeats its failure until a seek changes the position.
+        (&file).seek(SeekFrom::End(0)).map_err(ReadError::Open)?;
         read().map_err(|_| ReadError::Medium)
     }
 

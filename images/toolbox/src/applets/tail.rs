@@ -90,9 +90,11 @@ impl Followed<'_> {
     /// Returns some of the bytes that were appended since the last poll. A truncated file is read from the start.
     fn appended(&mut self, context: &Context<'_>, by_name: bool) -> io::Result<Option<Vec<u8>>> {
         if let Some((file, _)) = &mut self.file {
-            if file.metadata()?.len() < file.stream_position()? {
-                file.rewind()?;
-            }
+            // On a node older than 0.6.0, a read repeats the end of the file until a seek changes the position.
+            let position = file.stream_position()?;
+            let is_truncated = file.seek(SeekFrom::End(0))? < position;
+            file.seek(SeekFrom::Start(if is_truncated { 0 } else { position }))?;
+
             let appended = read_up_to(file, CHUNK as u64)?;
             if !appended.is_empty() {
                 return Ok(Some(appended));

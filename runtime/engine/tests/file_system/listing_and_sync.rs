@@ -1,4 +1,4 @@
-//! Listings of changing directories, and synchronized writes.
+//! Listings of changing directories, reads of growing files, and synchronized writes.
 
 use std::fs;
 use std::path::Path;
@@ -25,6 +25,17 @@ async fn deleting_while_listing_skips_nothing() {
         config.mounts = vec![Mount::new(spool.path(), "/spool", false)];
 
         check(&config, &[("drain:/spool", "ok"), ("list:/spool", ""), ("drain:/old", "ok"), ("list:/old", "")]).await;
+    }
+}
+
+#[tokio::test]
+async fn read_after_the_end_finds_appended_bytes() {
+    for guest in PATH_TOOLS {
+        let mut config = config(guest);
+        let logs = tree(&[]);
+        config.mounts = vec![Mount::new(logs.path(), "/logs", false)];
+
+        check(&config, &[("write:/logs/app", "ok"), ("follow:/logs/app", "new then +")]).await;
     }
 }
 

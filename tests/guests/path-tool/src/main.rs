@@ -26,6 +26,12 @@ fn run(words: &[&str]) -> io::Result<String> {
             fs::File::open(path)?.take(64).read_to_end(&mut bytes)?;
             return Ok(format!("{} bytes, all zero: {}", bytes.len(), bytes.iter().all(|byte| *byte == 0)));
         }
+        ["follow", path] => {
+            let mut file = fs::File::open(path)?;
+            let before = io::read_to_string(&mut file)?;
+            run(&["append", path])?;
+            return Ok(format!("{before} then {}", io::read_to_string(&mut file)?));
+        }
         ["size", path] => return Ok(fs::metadata(path)?.len().to_string()),
         ["list", path] => {
             let mut names = Vec::new();

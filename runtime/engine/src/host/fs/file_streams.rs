@@ -117,7 +117,15 @@ impl InputStream for Reader {
         if let Some(call) = self.next_call(size) {
             self.stream.start(call);
         }
-        self.stream.take(size).inspect(|bytes| self.offset += bytes.len() as u64)
+
+        let result = self.stream.take(size);
+        match &result {
+            Ok(bytes) => self.offset += bytes.len() as u64,
+            // wasi-libc keeps the stream after the end of a file or an error, where `read` of Linux tries again.
+            Err(_) if self.stream.kind == FileKind::Seekable => self.stream.result = Ok(Bytes::new()),
+            Err(_) => {}
+        }
+        result
     }
 
     async fn blocking_read(&mut self, size: usize) -> StreamResult<Bytes> {
