@@ -68,9 +68,10 @@ pub(crate) fn prepare_credentials(credentials: &Path, server: &str) -> Result<()
     let [certificate, key, tokens] =
         [Credentials::CERTIFICATE, Credentials::KEY, Credentials::TOKENS].map(|file| credentials.join(file));
     if [&certificate, &key].iter().all(|path| matches!(path.try_exists(), Ok(false))) {
-        let new = rcgen::generate_simple_self_signed(certificate_names(server))?;
-        append(&key, pem::encode("PRIVATE KEY", &new.signing_key.serialize_der()))?;
-        append(&certificate, pem::encode("CERTIFICATE", new.cert.der()))?;
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let signed = rcgen::CertificateParams::new(certificate_names(server))?.self_signed(&pair)?;
+        append(&key, pem::encode("PRIVATE KEY", &pair.serialize_der()))?;
+        append(&certificate, pem::encode("CERTIFICATE", signed.der()))?;
     }
     append(&tokens, "")?;
     // Report invalid credentials here, rather than later on an unattended node.

@@ -29,7 +29,8 @@ pub struct Authority {
 impl Authority {
     /// Creates a CA with a new key. As with kubeadm, every CA has the same name.
     pub fn generate() -> Self {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+        let (mut params, key) =
+            (CertificateParams::default(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"));
         params.distinguished_name.push(DnType::CommonName, "kubernetes");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
@@ -74,7 +75,7 @@ impl Authority {
         if let Some(validity) = validity {
             (params.not_before, params.not_after) = (validity.start.into(), validity.end.into());
         }
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = params.signed_by(&key, &Issuer::from_params(&self.params, &self.key)).expect("a certificate");
         Issued { certificate: pem("CERTIFICATE", certificate.der()), key: pem("PRIVATE KEY", key.serialized_der()) }
     }

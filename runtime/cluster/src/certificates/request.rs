@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_util::internal::pem::encode as pem;
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
@@ -142,7 +142,8 @@ impl Request<'_> {
             return Ok(key);
         }
 
-        let key = KeyPair::generate().map_err(|error| Error::Invalid(format!("cannot generate a key: {error}")))?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| Error::Invalid(format!("cannot generate a key: {error}")))?;
         match stored.and_then(|_| files::write(self.key_file, pem("PRIVATE KEY", key.serialized_der()).as_bytes())) {
             // Without the file, each attempt makes a new request. That is better than losing access to the cluster.
             Err(_) if self.replaces.is_some() && self.key_file.ends_with(CLIENT_KEY) => Ok(key),

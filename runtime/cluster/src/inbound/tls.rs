@@ -129,9 +129,12 @@ impl ServingCertificate {
 
     /// Generates a certificate that is valid at any time.
     pub(crate) fn self_signed(name: &str) -> Result<Arc<Self>, String> {
-        let generated = rcgen::generate_simple_self_signed([name.to_owned()]).map_err(|error| error.to_string())?;
-        let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
-        let certified = CertifiedKey::from_der(vec![generated.cert.der().clone()], key.into(), &crypto_provider());
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
+        let signed = rcgen::CertificateParams::new([name.to_owned()]).and_then(|params| params.self_signed(&pair));
+        let chain = vec![signed.map_err(|error| error.to_string())?.der().clone()];
+
+        let key = PrivatePkcs8KeyDer::from(pair.serialize_der());
+        let certified = CertifiedKey::from_der(chain, key.into(), &crypto_provider());
         let current = Mutex::new(Arc::new(certified.map_err(|error| error.to_string())?));
         Ok(Arc::new(Self { files: None, current }))
     }

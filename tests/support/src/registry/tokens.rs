@@ -28,15 +28,18 @@ pub struct TokenServer {
 impl TokenServer {
     /// Starts the server on a loopback port.
     pub fn start() -> Self {
-        let generated = rcgen::generate_simple_self_signed(["tokens".to_owned()]).expect("a certificate");
-        let certificate = generated.cert.der().to_vec();
+        // Tokens are signed with ES256.
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+        let params = rcgen::CertificateParams::new(["tokens".to_owned()]).expect("a name");
+        let certificate = params.self_signed(&key).expect("a certificate").der().to_vec();
+
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let realm = format!("http://{}/token", listener.local_addr().expect("bound"));
         let requests = Arc::new(Mutex::new(Vec::new()));
         let (seen, chain) = (requests.clone(), certificate.clone());
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                if let Some(path) = serve(stream, &generated.signing_key, &chain) {
+                if let Some(path) = serve(stream, &key, &chain) {
                     seen.lock().unwrap_or_else(PoisonError::into_inner).push(path);
                 }
             }
