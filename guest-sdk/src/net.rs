@@ -21,8 +21,7 @@ unsafe extern "C" {
 
 /// Blocks until `socket` has data, a connection or an error to return. Returns `false` if `timeout` expires first.
 ///
-/// Use it in place of [`UdpSocket::set_read_timeout`](std::net::UdpSocket::set_read_timeout), which wasi-libc does not
-/// implement. Signals do not interrupt the wait. A timeout of more than 24 days is shortened to that.
+/// Signals do not interrupt the wait. A timeout of more than 24 days is shortened to that.
 ///
 /// # Examples
 ///

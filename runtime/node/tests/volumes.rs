@@ -26,15 +26,12 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        // The image table finds the guests in the target directory.
-        husk_prerequisites::built::guests();
-
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
         let references = Arc::new(MemoryReferences::default());
         let config = KubeletConfig {
             data_dir: dir.path().join("data"),
             cache_dir: Some(Path::new(env!("CARGO_TARGET_TMPDIR")).join("modules")),
-            images: ImageTable::new([]),
+            images: ImageTable::new([("busybox".into(), husk_prerequisites::built::guest("toolbox.wasm"))]),
             images_config: ImagesConfig::default(),
             devices: Peripherals::default(),
             references: references.clone(),

@@ -67,7 +67,7 @@ pub(super) fn fold(context: &mut Context<'_>) -> Status {
             for byte in chunk {
                 while *byte != b'\n' && advance(column, byte) > width && !line.is_empty() {
                     let blank = line.iter().rposition(|byte| breaks_at_blanks && matches!(byte, b' ' | b'\t'));
-                    text.extend(line.drain(..blank.map_or(line.len(), |at| at + 1)).chain([b'\n']));
+                    text.extend(line.drain(..blank.map_or(line.len(), |at| at + 1)).chain(*b"\n"));
                     column = line.iter().fold(0, advance);
                 }
                 line.push(*byte);

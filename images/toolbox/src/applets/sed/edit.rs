@@ -145,7 +145,7 @@ impl<'a> Editor<'a> {
             let first_line_end = |editor: &Self| editor.line.iter().position(|byte| *byte == editor.terminator);
             match command.letter {
                 b'=' => self.write(output, self.number.to_string().as_bytes(), true)?,
-                b'a' => self.appended.extend(command.text.bytes().chain([b'\n'])),
+                b'a' => self.appended.extend(command.text.bytes().chain(*b"\n")),
                 // POSIX treats a file that cannot be read as empty.
                 b'r' => self.appended.extend(self.context.read(&command.text).unwrap_or_default()),
                 b'i' => self.write(output, command.text.as_bytes(), true)?,
