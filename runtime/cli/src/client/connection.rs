@@ -91,8 +91,10 @@ impl Connection {
 
     /// Returns whether the agent runs on this machine.
     pub(crate) fn is_local(&self) -> bool {
-        #[cfg(all(feature = "cluster", feature = "tools"))]
-        !(self.kubeconfig().is_some() || self.node.is_some())
+        cfg_select! {
+            all(feature = "cluster", feature = "tools") => self.kubeconfig().is_none() && self.node.is_none(),
+            _ => true,
+        }
     }
 
     /// Returns the kind of server that the flags select.

@@ -82,10 +82,7 @@ impl Groups {
         // A chain longer than the number of groups is a cycle.
         for _ in 0..self.known.len() {
             let Some(group) = self.known.get(&name) else { return Some(name) };
-            {
-                let parent = parent_of(group)?;
-                name = parent
-            }
+            name = parent_of(group)?;
         }
         (!self.known.contains_key(&name)).then_some(name)
     }

@@ -81,14 +81,9 @@ impl Session<'_> {
         }
 
         // The second block is code. Pods that run to completion come often, and would wear out one place.
-        let code = bundle
-            .as_chunks::<{ MAX_CHECKED as usize }>()
-            .0
-            .get(1)
-            .filter(|_| pod["spec"]["restartPolicy"] == "Always");
-        for (offset, sample) in
-            [(0, &bundle[..DIGEST.end])].into_iter().chain(code.map(|code| (MAX_CHECKED, &code[..])))
-        {
+        let (blocks, _) = bundle.as_chunks::<{ MAX_CHECKED as usize }>();
+        let code = blocks.get(1).filter(|_| pod["spec"]["restartPolicy"] == "Always").map(|block| &block[..]);
+        for (offset, sample) in [(0, &bundle[..DIGEST.end])].into_iter().chain(code.map(|code| (MAX_CHECKED, code))) {
             for place in (0..count).filter(|place| free.run_from(*place) >= size) {
                 match upload::has_content(self.line, Area::Place(place), offset, sample).await {
                     Ok(true) => return Ok(Some(place)),
