@@ -10,6 +10,9 @@ use serde_json::Value;
 
 use super::rustdoc::{Crates, array, text, variant};
 
+/// Rustdoc's name for the type `!`, of which `Infallible` is an alias.
+pub(super) const NEVER: &str = "never";
+
 /// The context in which a signature is rendered.
 #[derive(Clone)]
 pub(super) struct Renderer<'a> {
@@ -43,6 +46,7 @@ impl<'a> Renderer<'a> {
         let path: Vec<_> = array(&self.document["paths"][id.to_string()]["path"]).iter().map(text).collect();
         match path[..] {
             [first, ..] if first.starts_with("husk_") => format!("{{{}}}", path.join("::")),
+            ["std" | "core", .., "Infallible"] => NEVER.to_owned(),
             // Other crates move their definitions between private modules, and from `std` to `core`.
             ["std" | "core" | "alloc", module, .., last @ ("Error" | "Result" | "Write")] => {
                 format!("{module}::{last}")

@@ -61,6 +61,9 @@ impl Snapshot {
             }
 
             let text = fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
+            // Releases up to 0.5.0 were recorded when these were two types.
+            let text = text.replace("Infallible", super::render::NEVER);
+
             let mut owner = "";
             for line in text.lines() {
                 if let Some(traits) = line.strip_prefix("\timpls ") {

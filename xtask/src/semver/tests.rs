@@ -93,6 +93,7 @@ fn moves_aliases_and_additions_are_compatible() {
         #[non_exhaustive] pub enum Open { A }
         pub struct Private { pub a: u8, b: u8 }
         pub mod internal { pub fn unstable() {} }
+        pub fn serve() -> Result<std::convert::Infallible, u8> { Err(0) }
         pub trait Hook { fn run(&self); }";
     let base = "
         mod inner { #[derive(Clone, Debug)] pub struct New<'b> { pub name: &'b str } }
@@ -109,6 +110,7 @@ fn moves_aliases_and_additions_are_compatible() {
         pub const fn convert(_: husk_base::New) -> Option<husk_base::sorts::Kind> { None }
         #[non_exhaustive] pub enum Open { A, B }
         pub struct Private { pub a: u8, pub c: u8, d: u8 }
+        pub fn serve() -> Result<!, u8> { Err(0) }
         pub trait Hook { fn run(&self); fn provided(&self) {} }";
     let released = snapshot(released, "");
 
