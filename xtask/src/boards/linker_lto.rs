@@ -4,7 +4,9 @@
 //! from small structs that are passed in registers once the attributes of their callees are known.
 
 /// LLVM's standard pipelines, in the order in which they run. More rounds gain almost nothing.
-const ROUNDS: [&str; 3] = ["thinlto-pre-link<Oz>", "lto<Oz>", "default<Oz>"];
+///
+/// LLVM has no pipeline for size. At `O2`, it follows the attribute `minsize`, which rustc sets for `opt-level = "z"`.
+const ROUNDS: [&str; 3] = ["thinlto-pre-link<O2>", "lto<O2>", "default<O2>"];
 
 /// Merges equal functions. It also precedes the first round, which would inline each crate's copy into its only caller.
 const MERGE: &str = "constmerge,mergefunc,globaldce";
@@ -43,7 +45,7 @@ pub(super) fn flags() -> Vec<String> {
         "-Clinker-plugin-lto".to_owned(),
         "-Cno-prepopulate-passes".to_owned(),
         // The previous flag also removes the final crate's own passes.
-        "-Cpasses=lto-pre-link<Oz>".to_owned(),
+        "-Cpasses=lto-pre-link<O2>".to_owned(),
         format!("-Clink-arg=--lto-newpm-passes={MERGE}{rounds}"),
     ];
 
