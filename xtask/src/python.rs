@@ -10,7 +10,7 @@ use crate::missing::Missing;
 use crate::run::{cache_dir, root, run, target_dir};
 use crate::setup;
 
-const TOOLS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
+const TOOLS: [&str; 2] = ["ruff==0.17.9", "mypy==2.5.0"];
 /// The Python source code that is checked without dependencies. The other files are tests without type annotations, the
 /// demo site's meter, and the guests that need bindings or libraries, whose types the step `languages` checks.
 const SOURCES: [&str; 5] = [

@@ -17,7 +17,7 @@ from asyncua.common.node import Node
 from asyncua.ua import StatusChangeNotification
 from asyncua.ua.uaerrors import UaError
 from componentize_py_types import Err
-from wit_world import exports
+from wit.exports.wasi.cli_v0_2 import Run, run
 
 RETRY_SECONDS = 2
 PUBLISHING_MILLISECONDS = 500
@@ -61,7 +61,8 @@ async def main(url: str, node_id: str) -> None:
             await asyncio.sleep(RETRY_SECONDS)
 
 
-class Run(exports.Run):
+@run.guest
+class App(Run):
     def run(self) -> None:
         if len(sys.argv) != 3:
             print(__doc__, file=sys.stderr, flush=True)

@@ -1,16 +1,17 @@
-"""The component's entry point. componentize-py generates `wit_world` from world.wit."""
+"""The component's entry point. componentize-py generates the package `wit` from world.wit."""
 
 import sys
 
 import summarize
-from wit_world import exports
-from wit_world.imports.exit import exit_with_code
+from wit.exports.wasi.cli_v0_2 import Run, run
+from wit.imports.wasi.cli_v0_2.exit import exit_with_code
 
 # The component contains only the modules that are imported at build time, and argparse imports several on first use.
 summarize.argument_parser().format_help()
 
 
-class Run(exports.Run):
+@run.guest
+class App(Run):
     def run(self) -> None:
         try:
             code = summarize.main(sys.argv[1:])

@@ -4,14 +4,14 @@
 
 const std = @import("std");
 
-pub fn main() !u8 {
-    const args = try std.process.argsAlloc(std.heap.page_allocator);
+pub fn main(init: std.process.Init) !u8 {
+    const args = try init.minimal.args.toSlice(init.arena.allocator());
     if (args.len != 2) {
         std.debug.print("usage: count FILE\n", .{});
         return 2;
     }
     var buffer: [32]u8 = undefined;
-    const text = std.fs.cwd().readFile(args[1], &buffer) catch |err| switch (err) {
+    const text = std.Io.Dir.cwd().readFile(init.io, args[1], &buffer) catch |err| switch (err) {
         error.FileNotFound => "0",
         else => return err,
     };
@@ -19,8 +19,8 @@ pub fn main() !u8 {
         std.debug.print("count: {s} does not contain a number\n", .{args[1]});
         return 3;
     };
-    const line = try std.fmt.bufPrint(&buffer, "{d}\n", .{count +| 1});
-    try std.fs.cwd().writeFile(.{ .sub_path = args[1], .data = line });
-    try std.fs.File.stdout().writeAll(line);
+    const line = try std.mem.print(&buffer, "{d}\n", .{count +| 1});
+    try std.Io.Dir.cwd().writeFile(init.io, .{ .sub_path = args[1], .data = line });
+    try std.Io.File.stdout().writeStreamingAll(init.io, line);
     return 0;
 }

@@ -1,4 +1,4 @@
-# A Zig program counts its runs in a file, here twice. In this directory, with Zig 0.15 (or after
+# A Zig program counts its runs in a file, here twice. In this directory, with Zig 0.17 (or after
 # `pip install -r requirements.txt`, with `python-zig` instead of `zig`):
 #
 #   zig build-exe main.zig -target wasm32-wasi -O ReleaseSmall --stack 65536 --name count

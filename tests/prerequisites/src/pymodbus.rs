@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::{PYMODBUS, cache_dir};
 
 /// The Python packages that the tests use.
-pub const REQUIREMENTS: [&str; 2] = ["pymodbus==3.16.3", "pyserial==3.5"];
+pub const REQUIREMENTS: [&str; 2] = ["pymodbus==3.17.0", "pyserial==3.5"];
 
 /// Returns the directory of the virtual environment for pymodbus, whether or not it exists.
 pub fn environment() -> Option<PathBuf> {

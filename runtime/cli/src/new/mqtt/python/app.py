@@ -1,4 +1,4 @@
-"""The component's entry point. componentize-py generates `wit_world` from world.wit."""
+"""The component's entry point. componentize-py generates the package `wit` from world.wit."""
 
 # The component contains only the modules that are imported at build time. `socket` imports this one on first use.
 import encodings.idna  # noqa: F401
@@ -9,10 +9,11 @@ import ssl_stand_in  # noqa: F401
 # isort: split
 import gateway
 from componentize_py_types import Err
-from wit_world import exports
+from wit.exports.wasi.cli_v0_2 import Run, run
 
 
-class Run(exports.Run):
+@run.guest
+class App(Run):
     def run(self) -> None:
         try:
             gateway.main()
