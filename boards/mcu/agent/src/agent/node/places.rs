@@ -292,7 +292,7 @@ impl Agent<'_> {
             bundle.manifest.modules.iter().nth(index.into()).and_then(|module| bundle.code(module)).unwrap_or_default()
         };
         // Without a bundle, the board measures its speed with the first code that it loads.
-        let calibration = Some(code[0].manifest.calibration).filter(|_| self.fuel_per_second == 0);
+        let calibration = (self.fuel_per_second == 0).then_some(code[0].manifest.calibration);
         let extra = calibration.map(|command| module(&code[0], command.module));
         let mut modules = code.iter().map(|bundle| module(bundle, 0)).chain(extra);
         // The calibration shares the engine of the last module.

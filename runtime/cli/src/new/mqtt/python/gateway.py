@@ -30,7 +30,7 @@ def read(device: ModbusTcpClient) -> dict[str, object]:
     """Returns one reading. Replace the registers with those of your device."""
     response = device.read_input_registers(0, count=2, device_id=1)
     if response.isError():
-        raise ModbusException(f"the device returned exception {response.exception_code}")
+        raise ModbusException(f"the device returned an exception: {response}")
 
     voltage = device.convert_from_registers(response.registers, device.DATATYPE.FLOAT32)
     return {"time": int(time.time()), "voltage": voltage}
@@ -84,7 +84,7 @@ def publish_reading(device: ModbusTcpClient, client: Client, topic: str) -> None
         reading = read(device)
     except (ModbusException, OSError) as error:
         log.warning("cannot read the device: %s", error)
-        device.close()  # type: ignore[no-untyped-call]
+        device.close()
         return
 
     if client.publish(topic, json.dumps(reading), qos=1).rc == MQTTErrorCode.MQTT_ERR_QUEUE_SIZE:
