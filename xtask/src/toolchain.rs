@@ -76,14 +76,21 @@ impl Toolchain {
 
     /// Returns a cargo command that can build with `--target TARGET`.
     pub(crate) fn cargo(&self, target: &str) -> Command {
-        let Self::Built { sysroot } = self else { return cargo() };
+        let mut command = cargo();
+        if let Some((variable, flags)) = self.variable(target) {
+            command.env(variable, flags).env_remove("RUSTFLAGS");
+        }
+        command
+    }
+
+    /// Returns the environment variable with which Cargo finds a locally built standard library, and its value.
+    pub(crate) fn variable(&self, target: &str) -> Option<(String, OsString)> {
+        let Self::Built { sysroot } = self else { return None };
         let mut flags = OsString::from("--sysroot=");
         flags.push(sysroot);
+
         // The flags apply only to the target, so build scripts keep the compiler's own library.
-        let variable = format!("CARGO_TARGET_{}_RUSTFLAGS", target.to_uppercase().replace('-', "_"));
-        let mut command = cargo();
-        command.env(variable, flags).env_remove("RUSTFLAGS");
-        command
+        Some((format!("CARGO_TARGET_{}_RUSTFLAGS", target.to_uppercase().replace('-', "_")), flags))
     }
 
     /// Returns a human-readable description of the toolchain.
