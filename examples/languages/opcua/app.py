@@ -41,7 +41,7 @@ class Handler:
 async def subscribe(url: str, node_id: str) -> None:
     """Logs the changes until the connection fails."""
     async with Client(url) as client:
-        node = client.get_node(node_id)
+        node = client.get_node_from_string(node_id)
         name = await node.read_browse_name()
         print(f"subscribing to {name.Name}", flush=True)
 
