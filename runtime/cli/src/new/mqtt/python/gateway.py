@@ -30,7 +30,7 @@ def read(device: ModbusTcpClient) -> dict[str, object]:
     """Returns one reading. Replace the registers with those of your device."""
     response = device.read_input_registers(0, count=2, device_id=1)
     if response.isError():
-        raise ModbusException(f"the device returned an exception: {response}")
+        raise ModbusException(f"the device returned exception {response.exception_code}")
 
     voltage = device.convert_from_registers(response.registers, device.DATATYPE.FLOAT32)
     return {"time": int(time.time()), "voltage": voltage}
@@ -84,7 +84,7 @@ def publish_reading(device: ModbusTcpClient, client: Client, topic: str) -> None
         reading = read(device)
     except (ModbusException, OSError) as error:
         log.warning("cannot read the device: %s", error)
-        device.close()
+        device.close()  # type: ignore[no-untyped-call]
         return
 
     if client.publish(topic, json.dumps(reading), qos=1).rc == MQTTErrorCode.MQTT_ERR_QUEUE_SIZE:
@@ -114,6 +114,7 @@ def main() -> NoReturn:
     pod = os.environ.get("HOSTNAME", "guest")
     client = mqtt_client(pod, *endpoint("MQTT_URL", "mqtt", "mqtts"))
     host, port = endpoint("MODBUS_URL", "tcp")
+    # From pymodbus 3.17, this client starts a thread, which a guest cannot. requirements.txt names an earlier version.
     device = ModbusTcpClient(host, port=port, retries=0)
 
     while True:
