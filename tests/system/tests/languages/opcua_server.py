@@ -18,7 +18,9 @@ async def main(address: str, value: float) -> None:
     server.set_security_policy([ua.SecurityPolicyType.NoSecurity])
 
     await server.register_namespace("urn:example:boiler")
-    variable = await server.nodes.objects.add_variable("ns=2;s=Temperature", "2:Boiler temperature", value)
+    node_id = ua.NodeId.from_string("ns=2;s=Temperature")
+    name = ua.QualifiedName.from_string("2:Boiler temperature")
+    variable = await server.nodes.objects.add_variable_with_id(node_id, name, ua.Variant.from_python(value))
 
     async with server:
         for second in range(LIFETIME_SECONDS):
