@@ -289,6 +289,7 @@ fn run_tests(board: &str, module: &str, arguments: &[OsString]) -> Result<()> {
     if module == "boards" {
         tests.envs(crate::browser::install()?.map(|path| ("PATH", path)));
     }
+    tests.envs(crate::toolchain::variable_for_tests()?);
     run(tests.env("HUSK_BOARD", tier::description(board)))
 }
 

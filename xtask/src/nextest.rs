@@ -13,8 +13,7 @@ use roxmltree::{Document, Node};
 use serde_json::{Value, json};
 
 use crate::run::{cargo, output, root, target_dir, tool};
-use crate::setup;
-use crate::toolchain::{BARE_WASM, Toolchain};
+use crate::{setup, toolchain};
 
 /// The test target with the tests that xtask must prepare. Each of its top-level modules is a suite.
 pub(crate) const SYSTEM_TARGET: &str = "system";
@@ -145,8 +144,7 @@ impl Suite {
         nextest.envs(self.name.ends_with(QUICK_SUFFIX).then_some((QUICK_VARIABLE, "1")));
         nextest.envs(self.board.iter().map(|description| ("HUSK_BOARD", description)));
         nextest.envs(self.path.iter().map(|path| ("PATH", path)));
-        // The tests of the microcontrollers' template run Cargo as its users do.
-        nextest.envs(Toolchain::find(BARE_WASM)?.and_then(|toolchain| toolchain.variable(BARE_WASM)));
+        nextest.envs(toolchain::variable_for_tests()?);
 
         let exit = nextest.status().context("could not start cargo-nextest")?;
         let status = if exit.success() { Ok(()) } else { Err(anyhow!("the suite {} failed ({exit})", self.name)) };

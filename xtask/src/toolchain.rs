@@ -84,7 +84,7 @@ impl Toolchain {
     }
 
     /// Returns the environment variable with which Cargo finds a locally built standard library, and its value.
-    pub(crate) fn variable(&self, target: &str) -> Option<(String, OsString)> {
+    fn variable(&self, target: &str) -> Option<(String, OsString)> {
         let Self::Built { sysroot } = self else { return None };
         let mut flags = OsString::from("--sysroot=");
         flags.push(sysroot);
@@ -100,6 +100,11 @@ impl Toolchain {
             Self::Built { sysroot } => format!("the standard library in {}", sysroot.display()),
         }
     }
+}
+
+/// Returns the variable that the tests of the microcontrollers' template need, which run Cargo as its users do.
+pub(crate) fn variable_for_tests() -> Result<Option<(String, OsString)>> {
+    Ok(Toolchain::find(BARE_WASM)?.and_then(|toolchain| toolchain.variable(BARE_WASM)))
 }
 
 /// Returns the path of the active toolchain's `rust-lld`.
