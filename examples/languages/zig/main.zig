@@ -4,14 +4,17 @@
 
 const std = @import("std");
 
-pub fn main(init: std.process.Init) !u8 {
-    const args = try init.minimal.args.toSlice(init.arena.allocator());
+// With the full `Init`, the program reads the names of its directories. Husk then cannot tell that it passes every path
+// to the first one.
+pub fn main(init: std.process.Init.Minimal) !u8 {
+    const io = std.Io.Threaded.global_single_threaded.io();
+    const args = try init.args.toSlice(std.heap.page_allocator);
     if (args.len != 2) {
         std.debug.print("usage: count FILE\n", .{});
         return 2;
     }
     var buffer: [32]u8 = undefined;
-    const text = std.Io.Dir.cwd().readFile(init.io, args[1], &buffer) catch |err| switch (err) {
+    const text = std.Io.Dir.cwd().readFile(io, args[1], &buffer) catch |err| switch (err) {
         error.FileNotFound => "0",
         else => return err,
     };
@@ -20,7 +23,7 @@ pub fn main(init: std.process.Init) !u8 {
         return 3;
     };
     const line = try std.mem.print(&buffer, "{d}\n", .{count +| 1});
-    try std.Io.Dir.cwd().writeFile(init.io, .{ .sub_path = args[1], .data = line });
-    try std.Io.File.stdout().writeStreamingAll(init.io, line);
+    try std.Io.Dir.cwd().writeFile(io, .{ .sub_path = args[1], .data = line });
+    try std.Io.File.stdout().writeStreamingAll(io, line);
     return 0;
 }

@@ -51,7 +51,7 @@ async fn publish(client: AsyncClient, topic: String) {
     let mut ticks = time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-    for seq in 0u64.. {
+    for seq in 0..=u64::MAX {
         ticks.tick().await;
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let payload = format!(r#"{{"seq":{seq},"time":{time}}}"#);
