@@ -28,6 +28,9 @@ pub trait Payer: Debug + Send + Sync {
     /// Returns whether the container, its pod and the node are below their memory limits.
     fn has_free_memory(&self) -> bool;
 
+    /// Returns the bytes that the machine has left for all containers. Unlike a limit, this cannot be exceeded safely.
+    fn machine_room(&self) -> u64;
+
     /// Records a rate-limited event of the container's pod.
     fn warn(&self, reason: &'static str, message: fmt::Arguments<'_>);
 }
@@ -118,6 +121,10 @@ mod tests {
 
         fn has_free_memory(&self) -> bool {
             true
+        }
+
+        fn machine_room(&self) -> u64 {
+            u64::MAX
         }
 
         fn warn(&self, _: &'static str, _: fmt::Arguments<'_>) {}

@@ -45,6 +45,11 @@ impl Engine {
         self.0.memory.arbitrate()
     }
 
+    /// Records the usage of all containers at which the machine's memory would run out.
+    pub fn set_machine_limit(&self, limit: Option<u64>) {
+        self.0.memory.set_machine_limit(limit);
+    }
+
     /// Returns whether guests wait for more memory than the node has left.
     pub fn is_memory_exhausted(&self) -> bool {
         self.0.memory.is_exhausted()

@@ -102,6 +102,8 @@ struct AccountState {
     awaited: u64,
     /// Number of times that the waiting charges of a pod were denied.
     denials: u64,
+    /// The usage at which the machine's memory would run out. Only set for the node.
+    machine_limit: Option<u64>,
 }
 
 impl AccountState {
@@ -227,6 +229,21 @@ impl Account {
     /// Sets the limit unconditionally. If usage exceeds it, existing allocations remain and new ones fail.
     pub(crate) fn set_limit(&self, limit: Option<u64>) {
         self.state().limit = limit.unwrap_or(u64::MAX);
+    }
+
+    /// Records the node's usage at which the machine's memory would run out.
+    pub(crate) fn set_machine_limit(&self, limit: Option<u64>) {
+        self.state().machine_limit = limit;
+    }
+
+    /// Returns the bytes that the machine has left for all containers, whatever their limits and the allocatable amount.
+    pub(crate) fn machine_room(&self) -> u64 {
+        if let Some(parent) = &self.parent {
+            return parent.machine_room();
+        }
+
+        let state = self.state();
+        state.machine_limit.map_or(u64::MAX, |limit| limit.saturating_sub(state.used))
     }
 
     /// Sets the limit, or fails if current usage exceeds it (RES-11).

@@ -159,6 +159,7 @@ impl Driver {
         let compilers = self.shortages.compiling.memory;
         let physical = memory.map(|memory| guests + memory.available.saturating_sub(memory.reserve() + compilers));
         self.engine.set_memory_limit(allocatable.into_iter().chain(physical).min());
+        self.engine.set_machine_limit(physical);
         self.shortages.is_machine_limiting = physical < allocatable;
 
         let pods = self.pods.len() as u64;

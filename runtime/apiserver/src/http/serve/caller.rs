@@ -16,10 +16,15 @@ use crate::status::ApiError;
 const CONNECTION_BYTES: u64 = 48 << 10;
 /// Memory that is assumed for a response until its size is known, in bytes.
 const ASSUMED_BYTES: u64 = 256 << 10;
-/// Memory of responses that never delays a request, so that a container at its limit can still make a few at once.
+/// Memory of responses beyond a container's limits, so that a container at its limit can still make a few requests at once.
 const ALLOWANCE: u64 = 4 * ASSUMED_BYTES;
-/// Maximum time for which a request waits until the container has read earlier responses.
+/// Memory that the machine must have left for a request. A response is charged only after it has been built, and the
+/// kernel would kill the agent for one that does not fit.
+const MACHINE_ROOM: u64 = 2 << 20;
+/// Maximum time for which a request waits for memory.
 const MAX_WAIT: Duration = Duration::from_secs(10);
+/// Interval at which a waiting request looks for memory that others have freed.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The reason of the events about a container's limits.
 pub(super) const OVERLOADED: &str = "NetworkOverloaded";
@@ -51,23 +56,34 @@ impl Caller {
         ConnectionCharge(self.payer.clone())
     }
 
-    /// Waits until the container has memory for another response.
+    /// Waits until the container and the machine have memory for another response.
     pub(super) async fn admit(self: &Arc<Self>) -> Result<ResponseCharge, ApiError> {
         let deadline = Instant::now() + MAX_WAIT;
         loop {
             let released = pin!(self.released.notified());
-            if self.unsent.load(Ordering::Relaxed) < ALLOWANCE || self.payer.has_free_memory() {
+            let Some(cause) = self.shortage() else {
                 let mut charge = ResponseCharge { caller: self.clone(), bytes: 0 };
                 charge.set(ASSUMED_BYTES);
                 return Ok(charge);
-            }
+            };
 
-            if timeout_at(deadline, released).await.is_err() {
-                let cause =
-                    "unread responses have filled the container's memory; read or close them, or raise its limit";
+            let now = Instant::now();
+            if now >= deadline {
                 self.payer.warn(OVERLOADED, format_args!("rejecting API requests: {cause}"));
                 return Err(too_many_requests(cause.into()));
             }
+            let _ = timeout_at(deadline.min(now + RETRY_INTERVAL), released).await;
+        }
+    }
+
+    /// Returns the reason why another response must wait, if there is one.
+    fn shortage(&self) -> Option<&'static str> {
+        if self.unsent.load(Ordering::Relaxed) >= ALLOWANCE && !self.payer.has_free_memory() {
+            Some("unread responses have filled the container's memory; read or close them, or raise its limit")
+        } else if self.payer.machine_room() < MACHINE_ROOM {
+            Some("the node is out of memory; run fewer pods or set their limits")
+        } else {
+            None
         }
     }
 }
@@ -106,17 +122,25 @@ mod tests {
     const LIMIT: u64 = 8 << 20;
 
     #[derive(Debug, Default)]
-    struct Memory(AtomicU64);
+    struct Memory {
+        used: AtomicU64,
+        /// Bytes that others have taken of the machine's memory, which is twice the container's limit.
+        others: AtomicU64,
+    }
 
     impl Payer for Memory {
         fn charge_cpu(&self, _: Duration) {}
 
         fn hold_memory(&self, before: u64, after: u64) {
-            self.0.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+            self.used.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
         }
 
         fn has_free_memory(&self) -> bool {
-            self.0.load(Ordering::Relaxed) < LIMIT
+            self.used.load(Ordering::Relaxed) < LIMIT
+        }
+
+        fn machine_room(&self) -> u64 {
+            (2 * LIMIT).saturating_sub(self.used.load(Ordering::Relaxed) + self.others.load(Ordering::Relaxed))
         }
 
         fn warn(&self, _: &'static str, _: std::fmt::Arguments<'_>) {}
@@ -136,12 +160,26 @@ mod tests {
         };
         let (admitted, ()) = tokio::join!(caller.admit(), read);
         drop(admitted.expect("there is room again"));
-        assert_eq!(memory.0.load(Ordering::Relaxed), 0);
+        assert_eq!(memory.used.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_request_waits_until_the_machine_has_room() {
+        let memory = Arc::new(Memory { others: (2 * LIMIT - ALLOWANCE).into(), ..Memory::default() });
+        let caller = Caller::new(memory.clone());
+        assert_eq!(caller.admit().await.err().map(|error| error.code), Some(429));
+
+        let evict = async {
+            tokio::time::sleep(MAX_WAIT / 2).await;
+            memory.others.store(LIMIT, Ordering::Relaxed);
+        };
+        let (admitted, ()) = tokio::join!(caller.admit(), evict);
+        assert!(admitted.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn container_at_its_limit_can_make_a_few_requests() {
-        let caller = Caller::new(Arc::new(Memory(LIMIT.into())));
+        let caller = Caller::new(Arc::new(Memory { used: LIMIT.into(), ..Memory::default() }));
         let mut admitted = Vec::new();
         for _ in 0..5 {
             admitted.extend(caller.admit().await.ok());

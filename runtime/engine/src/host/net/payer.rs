@@ -30,6 +30,10 @@ impl Payer for ContainerPayer {
         self.memory.room_beyond_reserve(u64::MAX) > 0
     }
 
+    fn machine_room(&self) -> u64 {
+        self.memory.machine_room()
+    }
+
     fn warn(&self, reason: &'static str, message: fmt::Arguments<'_>) {
         self.network.warn(reason, message);
     }
