@@ -26,8 +26,7 @@ fn wait_for_removal(world: &mut World, name: &str, kind: &str) -> Value {
 
 /// Returns the spec of a pod that keeps running the command in the ConfigMap `script`.
 fn scripted() -> Value {
-    // As with the kubelet, an open can fail while an update removes the old directory. With `.`, that would end the shell.
-    let mut spec = shell("while true; do eval \"$(cat /script/run)\"; sleep 0.2; done");
+    let mut spec = shell("while true; do . /script/run; sleep 0.2; done");
     spec["volumes"] = json!([{"name": "script", "configMap": {"name": "script"}}]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "script", "mountPath": "/script"}]);
     spec
