@@ -19,6 +19,9 @@ use super::route::Route;
 use crate::limits::file_threads::FileThreads;
 use crate::limits::handles::Margin;
 
+/// Maximum number of times that a path is resolved for one call.
+const MAX_ATTEMPTS: usize = 3;
+
 /// The guest's flags, in the terms of the namespace, of wasmtime-wasi and of the kernel.
 #[derive(Clone, Copy)]
 struct Request {
@@ -70,12 +73,21 @@ pub(super) async fn open(
     flags: DescriptorFlags,
 ) -> FsResult<Descriptor> {
     let request = Request::new(how, flags)?;
-    let target = resolve(guest, at, request.intent).await?;
-    let threads = guest.with(|guest| guest.files.threads_for_target(&target));
-    let opened = match target {
-        Target::At(place) => open_place(guest, &threads, place, request).await?,
-        Target::Leaf(leaf) => open_leaf(guest, &threads, leaf, request).await?,
-        Target::Removed => return Err(ErrorCode::NoEntry.into()),
+    let mut attempts = 1..MAX_ATTEMPTS;
+    let opened = loop {
+        let target = resolve(guest, at.clone(), request.intent).await?;
+        let threads = guest.with(|guest| guest.files.threads_for_target(&target));
+        let opened = match target {
+            Target::At(place) => open_place(guest, &threads, place, request).await,
+            Target::Leaf(leaf) => open_leaf(guest, &threads, leaf, request).await,
+            Target::Removed => return Err(ErrorCode::NoEntry.into()),
+        };
+
+        // The file was removed after the walk. A symlink may lead to its successor, as after an update of a ConfigMap.
+        let is_gone = opened.as_ref().is_err_and(|error| error.downcast_ref() == Some(&ErrorCode::NoEntry));
+        if !(is_gone && request.intent == Intent::Read && attempts.next().is_some()) {
+            break opened?;
+        }
     };
 
     if let Descriptor::File(file) = &opened {

@@ -136,13 +136,17 @@ impl View {
             return Err(Errno::PERM);
         }
 
-        let mut walk = Walk { view: self, route, last, pending: Vec::new(), slash: Slash::Absent, symlinks: 0 };
-        walk.add(path.as_bytes(), Source::Path);
-        let start = match route.anchor {
-            Some(_) => walk.descend_from_anchor(&route.start)?,
-            None => walk.descend_to(if is_absolute { Path::new("") } else { &route.start }),
-        };
-        Ok((walk.run(start)?, walk.slash))
+        let new_walk = || Walk { view: self, route, last, pending: Vec::new(), slash: Slash::Absent, symlinks: 0 };
+        let mut walk = new_walk();
+        let mut found = walk.resolve(path);
+
+        // A symlink may have been replaced and its old target removed meanwhile, as in an update of a ConfigMap.
+        let is_missing = matches!(found, Err(Errno::NOENT) | Ok(Found::Entry(Entry { upper: None, lower: None, .. })));
+        if is_missing && walk.symlinks > 0 {
+            walk = new_walk();
+            found = walk.resolve(path);
+        }
+        Ok((found?, walk.slash))
     }
 
     /// Returns whether the mounted directory with this index is read-only.
@@ -204,6 +208,17 @@ impl View {
 }
 
 impl Walk<'_> {
+    fn resolve(&mut self, path: &OsStr) -> Result<Found> {
+        let route = self.route;
+        self.add(path.as_bytes(), Source::Path);
+
+        let start = match route.anchor {
+            Some(_) => self.descend_from_anchor(&route.start)?,
+            None => self.descend_to(if path.as_bytes().starts_with(b"/") { Path::new("") } else { &route.start }),
+        };
+        self.run(start)
+    }
+
     fn run(&mut self, mut dir: Directory) -> Result<Found> {
         for _ in 0..MAX_STEPS {
             self.view.use_mount(dir.mount)?;
