@@ -250,9 +250,14 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Forgets a watched pod that is gone and outdated, and starts its next version.
+    /// Forgets a watched pod that is gone and outdated, and starts its next version. A lingering pod is left until the
+    /// node forgets it, because it still writes its log and holds its ports.
     fn replace(&mut self, index: usize) {
         let Some(pod) = self.watched.get_mut(index).filter(|pod| pod.is_removed || pod.next.is_some()) else { return };
+        if pod.current.as_ref().is_some_and(|uid| self.lingering.contains(uid)) {
+            return;
+        }
+
         let next = pod.next.take();
         if let Some(previous) = pod.current.take() {
             self.pods.remove(&previous);
@@ -462,7 +467,7 @@ impl<'a> Session<'a> {
                 let Some(state) = self.pods.get(&pod) else { return };
                 (at, pod, Update::Gone(state.usage.suggestions()))
             }
-            NodeUpdate::Forgotten { pod, .. } => return self.lingering.retain(|other| *other != pod),
+            NodeUpdate::Forgotten { pod, .. } => return self.on_forgotten(&pod),
             NodeUpdate::Moved { .. } | NodeUpdate::Node { .. } | NodeUpdate::ShutDown { .. } => return,
         };
         let Some(state) = self.pods.get_mut(&pod) else { return };
@@ -489,6 +494,14 @@ impl<'a> Session<'a> {
                 self.replace(index);
             }
             Update::Created(_) | Update::Log(..) | Update::Lost(..) => {}
+        }
+    }
+
+    fn on_forgotten(&mut self, pod: &PodUid) {
+        self.lingering.retain(|other| other != pod);
+
+        if let Some(state) = self.pods.get(pod).filter(|state| state.gone) {
+            self.replace(state.pod_ref.index);
         }
     }
 

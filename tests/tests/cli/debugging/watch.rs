@@ -117,6 +117,26 @@ fn interrupt_during_a_restart_cancels_the_next_version() {
 }
 
 #[test]
+fn pod_without_grace_period_stops_before_its_next_version_starts() {
+    let project = Project::new();
+    let manifest = |version: &str| {
+        let script = format!("trap 'sleep 0.2; echo bye; exit' TERM; echo {version}; while true; do sleep 0.1; done");
+        let mut hasty = pod("app", "busybox");
+        hasty["spec"]["terminationGracePeriodSeconds"] = 0.into();
+        hasty["spec"]["containers"][0]["command"] = json!(["sh", "-c", script]);
+        project.manifest(&[hasty])
+    };
+
+    let mut run = start(&manifest("first"), &["--watch"]);
+    run.wait_for_log("app", "first");
+    manifest("second");
+    run.wait_for_log("app", "second");
+
+    run.interrupt();
+    assert_eq!(run.finish().log("app"), ["first", "bye", "second", "bye"]);
+}
+
+#[test]
 fn timeout_ends_a_watch() {
     let project = Project::new();
     project.write("app.wasm", job("done"));
