@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use husk_test_support::site::Site;
+use serde_json::json;
 
 const ADDRESS: &str = "192.0.2.7";
 const FIRST: &str = "192.0.2.53";
@@ -173,4 +174,29 @@ fn use_vc_needs_no_udp() {
 fn no_aaaa_suppresses_ipv6_queries() {
     assert_resolves("no-aaaa", &["no-aaaa"]);
     assert!(!HAS_AAAA_QUERY.load(Ordering::Relaxed));
+}
+
+#[test]
+fn failed_lookups_do_not_use_up_a_guests_handles() {
+    let Some(mut site) = Site::start("guestOpenFiles: 64") else { return };
+    serve(FIRST);
+    std::fs::write(site.path("resolv.conf"), format!("nameserver {FIRST}\n")).expect("written");
+    site.client("client", "");
+    site.until_output("client", "nslookup healthy.test", ADDRESS);
+
+    let mut args = vec!["lookups".to_owned()];
+    args.extend((0..100).map(|number| format!("missing-{number}.plant")));
+    args.push("recovered.test".into());
+    let image = husk_prerequisites::built::guest("intruder.wasm");
+    let container = json!({"name": "app", "image": image, "args": args});
+    site.create("retrying", &json!({"restartPolicy": "Never", "containers": [container]}));
+    site.pod_until("retrying", |pod| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")));
+
+    let log = site.container_log("retrying", "app").expect("a log");
+    let mut results = Vec::from_iter(log.lines());
+    assert_eq!(results.len(), 101, "{log}");
+
+    // All failures have the same error, also once the lookups block.
+    results.dedup();
+    assert_eq!(results[1..], [format!("[{ADDRESS}:80]")], "{log}");
 }

@@ -56,7 +56,7 @@ pub(crate) fn add_to_linker<G: SocketsView>(linker: &mut Linker<G>) -> wasmtime:
     wit::udp::add_to_linker::<G, HasSockets>(linker, G::socket_state)?;
     wit::tcp_create_socket::add_to_linker::<G, HasSockets>(linker, G::socket_state)?;
     wit::udp_create_socket::add_to_linker::<G, HasSockets>(linker, G::socket_state)?;
-    wit::ip_name_lookup::add_to_linker::<G, HasSockets>(linker, G::socket_state)
+    lookup::add_to_linker(linker)
 }
 
 /// Returns the kernel resources of a table entry, or `None` if it is not a socket.

@@ -40,6 +40,15 @@ fn attempt(words: &[&str]) -> io::Result<()> {
         }
         ["bind", address] => TcpListener::bind(address).map(drop),
         ["lookup", name] => name.to_socket_addrs().map(drop),
+        ["lookups", names @ ..] => {
+            for name in names {
+                match (*name, 80).to_socket_addrs() {
+                    Ok(addresses) => println!("{:?}", Vec::from_iter(addresses)),
+                    Err(error) => println!("{error}"),
+                }
+            }
+            Ok(())
+        }
         ["hoard-listeners"] => {
             let hoard: io::Result<Vec<_>> = (0..TOO_MANY).map(|_| TcpListener::bind("0.0.0.0:0")).collect();
             hoard.map(drop)
