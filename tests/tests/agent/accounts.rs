@@ -9,6 +9,7 @@ use husk_test_support::world::{World, restarts};
 use serde_json::{Value, json};
 
 const MIB: f64 = (1 << 20) as f64;
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// Starts an agent whose pods may edit their namespace, which has a list of 1.6 MB.
 fn site() -> Option<Site> {
@@ -22,7 +23,7 @@ fn site() -> Option<Site> {
 
     for index in 0..8 {
         let map = json!({"metadata": {"name": format!("large-{index}")}, "data": {"text": "x".repeat(200_000)}});
-        site.send("POST", "/api/v1/namespaces/default/configmaps", &map).ok();
+        site.send("POST", CONFIG_MAPS, &map).ok();
     }
     Some(site)
 }
@@ -66,6 +67,30 @@ fn unread_responses_count_against_their_container() {
         });
         assert_eq!(site.pod(pod).expect("it exists")["status"]["phase"], "Running");
     }
+}
+
+#[test]
+fn events_of_unread_watches_stay_within_their_containers_memory() {
+    let Some(mut site) = site() else { return };
+    site.send("DELETE", CONFIG_MAPS, &json!({})).ok();
+    site.create("leak", &looper("api-leaked-watches", &json!({"memory": "32Mi"})));
+    let line = wait_for_line(&mut site, "leak", "after ");
+    assert!(line.starts_with("after 64: "), "{line}");
+
+    // The watches were admitted while they were idle. Three events for each would take 170 MB.
+    for index in 0..3 {
+        let map = json!({"metadata": {"name": format!("late-{index}")}, "data": {"text": "x".repeat(900_000)}});
+        site.send("POST", CONFIG_MAPS, &map).ok();
+    }
+
+    site.event("leak", "NetworkOverloaded", "unread responses have filled");
+    let used = site.until("the metrics show the events", |world| {
+        metric(world, "container_memory_working_set_bytes", "leak").filter(|bytes| bytes / MIB > 31.0)
+    });
+    assert!(used / MIB < 36.0, "{used}");
+
+    site.create("neighbour", &looper("api-list", &json!({"cpu": "200m", "memory": "16Mi"})));
+    wait_for_line(&mut site, "neighbour", "looping");
 }
 
 #[test]

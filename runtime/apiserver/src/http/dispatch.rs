@@ -14,6 +14,7 @@ use crate::http::query::Query;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::route::{Location, Route, route};
+use crate::http::serve::Parts;
 use crate::http::{
     delete_collection, discovery, exec, health, logs, metrics, openapi, port_forward, proxy, read, scale, stream,
     timeline, write,
@@ -115,7 +116,7 @@ impl Api {
         }
         let verb = verb(request, &location)?;
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        let endpoint = location.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
+        let endpoint = location.endpoint();
         // Streaming subresources do not use content negotiation.
         match endpoint {
             Endpoint::Timeline => return timeline::serve(self, &location, &query),
@@ -135,9 +136,9 @@ impl Api {
             "get" => return read::get(self, &req).await,
             "list" => {
                 let buffer_bytes = super::listing::buffer_bytes(request, req.form);
-                return read::list(self, &req, buffer_bytes).await;
+                return read::list(self, &req, buffer_bytes, Parts::for_request(request)).await;
             }
-            "watch" => return stream::watch(self, &req).await,
+            "watch" => return stream::watch(self, &req, Parts::for_request(request)).await,
             _ => {}
         }
 

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use crate::http::negotiate::Form;
 use crate::http::respond::{self, Response, push_json};
 use crate::http::selection::Selection;
-use crate::http::serve::Completion;
+use crate::http::serve::{Completion, Parts};
 use crate::http::table::{Include, metadata_only, row};
 use crate::resource::Resource;
 use crate::storage::{LAST_APPLIED, Object, Snapshot, StorageError, load};
@@ -32,7 +32,7 @@ const END: &[u8] = b"]}";
 /// Returns the size above which the list for a request is streamed.
 pub(super) fn buffer_bytes(request: &Request<Incoming>, form: Form) -> usize {
     match form {
-        // A container pays for the second pass, but could start many requests before their buffers are charged to it.
+        // A container pays for the second pass, but the buffer is charged to it only once it is full.
         _ if payer::current().is_some() => BUFFER_BYTES,
         Form::Table | Form::Metadata => PARSED_BUFFER_BYTES,
         Form::Json | Form::Yaml => super::compression::max_bytes(request).max(BUFFER_BYTES),
@@ -58,24 +58,37 @@ impl Items {
         }
     }
 
-    /// Sends `json`, the selected objects and the end of the list. Returns `None` if the response is incomplete.
-    async fn send(self, mut json: Vec<u8>, objects: Snapshot, parts: &mpsc::Sender<Bytes>) -> Option<()> {
-        for object in objects {
-            let object = object.ok()?;
-            if json.len() >= PART_BYTES {
-                parts.send(std::mem::take(&mut json).into()).await.ok()?;
-            }
+    /// Sends the `first` part, the selected objects and the end of the list. Returns `None` if the response is incomplete.
+    async fn send(self, first: Bytes, mut objects: Snapshot, parts: Parts, queue: mpsc::Sender<Bytes>) -> Option<()> {
+        queue.send(first).await.ok()?;
+
+        while objects.len() > 0 {
+            let place = queue.reserve().await.ok()?;
+            let _admission = parts.admit().await.ok()?;
+
+            let part = self.next_part(&mut objects).await;
+            let part = part.inspect_err(|error| tracing::warn!(%error, "a list response was cut short")).ok()?;
+            place.send(parts.charge(part));
+        }
+        Some(())
+    }
+
+    /// Returns the JSON of the next selected objects. The last part ends the list.
+    async fn next_part(&self, objects: &mut Snapshot) -> Result<Vec<u8>, StorageError> {
+        let mut json = Vec::new();
+        while json.len() < PART_BYTES
+            && let Some(object) = objects.next().transpose()?
+        {
             if self.selection.matches(&object) {
-                let loaded = load_for(self.form, &object).await;
-                let object =
-                    loaded.inspect_err(|error| tracing::warn!(%error, "a list response was cut short")).ok()?;
                 json.push(b',');
-                self.write(&object, &mut json);
+                self.write(&load_for(self.form, &object).await?, &mut json);
             }
         }
 
-        json.extend_from_slice(END);
-        parts.send(json.into()).await.ok()
+        if objects.len() == 0 {
+            json.extend_from_slice(END);
+        }
+        Ok(json)
     }
 }
 
@@ -134,7 +147,7 @@ impl Listing {
     }
 
     /// Returns the response. `start` is the JSON of the list up to its first item.
-    pub(super) fn into_response(self, start: Vec<u8>) -> Response {
+    pub(super) fn into_response(self, start: Vec<u8>, parts: Parts) -> Response {
         let Self { items, buffered: mut json, rest, rest_bytes, warnings, .. } = self;
         json.splice(..0, start);
         if rest_bytes == 0 {
@@ -142,14 +155,15 @@ impl Listing {
             return respond::with_warnings(respond::bytes(200, "application/json", json.into()), &warnings);
         }
 
-        let (parts, receiver) = mpsc::channel(1);
+        let (queue, receiver) = mpsc::channel(1);
         let completion = Completion::default();
-        let mut response = respond::stream("application/json", receiver);
+        let mut response = parts.response(receiver);
         response.headers_mut().insert(CONTENT_LENGTH, ((json.len() + END.len()) as u64 + rest_bytes).into());
         response.extensions_mut().insert(completion.clone());
 
+        let first = parts.charge(json);
         respond::spawn(Box::pin(async move {
-            if items.send(json, rest, &parts).await.is_some() {
+            if items.send(first, rest, parts, queue).await.is_some() {
                 completion.set();
             }
         }));
@@ -197,12 +211,12 @@ mod tests {
     async fn streamed_list_equals_buffered_one_in_bounded_parts() {
         for (limit, expected) in [(0, 30), (20, 20), (30, 30)] {
             let start = || Vec::from(*br#"{"items":["#);
-            let whole = listing(limit, usize::MAX).await.into_response(start());
+            let whole = listing(limit, usize::MAX).await.into_response(start(), Parts::default());
             let whole = whole.into_body().collect().await.expect("a body").to_bytes();
             let list: Value = serde_json::from_slice(&whole).expect("JSON");
             assert_eq!(list["items"].as_array().map(Vec::len), Some(expected));
 
-            let mut response = listing(limit, ITEM_BYTES).await.into_response(start());
+            let mut response = listing(limit, ITEM_BYTES).await.into_response(start(), Parts::default());
             let mut streamed = Vec::new();
             while let Some(Ok(frame)) = response.body_mut().frame().await {
                 let part = frame.into_data().expect("data");

@@ -11,6 +11,7 @@ use crate::http::negotiate::Form;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
+use crate::http::serve::Parts;
 use crate::http::table::{Include, metadata_only, table};
 use crate::resources::put;
 use crate::status::{ApiError, api_error};
@@ -47,7 +48,12 @@ pub(crate) fn object_response(req: &ObjectRequest, code: u16, object: &Value) ->
 }
 
 /// Handles `list`. A response that is larger than `buffer_bytes` is streamed.
-pub(crate) async fn list(api: &Api, req: &ObjectRequest, buffer_bytes: usize) -> Result<Response, ApiError> {
+pub(crate) async fn list(
+    api: &Api,
+    req: &ObjectRequest,
+    buffer_bytes: usize,
+    parts: Parts,
+) -> Result<Response, ApiError> {
     let resource = req.location.resource;
     let selection = Selection::from_query(resource, &req.query)?;
     let limit = req.query.count("limit")?.unwrap_or(0);
@@ -75,7 +81,7 @@ pub(crate) async fn list(api: &Api, req: &ObjectRequest, buffer_bytes: usize) ->
             metadata["remainingItemCount"] = (*remaining).into();
         }
     }
-    Ok(respond::labelled_as(listing.into_response(list_start(req, metadata, include)), req.form))
+    Ok(respond::labelled_as(listing.into_response(list_start(req, metadata, include), parts), req.form))
 }
 
 /// Returns the JSON of a list in the negotiated format, up to its first item.

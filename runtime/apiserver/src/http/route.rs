@@ -4,7 +4,7 @@ use crate::http::health::HealthEndpoint;
 use crate::http::query::percent_decode;
 use crate::http::status_page::PageRoute;
 use crate::http::uploads::UploadRoute;
-use crate::resource::{Resource, Subresource};
+use crate::resource::{Endpoint, Resource, Subresource};
 use crate::resources;
 
 /// A parsed request path.
@@ -77,6 +77,10 @@ pub(crate) struct Location {
 }
 
 impl Location {
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        self.subresource.map_or(Endpoint::Main, |subresource| subresource.door)
+    }
+
     /// Returns the namespace, or `""` if there is none.
     pub(crate) fn namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or_default()

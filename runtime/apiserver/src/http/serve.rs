@@ -6,6 +6,7 @@ mod http2;
 pub(super) mod limits;
 mod local_access;
 mod outgoing;
+mod parts;
 mod refusals;
 
 use std::io;
@@ -33,6 +34,7 @@ use self::limits::{Client, Limits, Sizes};
 pub(super) use self::local_access::LocalAccess;
 pub(super) use self::outgoing::Completion;
 use self::outgoing::Outgoing;
+pub(super) use self::parts::Parts;
 use crate::access::authority::Authority;
 use crate::backend::BoxFuture;
 use crate::http::api::Api;
@@ -317,7 +319,7 @@ async fn serve_stream(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
                 Peer::ThisMachine if let Some(refusal) = reject_foreign_origin(&request) => respond::error(&refusal),
                 Peer::ThisUser if let Some(response) = local_access::handle(&api, &request) => response,
                 Peer::ThisUser | Peer::ThisMachine => api.handle_guarded(None, &mut request).await,
-                Peer::Remote(client, credentials) => match client.admit().await {
+                Peer::Remote(client, credentials) => match client.admit(&mut request).await {
                     Ok(admitted) => {
                         charge = admitted;
                         api.handle_guarded(Some((client, credentials)), &mut request).await
@@ -330,8 +332,10 @@ async fn serve_stream(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
                 super::compression::compress(request.headers(), &mut response);
             }
             session.follow(&mut response);
+            let response = Outgoing::wrap(response, None, charge);
+
             Body::drain(request.body_mut()).await;
-            Ok::<_, std::convert::Infallible>(Outgoing::wrap(response, None, charge))
+            Ok::<_, std::convert::Infallible>(response)
         }
     });
     let served = http1::Builder::new()

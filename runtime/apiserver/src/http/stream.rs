@@ -13,6 +13,7 @@ use crate::http::negotiate::Form;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
+use crate::http::serve::Parts;
 use crate::http::table::{Include, metadata_only, table};
 use crate::status::{ApiError, api_error};
 use crate::storage::changes::Watch;
@@ -30,7 +31,7 @@ const BOOKMARK_PERIOD: Duration = Duration::from_secs(60);
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 /// Handles `watch`.
-pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, ApiError> {
+pub(crate) async fn watch(api: &Api, req: &ObjectRequest, parts: Parts) -> Result<Response, ApiError> {
     let resource = req.location.resource;
     let selection = Selection::from_query(resource, &req.query)?;
     let include = Include::from_query(&req.query)?;
@@ -62,7 +63,8 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
     };
     let watch = storage.watch(scope, since);
     let (frames, receiver) = mpsc::channel(QUEUE_LENGTH);
-    let writer = Writer { form: req.form, include, resource, selection, columns_sent: false };
+    let response = parts.response(receiver);
+    let writer = Writer { form: req.form, include, resource, selection, parts, columns_sent: false };
     let timeout = req.query.count("timeoutSeconds")?.filter(|seconds| *seconds > 0).map(Duration::from_secs);
     let deadline = Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT).min(MAX_TIMEOUT);
     let feed = Feed {
@@ -81,7 +83,7 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
             () = frames.closed() => {}
         }
     }));
-    Ok(respond::stream("application/json", receiver))
+    Ok(response)
 }
 
 /// State of one watch request.
@@ -100,34 +102,37 @@ struct Feed {
 
 impl Feed {
     async fn run(mut self, frames: &mpsc::Sender<Bytes>) {
-        while self.watch.is_some() {
+        while self.watch.is_some()
+            && let Ok(place) = frames.reserve().await
+        {
             let frame = self.step().await.unwrap_or_else(|error| {
                 self.watch = None;
-                Some(tree_frame("ERROR", &api_error(error, self.writer.resource, "").status()))
+                Some(tree_frame("ERROR", &error.status()).into())
             });
-            if let Some(frame) = frame
-                && frames.send(frame).await.is_err()
-            {
-                return;
+            if let Some(frame) = frame {
+                place.send(frame);
             }
         }
     }
 
     /// Handles the next initial object, change or timer, and returns its frame if the client receives one.
-    async fn step(&mut self) -> Result<Option<Bytes>, StorageError> {
-        if let Some(object) = self.initial_objects.as_mut().and_then(Iterator::next).transpose()? {
+    async fn step(&mut self) -> Result<Option<Bytes>, ApiError> {
+        let resource = self.writer.resource;
+        let failed = |error| api_error(error, resource, "");
+
+        if let Some(object) = self.initial_objects.as_mut().and_then(Iterator::next).transpose().map_err(failed)? {
             return self.writer.change(None, Some(object)).await;
         }
 
         self.initial_objects = None;
         if let Some(revision) = self.initial_end.take() {
-            return Ok(Some(self.writer.bookmark(revision, true)));
+            return Ok(Some(self.writer.bookmark(revision, true).into()));
         }
 
         let Some(watch) = &mut self.watch else { return Ok(None) };
-        let watch = watch.as_mut().map_err(|error| error.clone())?;
+        let watch = watch.as_mut().map_err(|error| failed(error.clone()))?;
         let update = tokio::select! {
-            update = watch.next_update() => Some(update?),
+            update = watch.next_update() => Some(update.map_err(failed)?),
             () = sleep_until(self.next_bookmark.min(self.deadline)) => None,
         };
         if let Some(Update { revision, before, after, .. }) = update {
@@ -140,7 +145,7 @@ impl Feed {
         if Instant::now() >= self.deadline {
             self.watch = None;
         }
-        Ok(self.bookmarks.then(|| self.writer.bookmark(revision, false)))
+        Ok(self.bookmarks.then(|| self.writer.bookmark(revision, false).into()))
     }
 }
 
@@ -150,11 +155,12 @@ struct Writer {
     include: Include,
     resource: &'static crate::resource::Resource,
     selection: Selection,
+    parts: Parts,
     columns_sent: bool,
 }
 
 impl Writer {
-    async fn change(&mut self, before: Option<Object>, after: Option<Object>) -> Result<Option<Bytes>, StorageError> {
+    async fn change(&mut self, before: Option<Object>, after: Option<Object>) -> Result<Option<Bytes>, ApiError> {
         let [before, after] = [before, after].map(|object| object.filter(|object| self.selection.matches(object)));
         let (kind, object) = match (before, after) {
             (None, Some(after)) => ("ADDED", after),
@@ -163,13 +169,16 @@ impl Writer {
             (None, None) => return Ok(None),
         };
 
-        let loaded = load_for(self.form, &object).await;
+        let _admission = self.parts.admit().await?;
+        let loaded = load_for(self.form, &object).await.map_err(|error| api_error(error, self.resource, ""));
         // A deletion is reported even if the deleted data can no longer be read.
         let object = if kind == "DELETED" { loaded.unwrap_or(object) } else { loaded? };
-        Ok(Some(self.object(kind, &object)))
+
+        let frame = self.object(kind, &object);
+        Ok(Some(self.parts.charge(frame)))
     }
 
-    fn object(&mut self, kind: &str, object: &Object) -> Bytes {
+    fn object(&mut self, kind: &str, object: &Object) -> Vec<u8> {
         match self.form {
             Form::Table => {
                 let object = object.to_value();
@@ -183,7 +192,7 @@ impl Writer {
         }
     }
 
-    fn bookmark(&self, revision: u64, ends_initial: bool) -> Bytes {
+    fn bookmark(&self, revision: u64, ends_initial: bool) -> Vec<u8> {
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if ends_initial {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
@@ -206,13 +215,13 @@ impl Writer {
     }
 }
 
-fn tree_frame(kind: &str, object: &Value) -> Bytes {
+fn tree_frame(kind: &str, object: &Value) -> Vec<u8> {
     frame(kind, &|json| respond::push_json(json, object))
 }
 
-fn frame(kind: &str, write_object: &dyn Fn(&mut Vec<u8>)) -> Bytes {
+fn frame(kind: &str, write_object: &dyn Fn(&mut Vec<u8>)) -> Vec<u8> {
     let mut json = format!("{{\"type\":\"{kind}\",\"object\":").into_bytes();
     write_object(&mut json);
     json.extend_from_slice(b"}\n");
-    json.into()
+    json
 }

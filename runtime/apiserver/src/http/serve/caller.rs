@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use husk_util::internal::payer::Payer;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
 
 use super::limits::too_many_requests;
@@ -18,10 +18,10 @@ const CONNECTION_BYTES: u64 = 48 << 10;
 const ASSUMED_BYTES: u64 = 256 << 10;
 /// Memory of responses beyond a container's limits, so that a container at its limit can still make a few requests at once.
 const ALLOWANCE: u64 = 4 * ASSUMED_BYTES;
-/// Memory that the machine must have left for a request. A response is charged only after it has been built, and the
+/// Memory that the machine must have left for more work. A response is charged only after it has been built, and the
 /// kernel would kill the agent for one that does not fit.
 const MACHINE_ROOM: u64 = 2 << 20;
-/// Maximum time for which a request waits for memory.
+/// Maximum time for which a request, or a part of its response, waits for memory.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 /// Interval at which a waiting request looks for memory that others have freed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -35,6 +35,17 @@ pub(super) struct Caller {
     unsent: AtomicU64,
     /// Notified when that memory shrinks.
     released: Notify,
+    /// Held by the [`Work::Read`] in progress.
+    turn: Arc<Mutex<()>>,
+}
+
+/// The work for which a container is admitted.
+#[derive(Clone, Copy)]
+pub(super) enum Work {
+    /// Copying stored objects. A copy can be many times as large as assumed, so a container makes one at a time.
+    Read,
+    /// Any other request, which may take long.
+    Other,
 }
 
 /// The charge for a connection, which is released on drop.
@@ -44,11 +55,13 @@ pub(super) struct ConnectionCharge(Arc<dyn Payer>);
 pub(super) struct ResponseCharge {
     caller: Arc<Caller>,
     bytes: u64,
+    /// The turn of a [`Work::Read`], until its size is known.
+    turn: Option<OwnedMutexGuard<()>>,
 }
 
 impl Caller {
     pub(super) fn new(payer: Arc<dyn Payer>) -> Arc<Self> {
-        Arc::new(Self { payer, unsent: AtomicU64::new(0), released: Notify::new() })
+        Arc::new(Self { payer, unsent: AtomicU64::new(0), released: Notify::new(), turn: Arc::default() })
     }
 
     pub(super) fn charge_connection(&self) -> ConnectionCharge {
@@ -56,16 +69,28 @@ impl Caller {
         ConnectionCharge(self.payer.clone())
     }
 
-    /// Waits until the container and the machine have memory for another response.
-    pub(super) async fn admit(self: &Arc<Self>) -> Result<ResponseCharge, ApiError> {
+    pub(super) fn charge(self: &Arc<Self>, bytes: u64) -> ResponseCharge {
+        let mut charge = ResponseCharge { caller: self.clone(), bytes: 0, turn: None };
+        charge.set(bytes);
+        charge
+    }
+
+    /// Waits until the container and the machine have memory for another response, or for another part of one.
+    pub(super) async fn admit(self: &Arc<Self>, work: Work) -> Result<ResponseCharge, ApiError> {
         let deadline = Instant::now() + MAX_WAIT;
         loop {
+            let turn = match work {
+                Work::Read => Some(self.turn.clone().lock_owned().await),
+                Work::Other => None,
+            };
+
             let released = pin!(self.released.notified());
             let Some(cause) = self.shortage() else {
-                let mut charge = ResponseCharge { caller: self.clone(), bytes: 0 };
-                charge.set(ASSUMED_BYTES);
+                let mut charge = self.charge(ASSUMED_BYTES);
+                charge.turn = turn;
                 return Ok(charge);
             };
+            drop(turn);
 
             let now = Instant::now();
             if now >= deadline {
@@ -91,12 +116,12 @@ impl Caller {
 impl ResponseCharge {
     pub(super) fn set(&mut self, bytes: u64) {
         let before = std::mem::replace(&mut self.bytes, bytes);
-        if before == bytes {
-            return;
+        if before != bytes {
+            self.caller.payer.hold_memory(before, bytes);
+            self.caller.unsent.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
 
-        self.caller.payer.hold_memory(before, bytes);
-        self.caller.unsent.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        self.turn = None;
         if bytes < before {
             self.caller.released.notify_waiters();
         }
@@ -150,15 +175,15 @@ mod tests {
     async fn request_waits_for_earlier_responses_before_it_is_refused() {
         let memory = Arc::new(Memory::default());
         let caller = Caller::new(memory.clone());
-        let mut unread = caller.admit().await.expect("there is room");
+        let mut unread = caller.admit(Work::Other).await.expect("there is room");
         unread.set(LIMIT);
-        assert_eq!(caller.admit().await.err().map(|error| error.code), Some(429));
+        assert_eq!(caller.admit(Work::Other).await.err().map(|error| error.code), Some(429));
 
         let read = async {
             tokio::time::sleep(MAX_WAIT / 2).await;
             drop(unread);
         };
-        let (admitted, ()) = tokio::join!(caller.admit(), read);
+        let (admitted, ()) = tokio::join!(caller.admit(Work::Other), read);
         drop(admitted.expect("there is room again"));
         assert_eq!(memory.used.load(Ordering::Relaxed), 0);
     }
@@ -167,14 +192,28 @@ mod tests {
     async fn first_request_waits_until_the_machine_has_room() {
         let memory = Arc::new(Memory { others: (2 * LIMIT - ALLOWANCE).into(), ..Memory::default() });
         let caller = Caller::new(memory.clone());
-        assert_eq!(caller.admit().await.err().map(|error| error.code), Some(429));
+        assert_eq!(caller.admit(Work::Other).await.err().map(|error| error.code), Some(429));
 
         let evict = async {
             tokio::time::sleep(MAX_WAIT / 2).await;
             memory.others.store(LIMIT, Ordering::Relaxed);
         };
-        let (admitted, ()) = tokio::join!(caller.admit(), evict);
+        let (admitted, ()) = tokio::join!(caller.admit(Work::Other), evict);
         assert!(admitted.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn read_waits_until_the_size_of_the_previous_one_is_known() {
+        let caller = Caller::new(Arc::new(Memory::default()));
+        let mut first = caller.admit(Work::Read).await.expect("there is room");
+        assert!(caller.admit(Work::Other).await.is_ok());
+
+        let build = async {
+            tokio::time::sleep(MAX_WAIT / 2).await;
+            first.set(LIMIT);
+        };
+        let (second, ()) = tokio::join!(caller.admit(Work::Read), build);
+        assert_eq!(second.err().map(|error| error.code), Some(429));
     }
 
     #[tokio::test(start_paused = true)]
@@ -182,7 +221,7 @@ mod tests {
         let caller = Caller::new(Arc::new(Memory { used: LIMIT.into(), ..Memory::default() }));
         let mut admitted = Vec::new();
         for _ in 0..5 {
-            admitted.extend(caller.admit().await.ok());
+            admitted.extend(caller.admit(Work::Other).await.ok());
         }
         assert_eq!(admitted.len(), 4);
     }

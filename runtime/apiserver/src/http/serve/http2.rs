@@ -121,7 +121,7 @@ impl Connection {
             Ok(lease) => lease,
             Err(error) => return refuse(error),
         };
-        let charge = match self.client.admit().await {
+        let charge = match self.client.admit(&mut request).await {
             Ok(charge) => charge,
             Err(error) => return refuse(error),
         };

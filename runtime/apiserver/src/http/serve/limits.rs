@@ -9,10 +9,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use husk_util::internal::payer::Payer;
+use hyper::body::Incoming;
+use hyper::{Method, Request};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::caller::{Caller, OVERLOADED, ResponseCharge};
+use super::caller::{Caller, OVERLOADED, ResponseCharge, Work};
 use super::refusals::Refusals;
+use crate::http::route::{Route, route};
+use crate::resource::Endpoint;
 use crate::status::ApiError;
 
 /// Maximum number of local connections. Further ones wait.
@@ -133,9 +137,19 @@ impl Client {
     }
 
     /// Waits until a container has memory for another response. Other clients get no charge.
-    pub(super) async fn admit(&self) -> Result<Option<ResponseCharge>, ApiError> {
+    pub(super) async fn admit(&self, request: &mut Request<Incoming>) -> Result<Option<ResponseCharge>, ApiError> {
         let Some(caller) = &self.caller else { return Ok(None) };
-        caller.admit().await.map(Some)
+        request.extensions_mut().insert(caller.clone());
+
+        let endpoint = match route(request.uri().path()) {
+            Some(Route::Objects(location)) if request.method() == Method::GET => Some(location.endpoint()),
+            _ => None,
+        };
+        let work = match endpoint {
+            None | Some(Endpoint::Log | Endpoint::Exec | Endpoint::Attach) => Work::Other,
+            Some(_) => Work::Read,
+        };
+        caller.admit(work).await.map(Some)
     }
 
     fn report_refusal(&self, cause: &str) {

@@ -11,6 +11,7 @@ use hyper::body::{Body, Frame, SizeHint};
 
 use super::caller::ResponseCharge;
 use super::http2::Lease;
+use super::parts::Parts;
 use crate::http::respond::{Payload, Response};
 
 /// Maximum size of the frames of a body with a lease or a charge. Those end with the last frame, so that the bytes that
@@ -38,6 +39,8 @@ pub(super) struct Outgoing {
     completion: Option<Completion>,
     lease: Option<Lease>,
     charge: Option<ResponseCharge>,
+    /// Number of parts that `charge` stands for, each as large as the current one.
+    charged_parts: u64,
 }
 
 impl Outgoing {
@@ -46,22 +49,27 @@ impl Outgoing {
         lease: Option<Lease>,
         mut charge: Option<ResponseCharge>,
     ) -> hyper::Response<Self> {
-        if let (Some(charge), Payload::Whole(Some(body))) = (&mut charge, response.body()) {
-            charge.set(body.len() as u64);
+        if let Some(charge) = &mut charge {
+            charge.set(response.body().size_hint().lower());
         }
 
+        let charged_parts = match response.body() {
+            Payload::Whole(_) => 1,
+            Payload::Stream(_) if response.extensions().get::<Parts>().is_some() => 0,
+            Payload::Stream(_) => STREAMED_PARTS,
+        };
+
         let completion = response.extensions_mut().remove();
-        response.map(|payload| Self { payload, rest: Bytes::new(), completion, lease, charge })
+        response.map(|payload| Self { payload, rest: Bytes::new(), completion, lease, charge, charged_parts })
     }
 
-    /// Returns the payload's next part, and charges for it. A stream that waits for its source holds nothing.
+    /// Returns the payload's next part, and updates the charge. A stream that waits for its source holds nothing.
     fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let parts = if matches!(self.payload, Payload::Stream(_)) { STREAMED_PARTS } else { 1 };
         let frame = Pin::new(&mut self.payload).poll_frame(context);
         let part = frame.map(|frame| Some(frame?.ok()?.into_data().unwrap_or_default()));
 
         if let Some(charge) = &mut self.charge {
-            charge.set(if let Poll::Ready(Some(part)) = &part { parts * part.len() as u64 } else { 0 });
+            charge.set(if let Poll::Ready(Some(part)) = &part { self.charged_parts * part.len() as u64 } else { 0 });
         }
         part
     }
