@@ -129,7 +129,9 @@ impl Machine {
     pub fn arguments(&self, disk: &str) -> Vec<String> {
         let (block, random) = match self.bus {
             Bus::Mmio => ("virtio-blk-device,drive=data", "virtio-rng-device"),
-            Bus::Pci => ("virtio-blk-pci,drive=data", "virtio-rng-pci"),
+            // With a boot order, EDK2 does not start its network stack. That requests random numbers from a timer, which
+            // can interrupt another request and make the firmware wait for it forever.
+            Bus::Pci => ("virtio-blk-pci,drive=data,bootindex=100", "virtio-rng-pci"),
         };
 
         let drive = format!("file={disk},format=raw,if=none,id=data");
