@@ -37,7 +37,7 @@ pub(crate) fn queens() -> u64 {
     fn place(free: u32, left: u32, right: u32) -> u64 {
         let (mut candidates, mut solutions) = (free & !(left | right), u64::from(free == 0));
         while candidates != 0 {
-            let column = candidates & candidates.wrapping_neg();
+            let column = candidates.isolate_lowest_one();
             candidates ^= column;
             solutions += place(free ^ column, (left | column) << 1, (right | column) >> 1);
         }
