@@ -1,5 +1,7 @@
 //! Good neighbours: workloads that stay within their requests, on a node that another such pod has filled.
 
+use std::ops::Range;
+
 use anyhow::{Result, ensure};
 use husk_test_support::world::{PODS, shell};
 use serde_json::{Value, json};
@@ -7,8 +9,12 @@ use serde_json::{Value, json};
 use super::run::{Node, Run, collection};
 use super::workloads::{self, DONE, LABEL, SERVICE_MIB, allocate, once, with_volume};
 
-/// Number of independent Jobs. More than one workload may have waiting.
+/// Number of independent Jobs.
 const JOBS: u64 = 80;
+/// Number of those whose pods the queue must take at once. It is more than one workload may have waiting.
+const QUEUED_JOBS: u64 = 68;
+/// Part of the event of a Job that waits for a place in the queue.
+const POSTPONED: &str = "for further pods";
 /// Maximum number of pods that wait for each other.
 const MAX_PEERS: u64 = 12;
 /// Number of pods of a ring. They are more than may be queued on its disk.
@@ -75,7 +81,7 @@ impl<N: Node> Run<'_, N> {
         // The node measures its supplies once a second.
         self.pass(2)?;
         match good {
-            Good::Jobs => self.run_jobs(JOBS, "sleep 1")?,
+            Good::Jobs => self.run_jobs()?,
             Good::Gang => self.run_gang(MAX_PEERS.min(free / 3))?,
             Good::Rollout => self.roll_out()?,
             Good::Chatty => self.run_exports()?,
@@ -85,8 +91,13 @@ impl<N: Node> Run<'_, N> {
         let ballast = self.pod("ballast")?;
         ensure!(ballast["status"]["phase"] == "Running", "a pod within its request was ended: {}", ballast["status"]);
 
-        // The controller of a ring has to repeat some of its requests.
-        if good == Good::Ring { Ok(()) } else { self.check_no_shortage() }
+        match good {
+            // The controller of a ring has to repeat some of its requests.
+            Good::Ring => Ok(()),
+            // Whether the last Jobs find the queue full depends on how fast the machine finishes the first.
+            Good::Jobs => no_shortage(self.warnings()?.lines().filter(|line| !line.contains(POSTPONED))),
+            Good::Gang | Good::Rollout | Good::Chatty => self.check_no_shortage(),
+        }
     }
 
     /// Returns the allocatable memory that the service leaves. A board's kernel takes more than the simulated one.
@@ -100,13 +111,24 @@ impl<N: Node> Run<'_, N> {
         Ok((bytes >> 20) - SERVICE_MIB)
     }
 
-    fn run_jobs(&self, count: u64, script: &str) -> Result<()> {
-        for number in 0..count {
-            self.create(&job(&format!("good-{number}"), 1, requesting("2Mi", shell(script))))?;
-        }
+    fn run_jobs(&self) -> Result<()> {
+        self.create_jobs(0..QUEUED_JOBS, "sleep 1")?;
+        self.until("each Job has a pod", || {
+            let pods = self.good("Pod")?;
+            self.check_no_shortage()?;
+
+            // One of the pods is the ballast.
+            Ok(pods.len() as u64 > QUEUED_JOBS)
+        })?;
+
+        self.create_jobs(QUEUED_JOBS..JOBS, "sleep 1")?;
 
         // Each step has its own timeout.
-        (1..=count.div_ceil(20)).try_for_each(|step| self.wait_for_successes(count.min(20 * step)))
+        (1..=JOBS.div_ceil(20)).try_for_each(|step| self.wait_for_successes(JOBS.min(20 * step)))
+    }
+
+    fn create_jobs(&self, mut numbers: Range<u64>, script: &str) -> Result<()> {
+        numbers.try_for_each(|number| self.create(&job(&format!("good-{number}"), 1, requesting("2Mi", shell(script)))))
     }
 
     /// Runs pods whose init containers wait until all of them have started.
@@ -171,7 +193,8 @@ impl<N: Node> Run<'_, N> {
     }
 
     fn run_exports(&self) -> Result<()> {
-        self.run_jobs(EXPORTS, &format!("seq {EXPORT_LINES}"))?;
+        self.create_jobs(0..EXPORTS, &format!("seq {EXPORT_LINES}"))?;
+        self.wait_for_successes(EXPORTS)?;
 
         let pods = self.good("Pod")?;
         let names = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
@@ -193,14 +216,17 @@ impl<N: Node> Run<'_, N> {
     }
 
     fn check_no_shortage(&self) -> Result<()> {
-        let warnings = self.warnings()?;
-        ensure!(!warnings.contains("low on"), "work that fits was refused");
-        Ok(())
+        no_shortage(self.warnings()?.lines())
     }
 
     fn good(&self, kind: &str) -> Result<Vec<Value>> {
         self.list(kind, &format!("labelSelector={LABEL}%3Dgood"))
     }
+}
+
+fn no_shortage<'a>(mut warnings: impl Iterator<Item = &'a str>) -> Result<()> {
+    ensure!(!warnings.any(|line| line.contains("low on")), "work that fits was refused");
+    Ok(())
 }
 
 fn job(name: &str, pods: u64, mut pod: Value) -> Value {
