@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use husk_prerequisites::{MOUNTS, built};
 use husk_test_support::peers::Process;
-use husk_test_support::world::{World, is_ready, shell, sleeper};
+use husk_test_support::world::{PODS, World, is_ready, shell, sleeper};
 use serde_json::{Value, json};
 
 use crate::soak::disk::output_of;
@@ -157,6 +157,43 @@ fn hung_volume_delays_only_its_own_calls() {
 }
 
 #[test]
+fn unused_volume_is_opened_only_for_an_ephemeral_container() {
+    let Some((mut world, watched)) = world_with_share() else { return };
+    let healthy = world.path("healthy");
+    fs::create_dir(&healthy).expect("a directory");
+    fs::write(healthy.join("a"), "local\n").expect("written");
+
+    let mut spec = shell("sleep 1000");
+    spec["volumes"] = json!([
+        {"name": "hung", "hostPath": {"path": world.path("share/dir")}},
+        {"name": "hung-image", "image": {"reference": world.path("share/image")}},
+        {"name": "healthy", "image": {"reference": healthy}},
+        {"name": "absent", "hostPath": {"path": world.path("absent"), "type": "Directory"}},
+    ]);
+    watched.share.hang();
+    world.create("web", &spec);
+    let mut pod = world.wait_until_running("web");
+
+    let script = "echo changed 2>/dev/null >/volume/a; cat /volume/a";
+    pod["metadata"]["resourceVersion"].take();
+    pod["spec"]["ephemeralContainers"] = Value::from_iter(["hung", "healthy", "absent"].map(|name| {
+        let mounts = json!([{"name": name, "mountPath": "/volume"}]);
+        json!({"name": name, "image": "busybox", "command": ["sh", "-c", script], "volumeMounts": mounts})
+    }));
+    world.send("PUT", &format!("{PODS}/web/ephemeralcontainers"), &pod).ok();
+
+    world.until("the read-only image is read", |world| {
+        world.container_log("web", "healthy").filter(|log| log.ends_with("local\n"))
+    });
+    world.event("web", "Failed", "volume `absent`: hostPath type check failed");
+    assert!(is_ready(&world.pod("web").expect("it exists")));
+
+    world.delete("web");
+    world.wait_until_gone("web");
+    assert_eq!(watched.threads(), ["pod-files"]);
+}
+
+#[test]
 fn successive_pods_leave_a_limited_number_of_calls() {
     let Some((mut world, watched)) = world_with_share() else { return };
     let spec = with_volume(&world.path("share"), "sleep 1000");
@@ -171,6 +208,10 @@ fn successive_pods_leave_a_limited_number_of_calls() {
     names.iter().for_each(|name| world.wait_until_gone(name));
     world.create("next", &spec);
     world.event("next", "FailedMount", "16 file system calls of earlier pods have not returned");
+
+    let mut unused = shell("true");
+    unused["volumes"] = spec["volumes"].clone();
+    run_to_success(&mut world, "unused", unused);
 
     // The unmount ends the calls, and uncovers an ordinary directory.
     drop(watched);

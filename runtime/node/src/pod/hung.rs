@@ -4,12 +4,14 @@ use std::pin::{Pin, pin};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use husk_api::internal::unused_volumes;
 use husk_engine::internal::FileThreads;
 use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::volumes::is_deferred;
 use crate::workload::Workload;
 
 /// Time after which a wait for a pod's volumes is reported.
@@ -88,10 +90,13 @@ pub(crate) fn check(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> Result<(),
     Err(format!("{own}: {calls} file system calls of earlier pods have not returned; check the disk or file server"))
 }
 
-/// Returns the host paths, the claims and the image volumes of a pod.
+/// Returns the host paths, the claims and the image volumes that the setup of a pod opens.
 fn sources(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> String {
     let namespace = metadata.namespace.as_deref().unwrap_or_default();
-    let sources = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten()).filter_map(|volume| {
+    let unused = unused_volumes(metadata, spec);
+    let volumes = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten());
+
+    let sources = volumes.filter(|volume| !is_deferred(volume, &unused)).filter_map(|volume| {
         let claim = volume.persistent_volume_claim.as_ref().map(|claim| format!("{namespace}/{}", claim.claim_name));
         let image = volume.image.as_ref().and_then(|image| image.reference.clone());
         volume.host_path.as_ref().map(|source| source.path.clone()).or(claim).or(image)

@@ -35,7 +35,7 @@ pub(crate) struct Sandbox {
     /// The pod's volumes.
     pub(crate) volumes: Volumes,
     /// The images that the pod mounts as volumes.
-    _images: MountedImages,
+    pub(crate) images: MountedImages,
     /// The pod's range of user IDs, if it has its own user namespace.
     pub(crate) users: Option<UserRange>,
     /// The node-provided files, such as `/etc/hosts`.
@@ -156,7 +156,7 @@ impl Sandbox {
         Ok(Self {
             address,
             volumes,
-            _images: images,
+            images,
             users,
             files,
             files_quota,

@@ -79,6 +79,7 @@ impl Start {
             || env_from.is_some()
             || env.iter().flatten().any(|variable| variable.value_from.is_some())
             || self.target.is_some()
+            || !self.sandbox.volumes.deferred.is_empty()
             || self.sandbox.account.as_ref().is_some_and(|account| account.is_stale())
     }
 
@@ -89,6 +90,8 @@ impl Start {
 
     fn resolve(self, deps: &NodeDeps) -> Result<Prepared, String> {
         let Self { pod, container, image, sandbox, network, allocated, throttle, share, target, attempt } = self;
+        sandbox.volumes.deferred.open_for(&container, deps.volume_context(&pod, &sandbox.images))?;
+
         let references = deps.references_for(&pod);
         let range = sandbox.users.map(|range| volumes::container_range(&pod, &container, range, references));
         let run_as = deps.users.run_as(&pod, &container, image.user(), range)?;

@@ -11,6 +11,7 @@
 mod atomic;
 mod claims;
 mod confined;
+mod deferred;
 mod disk;
 mod drives;
 mod empty_dir;
@@ -54,6 +55,7 @@ use crate::references::bound::Origin;
 use crate::security::users::VolumeOwner;
 
 pub(crate) use self::claims::{MountedClaims, claim_problem, has_claims};
+pub(crate) use self::deferred::{DeferredVolumes, is_deferred};
 pub use self::disk::is_read_only;
 pub(crate) use self::disk::{Disk, DiskNumber};
 pub(crate) use self::drives::Drives;
@@ -70,6 +72,7 @@ pub use crate::references::bound::{BoundClaim, ClaimError};
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
     created: SmallMap<String, CreatedVolume>,
+    pub(crate) deferred: DeferredVolumes,
     /// Whether the volumes are closed to updates. The lock also serialises updates, so that a later one sees newer
     /// objects.
     closed: Mutex<bool>,
@@ -184,6 +187,11 @@ impl Volumes {
         let unused = unused_volumes(&context.pod.metadata, context.pod.spec.as_ref());
 
         for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
+            if is_deferred(volume, &unused) {
+                all.deferred.insert(volume);
+                continue;
+            }
+
             let made = make(volume, context, dir, &mut all, history);
             let one = match (made, unused.contains(&volume.name.as_str())) {
                 (Ok(one), false) => one,
@@ -283,12 +291,12 @@ impl Volumes {
 
     /// Reads a text file in a volume. Returns `None` if it is missing, not UTF-8, or larger than a manifest may be.
     pub(crate) fn text(&self, volume: &str, path: &str) -> Option<String> {
-        confined::read_text(&self.created.get(volume)?.path, path)
+        confined::read_text(&self.get(volume)?.path, path)
     }
 
     /// Reads a file of at most 1 MiB in a volume.
     pub(crate) fn read(&self, volume: &str, path: &str) -> io::Result<Vec<u8>> {
-        confined::read(&self.created.get(volume).ok_or(io::ErrorKind::NotFound)?.path, path)
+        confined::read(&self.get(volume).ok_or(io::ErrorKind::NotFound)?.path, path)
     }
 
     /// Returns the mounts for a new instance of a container whose environment is `env`.
@@ -301,8 +309,12 @@ impl Volumes {
             .collect()
     }
 
+    fn get(&self, name: &str) -> Option<&CreatedVolume> {
+        self.created.get(name).or_else(|| self.deferred.get(name))
+    }
+
     fn mount(&self, mount: &VolumeMount, env: &[(String, String)]) -> Result<Mount, FieldError> {
-        let made = self.created.get(&mount.name);
+        let made = self.get(&mount.name);
         let made =
             made.ok_or_else(|| ("name", format!("volume `{}` could not be set up when the pod started", mount.name)))?;
         let read_only = made.read_only || mount.read_only.unwrap_or(false);
