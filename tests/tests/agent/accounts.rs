@@ -94,6 +94,21 @@ fn events_of_unread_watches_stay_within_their_containers_memory() {
 }
 
 #[test]
+fn watch_without_memory_ends_with_an_error_and_can_be_repeated() {
+    let Some(mut site) = site() else { return };
+    site.create("starved", &looper("api-starved-watch", &json!({"memory": "16Mi"})));
+    wait_for_line(&mut site, "starved", "after ");
+    site.send("POST", CONFIG_MAPS, &json!({"metadata": {"name": "late"}})).ok();
+
+    let events: Vec<Value> = site.until("the container has read two events", |world| {
+        let log = world.container_log("starved", "app")?;
+        Some(Vec::from_iter(log.lines().filter_map(|line| serde_json::from_str(line).ok()))).filter(|all| all.len() > 1)
+    });
+    assert_eq!((&events[0]["type"], &events[0]["object"]["code"]), (&json!("ERROR"), &json!(429)));
+    assert_eq!((&events[1]["type"], &events[1]["object"]["metadata"]["name"]), (&json!("ADDED"), &json!("late")));
+}
+
+#[test]
 fn leaked_watches_leave_the_api_to_other_pods() {
     let Some(mut site) = site() else { return };
     let leaks = ["leak-1", "leak-2", "leak-3", "leak-4", "leak-5"];

@@ -49,10 +49,17 @@ impl Api {
 
     /// Sends a request, and reads its response to the end.
     pub(crate) fn call(&self, method: &str, path: &str, content: &str) -> io::Result<()> {
-        let response = self.send(method, path, content)?;
-        let body = response.consume().map_err(failed)?;
-        let stream = body.stream().map_err(failed)?;
-        while stream.blocking_read(64 << 10).is_ok() {}
-        Ok(())
+        copy_body(&self.send(method, path, content)?, &mut io::sink())
     }
+}
+
+/// Reads a response to the end.
+pub(crate) fn copy_body(response: &IncomingResponse, output: &mut dyn io::Write) -> io::Result<()> {
+    let body = response.consume().map_err(failed)?;
+    let stream = body.stream().map_err(failed)?;
+
+    while let Ok(part) = stream.blocking_read(64 << 10) {
+        output.write_all(&part)?;
+    }
+    Ok(())
 }

@@ -10,7 +10,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs as _, UdpSocket};
 use std::time::{Duration, SystemTime};
 
-use self::api::Api;
+use self::api::{Api, copy_body};
 
 const FILE: &str = "/tmp/file";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -83,6 +83,7 @@ fn api_request(verb: &str) -> io::Result<Round> {
         }),
         "unread-lists" => leak(api, CONFIG_MAPS.into()),
         "leaked-watches" => leak(api, watch),
+        "starved-watch" => Box::new(move |_| starve(&api, &format!("{watch}&fieldSelector=metadata.name%3Dlate"))),
         _ => return Err(unknown(verb)),
     })
 }
@@ -100,6 +101,17 @@ fn leak(api: Api, path: String) -> Round {
         }
         Ok(())
     })
+}
+
+/// Prints the events of a watch twice: while unread lists fill the container's memory, and after they are dropped.
+fn starve(api: &Api, watch: &str) -> io::Result<()> {
+    let starved = api.send("GET", watch, "")?;
+    let unread = Vec::from_iter(std::iter::from_fn(|| api.send("GET", CONFIG_MAPS, "").ok()));
+    println!("after {} lists", unread.len());
+    copy_body(&starved, &mut io::stdout())?;
+
+    drop(unread);
+    copy_body(&api.send("GET", watch, "")?, &mut io::stdout())
 }
 
 fn ignore<T>(result: T) -> io::Result<()> {
