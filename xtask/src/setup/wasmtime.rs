@@ -8,15 +8,18 @@ use anyhow::{Context, Result};
 
 use crate::run::{cargo, run, target_dir, which};
 
+/// The version that `docs/reference/performance.md` compares with. It is exact, because a newer patch of the CLI cannot
+/// be installed until each of its optional dependencies is available in that patch too.
+const WASMTIME_VERSION: &str = "48.0.8";
 /// The features of the wasmtime CLI that are needed. The others would only lengthen its build.
 const WASMTIME_FEATURES: &str =
     "run,serve,cache,cranelift,component-model-async,parallel-compilation,pooling-allocator";
 
-/// Returns the wasmtime CLI from the `PATH`, or else installs the major version that Husk uses from crates.io.
+/// Returns the wasmtime CLI from the `PATH`, or else installs it from crates.io.
 pub fn wasmtime() -> Result<PathBuf> {
     if installed_wasmtime().is_none() {
         let mut install = cargo();
-        install.args(["install", "wasmtime-cli", "--version", "^48", "--locked", "--root"]).arg(tools_dir());
+        install.args(["install", "wasmtime-cli", "--version", WASMTIME_VERSION, "--locked", "--root"]).arg(tools_dir());
         run(install.args(["--no-default-features", "--features", WASMTIME_FEATURES]))?;
     }
     installed_wasmtime().context("`cargo install` has not installed wasmtime")
