@@ -53,6 +53,7 @@ cfg_if::cfg_if! {
         mod node_events;
         #[cfg(feature = "pull")]
         mod otlp;
+        mod pod_health;
         mod pod_object;
         mod pod_sync;
         mod provisioning;
@@ -103,6 +104,7 @@ pub mod internal {
         agent::{Prepared, ProcessSettings},
         daemon::{DaemonSettings, open_objects},
         managed::{Managed, boot::NETWORK_UNPROVEN, check_overrides},
+        pod_health::pod_health,
         provisioning::{CREDENTIAL_FILES, check_credentials, merge_files, serial_ports},
         restart::REBOOT_MESSAGE,
         sources::static_pods::check_pod_file,

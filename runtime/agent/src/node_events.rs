@@ -21,6 +21,14 @@ impl NodeEvent {
     pub(crate) fn warning(reason: &'static str, message: String) -> Self {
         Self { kind: EventKind::Warning, reason, message }
     }
+
+    /// Logs the message at the level of the event's kind.
+    pub(crate) fn log(&self) {
+        match self.kind {
+            EventKind::Normal => tracing::info!("{}", self.message),
+            EventKind::Warning => tracing::warn!("{}", self.message),
+        }
+    }
 }
 
 /// Returns events for the peripherals that became unavailable or available. Both maps hold the reason for each

@@ -8,9 +8,9 @@ use husk_core::io::PodUid;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::internal::bundle::{Head, IMAGES_ANNOTATION};
+use crate::internal::bundle::{DATA_ANNOTATION, Head, IMAGES_ANNOTATION};
 use crate::k8s::{Pod, Toleration};
-use crate::manifest::{Entry, Manifest, template_path};
+use crate::manifest::{Entry, Manifest, content_digest, template_path};
 use crate::{DEFAULT_NAMESPACE, Document, Gates, Object, Problem, missing_files};
 
 pub use crate::internal::bundle::{BUNDLE_PREFIX, images_line};
@@ -67,20 +67,48 @@ impl StaticPod {
         Some(self.pod.metadata.annotations.as_ref()?.get(FILE_ANNOTATION)?.into())
     }
 
-    /// Returns whether this pod can keep running as `other`. An explicit UID does not reflect changes, so the images are
-    /// compared too, and for a pod from a bundle its whole content.
+    /// Returns whether this pod can keep running as `other`. An explicit UID does not reflect changes, so the images and
+    /// the data are compared too, and for a pod from a bundle its whole content.
     pub fn can_continue_as(&self, other: &Self) -> bool {
-        let [own, others] = [self, other].map(|pod| pod.pod.metadata.annotations.as_ref()?.get(IMAGES_ANNOTATION));
+        let annotations = |key| [self, other].map(|pod| pod.pod.metadata.annotations.as_ref()?.get(key));
+        let is_bound_alike =
+            [IMAGES_ANNOTATION, DATA_ANNOTATION].map(annotations).iter().all(|[own, other]| own == other);
         let is_bundled = other.file().is_some_and(|file| file.to_string_lossy().starts_with(BUNDLE_PREFIX));
 
-        self.uid == other.uid && own == others && (self.content == other.content || !is_bundled)
+        self.uid == other.uid && is_bound_alike && (self.content == other.content || !is_bundled)
     }
 
     /// Returns the same pod with the manifest file of `to`.
-    pub fn moved(mut self, to: &Self) -> Self {
-        let file = to.pod.metadata.annotations.as_ref().and_then(|annotations| annotations.get(FILE_ANNOTATION));
-        if let Some(file) = file {
-            self.pod.metadata.annotations.get_or_insert_default().insert(FILE_ANNOTATION.into(), file.clone());
+    pub fn moved(self, to: &Self) -> Self {
+        match file(&to.pod) {
+            Some(file) => self.in_file(file),
+            None => self,
+        }
+    }
+
+    /// Returns the same pod with another manifest file.
+    pub fn in_file(mut self, file: &str) -> Self {
+        self.pod.metadata.annotations.get_or_insert_default().insert(FILE_ANNOTATION.into(), file.into());
+        self
+    }
+
+    /// Returns the pod that replaces this one when its data gets this stamp.
+    pub fn with_data(mut self, stamp: &str) -> Self {
+        let content = content_digest(&format!("{} {stamp}", self.content));
+        if *self.uid.0 == *self.content {
+            self.uid = PodUid::from(content.as_str());
+        }
+
+        self.pod.metadata.annotations.get_or_insert_default().insert(DATA_ANNOTATION.into(), stamp.into());
+        mark_as_static(&mut self.pod, &self.uid.0, &content);
+        Self { content, ..self }
+    }
+
+    /// Returns the pod of the node `old` for the node `new`, which has restored its backup.
+    pub fn on_node(mut self, old: &str, new: &str) -> Self {
+        if let Some(name) = self.identity.name.strip_suffix(&old.to_lowercase()) {
+            self.identity.name = format!("{name}{}", new.to_lowercase());
+            self.pod.metadata.name = Some(self.identity.name.clone());
         }
         self
     }

@@ -23,6 +23,8 @@ use crate::view;
 pub const TRIAL: &str = "husk.dev/trial";
 /// The annotation with the time within which a new version must become ready.
 pub const DEADLINE: &str = "husk.dev/trial-deadline";
+/// The annotation with the number of the format in which a release writes its data.
+pub const DATA_FORMAT: &str = "husk.dev/data-format";
 /// The annotation with the former name of a renamed workload.
 pub const WORKLOAD: &str = "husk.dev/workload";
 /// The label of a pod that runs the last good version in place of a failed one. On a replica, its value is the uid of
@@ -98,8 +100,13 @@ pub fn policy(meta: view::ObjectMeta<'_>) -> Option<Policy> {
     let value = annotations.get(TRIAL).filter(|value| !is_off(value))?;
 
     let settle = duration(value).unwrap_or(DEFAULT_SETTLE);
-    let deadline = annotations.get(DEADLINE).and_then(duration).unwrap_or(settle.max(DEFAULT_DEADLINE));
+    let deadline = deadline(meta).unwrap_or(settle.max(DEFAULT_DEADLINE));
     Some(Policy { settle, deadline })
+}
+
+/// Returns the deadline that a pod or a template sets.
+pub fn deadline(meta: view::ObjectMeta<'_>) -> Option<Duration> {
+    meta.annotations().get(DEADLINE).and_then(duration)
 }
 
 /// Returns the problem with the value of an annotation of the trial, if it has one.
@@ -109,6 +116,7 @@ pub fn problem(key: &str, value: &str) -> Option<&'static str> {
         TRIAL | DEADLINE if duration(value).is_none() => {
             Some("it is not a duration of up to 24h; write a value such as 90s")
         }
+        DATA_FORMAT if value.parse::<u64>().is_err() => Some("it is not a whole number; write a value such as \"2\""),
         WORKLOAD if !is_name(value) => Some("it is not a valid name; write the workload's former name"),
         _ => None,
     }

@@ -93,7 +93,7 @@ pub mod internal {
     pub use crate::http::kubelet::device::{Restart, Restarter, set_restarter};
     pub use crate::http::protobuf::responses::{protobuf_event, protobuf_response};
     pub use crate::http::proxy::scrape::scrape_pods;
-    pub use crate::http::uploads::{BundleAction, Upload, UploadKind, Uploads, set_uploads};
+    pub use crate::http::uploads::{BundleAction, BundleCommand, Upload, UploadKind, Uploads, set_uploads};
     pub use crate::objects::extended_resources::extended_resources;
     pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
     pub use crate::registry::Stored;

@@ -1,4 +1,4 @@
-// Describes each part of the node: its health, network, time, system version, cluster and peripherals.
+// Describes each part of the node: its health, network, time, bundles, system version, cluster and peripherals.
 
 import { h } from "./dom.js";
 import { ago, bytes, dateTime, duration, joined } from "./format.js";
@@ -114,6 +114,23 @@ function updateSection({ update }) {
 }
 
 /** @type {(status: Status) => Section} */
+function releaseSection({ releases = [] }) {
+  const title = "Bundles";
+  /** @type {Fact[]} */
+  const facts = releases.map(({ name, version, state, running }) => {
+    const other = running && running !== version && `${running} runs`;
+    return [name, joined(`${version} ${state.toLowerCase()}`, other)];
+  });
+
+  const failed = releases.filter(({ problem }) => problem);
+  const open = releases.find(({ state }) => state !== "Committed");
+  const problem = failed.map((release) => release.problem).join(". ");
+  if (facts.length === 0) return { title, state: "None", tone: "neutral", facts };
+  if (failed.length > 0) return { title, state: failed[0].state, tone: "bad", facts, problem };
+  return { title, state: open?.state ?? "Committed", tone: open ? "warn" : "good", facts };
+}
+
+/** @type {(status: Status) => Section} */
 function clusterSection({ cluster }) {
   const { state = "Standalone", server, message } = cluster ?? {};
   const tone = CLUSTER_TONES[state] ?? "neutral";
@@ -146,4 +163,5 @@ function peripheralSection({ peripherals = [] }, pods) {
 
 /** @type {(status: Status, pods: Pod[]) => Section[]} */
 export const nodeSections = (status, pods) =>
-  [healthSection, networkSection, timeSection, updateSection, clusterSection, peripheralSection].map((section) => section(status, pods));
+  [healthSection, networkSection, timeSection, releaseSection, updateSection, clusterSection, peripheralSection]
+    .map((section) => section(status, pods));

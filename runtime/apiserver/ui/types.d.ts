@@ -45,6 +45,7 @@ interface Status {
     target?: string; otherVersion?: string; message?: string; bytesDone?: number; bytesTotal?: number;
   };
   cluster?: { state: string; server?: string; message?: string };
+  releases?: { name: string; version: string; state: string; running?: string; problem?: string }[];
   peripherals?: { name: string; error?: string }[];
   usage?: Series;
   /** The busy CPUs and the memory of each pod, by `namespace/name`. */

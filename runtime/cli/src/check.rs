@@ -9,6 +9,8 @@ mod images;
 mod maps;
 #[cfg(feature = "compile")]
 pub(crate) mod modules;
+#[cfg(target_os = "linux")]
+pub(crate) mod peripherals;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -47,6 +49,11 @@ struct Report {
     /// The file of each object, by kind, namespace and name. `None` unless the manifests are used together.
     defined_in: Option<HashMap<(&'static str, String, String), PathBuf>>,
     classes: Classes,
+    /// The agent's configurations among the inputs, and the manifests with their file names.
+    #[cfg(target_os = "linux")]
+    configurations: Vec<husk_agent::Configuration>,
+    #[cfg(target_os = "linux")]
+    manifests: Vec<(String, Manifest)>,
     #[cfg(feature = "compile")]
     objects: Vec<maps::Located>,
     #[cfg(feature = "compile")]
@@ -94,7 +101,10 @@ impl Report {
         #[cfg(target_os = "linux")]
         if configuration::is_meant(&text) {
             match configuration::check(&text, path) {
-                Ok(found) => self.warnings.extend(found),
+                Ok((configuration, found)) => {
+                    self.configurations.push(configuration);
+                    self.warnings.extend(found);
+                }
                 Err(error) => self.errors.push(error),
             }
             return self.names.push(path.display().to_string());
@@ -148,8 +158,8 @@ impl Report {
     }
 
     /// Adds the errors of a manifest, and the names of its objects.
-    fn add_manifest(&mut self, read: Manifest, path: &Path) {
-        self.errors.extend(read.errors);
+    fn add_manifest(&mut self, mut read: Manifest, path: &Path) {
+        self.errors.append(&mut read.errors);
 
         for entry in &read.entries {
             let key = (entry.kind, entry.namespace.clone(), entry.name.clone());
@@ -164,6 +174,9 @@ impl Report {
                 (None, namespace) => format!("{} {namespace}/{}", entry.kind, entry.name),
             });
         }
+
+        #[cfg(target_os = "linux")]
+        self.manifests.push((path.display().to_string(), read));
     }
 
     #[cfg(feature = "compile")]
@@ -185,6 +198,14 @@ impl Report {
         {
             self.register_maps.extend(maps::from_objects(&self.objects));
             self.add_findings(maps::check(&self.register_maps));
+        }
+
+        // With several configurations, it is unknown which pod is for which node.
+        #[cfg(target_os = "linux")]
+        if let [configuration] = &self.configurations[..] {
+            let unknown =
+                self.manifests.iter().flat_map(|(file, read)| peripherals::unknown(read, file, configuration));
+            self.errors.extend(unknown);
         }
 
         self.classes.remove_warnings(&mut self.warnings);

@@ -18,6 +18,7 @@ use crate::error::{StoreError, io_error_at};
 use crate::files;
 use crate::proof::Proof;
 use crate::reference::Reference;
+use crate::request::Request;
 
 /// Format version of the index file. A file with a newer version is never modified.
 const VERSION: u32 = 1;
@@ -52,6 +53,9 @@ pub(crate) struct Index {
     /// Maps file names in the bundle inbox to the digest of the bundle that was processed from them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) inbox: BTreeMap<String, Digest>,
+    /// The files in the inbox whose bundles were rejected, and may be tried again.
+    #[serde(default, rename = "inboxWaiting", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) inbox_waiting: BTreeMap<String, Waiting>,
     /// The images of the pods of bundles, also of earlier releases, in the order of their imports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) bindings: Vec<Binding>,
@@ -61,6 +65,17 @@ pub(crate) struct Index {
     /// The signatures from which a node that restores a backup verifies the images.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) proofs: Vec<Proof>,
+}
+
+/// A bundle in the inbox that could not be imported yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// The bundle's name.
+    pub name: String,
+    /// The digest of its index.
+    pub digest: Digest,
+    /// The digest of the bundle that it would have replaced. Any other one has arrived later, and must stay.
+    pub replaces: Option<Digest>,
 }
 
 /// The stored images of one shipment.
@@ -104,6 +119,8 @@ pub(crate) struct BundleRecord {
     /// ID of the trusted key that signed the bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) signed_by: Option<Digest>,
+    #[serde(default, skip_serializing_if = "Request::is_default")]
+    pub(crate) request: Request,
 }
 
 impl BundleRecord {

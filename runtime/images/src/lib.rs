@@ -33,6 +33,7 @@ mod pull;
 mod recent_files;
 mod reference;
 mod registry;
+mod request;
 mod source;
 mod stop_signal;
 mod store;
@@ -73,10 +74,10 @@ pub mod internal {
     pub use crate::bundle::rebind::{known_shipments, rebind};
     pub use crate::bundle::report::{Outcome, Report, ReportedBundle, ReportedImage};
     pub use crate::bundle::settings::{Document, DocumentError, Extension, MAX_DOCUMENT_BYTES};
-    pub use crate::bundle::status::{Cause, Release, ReleaseState, SavedStatus};
+    pub use crate::bundle::status::{Cause, Release, ReleaseState, SavedStatus, describe_verdict};
     pub use crate::bundle::trust::is_read_failure;
     pub use crate::host_paths::{Beneath, HostPathError, HostPaths, PathUse, RecordedPaths};
-    pub use crate::index::forget_decoded_index;
+    pub use crate::index::{Waiting, forget_decoded_index};
     pub use crate::layout::archive_stem;
     pub use crate::names::{former_alias, guest_name};
     pub use crate::paths::{MANAGED_KEYS, managed_keys_or};
@@ -89,6 +90,7 @@ pub mod internal {
     pub use crate::registry::push::{Pushed, push_with_access, push_with_deltas};
     #[cfg(feature = "pull")]
     pub use crate::registry::update::open_update;
+    pub use crate::request::{Order, Request};
     pub use crate::store::export::{BlobSource, Export, SavedIndex, hash_output};
     pub use crate::store::other_engine::{ImageForEngine, images_for_engine};
     pub use crate::store::redundancy::protect_images;

@@ -188,12 +188,6 @@ impl ImageStore {
         self.index()
     }
 
-    /// Returns the digests of the bundles that were processed from the inbox, by file name.
-    pub(crate) fn inbox(&self) -> Result<BTreeMap<String, Digest>, StoreError> {
-        let _lock = self.lock_shared()?;
-        Ok(self.index()?.inbox.clone())
-    }
-
     /// Returns the imported bundles by name.
     pub(crate) fn bundles(&self) -> Result<BTreeMap<String, BundleRecord>, StoreError> {
         let _lock = self.lock_shared()?;

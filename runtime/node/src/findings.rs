@@ -1,59 +1,17 @@
-//! The facts about pods that trials, releases and conditions need, and for which a pod's status has no field.
+//! Collects the findings about pods.
 
 use std::time::Duration;
 
+pub use husk_api::internal::health::{Finding, FindingKind, ObjectName};
 use husk_core::Input;
 use husk_core::io::{InstanceRef, PodUid, ProbeOutcome};
 use husk_core::spec::ProbeKind;
-use husk_engine::internal::{WorkReport, tls_attempt};
+use husk_engine::internal::tls_attempt;
 use husk_engine::{Container, Log};
 use tokio::sync::watch;
 
 /// Minimum interval at which the reports of one guest are published.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A fact about a pod, or about the latest instance of one of its containers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
-    /// The pod's UID.
-    pub pod: PodUid,
-    /// The container's name, which is empty for the sandbox.
-    pub container: String,
-    /// The fact.
-    pub kind: FindingKind,
-}
-
-/// The content of a [`Finding`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FindingKind {
-    /// The latest setup of the volumes or the ports has failed with this message.
-    SandboxFailed(String),
-    /// The liveness probe has no result yet.
-    Unprobed,
-    /// The latest run of this probe has failed, which may be less than its threshold.
-    ProbeFailed(ProbeKind),
-    /// The guest's latest report.
-    Report(WorkReport),
-    /// The instance has tried to connect to a destination of `husk.dev/tls`, with or without success.
-    UsesTls,
-    /// The running instance has variables whose values have changed in these objects.
-    OutdatedVariables(Vec<ObjectName>),
-}
-
-/// A ConfigMap or a Secret in a pod's namespace.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ObjectName {
-    /// `configmaps` or `secrets`.
-    pub resource: &'static str,
-    /// The object's name.
-    pub name: String,
-}
-
-impl ObjectName {
-    pub(crate) fn kind(&self) -> &'static str {
-        if self.resource == "secrets" { "Secret" } else { "ConfigMap" }
-    }
-}
 
 /// The findings about all pods. Clones share them.
 #[derive(Clone, Default)]

@@ -1,7 +1,5 @@
 //! Decides whether a system on trial is committed. It must be as healthy as the previous one was at the switch.
 
-mod pods;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -31,6 +29,8 @@ pub struct PodHealth {
     pub is_ready: bool,
     /// Whether the pod's phase is `Succeeded`.
     pub has_succeeded: bool,
+    /// The description of the duties that its guests report as failing.
+    pub failing_duties: Option<String>,
     /// The sum of its containers' restart counts.
     pub restarts: u64,
     /// Whether the pod belongs to the cluster, which may move it to another node.
@@ -46,6 +46,12 @@ pub struct Observation {
     pub checks: Checks,
 }
 
+impl Observation {
+    fn failing_duties(&self, name: &str) -> Option<&str> {
+        self.pods.iter().flatten().filter(|pod| pod.name == name).find_map(|pod| pod.failing_duties.as_deref())
+    }
+}
+
 /// The health of a board before a switch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -54,6 +60,9 @@ pub struct Baseline {
     ready: BTreeMap<String, usize>,
     /// The names in `ready` that belong to the cluster.
     of_cluster: BTreeSet<String>,
+    /// The names in `ready` of which no pod failed a duty.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    working: BTreeSet<String>,
     checks: Checks,
 }
 
@@ -66,6 +75,9 @@ impl Baseline {
             *baseline.ready.entry(pod.name.clone()).or_default() += 1;
             baseline.of_cluster.extend(pod.is_of_cluster.then(|| pod.name.clone()));
         }
+
+        let has_no_failure = |name: &&String| observation.failing_duties(name).is_none();
+        baseline.working = baseline.ready.keys().filter(has_no_failure).cloned().collect();
         baseline
     }
 
@@ -90,6 +102,9 @@ impl Baseline {
                 None if now.checks.cluster && self.of_cluster.contains(name) => {}
                 None => return Err(format!("pod {name} is missing")),
                 Some(_) if healthy().count() < *required => return Err(format!("pod {name} is not Ready")),
+                Some(_) if let Some(duties) = now.failing_duties(name).filter(|_| self.working.contains(name)) => {
+                    return Err(format!("pod {name} fails a duty: {duties}"));
+                }
                 Some(_) => restarts += healthy().map(|pod| pod.restarts).sum::<u64>(),
             }
         }

@@ -93,3 +93,15 @@ fn mistakes_in_the_fleet_template_are_reported() {
     let result = check(&[&fleet.replace("dev/trial", "dev/trail")]);
     assert!(result.code != 0 && result.err.contains("did you mean husk.dev/trial?"), "{result:?}");
 }
+
+#[test]
+fn misspelt_peripheral_is_found_in_the_configuration() {
+    let config = "husk: {devices: {gpio.husk.dev/compressor: {chip: gpiochip0, line: 4, direction: output}}}";
+    let pod = |name: &str| {
+        let container = format!("{{name: app, image: pause, resources: {{limits: {{gpio.husk.dev/{name}: 1}}}}}}");
+        format!("{{apiVersion: v1, kind: Pod, metadata: {{name: cold}}, spec: {{containers: [{container}]}}}}")
+    };
+
+    assert_clean(&[&pod("compressor"), config]);
+    assert_rejected(&[&pod("compresor"), config], "no device gpio.husk.dev/compresor");
+}

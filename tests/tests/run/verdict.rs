@@ -65,7 +65,7 @@ fn duty_must_work_at_the_end() {
         (verdict(&ended)["reason"] != "TimedOut").then_some(ended)
     });
     assert_eq!((failed.code, &verdict(&failed)["reason"]), (Some(FAILED), &json!("Failing")));
-    assert!(verdict(&failed)["text"].as_str().is_some_and(|text| text.contains("meter=refused")));
+    assert!(verdict(&failed)["text"].as_str().is_some_and(|text| text.contains("meter (refused)")));
 }
 
 #[test]

@@ -40,6 +40,7 @@ const SLOW: &[Tests] = &[
     ("husk-engine", "file_system", &["differential::", "sqlite::"]),
     ("husk-engine", "it", &["churn::", "metering::budgets_and_kill_"]),
     ("husk-engine", "toolbox_corpus", &[""]),
+    ("husk-release", "model", &["long_"]),
     ("husk-store", "cuts", &["many_"]),
     ("husk-store", "journal", &["damage_to_any_sector_", "power_cuts_with_damage_"]),
     ("husk-store", "large", &["power_cut_during_"]),

@@ -92,7 +92,7 @@ pub(super) const SECTIONS: &[Section] = &[
         ("ContainerWarning",
          "The guest has [logged](../guide/guests.md#configuration-and-logging) this message as an event."),
         ("DutyFailed",
-         "`husk.dev/Working` is false: the guest reports the named [duties](../guide/trials.md#reporting-work) as \
+         "`husk.dev/Working` is false: the guest reports the named [duties](../guide/releases.md#reporting-work) as \
           failing. Its log has details."),
         ("VariablesOutdated",
          "`husk.dev/VariablesCurrent` is false: a ConfigMap or Secret has changed since the container read its \
@@ -196,9 +196,10 @@ pub(super) const SECTIONS: &[Section] = &[
         ("BundleRefused",
          "Nothing was changed, and the message has the cause. A board needs a trusted signature, and a run-only board \
           or a microcontroller also code for its target and [engine](../guide/images.md#migrating)."),
-        ("BundleCommitted", "The release runs as it was shipped."),
-        ("BundleStuck BundleReverted",
-         "The [release](../guide/images.md#the-verdict-on-a-release) does not run as it was shipped. `husk bundle ls` \
+        ("BundleCommitted ManifestCommitted", "The release runs as it was shipped."),
+        ("BundleStaged", "The release has passed its check, and waits for `husk bundle switch`."),
+        ("BundleStuck BundleReverted ManifestStuck ManifestReverted",
+         "The [release](../guide/releases.md#verdicts) does not run as it was shipped. The message \
           names each object and its cause."),
         ("FileIgnored",
          "An entry of the bundle directory is not imported, such as a subdirectory or a file whose name does not end \

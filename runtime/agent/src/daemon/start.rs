@@ -32,8 +32,9 @@ use crate::node::LocalNode;
 use crate::node_events::{self, NodeEvent};
 use crate::pod_sync::PodSync;
 use crate::pod_sync::scheduling::SchedulingSync;
-use crate::releases::Releases;
+use crate::releases::{Rehearser, Releases, Services};
 use crate::restart::Restarts;
+use crate::sources::contents::Offers;
 use crate::sources::objects::{Publisher, Subscriber};
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
 use crate::state::boot::boot;
@@ -52,7 +53,7 @@ use crate::status::state_loss::LossMonitor;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events, stalls};
 use crate::tasks::{Tasks, named, restartable};
-use crate::trials::{Preparer, Substitutes, Trials, kubelet_preparer};
+use crate::trials::{Substitutes, Trials, kubelet_preparer};
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
@@ -155,7 +156,9 @@ impl Daemon {
         tasks.spawn(named("the stall events", stalls::report(supervisor.clone(), state.objects.clone(), name.into())));
         let board_stores = BoardStores::default();
         start_upkeep(&config, &state, &api, &board_stores, &mut tasks);
-        let releases = start_uploads(&config, &state, &api, &node, &retention, &mut tasks);
+        let (rehearser, rehearsals) = Rehearser::new();
+        let releases = start_uploads(&config, &state, &api, &node, &retention, rehearser, &mut tasks);
+        let _ = inspector.releases.set(releases.subscribe());
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
         if let Some(workers) = crate::system_update::Workers::detect() {
@@ -248,24 +251,45 @@ impl Daemon {
 
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         crate::state::labels::finish_start(&config.node.data_dir);
-        let substitutes = start_trials(&config, &state, api.registry(), &node, preparer, &mut tasks);
-        let channel = crate::sources::objects::channel();
-        let applied = channel.0.applied();
-        let static_pods = start_static_pods(&config, api.registry(), &node, recovery, substitutes, channel, &mut tasks);
-        if config.bundles.is_some() {
-            let releases = Releases {
-                data_dir: config.node.data_dir.clone(),
+        let changes = husk_node::References::changes(&*state.references);
+        let data_dir = config.node.data_dir.clone();
+        let trials = Trials::new(
+            api.registry().clone(),
+            state.store.clone(),
+            node.clone(),
+            changes.clone(),
+            data_dir.clone(),
+            preparer,
+            state.health.clone(),
+        );
+
+        let (offers, chooser) = crate::sources::contents::channel();
+        let (publisher, subscriber) = crate::sources::objects::channel();
+        if config.static_pods.is_some() || config.bundles.is_some() {
+            let releases = Releases::new(Services {
                 socket: std::path::absolute(&config.socket).unwrap_or_default(),
-                node_name: name.to_owned(),
                 registry: api.registry().clone(),
-                applied,
-                findings: node.findings(),
+                store: state.store.clone(),
+                clock: state.clock,
+                node: node.clone(),
+                preparer: kubelet_preparer(&node, data_dir.clone(), changes),
+                chooser,
+                applied: publisher.applied(),
                 retention,
                 health: state.health.clone(),
                 status: releases,
-            };
+                governed: trials.governed.clone(),
+                rehearsals,
+                data_dir,
+            });
             tasks.spawn(named("the releases", releases.run()));
         }
+
+        let substitutes = trials.substitutes();
+        tasks.spawn(named("the trials", trials.run()));
+        let channels = (offers, publisher, subscriber);
+        let static_pods =
+            start_static_pods(&config, api.registry(), &node, recovery, substitutes, channels, &mut tasks);
 
         let State { store, records, clock, health, .. } = state;
         let grace = grace(config.shutdown_grace, config.shutdown_grace_critical);
@@ -444,31 +468,6 @@ async fn try_create_namespaces(registry: &Registry) -> bool {
     created.inspect_err(|error| tracing::warn!(%error, "cannot create the default namespaces yet")).is_ok()
 }
 
-/// Starts the trials of pods.
-fn start_trials(
-    config: &DaemonConfig,
-    state: &State,
-    registry: &Registry,
-    node: &Arc<LocalNode>,
-    preparer: Preparer,
-    tasks: &mut Tasks,
-) -> Substitutes {
-    let changes = husk_node::References::changes(&*state.references);
-    let trials = Trials::new(
-        registry.clone(),
-        state.store.clone(),
-        node.clone(),
-        changes,
-        config.node.data_dir.clone(),
-        preparer,
-        state.health.clone(),
-    );
-
-    let substitutes = trials.substitutes();
-    tasks.spawn(named("the trials", trials.run()));
-    substitutes
-}
-
 /// Starts running the pods of manifest files and bundles. If neither is configured, deletes the static pods of the
 /// previous run.
 fn start_static_pods(
@@ -477,7 +476,7 @@ fn start_static_pods(
     node: &Arc<LocalNode>,
     recovery: RecoveredPods,
     substitutes: Substitutes,
-    (sender, snapshots): (Publisher, Subscriber),
+    (offers, sender, snapshots): (Offers, Publisher, Subscriber),
     tasks: &mut Tasks,
 ) -> Option<StaticPods> {
     let bundles = config.bundles.as_ref().map(|_| pods_dir(&config.node.data_dir));
@@ -496,7 +495,7 @@ fn start_static_pods(
         node.clone(),
         recovery.static_pods,
         recovery.leftovers,
-        Some(sender),
+        Some((offers, sender)),
         Some(&config.node.data_dir),
         substitutes,
     );

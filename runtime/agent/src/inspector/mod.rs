@@ -10,6 +10,7 @@ use husk_apiserver::Inspector;
 use husk_core::eviction::{Observation, Signal};
 use husk_engine::Peripheral;
 use husk_engine::task::spawn_blocking;
+use husk_images::internal::{Release, SavedStatus};
 use husk_node::host::clock::{self, Clock};
 use husk_node::host::{machine, storage, time, uplink};
 use husk_node::stats::usage::{PERIOD, PodResourceUsage, UsageSampler};
@@ -17,6 +18,7 @@ use husk_node::stats::usage_history::{UsageHistory, UsagePoint};
 use husk_node::{Kubelet, Peripherals};
 use husk_store::Store;
 use serde_json::{Map, Value, json};
+use tokio::sync::watch;
 
 use crate::state::changed_secrets;
 
@@ -32,6 +34,7 @@ pub(crate) struct NodeInspector {
     data_dir: PathBuf,
     /// Set if the agent can join a cluster.
     pub(crate) cluster: OnceLock<ClusterState>,
+    pub(crate) releases: OnceLock<watch::Receiver<SavedStatus>>,
     /// Set if the agent has a configuration file.
     pub(crate) config_file: OnceLock<PathBuf>,
 }
@@ -46,6 +49,7 @@ impl NodeInspector {
             clock,
             data_dir: data_dir.to_owned(),
             cluster: OnceLock::new(),
+            releases: OnceLock::new(),
             config_file: OnceLock::new(),
         }
     }
@@ -100,9 +104,10 @@ impl Inspector for NodeInspector {
         let data_dir = self.data_dir.clone();
         let host = spawn_blocking(move || host_status(&data_dir)).await.unwrap_or_default();
         let (latest, history) = self.usage(pod);
-        let own: [(&str, Value); 4] = [
+        let own: [(&str, Value); 5] = [
             ("cluster", self.cluster.get().map(|state| state()).into()),
             ("peripherals", self.peripherals()),
+            ("releases", self.releases.get().map(|status| describe_releases(&status.borrow())).into()),
             ("podUsage", latest),
             ("usage", history.map(|history| self.series(&history)).into()),
         ];
@@ -120,6 +125,15 @@ impl Inspector for NodeInspector {
         );
         files.into_iter().map(|(name, text)| (name, Value::String(text))).collect()
     }
+}
+
+fn describe_releases(status: &SavedStatus) -> Value {
+    let describe = |release: &Release| {
+        let Release { name, state, running, .. } = release;
+        let problem = state.is_failure().then(|| release.verdict());
+        json!({"name": name, "version": release.label(), "state": state, "running": running, "problem": problem})
+    };
+    status.releases.values().map(describe).collect()
 }
 
 /// Returns the fields that are read from files. Blocks if the disk is slow.

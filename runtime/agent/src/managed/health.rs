@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use husk_api::internal::json::{items, text};
-use husk_api::replica::is_replica;
-use husk_update::{Baseline, Checks, Observation, PodHealth};
+use husk_update::{Baseline, Checks, Observation};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use crate::pod_health::pod_health;
 
 /// The exit codes of containers that have ended with their agent.
 const STOPPED: [i64; 3] = [0, 137, 143];
@@ -28,7 +29,7 @@ pub(crate) struct Expected {
 impl Expected {
     /// Records the health of a Node and its pods. A pod that has crashed after the Unix time `since` is not healthy.
     pub(crate) fn new(node: &Value, mut pods: Vec<Arc<Value>>, since: i64) -> Self {
-        pods.retain(|pod| health(pod).is_some_and(|health| health.is_ready) && !has_crashed(pod, since));
+        pods.retain(|pod| pod_health(pod).is_some_and(|health| health.is_ready) && !has_crashed(pod, since));
         Self {
             workloads: Baseline::new(&observe(&pods)),
             pods: pods.iter().map(|pod| text(&pod["metadata"]["uid"]).to_owned()).collect(),
@@ -63,17 +64,14 @@ impl Expected {
 
 /// Returns whether a long-running pod may still become Ready.
 pub(crate) fn is_starting(pod: &Value) -> bool {
-    pod["status"]["phase"] != "Failed" && health(pod).is_some_and(|health| !health.is_ready && !health.has_succeeded)
-}
-
-fn health(pod: &Value) -> Option<PodHealth> {
-    PodHealth::from_object(pod, is_replica(pod))
+    pod["status"]["phase"] != "Failed"
+        && pod_health(pod).is_some_and(|health| !health.is_ready && !health.has_succeeded)
 }
 
 fn observe(pods: &[Arc<Value>]) -> Observation {
     // The trial checks the connection separately. A connected cluster may delete its pods.
     let checks = Checks { cluster: true, ..Checks::default() };
-    Observation { pods: Some(pods.iter().filter_map(|pod| health(pod)).collect()), checks }
+    Observation { pods: Some(pods.iter().filter_map(|pod| pod_health(pod)).collect()), checks }
 }
 
 fn pressures<'a>(node: &'a Value, status: &'a str) -> impl Iterator<Item = &'a str> {

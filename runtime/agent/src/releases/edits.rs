@@ -10,7 +10,7 @@ use husk_apiserver::internal::Object;
 use crate::sources::objects::FileObject;
 use crate::sources::objects::reconcile::dry_run;
 
-/// The results for one version of the manifests, by the uid of each workload, with the generation that they are for.
+/// The results for one choice of releases, by the uid of each workload, with the generation that they are for.
 #[derive(Default)]
 pub(super) struct Edits(BTreeMap<String, (i64, bool)>);
 

@@ -1,33 +1,61 @@
-//! Follows each installed bundle until it is committed, reverted or stuck, by whichever route it has arrived.
+//! Runs each bundle and each manifest file as a release, which is checked, started, judged and undone as a whole.
 //!
-//! The loop only reports. Controllers and trials decide what runs. A verdict goes to the log, to an event, to the API and
-//! to a file for the commands that read only the data directory.
+//! ```text
+//! scan ─▶ take in ─▶ check ─▶ switch ─▶ choice ─▶ objects and static pods ─▶ survey ─▶ trial
+//!                                         ▲                                              │
+//!                                         └──────────────────────────────────────────────┘
+//! ```
+//!
+//! The files always hold the latest release. The store keeps the one that runs and its predecessor, and each decision is
+//! stored before it takes effect. The rules are in `husk-release`.
 
+mod check;
+mod credentials;
+mod data;
+mod edition;
 mod edits;
+mod item;
+mod jobs;
+mod pass;
 mod pods;
+mod publish;
+mod rehearsal;
+mod saved;
+mod source;
+mod sources;
+mod status;
 mod survey;
-mod verdict;
 mod workloads;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use husk_api::internal::trial::RECORDS;
+use husk_apiserver::internal::Object;
 use husk_apiserver::{PODS, Registry, StorageError};
-use husk_images::internal::{Outcome, Release, ReleaseState, SavedStatus};
-use husk_util::internal::{RestartableLoop, idle, progress, run_blocking};
-use tokio::sync::watch;
+use husk_images::internal::SavedStatus;
+use husk_node::host::clock::Clock;
+use husk_node::internal::Finding;
+use husk_store::internal::is_incomplete;
+use husk_store::{Scope, Store};
+use husk_util::internal::{RestartableLoop, idle, run_blocking};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::data::DataVersions;
 use self::edits::Edits;
-use self::survey::{Survey, affects_releases};
-use self::verdict::Tracker;
+use self::publish::Published;
+pub(crate) use self::rehearsal::{Rehearsal, Rehearser};
+use self::sources::Sources;
+use self::survey::keeps_outdated_variables;
 use crate::health::Health;
-use crate::node_events::{self, NodeEvent};
-use crate::sources::bundles::to_node_event;
+use crate::node::LocalNode;
+use crate::sources::contents::{Choice, Chooser, Shipped};
 use crate::sources::objects::Applied;
+use crate::trials::{Governed, Preparer, subject_of};
 use crate::uploads::retention::Retention;
 
 /// Minimum interval between passes, and the time after a change of a pod by which its workload has followed.
@@ -35,174 +63,207 @@ const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval of passes while a release has no verdict, or after an error. A workload can change without its pods.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The loop that reports on releases.
-pub(crate) struct Releases {
+/// The parts of the agent that releases use.
+pub(crate) struct Services {
     pub(crate) data_dir: PathBuf,
     pub(crate) socket: PathBuf,
-    pub(crate) node_name: String,
     pub(crate) registry: Registry,
+    pub(crate) store: Arc<Store>,
+    pub(crate) clock: Clock,
+    pub(crate) node: Arc<LocalNode>,
+    pub(crate) preparer: Preparer,
+    pub(crate) chooser: Chooser,
     pub(crate) applied: watch::Receiver<Arc<Applied>>,
-    pub(crate) findings: watch::Receiver<Vec<husk_node::internal::Finding>>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) health: Arc<Health>,
     /// The latest verdicts, which the API serves.
     pub(crate) status: watch::Sender<SavedStatus>,
+    pub(crate) governed: watch::Sender<Governed>,
+    pub(crate) rehearsals: mpsc::UnboundedReceiver<Rehearsal>,
 }
 
-/// The state of one run of the loop.
-struct Run {
+/// The loop that runs all releases.
+pub(crate) struct Releases {
+    services: Services,
+    findings: watch::Receiver<Vec<Finding>>,
     started: Instant,
-    trackers: BTreeMap<String, Tracker>,
+    sources: Sources,
+    /// The scan that was taken in last.
+    shipped: Arc<Shipped>,
+    is_choice_due: bool,
+    /// The objects that are in effect.
+    subjects: BTreeSet<String>,
+    /// The versions of data that the store has.
+    saved_data: DataVersions,
     edits: Edits,
-    /// The content of the file.
-    saved: SavedStatus,
+    /// A dry run that the next pass answers.
+    rehearsal: Option<Rehearsal>,
+    published: Published,
+    /// The times at which the present pass wants another.
+    wakes: Vec<Duration>,
 }
 
 impl Releases {
+    /// Reads the stored releases. The trials of single workloads must not start before this has returned.
+    pub(crate) fn new(services: Services) -> Self {
+        let store = &services.store;
+        let node_name = services.node.node_name().to_owned();
+        let sources = Sources {
+            all: saved::load_sources(store, &node_name),
+            data: saved::load_data_versions(store),
+            may_have_own_trials: !store.list(Scope { resource: RECORDS, namespace: None }).objects.is_empty(),
+            node_name,
+        };
+        services.governed.send_replace(sources.governed());
+
+        Self {
+            findings: services.node.findings(),
+            started: Instant::now(),
+            shipped: Arc::default(),
+            is_choice_due: true,
+            subjects: BTreeSet::new(),
+            saved_data: sources.data.clone(),
+            edits: Edits::default(),
+            rehearsal: None,
+            published: Published::default(),
+            wakes: Vec::new(),
+            sources,
+            services,
+        }
+    }
+
     /// Runs for the lifetime of the agent.
     pub(crate) async fn run(mut self) {
-        let data_dir = self.data_dir.clone();
-        let saved = run_blocking(move || SavedStatus::load(&data_dir)).await.unwrap_or_default();
-        self.status.send_replace(SavedStatus { socket: self.socket.to_str().map(str::to_owned), ..saved.clone() });
+        self.load_status().await;
 
-        let mut run = Run { started: Instant::now(), trackers: BTreeMap::new(), edits: Edits::default(), saved };
         let mut supervised = RestartableLoop::new("releases");
         loop {
-            if let Some(Err(error)) = supervised.run(self.follow(&mut run)).await {
-                tracing::debug!(%error, "cannot follow the releases of bundles; retrying");
-                sleep(POLL_INTERVAL).await;
+            if let Some(Err(error)) = supervised.run(Box::pin(self.step())).await {
+                tracing::debug!(%error, "cannot follow the releases; retrying");
+                let _ = tokio::time::timeout(POLL_INTERVAL, self.services.chooser.shipped.changed()).await;
             }
         }
     }
 
-    /// Reads the installed bundles, and evaluates them until the manifests change.
-    async fn follow(&mut self, run: &mut Run) -> Result<(), StorageError> {
-        let applied = self.applied.borrow_and_update().clone();
-        let mut releases = self.read_installed().await?;
-        run.edits = Edits::default();
-        run.trackers.retain(|name, _| releases.iter().any(|release| release.name == *name));
+    /// Makes one pass, and waits for a reason for the next.
+    async fn step(&mut self) -> Result<(), StorageError> {
+        // A node without releases does not pay for the changes of its pods.
+        let mut pods = Some(self.services.registry.objects().watch_from_now(PODS.scope(None))?);
+        let mut preparations = self.services.preparer.entries.subscribe();
+        let passed = Instant::now();
 
-        // A node without bundles does not pay for the changes of its pods.
-        let mut pods =
-            (!releases.is_empty()).then(|| self.registry.objects().watch_from_now(PODS.scope(None))).transpose()?;
-        let mut has_changed = true;
-        loop {
-            let mut wake = self.pass(run, &mut releases, &applied).await?;
-            if std::mem::take(&mut has_changed) && pods.is_some() {
-                wake = Some(Instant::now());
-            }
+        self.wakes.clear();
+        self.pass().await?;
+        let is_active = !self.sources.all.is_empty();
+        pods.take_if(|_| !is_active);
 
+        let wake = self.wakes.iter().min().map(|wake| self.started + *wake);
+        let Self { services, findings, subjects, sources, rehearsal, .. } = self;
+        let changes = async {
             let pod_changes = async {
                 let Some(pods) = &mut pods else { return std::future::pending().await };
                 loop {
                     let change = pods.next_update().await?;
-                    if change.after.iter().chain(&change.before).any(affects_releases) {
+                    if change.after.iter().chain(&change.before).any(|it| is_relevant(it, subjects, &sources.node_name))
+                    {
                         return Ok::<(), StorageError>(());
                     }
                 }
             };
-            tokio::select! {
-                Ok(()) = self.applied.changed() => return Ok(()),
-                changed = idle(pod_changes) => has_changed = changed.map(|()| true)?,
-                () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
-            }
 
-            // The next pass covers the changes that happen meanwhile.
-            idle(sleep(PASS_INTERVAL)).await;
-            pods = pods.map(|_| self.registry.objects().watch_from_now(PODS.scope(None))).transpose()?;
-            if self.applied.has_changed().unwrap_or(false) {
-                return Ok(());
+            tokio::select! {
+                changed = pod_changes => changed?,
+                Ok(()) = services.applied.changed(), if is_active => {}
+                Ok(()) = findings.changed(), if is_active => {}
             }
+            sleep(PASS_INTERVAL).await;
+            Ok(())
+        };
+
+        tokio::select! {
+            Ok(()) = services.chooser.shipped.changed() => Ok(()),
+            Ok(()) = preparations.changed() => Ok(()),
+            Some(asked) = services.rehearsals.recv() => {
+                *rehearsal = Some(asked);
+                Ok(())
+            }
+            changed = idle(changes) => changed,
+            () = sleep_until(wake.unwrap_or(passed).max(passed + PASS_INTERVAL)), if wake.is_some() => Ok(()),
         }
     }
 
-    /// Returns the installed bundles, and reports the imports that other processes have made for the node.
-    async fn read_installed(&self) -> Result<Vec<Release>, StorageError> {
-        let data_dir = self.data_dir.clone();
-        let status = self.status.borrow().clone();
-        let retention = self.retention.clone();
-
-        let read = run_blocking(move || {
-            let installed = status.installed(&data_dir);
-            // The next import may replace a release before the periodic pass has seen its objects.
-            if installed.as_ref().is_ok_and(|installed| !installed.is_empty()) {
-                let _ = retention.refresh();
-            }
-            (installed, Outcome::collect(&data_dir))
-        });
-        let (installed, outcomes) = read.await.map_err(|error| StorageError::Failed(error.to_string()))?;
-
-        node_events::record(
-            self.registry.objects(),
-            &self.node_name,
-            outcomes.into_iter().map(to_node_event).collect(),
-        )
-        .await;
-        installed.map_err(|error| StorageError::Failed(error.to_string()))
-    }
-
-    /// Evaluates and publishes all releases. Returns the time of the next pass, if one is due without a change.
-    async fn pass(
-        &self,
-        run: &mut Run,
-        releases: &mut [Release],
-        applied: &Applied,
-    ) -> Result<Option<Instant>, StorageError> {
-        let mut wakes = Vec::new();
-        let mut events = Vec::new();
+    async fn pass(&mut self) -> Result<(), StorageError> {
+        let shipped = self.services.chooser.shipped.borrow_and_update().clone();
+        if !Arc::ptr_eq(&shipped, &self.shipped) || self.published.is_outdated {
+            self.read_installed().await;
+            self.sources.take_in(&shipped, &self.published.installed);
+            self.shipped = shipped;
+            self.is_choice_due = true;
+        }
+        self.enact().await;
 
         // The pods that a shutdown stops have not failed.
-        if !releases.is_empty() && !self.health.is_shutting_down.load(Ordering::Relaxed) {
-            let of_kubelet = self.findings.borrow().clone();
-            let survey = Survey::read(&self.registry, of_kubelet).await?;
+        if !self.sources.all.is_empty() && !self.services.health.is_shutting_down.load(Ordering::Relaxed) {
+            Box::pin(self.check_pending(self.started.elapsed())).await?;
+            self.enact().await;
 
-            for release in releases.iter_mut() {
-                progress();
-                let findings = survey.findings(release, applied, &mut run.edits).await?;
-                let before = release.state;
-                let now = run.started.elapsed();
-
-                wakes.extend(run.trackers.entry(release.name.clone()).or_default().update(release, &findings, now));
-                wakes.extend((release.state == ReleaseState::Progressing).then_some(now + POLL_INTERVAL));
-                events.extend((release.state != before).then(|| announce(release)));
-            }
+            Box::pin(self.judge_running(self.started.elapsed())).await?;
+            self.enact().await;
         }
 
-        let by_name = releases.iter().map(|release| (release.name.clone(), release.clone())).collect();
-        self.status.send_modify(|status| status.releases = by_name);
-        node_events::record(self.registry.objects(), &self.node_name, events).await;
-
-        if !self.save(&mut run.saved).await && !releases.is_empty() {
-            wakes.push(run.started.elapsed() + POLL_INTERVAL);
+        self.publish_status().await;
+        if let Some(rehearsal) = self.rehearsal.take() {
+            Box::pin(self.rehearse(rehearsal)).await;
         }
-        Ok(wakes.into_iter().min().map(|wake| run.started + wake))
+        Ok(())
     }
 
-    /// Writes the status if it differs from `saved`. Returns whether the file is up to date.
-    async fn save(&self, saved: &mut SavedStatus) -> bool {
-        let status = self.status.borrow().clone();
-        if status == *saved {
+    /// Stores all decisions, and then puts them into effect. A store that fails must not prevent a return.
+    async fn enact(&mut self) {
+        let files = self.is_choice_due.then(|| self.sources.choose());
+        if !self.save().await {
+            self.wakes.push(self.started.elapsed() + POLL_INTERVAL);
+        }
+
+        let Some(files) = files else { return };
+        self.is_choice_due = false;
+        self.subjects = self.sources.subjects();
+        self.edits = Edits::default();
+
+        self.services.governed.send_replace(self.sources.governed());
+        self.services.chooser.choice.send_replace(Arc::new(Choice { shipped: self.shipped.clone(), files }));
+    }
+
+    /// Returns whether the store is up to date.
+    async fn save(&mut self) -> bool {
+        let Sources { all, data, node_name, .. } = &mut self.sources;
+        let is_saved = *data == self.saved_data && all.values().all(|it| it.saved.as_ref() == Some(it.trial.record()));
+        if is_saved && !self.is_choice_due {
             return true;
         }
 
-        let data_dir = self.data_dir.clone();
-        let written = run_blocking(move || status.save(&data_dir).map(|()| status)).await;
-        written.ok().and_then(Result::ok).map(|status| *saved = status).is_some()
+        // The records that cannot be read at present must not be replaced.
+        let store = self.services.store.clone();
+        if is_incomplete(&store) {
+            return false;
+        }
+
+        let batch = saved::changes(&store, all, Some(&*data).filter(|it| **it != self.saved_data), node_name);
+        let now = self.services.clock.now();
+        if !batch.is_empty() && !matches!(run_blocking(move || store.commit(now, batch)).await, Ok(Ok(_))) {
+            return false;
+        }
+
+        all.values_mut().for_each(|source| source.saved = Some(source.trial.record().clone()));
+        self.saved_data.clone_from(data);
+        true
     }
 }
 
-/// Logs a verdict, and returns its event.
-fn announce(release: &Release) -> NodeEvent {
-    let message = release.verdict();
-    let reason = match release.state {
-        ReleaseState::Reverted => "BundleReverted",
-        ReleaseState::Stuck => "BundleStuck",
-        ReleaseState::Committed | ReleaseState::Progressing => {
-            tracing::info!("{message}");
-            return NodeEvent::normal("BundleCommitted", message);
-        }
-    };
+/// Returns whether a pod belongs to a release, perhaps through a CronJob, or may wait for the variables of one.
+fn is_relevant(pod: &Object, subjects: &BTreeSet<String>, node_name: &str) -> bool {
+    let has_cron_jobs = || subjects.range("CronJob ".to_owned()..).next().is_some_and(|it| it.starts_with("CronJob "));
+    let is_own = |subject: String| subjects.contains(&subject) || (subject.starts_with("Job ") && has_cron_jobs());
 
-    tracing::warn!("{message}");
-    NodeEvent::warning(reason, message)
+    subject_of(pod.meta(), node_name).is_some_and(is_own) || pod.is_terminating() || keeps_outdated_variables(pod)
 }

@@ -1,15 +1,17 @@
-//! The findings about the workloads of a bundle.
+//! The findings about the workloads of a release.
 
 use std::time::Duration;
 
-use husk_api::internal::bundle::IMAGES_ANNOTATION;
+use husk_api::internal::bundle::{DATA_ANNOTATION, IMAGES_ANNOTATION};
 use husk_api::internal::{trial, view};
-use husk_api::manifest::template_path;
 use husk_apiserver::internal::Object;
-use husk_images::internal::ReleaseState;
+use husk_release::{Exits, Finding, State, Task};
 
-use super::pods::{BLOCKED_TIME, CONFIRMATION_TIME, STEP_TIME, Subject};
+use super::pods::Subject;
 use super::survey::Survey;
+
+/// Time for which the API may reject the pods of a workload, as it does until its ServiceAccount exists.
+const REJECTION_TIME: Duration = Duration::from_secs(20);
 
 const DEPLOYMENT_REVISION: &str = "deployment.kubernetes.io/revision";
 const REVISION_LABEL: &str = "controller-revision-hash";
@@ -20,53 +22,46 @@ struct Rollout<'a> {
     wanted: usize,
     updated: Vec<&'a Object>,
     outdated: Vec<&'a Object>,
+    /// The number of updated pods that the node has rejected or evicted.
+    lost: u64,
     /// The remedy, if the controller will not replace the outdated pods.
     obstacle: Option<&'static str>,
 }
 
 impl Subject<'_> {
-    /// Adds an applied object. `images` is the digest of the images in its manifest.
-    pub(super) fn add_workload(&mut self, kind: &str, workload: &Object, images: Option<&str>, survey: &Survey) {
-        let deadline = workload.spec().get("progressDeadlineSeconds");
-        self.deadline =
-            Some(Duration::from_secs(count(deadline) as u64)).filter(|it| deadline.is_set() && *it != STEP_TIME);
-
+    /// Adds an applied workload whose pods run until they are replaced.
+    pub(super) fn add_workload(&mut self, kind: &str, workload: &Object, survey: &Survey) {
         let rollout = match kind {
-            "Job" => return self.add_job(workload, survey),
-            "CronJob" | "PodTemplate" => return,
-            _ if template_path(kind).is_none() => return,
             _ if workload.status().get("observedGeneration").as_i64() < workload.meta().generation() => {
                 return self.wait_for("its controller has not seen the change yet");
             }
             "Deployment" => deployment(workload, survey),
             "DaemonSet" => daemon_set(workload, survey),
             "StatefulSet" => stateful_set(workload, survey),
-            _ => {
-                let is_updated = |pod: &Object| images_digest(pod.meta()) == images;
-                let obstacle = Some("its controller never replaces them; delete them, or use a Deployment");
-                Rollout { obstacle, ..Rollout::new(replicas(workload), survey.pods_of(workload), &is_updated) }
-            }
+            _ => replica_set(workload, survey),
         };
+
+        let pods = rollout.updated.iter().chain(&rollout.outdated).filter(|pod| !pod.is_terminating());
+        if pods.filter(|pod| self.add_substitute(pod)).count() > 0 {
+            return;
+        }
         self.add_rollout(workload, &rollout);
 
-        let is_ordered =
-            kind == "StatefulSet" && workload.spec().get("podManagementPolicy").as_str() != Some("Parallel");
-        for pod in rollout.outdated.iter().filter(|pod| is_ordered && !pod.is_terminating()) {
-            self.add_blocking_pod(pod);
+        // Its controller replaces only pods that are ready, so a broken one would outlast every correction.
+        if kind == "StatefulSet" && rollout.obstacle.is_none() && rollout.updated.iter().all(|pod| is_ready(pod)) {
+            let blocking = rollout.outdated.iter().filter(|pod| !pod.is_terminating() && !is_ready(pod));
+            self.work.blocking.extend(blocking.copied().cloned());
         }
     }
 
     fn add_rollout(&mut self, workload: &Object, rollout: &Rollout<'_>) {
-        let Rollout { wanted, updated, outdated, obstacle } = rollout;
-        let min_ready = Duration::from_secs(count(workload.spec().get("minReadySeconds")) as u64);
+        let Rollout { wanted, updated, outdated, lost, obstacle } = rollout;
+        updated.iter().for_each(|pod| self.add_pod(pod));
 
-        for pod in updated {
-            if !self.add_reverted(pod) {
-                self.add_pod(pod, min_ready);
-            }
-        }
-        for pod in outdated.iter().filter(|pod| !trial::is_restored(pod.meta()) && !pod.is_terminating()) {
-            self.add_reverted(pod);
+        if *lost > 0 {
+            let exits = Some(Exits { instance: workload.uid().into(), count: *lost });
+            let finding = Finding::new(self.name, Task::Run, State::Fulfilled, "the node keeps evicting its pods");
+            self.work.findings.push(Finding { exits, ..finding });
         }
         if updated.len() >= *wanted && outdated.is_empty() {
             return;
@@ -75,61 +70,71 @@ impl Subject<'_> {
         for condition in conditions(workload) {
             match (condition.type_(), condition.status(), condition.reason()) {
                 ("RolloutBlocked", "True", _) | (_, _, "SurgeBlocked") => {
-                    return self.add(ReleaseState::Stuck, CONFIRMATION_TIME, condition.message());
+                    // This is the better account of a pod that waits for the old one's port.
+                    let position = self.work.findings.partition_point(|it| it.duty.subject != self.name);
+                    self.work.findings.truncate(position);
+                    return self.fail(Task::Rollout, condition.message());
                 }
-                ("ReplicaFailure", "True", _) => self.add(ReleaseState::Stuck, BLOCKED_TIME, condition.message()),
+                ("ReplicaFailure", "True", _) => {
+                    return self.add(Task::Rollout, State::failed_after(REJECTION_TIME), condition.message());
+                }
                 _ => {}
             }
         }
 
         let progress =
             format!("{} of {wanted} pods are updated, and {} old ones remain", updated.len(), outdated.len());
-        let is_on_trial = updated.iter().any(|pod| trial::policy(pod.meta()).is_some());
+        let is_stopping = outdated.iter().any(|pod| pod.is_terminating());
         match obstacle.filter(|_| outdated.iter().any(|pod| !pod.is_terminating())) {
-            Some(remedy) => self.add(ReleaseState::Stuck, CONFIRMATION_TIME, format!("{progress}: {remedy}")),
-            // The rollout may wait for that pod, which has a deadline of its own.
-            None if is_on_trial || !min_ready.is_zero() && !updated.is_empty() => {
-                self.add(ReleaseState::Progressing, Duration::ZERO, progress);
-            }
-            None => self.wait_for(progress),
+            Some(remedy) => self.fail(Task::Rollout, format!("{progress}: {remedy}")),
+            None if is_stopping || updated.iter().all(|pod| is_ready(pod)) => self.wait_for(progress),
+            // The rollout waits for a pod, which has a deadline of its own.
+            None => self.add(Task::Rollout, State::Undecided, progress),
         }
-    }
-
-    fn add_job(&mut self, job: &Object, survey: &Survey) {
-        let is_true = |kind: &str| conditions(job).find(|it| it.type_() == kind && it.status() == "True");
-        if let Some(failure) = is_true("Failed") {
-            return self.add(ReleaseState::Stuck, Duration::ZERO, format!("it has failed: {}", failure.message()));
-        }
-        if is_true("Complete").is_some() || job.spec().get("suspend").as_bool() == Some(true) {
-            return;
-        }
-
-        self.add(ReleaseState::Progressing, Duration::ZERO, "it has not completed yet");
-        survey.pods_of(job).iter().for_each(|pod| self.add_job_pod(pod));
     }
 }
 
 impl<'a> Rollout<'a> {
     fn new(wanted: usize, pods: impl IntoIterator<Item = &'a Object>, is_updated: &dyn Fn(&Object) -> bool) -> Self {
-        let unfinished = pods.into_iter().filter(|pod| !matches!(pod.phase(), "Succeeded" | "Failed"));
-        let (mut updated, outdated): (Vec<_>, _) = unfinished.partition(|pod| is_updated(pod));
+        let (finished, unfinished): (Vec<_>, Vec<_>) =
+            pods.into_iter().partition(|pod| matches!(pod.phase(), "Succeeded" | "Failed"));
+        let lost = finished.iter().filter(|pod| is_updated(pod) && trial::has_failed(pod.pod_status())).count() as u64;
+        let (mut updated, outdated): (Vec<_>, _) = unfinished.into_iter().partition(|pod| is_updated(pod));
 
         updated.retain(|pod| !pod.is_terminating());
-        Self { wanted, updated, outdated, obstacle: None }
+        Self { wanted, updated, outdated, lost, obstacle: None }
     }
 }
 
+fn is_ready(pod: &Object) -> bool {
+    trial::is_ready(pod.pod_status())
+}
+
+fn replica_set<'a>(set: &Object, survey: &'a Survey) -> Rollout<'a> {
+    // Admission changes other parts of a pod.
+    let content = |template: view::PodTemplateSpec<'_>| {
+        let fields =
+            |it: view::Container<'_>| ["image", "command", "args", "env"].map(|name| it.json().get(name).to_value());
+        (shipment(template.meta()), Vec::from_iter(template.spec().containers().map(fields)))
+    };
+    let wanted = content(set.spec().get("template").view());
+    let is_updated = |pod: &Object| content(view::PodTemplateSpec::new(&pod.to_value())) == wanted;
+
+    let obstacle = Some("its controller never replaces them; delete them, or use a Deployment");
+    Rollout { obstacle, ..Rollout::new(replicas(set), survey.pods_of(set), &is_updated) }
+}
+
 fn deployment<'a>(deployment: &Object, survey: &'a Survey) -> Rollout<'a> {
-    let sets = survey.revisions_of(deployment);
+    let sets = survey.dependents_of(deployment);
     let revision = deployment.meta().annotations().get(DEPLOYMENT_REVISION);
-    let template = deployment.spec().view::<view::DeploymentSpec>().template();
+    let content = |owner: &Object| {
+        let template = owner.spec().get("template").view::<view::PodTemplateSpec>();
+        (template.meta().annotations().json().to_value(), template.spec().to_value())
+    };
 
     // A paused Deployment keeps its revision.
-    let newest = sets.iter().find(|set| {
-        set.meta().annotations().get(DEPLOYMENT_REVISION) == revision
-            && images_digest(set.spec().view::<view::ReplicaSetSpec>().template().meta())
-                == images_digest(template.meta())
-    });
+    let is_latest = |set: &&Object| set.meta().annotations().get(DEPLOYMENT_REVISION) == revision;
+    let newest = sets.iter().filter(is_latest).find(|set| content(set) == content(deployment));
     let is_updated = |pod: &Object| pod.meta().controller().map(|owner| owner.uid()) == newest.map(Object::uid);
 
     let is_paused = deployment.spec().get("paused").as_bool() == Some(true);
@@ -141,7 +146,7 @@ fn deployment<'a>(deployment: &Object, survey: &'a Survey) -> Rollout<'a> {
 }
 
 fn daemon_set<'a>(set: &Object, survey: &'a Survey) -> Rollout<'a> {
-    let newest = survey.revisions_of(set).iter().max_by_key(|revision| revision.field("revision").as_i64());
+    let newest = survey.dependents_of(set).iter().max_by_key(|revision| revision.field("revision").as_i64());
     let hash = newest.and_then(|revision| revision.labels().get(REVISION_LABEL));
     let is_updated = |pod: &Object| pod.labels().get(REVISION_LABEL) == hash;
 
@@ -173,12 +178,13 @@ fn on_delete(set: &Object) -> Option<&'static str> {
 }
 
 /// Returns the conditions of any workload, which have the same fields as those of a Deployment.
-fn conditions(workload: &Object) -> impl Iterator<Item = view::DeploymentCondition<'_>> {
+pub(super) fn conditions(workload: &Object) -> impl Iterator<Item = view::DeploymentCondition<'_>> {
     workload.status().view::<view::DeploymentStatus>().conditions()
 }
 
-fn images_digest(meta: view::ObjectMeta<'_>) -> Option<&str> {
-    meta.annotations().get(IMAGES_ANNOTATION)
+/// Returns the digests of the images and of the data that a pod is bound to.
+fn shipment(meta: view::ObjectMeta<'_>) -> [Option<String>; 2] {
+    [IMAGES_ANNOTATION, DATA_ANNOTATION].map(|key| meta.annotations().get(key).map(str::to_owned))
 }
 
 fn replicas(workload: &Object) -> usize {

@@ -7,7 +7,6 @@ mod retry;
 use std::path::Path;
 
 use husk_apiserver::Objects;
-use husk_core::event::EventKind;
 use husk_images::bundle::{ForNode, Unsigned, finish_interrupted_import, pods_dir};
 use husk_images::internal::Outcome;
 use husk_images::{ImageStore, Images, files};
@@ -78,10 +77,7 @@ pub(crate) fn to_node_event(outcome: Outcome) -> NodeEvent {
         Outcome::Refused(message) => NodeEvent::warning("BundleRefused", message),
     };
 
-    match event.kind {
-        EventKind::Normal => tracing::info!("{}", event.message),
-        EventKind::Warning => tracing::warn!("{}", event.message),
-    }
+    event.log();
     event
 }
 

@@ -7,7 +7,7 @@ use husk_api::internal::view;
 use husk_api::static_pod::FILE_ANNOTATION;
 use husk_apiserver::{ManifestKinds, Objects};
 use husk_images::bundle::ForNode;
-use husk_images::internal::{Installer, ObjectId, Owner};
+use husk_images::internal::{Installer, ObjectId, Order, Owner};
 use tokio::runtime::Handle;
 
 use crate::sources::objects::reconcile::is_built_in;
@@ -58,6 +58,7 @@ impl Owners {
             catalog: Some(&ManifestKinds),
             owner_of: &|id| self.owner_of(id, node),
             installed: None,
+            order: Order::Run,
         })
     }
 }

@@ -74,6 +74,11 @@ pub(super) async fn enforce(
     mark(registry.objects(), pod, &annotations, change).await
 }
 
+/// Gives a pod the conditions of a report, or of no trial.
+pub(crate) async fn show(objects: &Objects, pod: &Object, report: Option<Report>) -> Result<(), StorageError> {
+    mark(objects, pod, &[], report.map_or(Change::Remove, Change::Show)).await
+}
+
 /// The change of a pod's conditions.
 enum Change {
     None,
@@ -136,7 +141,8 @@ async fn mark(
     objects.modify(&PODS.key(pod.namespace(), pod.name()), &mut apply).await.map(drop)
 }
 
-async fn delete(registry: &Registry, pod: &Object) -> Result<(), StorageError> {
+/// Deletes a pod with its own grace period, unless it is gone.
+pub(crate) async fn delete(registry: &Registry, pod: &Object) -> Result<(), StorageError> {
     let preconditions = Some(Preconditions { uid: Some(pod.uid().into()), resource_version: None });
     let options = DeleteOptions { preconditions, ..DeleteOptions::default() };
 

@@ -10,13 +10,14 @@ use husk_core::event::EventKind;
 use husk_core::termination_message;
 
 use super::Services;
+use crate::node::LocalNode;
 use crate::pod_object::node_uid;
 
 /// Returns the end of each container's log, by the container's name.
-pub(super) fn logs(services: &Services, pod: &Object) -> BTreeMap<String, String> {
+pub(crate) fn logs(node: &LocalNode, pod: &Object) -> BTreeMap<String, String> {
     let mut logs = BTreeMap::new();
     for container in pod.pod_spec().all_containers() {
-        let output = services.node.logs().output(&node_uid(pod), container.name()).unwrap_or_default();
+        let output = node.logs().output(&node_uid(pod), container.name()).unwrap_or_default();
         let lines = Vec::from_iter(output.log.lines().iter().map(|line| format!("{}\n", line.text)));
         logs.insert(container.name().into(), termination_message::from_log(lines.iter().map(String::as_str)));
     }

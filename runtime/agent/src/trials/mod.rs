@@ -9,11 +9,14 @@
 //! | A cluster | The failed replica is exchanged for a held one. |
 //! | The node's controllers | The failed pods are deleted, and `creation` substitutes their replacements. |
 //! | A manifest or a bundle | The source of static pods substitutes the pod from [`Substitutes`]. |
+//!
+//! The pods of a manifest or a bundle take part only until the next release, and only if they had a record before.
 
 #[cfg(feature = "controllers")]
 pub(crate) mod creation;
 mod enforcement;
 mod evidence;
+mod governed;
 mod kept;
 mod machine;
 mod observation;
@@ -44,6 +47,9 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+pub(crate) use self::enforcement::{delete, show};
+pub(crate) use self::evidence::logs;
+pub(crate) use self::governed::{Governed, OwnRecord, subject_of};
 use self::machine::millis;
 pub(crate) use self::observation::{Activity, Observation};
 pub(crate) use self::preparation::{Preparation, Preparer, Stage, kubelet_preparer};
@@ -82,6 +88,8 @@ pub(crate) struct Trials {
     /// Notified when a ConfigMap or a Secret may have changed.
     references: watch::Receiver<u64>,
     substitutes: watch::Sender<Value>,
+    /// The workloads that belong to releases, which set this.
+    pub(crate) governed: watch::Sender<Governed>,
     workloads: Vec<Workload>,
     /// Pods that were ready until the given time. The rollout that first asks for a trial returns to one of them.
     stopped: VecDeque<(u64, Object)>,
@@ -106,6 +114,7 @@ impl Trials {
             store,
             references,
             substitutes: watch::Sender::default(),
+            governed: watch::Sender::default(),
             workloads: Vec::new(),
             stopped: VecDeque::new(),
             health,
@@ -143,6 +152,7 @@ impl Trials {
         let mut pods = objects.watch_from_now(PODS.scope(None))?;
         let mut records = objects.watch_from_now(records())?;
         let mut preparations = self.services.preparer.entries.subscribe();
+        let mut governed = self.governed.subscribe();
 
         loop {
             let wake = Box::pin(self.pass()).await?.map(|wake| self.started + Duration::from_millis(wake));
@@ -158,6 +168,7 @@ impl Trials {
                     Ok(()) = self.references.changed(), if is_active => true,
                     Ok(()) = self.services.findings.changed(), if is_active => true,
                     Ok(()) = preparations.changed() => true,
+                    Ok(()) = governed.changed(), if is_active => true,
                     () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => true,
                 };
             }
@@ -172,7 +183,9 @@ impl Trials {
     fn observe(&mut self, change: &Update) -> bool {
         let Some(pod) = change.after.as_ref().or(change.before.as_ref()) else { return false };
         let Some(key) = record::key(pod.meta(), pod.pod_spec()) else { return false };
-        if takes_part(pod) {
+        if self.own_record(pod).is_some() {
+            return false;
+        } else if takes_part(pod) {
             return true;
         }
 
@@ -186,6 +199,12 @@ impl Trials {
         self.workloads.iter().any(|workload| workload.key == key)
     }
 
+    /// Returns the fate of a pod's record, if a release decides the pod's version.
+    fn own_record(&self, pod: &Object) -> Option<OwnRecord> {
+        let subject = subject_of(pod.meta(), self.services.node.node_name())?;
+        self.governed.borrow().get(&subject).copied().filter(|_| !trial::is_restored(pod.meta()))
+    }
+
     /// Reconciles every workload. Returns the time of the next pass, if one is due without a change.
     async fn pass(&mut self) -> Result<Option<u64>, StorageError> {
         // The pods that a shutdown stops have not failed.
@@ -197,8 +216,13 @@ impl Trials {
         let now = millis(self.started.elapsed());
         self.stopped.retain(|(since, _)| now < since + FORGET_AFTER_MS);
 
-        let pods = objects.read_all(&PODS.scope(None)).await?;
-        let mut used = self.assign(&objects.read_all(&records()).await?, pods);
+        let mut pods = objects.read_all(&PODS.scope(None)).await?;
+        let stored = objects.read_all(&records()).await?;
+        let frozen = pods.iter().filter(|pod| self.own_record(pod) == Some(OwnRecord::Kept));
+        let frozen = Vec::from_iter(frozen.filter_map(|pod| record::key(pod.meta(), pod.pod_spec())));
+
+        pods.retain(|pod| self.own_record(pod).is_none());
+        let mut used = self.assign(&stored, pods);
 
         // Unreadable pods and records may still need what seems unused.
         let is_complete = !is_incomplete(&self.store);
@@ -211,7 +235,14 @@ impl Trials {
                 workload.forget_at = None;
             }
 
-            match workload.reconcile(&self.services, stopped, now).await {
+            let record = match workload.pods.is_empty() && frozen.contains(&workload.key) {
+                true => {
+                    *workload = Workload::new(workload.key.clone());
+                    objects.read(&workload.key).await.map(|stored| record::read(stored.as_ref()))
+                }
+                false => workload.reconcile(&self.services, stopped, now).await,
+            };
+            match record {
                 Ok(record) => used.extend(kept::all_objects(&record).into_iter().flat_map(|ids| ids.values().cloned())),
                 Err(error) => result = Err(error),
             }
@@ -270,12 +301,6 @@ impl Trials {
 pub(crate) async fn read_owner(objects: &Objects, pod: view::ObjectMeta<'_>) -> Result<Option<Object>, StorageError> {
     let Some([kind, name]) = trial::owner(pod) else { return Ok(None) };
     objects.read(&Key::new(format!("{}s.apps", kind.to_ascii_lowercase()), pod.namespace(), name)).await
-}
-
-/// Returns whether this version of a pod's workload has failed its trial, and is not due for another.
-pub(crate) async fn has_failed_trial(objects: &Objects, pod: &Object, version: &str) -> Result<bool, StorageError> {
-    let Some(key) = record::key(pod.meta(), pod.pod_spec()) else { return Ok(false) };
-    Ok(record::read(objects.read(&key).await?.as_ref()).displaced().is_some_and(|failed| failed.version == version))
 }
 
 fn records() -> Scope {

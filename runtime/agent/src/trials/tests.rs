@@ -10,8 +10,8 @@ use husk_api::internal::view;
 use husk_apiserver::internal::Object;
 use husk_apiserver::{Memory, Objects, SECRETS, Scope};
 use husk_core::spec::ProbeKind;
-use husk_engine::internal::{DutyReport, WorkReport};
 use husk_node::internal::{Finding, FindingKind};
+use husk_release::{DutyReport, WorkReport};
 use serde_json::{Value, json};
 
 use super::kept::{self, Live};

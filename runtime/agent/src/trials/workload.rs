@@ -166,7 +166,7 @@ async fn evaluate(
     if record.rejects(meta)
         && let Some(failed) = &mut record.failed
     {
-        failed.logs = evidence::logs(services, subject);
+        failed.logs = evidence::logs(&services.node, subject);
         // Only a later edit is a reason for another trial, and not one that the pin has hidden.
         if pin.is_some() {
             failed.objects.clone_from(&current.objects);

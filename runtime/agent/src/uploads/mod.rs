@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use husk_apiserver::internal::{BundleAction, Upload, UploadKind, Uploads};
+use husk_apiserver::internal::{BundleAction, BundleCommand, Upload, UploadKind, Uploads};
 use husk_apiserver::{ApiError, Objects};
 use husk_engine::Image;
 use husk_images::bundle::{BundleError, ForNode, Trust};
 use husk_images::internal::{
-    HostPaths, Installer, MAX_UPLOADED_ARCHIVE, ObjectId, Outcome, PathUse, Report, SavedStatus, UploadFormat,
+    HostPaths, Installer, MAX_UPLOADED_ARCHIVE, ObjectId, Order, Outcome, PathUse, Report, SavedStatus, UploadFormat,
 };
 use husk_images::{Digest, ImageStore, StoreError};
 use serde_json::{Value, json};
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use self::retention::Retention;
 use crate::node_events::{self, NodeEvent};
+use crate::releases::Rehearser;
 use crate::sources::bundles::inbox::{BundlesConfig, InboxEvent};
 use crate::sources::bundles::to_node_event;
 use crate::sources::owners::Owners;
@@ -40,6 +41,7 @@ pub(crate) struct NodeUploads {
     pub(crate) objects: Objects,
     pub(crate) owners: Owners,
     pub(crate) releases: watch::Receiver<SavedStatus>,
+    pub(crate) rehearser: Rehearser,
     pub(crate) retention: Arc<Retention>,
     /// Disk space that the uploads in progress have claimed.
     pub(crate) claimed: AtomicU64,
@@ -85,7 +87,7 @@ impl Uploads for NodeUploads {
         }
         // An earlier agent would ignore the request for a comparison, and import the bundle.
         Ok(match upload.kind {
-            UploadKind::Bundle { .. } => json!({"stored": is_stored, "compares": true}),
+            UploadKind::Bundle { .. } => json!({"stored": is_stored, "compares": true, "stages": true}),
             UploadKind::Module(_) | UploadKind::Directory(_) => json!({"stored": is_stored}),
         })
     }
@@ -122,23 +124,23 @@ impl Uploads for NodeUploads {
 
     fn remove_bundle(&self, name: &str, signed_only: bool) -> Result<Value, ApiError> {
         let trust = self.trust()?.signed_only(signed_only);
-        let effect = match self.with_installer(|installer| installer.remove(name, &trust)) {
-            Ok(Some(effect)) => effect,
-            Ok(None) => {
-                let message = format!("no bundle `{name}`; list installed bundles with `husk bundle ls`");
-                return Err(ApiError::new(404, "NotFound", message));
-            }
-            Err(BundleError::NotSigned { .. }) => {
-                let message = format!("the bundle {name} has no trusted signature; ask a cluster-admin to remove it");
-                return Err(ApiError::new(403, "Forbidden", message));
-            }
-            Err(error) => return Err(bundle_error(error)),
-        };
+        let effect = found(name, self.with_installer(|installer| installer.remove(name, &trust)))?;
 
         let message = format!("removed the bundle {name}{}", effect.to_suffix());
         tracing::info!("{message}");
         self.record(NodeEvent::normal("BundleRemoved", message));
         Ok(json!(effect))
+    }
+
+    fn command_bundle(&self, name: &str, command: BundleCommand, signed_only: bool) -> Result<Value, ApiError> {
+        let trust = self.trust()?.signed_only(signed_only);
+        let status = self.releases.borrow().clone();
+        let order = match command {
+            BundleCommand::Switch => Order::Run,
+            BundleCommand::RollBack => Order::RollBack,
+        };
+
+        Ok(json!(found(name, self.with_installer(|installer| installer.request(name, order, &status, &trust)))?))
     }
 }
 
@@ -232,7 +234,10 @@ impl NodeUploads {
 
         let result = self.with_installer(|installer| match action {
             BundleAction::Import => installer.import(&path, trust),
-            BundleAction::Compare => installer.dry_run(&path, trust),
+            BundleAction::Stage => Installer { order: Order::Stage, ..installer }.import(&path, trust),
+            BundleAction::Compare => {
+                installer.dry_run(&path, trust, &|name, text| self.rehearser.check(name, text, &self.node))
+            }
         });
         let result = result.map(|(taken, effect)| Report::new(&taken, effect)).map_err(|error| {
             // The staging directory means nothing to the user.
@@ -241,7 +246,7 @@ impl NodeUploads {
             error
         });
 
-        if action == BundleAction::Import {
+        if action != BundleAction::Compare {
             let outcome =
                 result.as_ref().map_or_else(|error| Outcome::refused(error), |it| Outcome::imported(name, it));
             self.record(to_node_event(outcome));
@@ -256,6 +261,22 @@ impl NodeUploads {
             "an upload's event",
             async move { node_events::record(&objects, &node, vec![event]).await },
         ));
+    }
+}
+
+/// Converts the result of a command about the installed bundle `name`.
+fn found<T>(name: &str, result: Result<Option<T>, BundleError>) -> Result<T, ApiError> {
+    match result {
+        Ok(Some(value)) => Ok(value),
+        Ok(None) => {
+            let message = format!("no bundle `{name}`; list installed bundles with `husk bundle ls`");
+            Err(ApiError::new(404, "NotFound", message))
+        }
+        Err(BundleError::NotSigned { .. }) => {
+            let message = format!("the bundle {name} has no trusted signature; ask a cluster-admin to do this");
+            Err(ApiError::new(403, "Forbidden", message))
+        }
+        Err(error) => Err(bundle_error(error)),
     }
 }
 

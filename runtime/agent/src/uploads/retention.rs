@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use husk_api::internal::bundle::IMAGES_ANNOTATION;
+use husk_api::internal::bundle::{IMAGES_ANNOTATION, RELEASES};
 use husk_api::internal::{trial, view};
 use husk_api::manifest::template_path;
 use husk_apiserver::RESOURCES;
@@ -128,6 +128,10 @@ fn add_last_good_digests(store: &Store, digests: &mut BTreeSet<String>) {
     for record in store.list(Scope { resource: trial::RECORDS, namespace: None }).objects {
         let record = view::Encoded::new(&record.body);
         add_all_digests(&record.json().get("good").to_value().to_string(), digests);
+    }
+    for record in store.list(Scope { resource: RELEASES, namespace: None }).objects {
+        let record = view::Encoded::new(&record.body);
+        add_all_digests(&record.json().get("spec").get("images").to_value().to_string(), digests);
     }
 }
 

@@ -16,10 +16,19 @@ pub const BUNDLE_PREFIX: &str = "bundles/";
 /// The annotation of a bundle's pod with a digest of the content of its images. It makes a pod with other content a
 /// different pod, and is the key under which the image store finds that content.
 pub const IMAGES_ANNOTATION: &str = "husk.dev/config.images";
+/// The annotation of a pod with a stamp that changes with the data of its ConfigMaps and Secrets.
+pub const DATA_ANNOTATION: &str = "husk.dev/config.data";
 /// The annotation that names the file of an object other than a static pod.
 pub const MANIFEST_ANNOTATION: &str = "husk.dev/manifest";
 /// The annotation that holds a digest of the version of that object which was last applied.
 pub const DIGEST_ANNOTATION: &str = "husk.dev/manifest-digest";
+
+/// The name of the bundle that `husk card build` writes.
+pub const CARD: &str = "card";
+/// The resource of the records of releases. The API does not serve it.
+pub const RELEASES: &str = "releases.husk.dev";
+/// The resource of the definitions that those records refer to. Its prefix makes the store encrypt it.
+pub const RELEASE_CONTENTS: &str = "secrets.releases.husk.dev";
 
 const TITLE: &str = "# Pods of the bundle ";
 const CLAIM: &str = "# husk.dev/claim ";

@@ -26,6 +26,11 @@ pub mod deep_json {
     pub use crate::deep_json::*;
 }
 
+/// The state of a pod, for the judge.
+pub mod health {
+    pub use crate::health::*;
+}
+
 /// Accessors for objects in JSON form.
 pub mod json {
     pub use crate::untyped::*;

@@ -26,9 +26,11 @@ macro_rules! keys {
 
 keys! {
     Pod {
-        "trial" => "The time, up to `24h`, for which a new version must work, or the node \
-            [returns to the last good one](../guide/trials.md). `true` means `60s`.",
-        "trial-deadline" => "The time, up to `24h`, within which it must [begin to work](../guide/trials.md)",
+        "trial" => "The time, up to `24h`, for which a [release](../guide/releases.md) must work, by default `60s`. \
+            `false` opts it out. Elsewhere, it gives a [single workload](../guide/trials.md) a trial.",
+        "trial-deadline" => "The time, up to `24h`, within which it must [begin to work](../guide/releases.md#deadlines)",
+        "data-format" => "A number. A node never leaves a release for one with a \
+            [lower number](../guide/releases.md#converting-data).",
         "workload" => "The former name of a renamed DaemonSet or Deployment, whose hand-over and trial it continues",
         "hand-over" => "Keeps a deleted pod running [until its successor can start](../guide/fleet.md#the-hand-over). \
             `true` waits 30 s for a successor to appear; a duration of up to `24h` sets that time.",
@@ -72,6 +74,7 @@ keys! {
         "manifest" | "manifest-digest" => "The file and the version of an object from a directory or a bundle. Set the \
             first yourself to hand an existing object over to a file.",
         "config.file" | "config.uid" => "A static pod's file and its uid",
+        "config.data" => "A stamp that changes with the ConfigMaps and Secrets that a release's pod uses",
         "config.images" => "The digest that binds a bundle's pod to the images that it was shipped with",
         "modules" => "The digests of the modules that `husk apply` has stored",
         "board-bundle" => "The bundle of a microcontroller's pod",

@@ -244,10 +244,6 @@ impl<'a> Reader<'a> {
             errors.push(error);
         }
 
-        if let Some(keys::Warning { field, message }) = keys::trial_warning(&entry.written.json, None) {
-            warnings.push(entry.written.problem(file, &field, message));
-        }
-
         manifest.errors.append(&mut errors);
         manifest.warnings.append(&mut warnings);
         entry

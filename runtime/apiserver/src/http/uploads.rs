@@ -1,5 +1,5 @@
 //! `/husk/modules` and `/husk/bundles`, Husk extensions that import code into the node's image store. The latter also
-//! lists and removes bundles.
+//! lists, switches and removes bundles.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -69,8 +69,19 @@ pub enum UploadKind {
 pub enum BundleAction {
     /// It is imported.
     Import,
+    /// It is imported, but does not start before a [`BundleCommand::Switch`].
+    Stage,
     /// It is checked and compared with the node, and nothing changes.
     Compare,
+}
+
+/// A command about an installed bundle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BundleCommand {
+    /// Its latest release gets a trial.
+    Switch,
+    /// The release before that one runs.
+    RollBack,
 }
 
 /// The receiver of uploads. Its methods are called on a thread that may block.
@@ -92,6 +103,9 @@ pub trait Uploads: Send + Sync + 'static {
 
     /// Removes a bundle, with `signed_only` only one that has a trusted signature. Returns the effect.
     fn remove_bundle(&self, name: &str, signed_only: bool) -> Result<Value, ApiError>;
+
+    /// Records a command, with `signed_only` only for a bundle that has a trusted signature. Returns its release.
+    fn command_bundle(&self, name: &str, command: BundleCommand, signed_only: bool) -> Result<Value, ApiError>;
 }
 
 /// Serves the two routes. Only the first call has an effect.
@@ -136,10 +150,11 @@ pub(crate) async fn serve(
 ) -> Result<Response, ApiError> {
     let uploads = api.parts().uploads.get().ok_or_else(ApiError::no_such_path)?.clone();
     let query = Query::parse(request.uri().query().unwrap_or_default());
-    if request.method() != Method::POST {
+    if request.method() != Method::POST || query.get("command").is_some() {
         let consumer = match (route, request.method()) {
             (UploadRoute::Bundles, &Method::GET) => reading(api, uploads, &query).await?,
             (UploadRoute::Bundles, &Method::DELETE) => removal(api, uploads, &query).await?,
+            (UploadRoute::Bundles, &Method::POST) => command(api, uploads, &query).await?,
             _ => return Err(ApiError::method_not_allowed()),
         };
         return Ok(respond::json(200, &streamed_body::consume(request.body_mut(), consumer).await?));
@@ -196,6 +211,23 @@ async fn removal(api: &Api, uploads: Arc<dyn Uploads>, query: &Query) -> Result<
     Ok(Box::new(move |_| uploads.remove_bundle(&name, signed_only)))
 }
 
+async fn command(api: &Api, uploads: Arc<dyn Uploads>, query: &Query) -> Result<streamed_body::Consumer, ApiError> {
+    let command = match query.get("command") {
+        _ if query.dry_run()? => return Err(ApiError::bad_request("dryRun: not supported with a command; omit it")),
+        Some("switch") => BundleCommand::Switch,
+        Some("rollback") => BundleCommand::RollBack,
+        _ => return Err(ApiError::bad_request("command: must be switch or rollback")),
+    };
+
+    // A rollback is a downgrade.
+    let name = file_name(query)?;
+    let signed_only = match require_administrator(api).await {
+        Err(error) if command == BundleCommand::RollBack => return Err(error),
+        result => result.is_err(),
+    };
+    Ok(Box::new(move |_| uploads.command_bundle(&name, command, signed_only)))
+}
+
 fn file_name(query: &Query) -> Result<String, ApiError> {
     let name = query.get("name").unwrap_or_default();
     if matches!(name, "" | "." | "..") || name.len() > MAX_NAME || name.chars().any(|c| c == '/' || c.is_control()) {
@@ -217,7 +249,11 @@ async fn kind(api: &Api, route: UploadRoute, query: &Query) -> Result<UploadKind
                 Err(error) if allow_downgrade => return Err(error),
                 Err(_) => true,
             };
-            let action = if query.flag("compare") { BundleAction::Compare } else { BundleAction::Import };
+            let action = match (query.flag("compare"), query.flag("stageOnly")) {
+                (true, _) => BundleAction::Compare,
+                (false, true) => BundleAction::Stage,
+                (false, false) => BundleAction::Import,
+            };
             Ok(UploadKind::Bundle { signed_only, allow_downgrade, action })
         }
     }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use husk_images::internal::{Effect, Release, Report};
+use husk_images::internal::{Effect, Order, Release, Report};
 
 use crate::client::bundles::ImportOptions;
 use crate::client::failure::Failure;
@@ -30,6 +30,9 @@ pub(super) trait Host {
     fn list(&self) -> Result<Vec<Release>, Error>;
 
     fn remove(&self, name: &str) -> Result<Effect, Error>;
+
+    /// Records a command about a bundle, and returns its release.
+    fn request(&self, name: &str, order: Order) -> Result<Release, Error>;
 
     /// Returns the interval at which `--wait` lists the bundles.
     fn poll_interval(&self) -> Duration;
@@ -66,6 +69,10 @@ impl Host for crate::client::bundles::BundleClient {
 
     fn remove(&self, name: &str) -> Result<Effect, Error> {
         Ok(self.uninstall(name)?)
+    }
+
+    fn request(&self, name: &str, order: Order) -> Result<Release, Error> {
+        Ok(self.command(name, order)?)
     }
 
     fn poll_interval(&self) -> Duration {

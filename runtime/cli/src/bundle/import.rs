@@ -6,14 +6,13 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use husk_images::internal::{Effect, Report};
+use husk_images::internal::{Effect, Order, Report};
 
 use super::host::{Error, Host, HostArgs};
 use super::text::count;
-use super::wait::wait;
+use super::wait::WaitArgs;
 use crate::cells::NO_NAME;
 use crate::client::bundles::{ImportOptions, Purpose};
-use crate::client::duration::DurationArg;
 use crate::out::{out, printable, warn};
 
 /// Arguments of `husk bundle import`.
@@ -31,12 +30,11 @@ pub(crate) struct Import {
     /// Only check each bundle, and compare it with the node as it is now
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
-    /// Follow the release until it is committed, reverted or stuck
-    #[arg(long)]
-    wait: bool,
-    /// Maximum time for --wait; 0 means no limit
-    #[arg(long, value_name = "TIME", default_value = "15m", requires = "wait")]
-    timeout: DurationArg,
+    /// Check and prepare the release, but start it only at `husk bundle switch`
+    #[arg(long, conflicts_with = "dry_run")]
+    stage_only: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
     /// Also report the outcome as a node event, as a board does for its USB drives
     #[arg(long, hide = true)]
     unattended: bool,
@@ -57,7 +55,7 @@ impl Import {
     fn import_all(&self, host: &dyn Host) -> Result<ExitCode, Error> {
         let purpose = match self {
             Self { dry_run: true, .. } => Purpose::Compare,
-            Self { wait: true, .. } => Purpose::Follow,
+            Self { wait: WaitArgs { wait: true, .. }, .. } => Purpose::Follow,
             Self { unattended: true, .. } => Purpose::Unattended,
             Self { .. } => Purpose::Import,
         };
@@ -66,16 +64,25 @@ impl Import {
             allow_downgrade: self.allow_downgrade,
             replaces_only: self.replaces_only.as_deref(),
             purpose,
+            order: if self.stage_only { Order::Stage } else { Order::Run },
         };
 
         let mut imported = BTreeMap::new();
+        let mut failures = 0;
         for path in &self.bundles {
             let report = host.import(path, options)?;
             print_report(&report, purpose);
+            failures += report.effect.conflicts();
+            // Each bundle is checked alone, although another one may bring what it lacks.
+            failures += if self.bundles.len() == 1 { report.effect.problems.len() } else { 0 };
             imported.extend(report.bundle.map(|bundle| (bundle.name, bundle.digest)));
         }
 
-        if self.wait { wait(host, imported, self.timeout.or_forever()) } else { Ok(ExitCode::SUCCESS) }
+        // A board would take the failure for a rejection, and repeat the import.
+        if failures > 0 && !self.wait.wait && !self.unattended {
+            return Ok(ExitCode::FAILURE);
+        }
+        self.wait.follow(host, imported, options.order)
     }
 }
 
@@ -94,6 +101,7 @@ fn print_report(report: &Report, purpose: Purpose) {
         conflicts => format!("; {} not applied", count(conflicts, "object")),
     };
     out(format_args!("{action} {}{replaces}{conflicts}", printable(&report.summary)));
+    report.effect.problems.iter().for_each(|problem| out(format_args!("it would not start: {}", printable(problem))));
 }
 
 /// Prints a line for each object, and the warnings.

@@ -54,8 +54,9 @@ impl Ls {
     }
 
     fn print_table(&self, releases: &[Release]) {
-        let mut rows =
-            vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED", "VERSION", "STATUS"].map(String::from)];
+        let mut rows = vec![
+            ["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED", "VERSION", "RUNNING", "STATUS"].map(String::from),
+        ];
         rows.extend(releases.iter().map(row));
         match self.output {
             Some(Format::Wide) => out(crate::cells::columns(&rows)),
@@ -65,13 +66,14 @@ impl Ls {
         for release in releases {
             for cause in release.causes.iter().filter(|cause| cause.state.is_failure()) {
                 let state = cause.state.as_str().to_ascii_lowercase();
-                warn(printable(&format!("{BUNDLE_PREFIX}{}.yaml is {state} in {cause}", release.name)));
+                let joint = if cause.object.is_empty() { ":" } else { " in" };
+                warn(printable(&format!("{BUNDLE_PREFIX}{}.yaml is {state}{joint} {cause}", release.name)));
             }
         }
     }
 }
 
-fn row(release: &Release) -> [String; 7] {
+fn row(release: &Release) -> [String; 8] {
     let imported = i64::try_from(release.imported).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
     [
         printable(&release.name),
@@ -80,6 +82,7 @@ fn row(release: &Release) -> [String; 7] {
         release.signed_by.map_or_else(|| NO_NAME.to_owned(), |key| key.hex()[..12].to_owned()),
         imported.map_or_else(|| "unknown".into(), |at| format!("{at:.0}")),
         printable(release.version.as_deref().unwrap_or(NO_NAME)),
+        printable(release.running.as_deref().unwrap_or(NO_NAME)),
         release.state.as_str().to_owned(),
     ]
 }

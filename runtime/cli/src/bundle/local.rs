@@ -8,7 +8,7 @@ use anyhow::anyhow;
 use husk_apiserver::ManifestKinds;
 use husk_images::StoreError;
 use husk_images::bundle::{BundleError, BundleHeader, Trust, installed};
-use husk_images::internal::{Effect, Installer, ObjectId, Outcome, Release, Report, SavedStatus};
+use husk_images::internal::{Effect, Installer, ObjectId, Order, Outcome, Release, Report, SavedStatus};
 
 use super::host::{Error, Host};
 use super::node::Settings;
@@ -56,10 +56,32 @@ impl DataDir {
         }
     }
 
+    fn agent(&self) -> Option<BundleClient> {
+        BundleClient::for_socket(SavedStatus::load(&self.settings.data_dir).socket?.into()).ok()
+    }
+
+    /// Returns the problems that a running agent finds in the dry run of a bundle.
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    fn ask_agent(&self, path: &Path, options: ImportOptions<'_>) -> Vec<String> {
+        match self.agent().map(|agent| agent.install(path, options)) {
+            Some(Ok(report)) => report.effect.problems,
+            _ => {
+                warn("no agent has checked that the release can start; start the agent, with the same keys");
+                Vec::new()
+            }
+        }
+    }
+
+    #[cfg(not(all(feature = "cluster", feature = "tools")))]
+    fn ask_agent(&self, _: &Path, _: ImportOptions<'_>) -> Vec<String> {
+        warn("this build cannot check that the release can start; run the command on a workstation, with --kubeconfig");
+        Vec::new()
+    }
+
     /// Calls `work` with an installer that asks the directory's agent for the objects that come from other sources.
     fn with_installer<T>(&self, work: impl FnOnce(Installer<'_>) -> T) -> T {
         let data_dir = &self.settings.data_dir;
-        let agent = SavedStatus::load(data_dir).socket.and_then(|socket| BundleClient::for_socket(socket.into()).ok());
+        let agent = self.agent();
 
         let owner_of = |id: &ObjectId| agent.as_ref()?.owner_of(id);
         work(Installer {
@@ -68,6 +90,7 @@ impl DataDir {
             catalog: Some(&ManifestKinds),
             owner_of: &owner_of,
             installed: None,
+            order: Order::Run,
         })
     }
 }
@@ -78,10 +101,10 @@ impl Host for DataDir {
         let trust = if options.signed_only { trust.signed_only(true) } else { trust };
 
         let result = self.with_installer(|installer| match options.purpose {
-            Purpose::Compare => installer.dry_run(path, &trust),
+            Purpose::Compare => installer.dry_run(path, &trust, &|_, _| self.ask_agent(path, options)),
             Purpose::Import | Purpose::Follow | Purpose::Unattended => {
                 options.replaces_only.map_or(Ok(()), |digests| self.check_not_superseded(path, digests))?;
-                installer.import(path, &trust)
+                Installer { order: options.order, ..installer }.import(path, &trust)
             }
         });
         let result = result.map(|(taken, effect)| Report::new(&taken, effect));
@@ -102,9 +125,13 @@ impl Host for DataDir {
     }
 
     fn remove(&self, name: &str) -> Result<Effect, Error> {
-        let absent = || anyhow!("no bundle `{}`; list installed bundles with `husk bundle ls`", name.escape_debug());
-        self.with_installer(|installer| installer.remove(name, &Trust::default()))?
-            .ok_or_else(|| Error::Local(absent()))
+        self.with_installer(|installer| installer.remove(name, &Trust::default()))?.ok_or_else(|| absent(name))
+    }
+
+    fn request(&self, name: &str, order: Order) -> Result<Release, Error> {
+        let status = SavedStatus::load(&self.settings.data_dir);
+        self.with_installer(|installer| installer.request(name, order, &status, &Trust::default()))?
+            .ok_or_else(|| absent(name))
     }
 
     fn poll_interval(&self) -> Duration {
@@ -114,6 +141,10 @@ impl Host for DataDir {
     fn agent_timeout(&self) -> Option<Duration> {
         Some(AGENT_TIMEOUT)
     }
+}
+
+fn absent(name: &str) -> Error {
+    Error::Local(anyhow!("no bundle `{}`; list installed bundles with `husk bundle ls`", name.escape_debug()))
 }
 
 impl From<BundleError> for Error {

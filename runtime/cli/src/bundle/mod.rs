@@ -20,6 +20,7 @@ mod node;
 mod paths;
 #[cfg(all(feature = "tools", feature = "pull"))]
 mod push;
+mod switch;
 mod text;
 mod trust;
 mod verify;
@@ -29,6 +30,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use husk_images::internal::Order;
 
 #[cfg(feature = "tools")]
 pub(crate) use self::build::Build;
@@ -72,6 +74,12 @@ enum BundleCommand {
     /// Import bundles into an agent's data directory, whether or not the agent is running, or into a remote node
     #[command(after_help = IMPORT_HELP)]
     Import(import::Import),
+    /// Start the trial of a bundle's latest release, which was staged, reverted or rolled back
+    #[command(after_help = SWITCH_HELP)]
+    Switch(switch::Switch),
+    /// Return to the release before a bundle's latest one, until the next import or switch
+    #[command(after_help = ROLLBACK_HELP)]
+    Rollback(switch::Switch),
     /// List the bundles installed on a node
     #[command(visible_alias = "list")]
     Ls(installed::Ls),
@@ -119,13 +127,13 @@ Examples:
   cp release.pub.pem /var/lib/husk/trust.d/         on the node: accept only bundles signed with this key";
 
 const IMPORT_HELP: &str = "\
-An import is atomic: the whole bundle is checked first. It replaces an installed bundle of the same name, and pods that
-it no longer contains are stopped. A node that has a trusted key accepts only bundles that such a key has signed.
+An import is atomic: the whole bundle is checked first. It replaces an installed bundle of the same name, to which the
+node returns if the new one does not work. A node that has a trusted key accepts only bundles that such a key has signed.
 
 The output names each object that is added, replaced or removed. An object that belongs to another bundle, a file or a
-client is not applied, and causes a warning. Only the bundle `card` of a flashed card gives up its objects.
+client is not applied, and fails the command. Only the bundle `card` of a flashed card gives up its objects.
 
-Exit code: 0 if imported and, with --wait, committed; 1 if reverted or stuck; 2 if rejected; 124 without a verdict.
+Exit code: 0 if imported and, with --wait, committed; 1 if in conflict, reverted or stuck; 2 if rejected; 124 without a verdict.
 
 A running agent automatically imports bundles placed in husk.bundlesPath (default: `bundles` in its data directory).
 
@@ -134,6 +142,21 @@ Examples:
   husk bundle import edge.tar --kubeconfig pump-3.kubeconfig --dry-run   (from a workstation)
   husk bundle import edge.tar --kubeconfig pump-3.kubeconfig --wait
   husk bundle import edge.tar --data-dir /var/lib/husk --config /etc/husk/config.yaml";
+
+const SWITCH_HELP: &str = "\
+Exit code: 0 if requested and, with --wait, committed; 1 if reverted or stuck; 2 if rejected; 124 without a verdict.
+
+Examples:
+  husk bundle import edge.tar --stage-only --wait
+  husk bundle switch edge --wait";
+
+const ROLLBACK_HELP: &str = "\
+The node keeps one earlier release. Completed Jobs do not run again, and the data in volumes stays as it is.
+
+Exit code: 0 if requested and, with --wait, the earlier release works; 1 if it does not; 2 if there is none; 124 without a verdict.
+
+Examples:
+  husk bundle rollback edge --wait";
 
 impl Bundle {
     /// Runs the subcommand.
@@ -154,6 +177,8 @@ impl Bundle {
             #[cfg(all(feature = "tools", feature = "pull"))]
             BundleCommand::Push(push) => push.run(),
             BundleCommand::Import(import) => import.run(),
+            BundleCommand::Switch(switch) => switch.run(Order::Run),
+            BundleCommand::Rollback(rollback) => rollback.run(Order::RollBack),
             BundleCommand::Ls(ls) => ls.run(),
             BundleCommand::Rm(rm) => rm.run(),
         }

@@ -1,18 +1,50 @@
-//! `husk bundle import --wait`: follows releases until the node has a verdict on each.
+//! `--wait`: follows releases until the node has a verdict on each.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use husk_images::Digest;
-use husk_images::internal::{Release, ReleaseState};
+use husk_images::internal::{Order, Release, ReleaseState};
 
 use super::host::{Error, Host};
+use crate::client::duration::DurationArg;
 use crate::client::failure::Failure;
 use crate::out::{err, out, printable};
 
 /// Exit code when the time is up, as for `timeout`.
 const TIMED_OUT: u8 = 124;
+
+/// The flags with which a command waits for its effect.
+#[derive(Args)]
+pub(super) struct WaitArgs {
+    /// Follow the release until the node has a verdict on it
+    #[arg(long)]
+    pub(super) wait: bool,
+    /// Maximum time for --wait; 0 means no limit
+    #[arg(long, value_name = "TIME", default_value = "15m", requires = "wait")]
+    timeout: DurationArg,
+}
+
+impl WaitArgs {
+    /// Waits for the bundles with these names and digests, if the flag is set.
+    pub(super) fn follow(
+        &self,
+        host: &dyn Host,
+        digests: BTreeMap<String, Digest>,
+        order: Order,
+    ) -> Result<ExitCode, Error> {
+        let goal = match order {
+            Order::Run => ReleaseState::Committed,
+            Order::Stage => ReleaseState::Staged,
+            Order::RollBack => ReleaseState::Reverted,
+        };
+        let pending = Pending { digests, progress: BTreeMap::new(), goal, has_failure: false };
+
+        if self.wait { wait(host, pending, self.timeout.or_forever()) } else { Ok(ExitCode::SUCCESS) }
+    }
+}
 
 /// The releases that have no verdict yet.
 struct Pending {
@@ -20,18 +52,15 @@ struct Pending {
     digests: BTreeMap<String, Digest>,
     /// The last line about each.
     progress: BTreeMap<String, String>,
+    /// The state that the command has asked for.
+    goal: ReleaseState,
     has_failure: bool,
 }
 
-/// Waits for the bundles with these names and digests. The node may restart meanwhile.
-pub(super) fn wait(
-    host: &dyn Host,
-    digests: BTreeMap<String, Digest>,
-    timeout: Option<Duration>,
-) -> Result<ExitCode, Error> {
+/// Polls the node, which may restart meanwhile.
+fn wait(host: &dyn Host, mut pending: Pending, timeout: Option<Duration>) -> Result<ExitCode, Error> {
     let started = Instant::now();
     let has_passed = |time: Option<Duration>| time.is_some_and(|time| started.elapsed() >= time);
-    let mut pending = Pending { digests, progress: BTreeMap::new(), has_failure: false };
     let mut is_reachable = true;
 
     loop {
@@ -77,8 +106,10 @@ impl Pending {
 
             let line = printable(&release.verdict());
             match release.state {
-                ReleaseState::Committed => out(line),
-                ReleaseState::Reverted | ReleaseState::Stuck => {
+                state if state == self.goal => out(line),
+                // Staging the release that already runs leaves nothing to switch.
+                ReleaseState::Committed if self.goal == ReleaseState::Staged => out(line),
+                ReleaseState::Committed | ReleaseState::Staged | ReleaseState::Reverted | ReleaseState::Stuck => {
                     err(format_args!("error: {line}"));
                     self.has_failure = true;
                 }

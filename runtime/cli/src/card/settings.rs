@@ -229,11 +229,34 @@ fn without_line(message: &str) -> String {
     rest.map_or(message, |(_, rest)| rest).to_owned()
 }
 
+/// Fails if a pod claims a peripheral that the card's configuration lacks. The build reports all other problems.
+#[cfg(target_os = "linux")]
+fn check_peripherals(files: &[PathBuf], config: &Value) -> Result<()> {
+    let Ok(configuration) = husk_agent::Configuration::from_yaml(&config.to_string()) else { return Ok(()) };
+    let mut errors = Vec::new();
+
+    for (path, text) in files.iter().filter_map(|path| Some((path, crate::manifest::read_text(path).ok()?))) {
+        let file = path.display().to_string();
+        let read = crate::manifest::reader(husk_api::manifest::Audience::Agent).read(&text, &file);
+        errors.extend(crate::check::peripherals::unknown(&read, &file, &configuration));
+    }
+
+    crate::check::problems(&[], &errors);
+    ensure!(errors.is_empty(), "pods: correct the errors above");
+    Ok(())
+}
+
 /// Returns a signed bundle with the pods and the images.
 fn pods(description: &Description, kit: &Kit, config: &Value, key: &PrivateKey) -> Result<Vec<u8>> {
     let mut files = Vec::new();
     for path in &description.pods {
         files.extend(manifests(path, &description.pods)?);
+    }
+
+    // The directory of a node may add peripherals.
+    #[cfg(target_os = "linux")]
+    if description.nodes.is_none() {
+        check_peripherals(&files, config)?;
     }
 
     let dir = tempfile::tempdir().context("cannot create a temporary directory")?;

@@ -33,13 +33,14 @@ fn has_only_settings(json: &Value) -> bool {
     !is_manifest && keys().any(|key| Configuration::resembles_field(key))
 }
 
-/// Reads a configuration as the agent does, and returns its warnings. It opens none of the node's files.
-pub(super) fn check(text: &str, path: &Path) -> Result<Vec<Problem>, Problem> {
+/// Reads a configuration as the agent does, and returns it with its warnings. It opens none of the node's files.
+pub(super) fn check(text: &str, path: &Path) -> Result<(Configuration, Vec<Problem>), Problem> {
     let configuration = Configuration::from_yaml(text).map_err(|error| file_problem(path, error.to_string()))?;
     configuration.check_spelling().map_err(|error| file_problem(path, error.to_string()))?;
 
     let warnings = configuration.warnings().iter().cloned().chain(configuration.gates().1);
-    Ok(warnings.map(|warning| file_problem(path, warning)).collect())
+    let warnings = warnings.map(|warning| file_problem(path, warning)).collect();
+    Ok((configuration, warnings))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use husk_images::internal::{ObjectId, Owner};
+use husk_images::internal::{ObjectId, Order, Owner};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
@@ -27,6 +27,8 @@ pub(crate) struct ImportOptions<'a> {
     #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
     pub(crate) replaces_only: Option<&'a str>,
     pub(crate) purpose: Purpose,
+    /// Whether the release starts, or is only staged.
+    pub(crate) order: Order,
 }
 
 /// The extent of an import.

@@ -1,6 +1,8 @@
 //! `husk delete`: deletes objects. Pods terminate within their grace period.
 
 use clap::Args;
+use husk_api::internal::view;
+use husk_api::static_pod::FILE_ANNOTATION;
 use serde_json::{Value, json};
 
 use super::connection::{Agent, ApiRequest, Connection};
@@ -11,7 +13,7 @@ use super::follow::until_gone;
 use super::output::{OutputFormat, line, text};
 use super::resource_args::{ResourceArgs, ScopedTarget};
 use super::target::Target;
-use crate::out::err;
+use crate::out::{err, printable};
 
 /// Arguments of `husk delete`.
 #[derive(Args, Debug)]
@@ -126,6 +128,13 @@ impl Delete {
             options["dryRun"] = json!(["All"]);
         }
         let response = agent.json(ApiRequest::with("DELETE", target.path(namespace), &options)).await?;
+        if let Some(file) = view::meta(&response).annotations().get(FILE_ANNOTATION) {
+            err(format_args!(
+                "Warning: this static pod keeps running; to replace or stop it, change {}",
+                printable(file)
+            ));
+        }
+
         // The response is either the object or a `Status`.
         let uid = if response["kind"] == "Status" { &response["details"]["uid"] } else { &response["metadata"]["uid"] };
         Ok(text(uid).into())

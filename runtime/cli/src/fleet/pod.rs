@@ -1,13 +1,15 @@
 //! A pod of the cluster, as `husk fleet` reads it.
 
+use husk_api::internal::health::Observation;
 use husk_api::internal::trial::{self, COMPARING, CONDITION, VARIABLES_CONDITION, WORKING_CONDITION};
 use husk_api::internal::view;
+use husk_release::{State, Task};
 use serde_json::Value;
 
 /// The label with the hash of the template, on the pods and the ControllerRevisions of a DaemonSet.
 pub(super) const REVISION: &str = "controller-revision-hash";
-/// The reasons of a pod or a container that do not report a failure.
-const HARMLESS_REASONS: [&str; 5] = ["", "Preparing", "ContainerCreating", "PodInitializing", "NodeLost"];
+/// The reasons of a pod that do not report a failure.
+const HARMLESS_REASONS: [&str; 3] = ["", "Preparing", "NodeLost"];
 
 pub(super) struct Pod {
     json: Value,
@@ -151,7 +153,7 @@ impl Pod {
     }
 
     pub(super) fn restarts(&self) -> u64 {
-        self.containers().filter_map(|container| u64::try_from(container.restart_count()?).ok()).sum()
+        self.observe().restarts
     }
 
     pub(super) fn progress(&self) -> Progress {
@@ -187,22 +189,21 @@ impl Pod {
         (condition.status() == "False" && self.is_running()).then(|| condition.message())
     }
 
-    /// Returns the failure that the scheduler or the node reports for the pod or one of its containers.
+    /// Returns the reason why the pod cannot start, or why a container has exited.
     fn failure(&self) -> Option<String> {
         let status = self.view().status();
-        let scheduling = Some(self.condition("PodScheduled")).filter(|it| it.status() == "False");
-        let waiting = self.containers().map(|container| container.state().waiting());
+        if !HARMLESS_REASONS.contains(&status.reason()) {
+            return Some(format!("{}: {}", status.reason(), status.message()).trim_end_matches([':', ' ']).into());
+        }
 
-        let (reason, message) = std::iter::once((status.reason(), status.message()))
-            .chain(scheduling.map(|it| (it.reason(), it.message())))
-            .chain(waiting.map(|it| (it.reason(), it.message())))
-            .find(|(reason, _)| !HARMLESS_REASONS.contains(reason))?;
-        Some(if message.is_empty() { reason.to_owned() } else { format!("{reason}: {message}") })
+        let findings = self.observe().judge(self.view().into(), "");
+        let counts = |task: &Task| *task == Task::Start || (*task == Task::Run && !self.is_terminating());
+        let failed = findings.into_iter().find(|it| counts(&it.duty.task) && matches!(it.state, State::Failed { .. }));
+        failed.map(|it| it.message)
     }
 
-    fn containers(&self) -> impl Iterator<Item = view::ContainerStatus<'_>> {
-        let status = self.view().status();
-        status.init_container_statuses().chain(status.container_statuses())
+    fn observe(&self) -> Observation {
+        Observation::new(self.view().into(), &[])
     }
 }
 

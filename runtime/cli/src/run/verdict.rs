@@ -101,8 +101,9 @@ impl HealthCheck {
 
     /// Replaces the findings about the pods, each of which comes with its pod's index.
     pub(super) fn on_findings<'a>(&mut self, findings: impl Iterator<Item = (usize, &'a Finding)>) {
-        self.pods.iter_mut().for_each(|pod| pod.doubt = None);
-        findings.for_each(|(index, finding)| self.pods[index].on_finding(finding));
+        let mut by_pod = vec![Vec::new(); self.pods.len()];
+        findings.for_each(|(index, finding)| by_pod[index].push(finding));
+        self.pods.iter_mut().zip(by_pod).for_each(|(pod, findings)| pod.on_findings(&findings));
     }
 
     /// Fails the run for a cause outside the pods, such as a signal.

@@ -7,7 +7,7 @@ pub(crate) mod output;
 pub(crate) mod p3;
 pub(crate) mod pipe;
 pub(crate) mod terminal;
-pub(crate) mod work_report;
+mod work_report;
 
 use std::collections::VecDeque;
 use std::pin::pin;

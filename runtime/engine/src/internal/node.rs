@@ -22,7 +22,6 @@ use crate::host::stdio::Sink as _;
 use crate::host::stdio::log::{Line, Log};
 pub use crate::host::stdio::log::{RawLine, last_raw_lines, next_raw_line, raw_lines};
 pub use crate::host::stdio::pipe::PipeReader;
-pub use crate::host::stdio::work_report::{DutyReport, WorkReport};
 pub use crate::host::wall_clock::report_clock_with;
 use crate::instance::config::ContainerConfig;
 pub use crate::instance::consumption::{Consumption, Fuel};

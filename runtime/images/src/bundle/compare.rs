@@ -5,14 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use husk_api::internal::bundle::{Claim, MANIFEST_ANNOTATION, name_of_file};
+use husk_api::internal::bundle::{CARD, Claim, MANIFEST_ANNOTATION, name_of_file};
 use husk_api::static_pod::BUNDLE_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use super::objects::{Contents, Item, ObjectId};
-
-/// The name of the bundle that `husk card build` writes.
-const CARD: &str = "card";
 
 /// The source of an object that exists on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +75,9 @@ pub struct Effect {
     pub changes: Vec<Change>,
     /// Conflicts with their remedies, and other effects that the user may not expect.
     pub warnings: Vec<String>,
+    /// The reasons why the release would not start. Only an agent finds them, and only in a dry run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
 }
 
 impl Effect {

@@ -9,18 +9,18 @@ use husk_api::manifest::Catalog;
 use husk_util::internal::is_disk_fault;
 
 use super::build::io_error_at;
-use super::compare::{Action, Comparison, Decision, Effect, Owner};
+use super::compare::{Comparison, Decision, Effect, Owner};
 use super::error::BundleError;
 use super::objects::{Contents, InstalledContents, ObjectId, read_installed};
 use super::pods::{ForNode, check, check_new, images_lines, join};
 use super::pods_file::{ImportLock, PodsFile, notify_agent, recover_staged_files};
 use super::read::{Bundle, Image};
 use super::rebind::rebind;
-use super::status::{Cause, SavedStatus};
 use super::trust::{Signed, Trust};
 use crate::binding::describe_content;
 use crate::index::{Binding, BundleRecord, Index};
 use crate::proof::Proof;
+use crate::request::{Order, Request};
 use crate::store::import::{Imported, Origin, Staged};
 use crate::{Digest, ImageStore, StoreError};
 
@@ -65,6 +65,8 @@ pub struct Installer<'a> {
     pub owner_of: &'a dyn Fn(&ObjectId) -> Option<Owner>,
     /// The manifests that the earlier imports of a series have read.
     pub installed: Option<&'a InstalledContents>,
+    /// Whether an imported release starts, or is only staged.
+    pub order: Order,
 }
 
 /// Callback that updates the index, given the digest of the imported bundle.
@@ -83,7 +85,7 @@ struct Checked {
 impl<'a> Installer<'a> {
     /// Creates an installer that knows only the data directory.
     pub fn new(data_dir: &'a Path, node: &'a ForNode) -> Self {
-        Self { data_dir, node, catalog: None, owner_of: &|_| None, installed: None }
+        Self { data_dir, node, catalog: None, owner_of: &|_| None, installed: None, order: Order::Run }
     }
 
     /// Like [`take`], and also returns the effect.
@@ -91,8 +93,14 @@ impl<'a> Installer<'a> {
         self.import_with(path, trust, &|_, _| {})
     }
 
-    /// Returns the result that [`import`](Self::import) would have, including its errors.
-    pub fn dry_run(&self, path: &Path, trust: &Trust) -> Result<(TakenBundle, Effect), BundleError> {
+    /// Returns the result that [`import`](Self::import) would have, including its errors. `check` receives the bundle's
+    /// name and the text of its file, and returns the problems of that release.
+    pub fn dry_run(
+        &self,
+        path: &Path,
+        trust: &Trust,
+        check: &dyn Fn(&str, &str) -> Vec<String>,
+    ) -> Result<(TakenBundle, Effect), BundleError> {
         let store = ImageStore::of(self.data_dir);
         let checked = self.check(path, trust)?;
 
@@ -102,7 +110,8 @@ impl<'a> Installer<'a> {
         let images = self.stage(&checked, trust, &staging_store)?;
 
         let index = store.snapshot()?;
-        Ok((checked.result(&images, &index), self.decide(&checked, &index).effect))
+        let problems = checked.file.as_deref().map(|text| check(checked.bundle.name(), text)).unwrap_or_default();
+        Ok((checked.result(&images, &index), Effect { problems, ..self.decide(&checked, &index).effect }))
     }
 
     /// Like `import`, and applies `update_index` to the index in the same commit.
@@ -144,7 +153,7 @@ impl<'a> Installer<'a> {
         let update_index = |index: &mut Index| {
             update_index(index, bundle.digest());
             index.record_release(bundle, &checked.signed);
-            index.replace_bundle(bundle.name(), Some(checked.record(before.bundles.get(bundle.name()))));
+            index.replace_bundle(bundle.name(), Some(checked.record(before.bundles.get(bundle.name()), self.order)));
             checked.bindings.iter().for_each(|binding| index.bind(binding.clone()));
             index.add_proof(Proof::from_header(&bundle.header));
 
@@ -190,6 +199,10 @@ impl<'a> Installer<'a> {
     fn check(&self, path: &Path, trust: &Trust) -> Result<Checked, BundleError> {
         let signed_only = trust.is_signed_only() || ImageStore::of(self.data_dir).is_signed_only();
         let (bundle, signed) = Bundle::open_trusted(path, &trust.clone().signed_only(signed_only))?;
+
+        if self.order == Order::Stage && bundle.pods.is_empty() {
+            return Err(bundle.refused("it has no manifests, so nothing could wait for a switch: omit --stage-only"));
+        }
 
         let pods = check(&bundle.pods, self.node).map_err(BundleError::Pods)?;
         if let Err(mistakes) = check_new(&bundle.pods, self.node) {
@@ -243,22 +256,7 @@ impl<'a> Installer<'a> {
         let bundle = &checked.bundle;
         let new = checked.file.as_deref().map(|text| Contents::read(text, self.catalog, self.node)).unwrap_or_default();
         let mut decision = self.compare(index, bundle.name(), &new);
-        let Effect { changes, warnings } = &mut decision.effect;
-
-        // Repeating an object does not repair it.
-        let has_unchanged = changes.iter().any(|it| it.action == Action::Unchanged);
-        let release = has_unchanged.then(|| SavedStatus::load(self.data_dir).releases.remove(bundle.name())).flatten();
-        let release = release.filter(|it| index.bundles.get(&it.name).is_some_and(|record| record.digest == it.digest));
-        let is_unchanged = |cause: &&Cause| {
-            changes.iter().any(|it| it.action == Action::Unchanged && it.object.to_string() == cause.object)
-        };
-        for cause in release.iter().flat_map(|it| &it.causes).filter(|it| it.state.is_failure()).filter(is_unchanged) {
-            let state = cause.state.as_str().to_ascii_lowercase();
-            warnings
-                .push(format!("{} is unchanged, and was {state} before this import: {}", cause.object, cause.message));
-        }
-
-        warnings.extend(self.shared_names(bundle, index));
+        decision.effect.warnings.extend(self.shared_names(bundle, index));
         decision
     }
 
@@ -346,18 +344,19 @@ impl Checked {
     }
 
     /// Returns the bundle's record, without the digest of its file.
-    fn record(&self, before: Option<&BundleRecord>) -> BundleRecord {
+    fn record(&self, before: Option<&BundleRecord>, order: Order) -> BundleRecord {
         let images = &self.bundle.images;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
 
         BundleRecord {
             digest: self.bundle.digest(),
             // The time tells one import of a bundle from the next.
-            imported: now + u64::from(before.is_some_and(|before| before.imported == now)),
+            imported: before.filter(|it| (now..now + 60).contains(&it.imported)).map_or(now, |it| it.imported + 1),
             pods: None,
             images: images.iter().map(|image| image.descriptor.digest).collect(),
             names: Some(images.iter().map(|image| (image.name.tagged(), image.descriptor.digest)).collect()),
             signed_by: self.signed.key(),
+            request: Request { number: 0, order },
         }
     }
 }

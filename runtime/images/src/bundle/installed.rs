@@ -1,4 +1,4 @@
-//! Lists and removes the bundles that are installed on a node.
+//! Lists, switches and removes the bundles that are installed on a node.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,9 +10,12 @@ use super::import::Installer;
 use super::objects::Contents;
 use super::pods::ForNode;
 use super::pods_file::{ImportLock, PodsFile, notify_agent};
+use super::status::{Release, SavedStatus};
 use super::trust::Trust;
+use crate::error::is_full;
 use crate::index::{BundleRecord, Index};
-use crate::{Digest, ImageStore};
+use crate::request::{Order, Request};
+use crate::{Digest, ImageStore, StoreError};
 
 /// A bundle that is installed on a node.
 #[derive(Clone, Debug)]
@@ -54,6 +57,53 @@ pub fn remove(name: &str, data_dir: &Path) -> Result<bool, BundleError> {
 }
 
 impl Installer<'_> {
+    /// Records the operator's command about a bundle, and returns its release. Returns `None` if there is no such bundle.
+    ///
+    /// # Errors
+    /// Fails if `status` shows no release to roll back to, if `trust` requires a signature that the bundle lacks, or if
+    /// the store cannot be written.
+    pub fn request(
+        &self,
+        name: &str,
+        order: Order,
+        status: &SavedStatus,
+        trust: &Trust,
+    ) -> Result<Option<Release>, BundleError> {
+        let find = || Ok::<_, StoreError>(status.installed(self.data_dir)?.into_iter().find(|it| it.name == name));
+        if find()?.is_none() {
+            return Ok(None);
+        }
+
+        let _lock = ImportLock::take(self.data_dir)?;
+        let Some(release) = find()? else { return Ok(None) };
+        if trust.is_signed_only() && !release.signed_by.is_some_and(|key| trust.knows(key)) {
+            return Err(BundleError::NotSigned { path: name.into() });
+        }
+
+        let obstacle = match (order, release.request.order) {
+            (Order::RollBack, Order::Stage) => {
+                Some("its latest release is only staged: switch to it, or import the one that you want")
+            }
+            (Order::RollBack, Order::Run) if release.previous.is_none() => {
+                Some("the node reports no release to return to: import one with --allow-downgrade")
+            }
+            _ => None,
+        };
+        if let Some(obstacle) = obstacle {
+            return Err(BundleError::refused(Path::new(name), obstacle));
+        }
+
+        ImageStore::of(self.data_dir).change(|index| {
+            if let Some(record) = index.bundles.get_mut(name) {
+                record.request = Request { number: record.request.number.wrapping_add(1), order };
+            }
+            Ok(())
+        })?;
+
+        notify_agent(self.data_dir);
+        Ok(find()?)
+    }
+
     /// Removes a bundle, and returns the effect. Returns `None` if there is no such bundle.
     ///
     /// # Errors
@@ -73,13 +123,21 @@ impl Installer<'_> {
         }
 
         let effect = self.compare(&index, name, &Contents::default()).effect;
-        store.change(|index| {
-            PodsFile::new(self.data_dir, name).commit(false)?;
-            let signature = index.last_signature(name);
-            index.bundle_signatures.extend(signature.map(|signature| (name.to_owned(), signature)));
-            index.replace_bundle(name, None);
-            Ok(())
-        })?;
+        let file = PodsFile::new(self.data_dir, name);
+        let forget = || {
+            store.change(|index| {
+                let signature = index.last_signature(name);
+                index.bundle_signatures.extend(signature.map(|signature| (name.to_owned(), signature)));
+                index.replace_bundle(name, None);
+                Ok(())
+            })
+        };
+
+        match file.prepare(None).and_then(|()| forget()) {
+            // The manifests may be the only space that can be freed.
+            Err(StoreError::Io { source, .. }) if is_full(&source) => file.commit(false).and_then(|()| forget())?,
+            result => result.and_then(|()| file.commit(false))?,
+        }
 
         notify_agent(self.data_dir);
         Ok(Some(effect))

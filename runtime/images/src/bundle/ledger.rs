@@ -8,38 +8,22 @@ use std::path::Path;
 use super::compare::Effect;
 use super::error::BundleError;
 use super::import::{Installer, TakenBundle};
-use super::pods::ForNode;
 use super::read::BundleHeader;
 use super::trust::{Signed, Trust};
-use crate::index::Index;
+use crate::index::{Index, Waiting};
 use crate::proof::Proof;
 use crate::{Digest, ImageStore, StoreError};
 
-/// Imports the bundle at `path` and records the file, together with the `superseded` files, which will then never be
-/// imported.
-///
-/// Returns `None` if the file was imported before or the same bundle is installed. An installed bundle is imported
-/// again if its signature has become trusted.
-pub fn import_once(
-    path: &Path,
-    header: &BundleHeader,
-    data_dir: &Path,
-    trust: &Trust,
-    node: &ForNode,
-    superseded: &[(&Path, Digest)],
-) -> Result<Option<TakenBundle>, BundleError> {
-    let imported = Installer::new(data_dir, node).import_once(path, header, trust, superseded)?;
-    Ok(imported.map(|(taken, _)| taken))
-}
-
 impl Installer<'_> {
-    /// Like [`import_once`], and also returns the effect.
+    /// Imports the bundle at `path` and records the file.
+    ///
+    /// Returns `None` if the file was imported before or the same bundle is installed. An installed bundle is imported
+    /// again if its signature has become trusted.
     pub fn import_once(
         &self,
         path: &Path,
         header: &BundleHeader,
         trust: &Trust,
-        superseded: &[(&Path, Digest)],
     ) -> Result<Option<(TakenBundle, Effect)>, BundleError> {
         let store = ImageStore::of(self.data_dir);
         let index = store.snapshot()?;
@@ -61,7 +45,6 @@ impl Installer<'_> {
             return Ok(None);
         }
         let record = |index: &mut Index, digest| {
-            index.inbox.extend(superseded.iter().map(|(other, digest)| (file_name(other), *digest)));
             index.inbox.insert(file_name(path), digest);
         };
         if installed.is_some() && !became_trusted {
@@ -75,15 +58,49 @@ impl Installer<'_> {
     }
 }
 
-/// Removes the records of all files other than `present`, so that a file is imported again if it returns.
-pub fn retain<'a>(data_dir: &Path, present: impl Iterator<Item = &'a Path>) -> Result<(), StoreError> {
+/// Removes the records of a file, so that it is imported again if it returns.
+pub fn forget(data_dir: &Path, path: &Path) -> Result<(), StoreError> {
+    let name = file_name(path);
+    change(data_dir, &|index| {
+        index.inbox.remove(&name);
+        index.inbox_waiting.remove(&name);
+    })
+}
+
+/// Records a file as done without importing it.
+pub fn give_up(data_dir: &Path, path: &Path, digest: Digest) -> Result<(), StoreError> {
+    let name = file_name(path);
+    change(data_dir, &|index| {
+        index.inbox.insert(name.clone(), digest);
+        index.inbox_waiting.remove(&name);
+    })
+}
+
+/// Returns the record of a file that was rejected.
+pub fn waiting(data_dir: &Path, path: &Path) -> Result<Option<Waiting>, StoreError> {
+    Ok(ImageStore::of(data_dir).snapshot()?.inbox_waiting.get(&file_name(path)).cloned())
+}
+
+/// Sets or removes that record.
+pub fn set_waiting(data_dir: &Path, path: &Path, waiting: Option<&Waiting>) -> Result<(), StoreError> {
+    change(data_dir, &|index| match waiting {
+        Some(waiting) => drop(index.inbox_waiting.insert(file_name(path), waiting.clone())),
+        None => drop(index.inbox_waiting.remove(&file_name(path))),
+    })
+}
+
+/// Edits the index. It takes the store's lock, which a backup holds for long, only if that has an effect.
+fn change(data_dir: &Path, edit: &dyn Fn(&mut Index)) -> Result<(), StoreError> {
     let store = ImageStore::of(data_dir);
-    let present: Vec<String> = present.map(file_name).collect();
-    if store.inbox()?.keys().all(|name| present.contains(name)) {
+    let before = store.snapshot()?;
+    let mut after = Index::clone(&before);
+    edit(&mut after);
+    if after == *before {
         return Ok(());
     }
+
     store.change(|index| {
-        index.inbox.retain(|name, _| present.contains(name));
+        edit(index);
         Ok(())
     })
 }

@@ -69,11 +69,17 @@ pub(super) fn recover_staged_files(data_dir: &Path) -> Result<(), StoreError> {
     })
 }
 
-/// Renames a staged pods file if the index records its digest, and deletes it otherwise.
+/// Renames a staged pods file if the index records its digest, and deletes it otherwise. An empty one stands for a
+/// removal, which is completed if the index records no file.
 fn recover_staged_file(new: &Path, dir: &Path, bundles: &BTreeMap<String, BundleRecord>) -> Result<(), StoreError> {
     let name = new.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let name = name.strip_prefix('.').and_then(|name| name.strip_suffix(STAGED_SUFFIX)?.strip_suffix(PODS_SUFFIX));
     let recorded_digest = name.and_then(|name| bundles.get(name)).and_then(|record| record.pods);
+    if let Some(name) = name.filter(|_| recorded_digest.is_none() && new.metadata().is_ok_and(|it| it.len() == 0)) {
+        let path = dir.join(format!("{name}{PODS_SUFFIX}"));
+        spare::update(&path, || files::remove(&path)).map_err(io_error_at(&path))?;
+    }
+
     let is_committed = recorded_digest.is_some()
         && match Digest::of_file(new) {
             Err(error) if error.raw_os_error().is_some() => return Err(io_error_at(new)(error)),
@@ -103,13 +109,12 @@ impl PodsFile {
         Self { dir, path, staged: new }
     }
 
-    /// Writes the file under a hidden name that the static pod source ignores.
+    /// Writes the file under a hidden name that the static pod source ignores. Without a text, it is empty.
     pub(super) fn prepare(&self, text: Option<&str>) -> Result<(), StoreError> {
         let prepare = || {
             files::make_dir(&self.dir)?;
             files::remove(&self.staged)?;
-            let Some(text) = text else { return Ok(()) };
-            files::write(&self.staged, text.as_bytes())?;
+            files::write(&self.staged, text.unwrap_or_default().as_bytes())?;
             // Backdate the file, so that the static pod source does not wait for it to stop changing.
             File::options().write(true).open(&self.staged)?.set_modified(UNIX_EPOCH)
         };
@@ -121,7 +126,7 @@ impl PodsFile {
         let put = || {
             match has_pods {
                 true => fs::rename(&self.staged, &self.path)?,
-                false => files::remove(&self.path)?,
+                false => files::remove(&self.path).and_then(|()| files::remove(&self.staged))?,
             }
             match files::sync_dir(&self.dir) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

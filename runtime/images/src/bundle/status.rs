@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use husk_util::internal::{Durability, FileMode, Replacement};
 use serde::{Deserialize, Serialize};
 
+use crate::request::Request;
 use crate::{Digest, ImageStore, StoreError, files};
 
 /// The file in the data directory.
@@ -24,9 +25,11 @@ pub enum ReleaseState {
     /// There is no verdict yet.
     #[default]
     Progressing,
-    /// An object cannot be applied or a pod does not work, and nothing replaces it.
+    /// It has passed its check, and waits for `husk bundle switch`.
+    Staged,
+    /// It cannot start, or it does not work and no earlier release does better.
     Stuck,
-    /// An earlier version runs in place of one of its workloads.
+    /// The previous release runs in its place, or a client has changed one of its workloads.
     Reverted,
 }
 
@@ -36,6 +39,7 @@ impl ReleaseState {
         match self {
             Self::Committed => "Committed",
             Self::Progressing => "Progressing",
+            Self::Staged => "Staged",
             Self::Stuck => "Stuck",
             Self::Reverted => "Reverted",
         }
@@ -50,7 +54,7 @@ impl ReleaseState {
 /// The reason why one object keeps a release from being committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
-    /// The kind, namespace and name of the object.
+    /// The kind, namespace and name of the object. It is empty if the cause lies in none.
     pub object: String,
     /// The namespace and name of its pod, if the cause lies in one.
     pub pod: Option<String>,
@@ -64,6 +68,7 @@ impl std::fmt::Display for Cause {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.pod {
             Some(pod) => write!(f, "pod {pod}: {}", self.message),
+            None if self.object.is_empty() => f.write_str(&self.message),
             None => write!(f, "{}: {}", self.object, self.message),
         }
     }
@@ -91,18 +96,44 @@ pub struct Release {
     pub state: ReleaseState,
     /// The reasons for that verdict.
     pub causes: Vec<Cause>,
+    /// The [label](Self::label) of the release that runs, which may be an earlier one.
+    #[serde(default)]
+    pub running: Option<String>,
+    /// The label of the release that a rollback would leave running.
+    #[serde(default)]
+    pub previous: Option<String>,
+    /// The operator's latest command about this import.
+    #[serde(default, skip_serializing_if = "Request::is_default")]
+    pub request: Request,
 }
 
 impl Release {
+    /// Returns its version, or else the start of its digest.
+    pub fn label(&self) -> String {
+        self.version.clone().unwrap_or_else(|| self.digest.hex()[..12].to_owned())
+    }
+
     /// Returns the verdict as one line, for a log, an event or a command's output.
     pub fn verdict(&self) -> String {
-        let version = self.version.clone().unwrap_or_else(|| self.digest.hex()[..12].to_owned());
-        let state = self.state.as_str().to_ascii_lowercase();
-        let causes = Vec::from_iter(self.causes.iter().map(Cause::to_string));
-
-        let separator = if causes.is_empty() { "" } else { ": " };
-        format!("release {version} of the bundle {} is {state}{separator}{}", self.name, causes.join("; "))
+        let source = format!("the bundle {}", self.name);
+        describe_verdict(&self.label(), &source, self.state, &self.causes, self.running.as_deref())
     }
+}
+
+/// Formats the verdict on the release `label` of a bundle or a file.
+pub fn describe_verdict(
+    label: &str,
+    source: &str,
+    state: ReleaseState,
+    causes: &[Cause],
+    running: Option<&str>,
+) -> String {
+    let mut parts = Vec::from_iter(causes.iter().map(Cause::to_string));
+    let other = running.filter(|running| *running != label && state != ReleaseState::Progressing);
+    parts.extend(other.map(|running| format!("release {running} runs")));
+
+    let separator = if parts.is_empty() { "" } else { ": " };
+    format!("release {label} of {source} is {}{separator}{}", state.as_str().to_ascii_lowercase(), parts.join("; "))
 }
 
 /// The content of the file.
@@ -142,8 +173,9 @@ impl SavedStatus {
         let mut all = Vec::new();
 
         for (name, record) in &index.bundles {
-            let saved =
-                self.releases.get(name).filter(|it| (it.digest, it.imported) == (record.digest, record.imported));
+            let last = self.releases.get(name);
+            let import = (record.digest, record.imported, record.request);
+            let saved = last.filter(|it| (it.digest, it.imported, it.request) == import);
             all.push(Release {
                 digest: record.digest,
                 version: index.bundle_versions.get(name).map(ToString::to_string),
@@ -153,6 +185,9 @@ impl SavedStatus {
                 signed_by: record.signed_by,
                 state: saved.map(|it| it.state).unwrap_or_default(),
                 causes: saved.map(|it| it.causes.clone()).unwrap_or_default(),
+                running: last.and_then(|it| it.running.clone()),
+                previous: saved.and_then(|it| it.previous.clone()),
+                request: record.request,
                 name: name.clone(),
             });
         }

@@ -157,6 +157,25 @@ fn staged_pods_file_is_recovered_from_the_index() {
     assert_eq!(pods(&fixture), ["two"]);
 }
 
+/// Simulates a power loss before and after the index commit of a removal.
+#[test]
+fn interrupted_removal_is_whole_or_absent() {
+    let fixture = Fixture::new();
+    let data = fixture.data();
+    let (file, marker) = (data.join("bundle-pods/edge.yaml"), data.join("bundle-pods/.edge.yaml.new"));
+    fixture.import(&fixture.build("first.tar", &["one"]), &Trust::default()).expect("taken");
+    let text = fs::read(&file).expect("read");
+
+    fs::write(&marker, "").expect("written");
+    husk_images::bundle::finish_interrupted_import(&data).expect("recovered");
+    assert!(file.exists() && !marker.exists());
+
+    assert!(husk_images::bundle::remove("edge", &data).expect("removed"));
+    fs::write(&file, text).and_then(|()| fs::write(&marker, "")).expect("written");
+    husk_images::bundle::finish_interrupted_import(&data).expect("recovered");
+    assert!(!file.exists() && !marker.exists());
+}
+
 #[test]
 fn code_for_another_engine_is_kept_for_the_other_slot() {
     let fixture = Fixture::new();

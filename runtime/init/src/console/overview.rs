@@ -36,6 +36,7 @@ pub(crate) fn start() -> Option<Thread> {
                 ("Name:", vec![name(&status)]),
                 ("Network:", addresses),
                 ("Cluster:", vec![cluster(&status)]),
+                ("Bundle:", releases(&status)),
                 ("Problem:", wrap(&problems(logging::problems(), &status), screen.columns.saturating_sub(LABEL))),
                 ("Pod:", pods(&table)),
             ];
@@ -68,6 +69,16 @@ fn cluster(status: &Value) -> String {
         None if status.is_null() => "Unknown".into(),
         None => "Standalone".into(),
     }
+}
+
+/// Returns a line for each bundle, with the release that runs and any later one.
+fn releases(status: &Value) -> Vec<String> {
+    let describe = |release: &Value| {
+        let [name, version, state, running] = ["name", "version", "state", "running"].map(|it| text(&release[it]));
+        let other = if running == version || running.is_empty() { String::new() } else { format!(", {running} runs") };
+        format!("{name} {version} {state}{other}")
+    };
+    items(&status["releases"]).iter().map(describe).collect()
 }
 
 /// Adds the problems in the agent's `/ui/status` to those of init.

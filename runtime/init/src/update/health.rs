@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, thread};
 
-use husk_api::replica::is_replica;
+use husk_agent::internal::pod_health;
 use husk_node::host::uplink;
-use husk_update::{Checks, Observation, PodHealth};
+use husk_update::{Checks, Observation};
 use serde_json::Value;
 
 /// Timeout for each read from the agent.
@@ -27,9 +27,8 @@ const ARP_COMPLETE: u32 = 2;
 /// Returns the health of the board whose agent listens on `socket`.
 pub(super) fn observe(socket: &Path) -> Observation {
     let json = |path: &str| serde_json::from_slice::<Value>(&get(socket, path)?).ok();
-    let pods = json("/api/v1/pods").and_then(|list| {
-        Some(list["items"].as_array()?.iter().filter_map(|pod| PodHealth::from_object(pod, is_replica(pod))).collect())
-    });
+    let pods =
+        json("/api/v1/pods").and_then(|list| Some(list["items"].as_array()?.iter().filter_map(pod_health).collect()));
     let network = uplink::status().unwrap_or_default();
     let linked = network.interfaces.iter().filter(|interface| interface.carrier);
     let gateways: Vec<Ipv4Addr> = linked.filter_map(|interface| interface.gateway.as_ref()?.parse().ok()).collect();

@@ -17,7 +17,7 @@ use crate::net::{server, tls, udp};
 pub(crate) fn ignored_keys(pod: &Pod) -> Vec<Warning> {
     let Some(json) = json_if_annotated(pod) else { return Vec::new() };
 
-    let found = mistakes::find(&json).into_iter().chain(keys::trial_warning(&json, None));
+    let found = mistakes::find(&json).into_iter();
     found.map(|it| Warning { reason: "IgnoredKey", message: format!("{} {}", it.field, it.message) }).collect()
 }
 

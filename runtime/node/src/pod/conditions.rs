@@ -9,7 +9,7 @@ use husk_core::Instant;
 use husk_core::event::{Event, EventKind};
 use husk_core::io::PodUid;
 use husk_core::status::{Condition, ConditionStatus};
-use husk_engine::internal::WorkReport;
+use husk_release::WorkReport;
 use husk_util::internal::Allowance;
 
 use crate::findings::{Finding, FindingKind};
@@ -199,7 +199,7 @@ impl List {
 #[cfg(test)]
 mod tests {
     use husk_core::reasons::is_owned_by_node;
-    use husk_engine::internal::DutyReport;
+    use husk_release::DutyReport;
 
     use super::*;
     use crate::findings::ObjectName;

@@ -5,6 +5,7 @@ mod loops;
 mod machine;
 mod network;
 mod pods;
+mod releases;
 mod restarts;
 mod usage;
 mod writes;
@@ -26,6 +27,7 @@ use self::loops::LoopCollector;
 use self::machine::ThisProcess;
 use self::network::NetworkCollector;
 use self::pods::Pods;
+use self::releases::ReleaseCollector;
 use self::usage::UsageCollector;
 use self::writes::WriteCollector;
 use crate::host::clock::Clock;
@@ -43,6 +45,7 @@ struct Inner {
     registry: Registry,
     pods: Mutex<Pods>,
     sampler: UsageSampler,
+    releases: ReleaseCollector,
 }
 
 impl fmt::Debug for Inner {
@@ -75,7 +78,9 @@ impl Metrics {
         if let Some(supervisor) = Supervisor::current() {
             registry.register_collector(Box::new(LoopCollector(supervisor)));
         }
-        Self(Arc::new(Inner { registry, pods: Mutex::new(pods), sampler: measures }))
+        let releases = ReleaseCollector::default();
+        registry.register_collector(Box::new(releases.clone()));
+        Self(Arc::new(Inner { registry, pods: Mutex::new(pods), sampler: measures, releases }))
     }
 
     /// Returns all metrics in the OpenMetrics text format.
@@ -89,6 +94,11 @@ impl Metrics {
     /// Returns the latest sample of resource usage, or `None` before the first.
     pub fn usage(&self) -> Option<Arc<UsageSample>> {
         self.0.sampler.last()
+    }
+
+    /// Replaces the series about the releases of bundles.
+    pub fn set_releases(&self, releases: &[husk_images::internal::Release]) {
+        self.0.releases.set(releases);
     }
 
     /// Updates the metrics from an update about a pod.

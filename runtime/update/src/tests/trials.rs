@@ -45,7 +45,7 @@ fn commit_needs_uninterrupted_health() {
 #[test]
 fn each_regression_rolls_back() {
     type Change = fn(u64, &mut Observation);
-    let cases: [(Change, &str); 9] = [
+    let cases: [(Change, &str); 10] = [
         (|_, now| now.pods = None, "the agent does not respond"),
         (|_, now| now.checks.agent_ready = false, "the agent is not ready"),
         (|_, now| now.checks.uplink = false, "no interface has a link"),
@@ -53,6 +53,7 @@ fn each_regression_rolls_back() {
         (|_, now| now.checks.cluster = false, "the cluster is unreachable"),
         (|_, now| pods(now)[1].is_ready = false, "pod a/Deployment/web is not Ready"),
         (|_, now| pods(now)[2].is_ready = false, "pod a/remote is not Ready"),
+        (|_, now| pods(now)[2].failing_duties = Some("meter=timeout".into()), "a/remote fails a duty: meter=timeout"),
         (|_, now| pods(now).clear(), "pod a/Deployment/web is missing"),
         (|second, now| pods(now)[0].restarts = second / 10, "keeps restarting"),
     ];
@@ -67,6 +68,10 @@ fn each_regression_rolls_back() {
 fn earlier_failures_do_not_count() {
     let offline = Observation { checks: Checks::default(), ..healthy() };
     assert_eq!(outcome(&offline, |second, now| pods(now)[3].restarts = second), (SETTLE, Verdict::Commit));
+
+    let mut dead_meter = healthy();
+    pods(&mut dead_meter)[0].failing_duties = Some("meter=timeout".into());
+    assert_eq!(outcome(&dead_meter, |_, _| ()), (SETTLE, Verdict::Commit));
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod guests;
 mod journal;
 pub(crate) mod otlp;
 mod packed;
+mod releases;
 mod saved_logs;
 mod stalled;
 mod trial;

@@ -39,7 +39,7 @@ fn undo_runs_the_earlier_release_after_collection_and_restart() {
     world.kill();
     world.start();
     let again = husk(&world, "bundle import edge-2.tar --wait");
-    assert!(again.failed().contains("is unchanged, and was reverted before this import"));
+    assert!(again.failed().contains("a client has changed its template"));
     for name in names {
         world.until("the earlier release", |world| (serving(world, name) == ["edge-1"]).then_some(()));
     }
@@ -54,8 +54,7 @@ fn images_are_released_with_their_last_revision() {
     deployment["spec"]["minReadySeconds"] = 0.into();
 
     for release in ["edge-1", "edge-2", "edge-3"] {
-        ship(&world, release, std::slice::from_ref(&deployment), "").ok();
-        wait_for_release(&mut world, "web", release);
+        ship(&world, release, std::slice::from_ref(&deployment), "--wait").ok();
     }
     for remaining in [2, 0] {
         world.until("the collection", |world| {
@@ -68,16 +67,16 @@ fn images_are_released_with_their_last_revision() {
 }
 
 #[test]
-fn backup_keeps_a_stalled_rollout_on_its_old_code() {
+fn backup_keeps_a_reverted_release_on_its_old_code() {
     let mut old = start();
     ship(&old, "web-1", &[plain("Deployment", "web")], "--wait").ok();
     let bad = build(&old, "web-2", Ending::Crashes, &[plain("Deployment", "web")], "");
-    assert!(husk(&old, &format!("bundle import {bad} --wait")).failed().contains("is stuck: pod default/web-"));
+    assert!(husk(&old, &format!("bundle import {bad} --wait")).failed().contains("is reverted: pod default/web-"));
 
     husk(&old, "backup backup.tar.gz").ok();
     old.kill();
     let mut new = replacement(&old.path("backup.tar.gz").to_string_lossy());
-    new.until("the restart", |world| world.log().contains("release").then_some(()));
+    new.until("the verdict", |world| (listed(world, "web")["state"] == "Reverted").then_some(()));
     wait_for_release(&mut new, "web", "web-1");
 }
 
@@ -185,7 +184,6 @@ fn graceful_stops_never_excuse_a_crashing_release() {
     let mut world = start();
     let flush = json!({"preStop": {"sleep": {"seconds": 2}}});
     let mut pod = plain("Pod", "web");
-    pod["metadata"]["annotations"] = json!({"husk.dev/trial": "3s"});
     pod["spec"]["initContainers"] =
         json!([{"name": "buffer", "image": "buffer:1.0", "restartPolicy": "Always", "lifecycle": flush}]);
 

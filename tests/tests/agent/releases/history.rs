@@ -8,7 +8,7 @@ use husk_test_support::wat::Ending;
 use husk_test_support::world::{LOOPBACK_ONLY, World, is_ready};
 use serde_json::{Value, json};
 
-use super::model::{Model, Object, Release};
+use super::model::{Model, Object, Release, SHARED};
 use super::{CONFIG, build, husk, listed, object, pods, serving, template};
 
 const BUNDLES: [&str; 3] = ["card", "pump", "valve"];
@@ -85,7 +85,6 @@ impl History {
         let bundle = self.bundles[self.rng.usize(..self.bundles.len())];
         match step {
             Step::Good | Step::Bad => {
-                // The release that a bad one replaces has to be known to work.
                 let bundle = if step == Step::Bad { self.proven_bundle().unwrap_or(bundle) } else { bundle };
                 let release = self.draw(bundle, step);
                 self.import_and_wait(&release, "");
@@ -118,11 +117,9 @@ impl History {
         }
     }
 
-    /// Returns a bundle that is committed and has a Pod.
+    /// Returns a bundle that has a committed release.
     fn proven_bundle(&mut self) -> Option<&'static str> {
-        let with_pod =
-            self.model.owners().filter(|(object, _)| object.kind == "Pod").map(|(_, release)| release.bundle);
-        self.rng.choice(Vec::from_iter(with_pod.filter(|bundle| self.model.can_commit(bundle))))
+        self.rng.choice(Vec::from_iter(self.model.proven.keys().copied()))
     }
 
     /// Builds the next release of a bundle. All bundles use the same names for their images.
@@ -131,16 +128,20 @@ impl History {
         let mut objects = BTreeSet::new();
         for kind in KINDS {
             if is_first || kind == "Deployment" || self.rng.u8(..5) > 0 {
-                // Each kind occurs with and without a trial.
-                let has_trial = kind != "CronJob" && (kind == "Pod") != (bundle == "valve");
-                objects.insert(Object { kind, name: format!("{bundle}-{}", kind.to_lowercase()), has_trial });
+                objects.insert(Object { kind, name: format!("{bundle}-{}", kind.to_lowercase()) });
             }
         }
-        if (is_first && bundle != "valve") || self.rng.u8(..3) == 0 {
-            objects.insert(Object { kind: "Pod", name: "station".into(), has_trial: true });
-        }
 
-        let release = Release { bundle, number: self.built.len(), is_good: quality == Step::Good, objects };
+        // A bad release needs a predecessor that is known to work, and leaves the claims on the shared pod as they are.
+        let shared = Object { kind: "Pod", name: SHARED.into() };
+        let proven = self.model.proven.get(bundle).filter(|_| quality == Step::Bad);
+        let has_shared = match proven {
+            Some(proven) => proven.objects.contains(&shared) && self.model.has_claim(bundle, &shared),
+            None => (is_first && bundle != "valve") || self.rng.u8(..3) == 0,
+        };
+        objects.extend(has_shared.then_some(shared));
+
+        let release = Release { bundle, number: self.built.len(), is_good: proven.is_none(), objects };
         let manifests = Vec::from_iter(release.objects.iter().map(|object| manifest(object, &release)));
         let ending = if release.is_good { Ending::Serves } else { Ending::Crashes };
         build(&self.world, &release.identity(), ending, &manifests, &format!("--version {}.0.0", release.number));
@@ -153,7 +154,7 @@ impl History {
     fn import(&mut self, release: &Release, flags: &str) -> i32 {
         let command = format!("bundle import {}.tar", release.identity());
         let before = listed(&self.world, release.bundle)["digest"].clone();
-        let dry_run = husk(&self.world, &format!("{command} {} --dry-run", flags.replace("--wait", ""))).ok();
+        let dry_run = husk(&self.world, &format!("{command} {} --dry-run", flags.replace("--wait", ""))).out;
         assert_eq!(listed(&self.world, release.bundle)["digest"], before, "the dry run has imported it");
 
         let output = husk(&self.world, &format!("{command} {flags}"));
@@ -163,7 +164,7 @@ impl History {
 
         let has_conflict = expected.iter().any(|line| line.ends_with("not applied"));
         assert_eq!(output.err.contains("warning: conflict: "), has_conflict, "{output:?}");
-        assert!(output.code == 0 || flags.contains("--wait"), "{output:?}");
+        assert!(output.code == i32::from(has_conflict) || flags.contains("--wait"), "{output:?}");
         output.code
     }
 
@@ -201,23 +202,23 @@ impl History {
                 Some("Committed") => can_commit,
                 state => !can_commit && state != Some("Progressing"),
             });
+            if can_commit {
+                self.model.commit(bundle);
+            }
         }
 
-        let owners = Vec::from_iter(self.model.owners().map(|(object, release)| (object.clone(), release.clone())));
-        for (object, release) in &owners {
-            if let Some(server) = self.model.server(object, release) {
-                self.until(&format!("{server} in {}", object.name), |world| {
-                    serving(world, &object.name).contains(&server)
-                });
-            } else if object.kind == "CronJob" {
-                self.run_job(&object.name, &release.identity());
+        let servers = self.model.servers();
+        for (object, release) in &servers {
+            let server = release.identity();
+            match object.kind {
+                "CronJob" => self.run_job(&object.name, &server),
+                _ => self
+                    .until(&format!("{server} in {}", object.name), |world| serving(world, &object.name) == [&*server]),
             }
         }
 
         self.until("the end of the removed pods", |world| {
-            pods(world)
-                .iter()
-                .all(|pod| owners.iter().any(|(object, _)| pod["metadata"]["labels"]["app"] == object.name))
+            pods(world).iter().all(|pod| servers.keys().any(|object| pod["metadata"]["labels"]["app"] == object.name))
         });
     }
 
@@ -283,9 +284,6 @@ fn assert_identity(world: &World, pod: &Value) {
 fn manifest(subject: &Object, release: &Release) -> Value {
     let mut template = template(&subject.name);
     template["metadata"]["annotations"]["release"] = release.identity().into();
-    if subject.has_trial {
-        template["metadata"]["annotations"]["husk.dev/trial"] = "3s".into();
-    }
 
     // The sidecar makes a graceful stop last long enough for a trial to see it.
     let flush = json!({"preStop": {"sleep": {"seconds": 1}}});

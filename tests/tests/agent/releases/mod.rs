@@ -3,12 +3,14 @@
 mod binding;
 mod history;
 mod model;
+mod operator;
 mod reports;
+mod whole;
 
 use std::fs;
 
 use husk_test_support::wat::{Ending, announcer};
-use husk_test_support::world::{PODS, World, is_ready};
+use husk_test_support::world::{PODS, World, is_ready, shell};
 use serde_json::{Value, json};
 
 use crate::cli::agent::CommandOutput;
@@ -34,7 +36,7 @@ pub(crate) fn husk(world: &World, line: &str) -> CommandOutput {
 /// Returns a pod template whose container runs the image `sensor:1.0`.
 fn template(name: &str) -> Value {
     let spec = json!({"terminationGracePeriodSeconds": 3, "containers": [{"name": "app", "image": "sensor:1.0"}]});
-    json!({"metadata": {"labels": {"app": name}}, "spec": spec})
+    json!({"metadata": {"labels": {"app": name}, "annotations": {"husk.dev/trial": "3s"}}, "spec": spec})
 }
 
 /// Returns an object of any kind with this pod template.
@@ -50,9 +52,9 @@ fn object(kind: &str, name: &str, mut template: Value) -> Value {
             let job = json!({"spec": {"template": template}});
             ("batch/v1", json!({"schedule": "0 0 1 1 *", "suspend": true, "jobTemplate": job}))
         }
-        // Otherwise a crashing pod blocks its own replacement, as in Kubernetes.
-        "StatefulSet" => {
-            ("apps/v1", json!({"selector": selector, "template": template, "podManagementPolicy": "Parallel"}))
+        "Job" => {
+            template["spec"]["restartPolicy"] = "Never".into();
+            ("batch/v1", json!({"backoffLimit": 0, "template": template}))
         }
         // A pod that crashes after a second must not count as available.
         "Deployment" => ("apps/v1", json!({"selector": selector, "template": template, "minReadySeconds": 4})),
@@ -63,6 +65,29 @@ fn object(kind: &str, name: &str, mut template: Value) -> Value {
 
 fn plain(kind: &str, name: &str) -> Value {
     object(kind, name, template(name))
+}
+
+/// Returns an object whose container runs a shell script.
+fn scripted(kind: &str, name: &str, script: &str, edit: impl FnOnce(&mut Value)) -> Value {
+    let mut template = template(name);
+    template["spec"] = shell(script);
+    edit(&mut template["spec"]);
+    object(kind, name, template)
+}
+
+fn settings(value: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"value": value}})
+}
+
+fn stored_value(world: &World) -> Option<String> {
+    let response = world.get("/api/v1/namespaces/default/configmaps/settings").filter(|it| it.code == 200)?;
+    response.ok()["data"]["value"].as_str().map(str::to_owned)
+}
+
+/// Returns the uids of the pods with this label `app`.
+fn uids(world: &World, app: &str) -> Vec<Value> {
+    let own = pods(world).into_iter().filter(|pod| pod["metadata"]["labels"]["app"] == app);
+    own.map(|pod| pod["metadata"]["uid"].clone()).collect()
 }
 
 /// Builds `RELEASE.tar`, whose bundle is named after the part of `release` before the dash, and whose programs print

@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The name of the pod that several bundles may define.
+pub(super) const SHARED: &str = "station";
+
 /// A built bundle.
 #[derive(Clone, Debug)]
 pub(super) struct Release {
@@ -15,7 +18,6 @@ pub(super) struct Release {
 pub(super) struct Object {
     pub(super) kind: &'static str,
     pub(super) name: String,
-    pub(super) has_trial: bool,
 }
 
 impl Release {
@@ -30,8 +32,8 @@ pub(super) struct Model {
     pub(super) installed: BTreeMap<&'static str, Release>,
     /// The releases that define each object. The first one applies.
     claims: BTreeMap<Object, Vec<Release>>,
-    /// The release that each object has last committed, while no other good one may have replaced it.
-    proven: BTreeMap<Object, String>,
+    /// The release of each bundle that was committed last, while no other good one has replaced it.
+    pub(super) proven: BTreeMap<&'static str, Release>,
 }
 
 impl Model {
@@ -41,6 +43,9 @@ impl Model {
         let mut objects = BTreeSet::from_iter(defined.map(|(object, _)| object.clone()));
         objects.extend(new.iter().flat_map(|new| new.objects.iter().cloned()));
 
+        if new.is_none_or(|new| new.is_good) {
+            self.proven.remove(bundle);
+        }
         self.installed.remove(bundle);
         self.installed.extend(new.map(|new| (bundle, new.clone())));
 
@@ -54,7 +59,6 @@ impl Model {
     fn change_object(&mut self, object: &Object, bundle: &str, new: Option<&Release>) -> &'static str {
         let claims = self.claims.entry(object.clone()).or_default();
         let before = claims.first().map(Release::identity);
-        let was_bad = claims.first().is_some_and(|first| !first.is_good);
 
         if let Some(new) = new {
             let is_heir = claims.first().is_some_and(|first| first.bundle == "card");
@@ -77,13 +81,6 @@ impl Model {
         }
 
         let after = claims.first();
-        // As in Kubernetes, a rollout that follows a stalled one first removes the oldest pod, unless that is available.
-        let is_unprotected = was_bad && !object.has_trial && before != after.map(Release::identity);
-        if is_unprotected
-            || after.is_none_or(|after| after.is_good && Some(&after.identity()) != self.proven.get(object))
-        {
-            self.proven.remove(object);
-        }
         match (before, after) {
             (_, Some(after)) if new.is_some() && after.bundle != bundle => "not applied",
             (None, _) => "added",
@@ -107,20 +104,28 @@ impl Model {
         })
     }
 
-    pub(super) fn commit(&mut self, bundle: &str) {
-        let owned = self.owners().filter(|(_, release)| release.bundle == bundle);
-        let owned = Vec::from_iter(owned.map(|(object, release)| (object.clone(), release.identity())));
-        self.proven.extend(owned);
+    /// Returns whether a bundle's definition of an object is among the claims.
+    pub(super) fn has_claim(&self, bundle: &str, object: &Object) -> bool {
+        self.claims.get(object).is_some_and(|claims| claims.iter().any(|claim| claim.bundle == bundle))
     }
 
-    /// Returns the release that must end up serving an object, if that is certain.
-    pub(super) fn server(&self, object: &Object, owner: &Release) -> Option<String> {
-        match object.kind {
-            "CronJob" => None,
-            _ if owner.is_good => Some(owner.identity()),
-            // A stalled rollout keeps the old pods.
-            kind if object.has_trial || kind == "Deployment" => self.proven.get(object).cloned(),
-            _ => None,
+    pub(super) fn commit(&mut self, bundle: &'static str) {
+        self.proven.insert(bundle, self.installed[bundle].clone());
+    }
+
+    /// Returns the objects that must exist, each with the release that must serve it. A bad release is undone whole.
+    pub(super) fn servers(&self) -> BTreeMap<Object, Release> {
+        let good = self.owners().filter(|(_, release)| release.is_good);
+        let mut servers = BTreeMap::from_iter(good.map(|(object, release)| (object.clone(), release.clone())));
+
+        for proven in self.installed.values().filter(|it| !it.is_good).map(|bad| &self.proven[bad.bundle]) {
+            // Another bundle may have taken over the shared pod, or still have it.
+            let is_own = |object: &&Object| {
+                let owner = self.claims.get(*object).and_then(|claims| claims.first());
+                object.name != SHARED || owner.is_some_and(|owner| owner.bundle == proven.bundle)
+            };
+            servers.extend(proven.objects.iter().filter(is_own).map(|object| (object.clone(), proven.clone())));
         }
+        servers
     }
 }

@@ -6,19 +6,12 @@ use husk_test_support::wat::Ending;
 use husk_test_support::world::{World, shell};
 use serde_json::{Value, json};
 
-use super::{build, husk, listed, object, plain, pods, serving, ship, start, template, wait_for_release};
+use super::{
+    build, husk, listed, object, plain, serving, settings, ship, start, stored_value, template, wait_for_release,
+};
 use crate::agent::bundles::deliver;
 use crate::agent::tokens;
 use crate::agent::uploads::remote;
-
-fn settings(value: &str) -> Value {
-    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"value": value}})
-}
-
-fn stored_value(world: &World) -> Option<String> {
-    let response = world.get("/api/v1/namespaces/default/configmaps/settings").filter(|it| it.code == 200)?;
-    response.ok()["data"]["value"].as_str().map(str::to_owned)
-}
 
 #[test]
 fn dry_run_has_the_errors_of_an_import_and_creates_nothing() {
@@ -68,7 +61,7 @@ fn first_bundle_keeps_an_object_whatever_the_names() {
         second.err.contains("Pod default/web is not applied, because it belongs to the bundle valve"),
         "{second:?}"
     );
-    assert!(second.ok().ends_with("; 2 objects not applied\n"));
+    assert!(second.code == 1 && second.out.ends_with("; 2 objects not applied\n"), "{second:?}");
 
     world.start();
     wait_for_release(&mut world, "web", "valve-1");
@@ -119,9 +112,9 @@ fn objects_of_clients_and_files_are_conflicts() {
     world.send("POST", "/api/v1/namespaces/default/configmaps", &settings("client")).ok();
     world.wait_until_running("web-edge-7");
 
-    for (flag, code) in [("--dry-run", 0), ("--wait", 1)] {
+    for flag in ["--dry-run", "--wait"] {
         let output = ship(&world, "edge-1", &[settings("edge"), plain("Pod", "web")], flag);
-        assert_eq!(output.code, code, "{output:?}");
+        assert_eq!(output.code, 1, "{output:?}");
         assert!(output.err.contains("it comes from web.json in staticPodPath"), "{output:?}");
         assert!(output.err.contains("annotate it with husk.dev/manifest=bundles/edge.yaml"), "{output:?}");
     }
@@ -129,7 +122,7 @@ fn objects_of_clients_and_files_are_conflicts() {
 }
 
 #[test]
-fn blocked_rollout_is_stuck_until_it_gets_the_strategy_recreate() {
+fn blocked_rollout_is_reverted_until_it_gets_the_strategy_recreate() {
     let mut world = start();
     let mut template = template("web");
     let port = husk_test_support::ports::reserve_address().port();
@@ -139,9 +132,9 @@ fn blocked_rollout_is_stuck_until_it_gets_the_strategy_recreate() {
 
     ship(&world, "edge-1", std::slice::from_ref(&deployment), "").ok();
     wait_for_release(&mut world, "web", "edge-1");
-    let stuck = ship(&world, "edge-2", std::slice::from_ref(&deployment), "--wait").failed();
-    assert!(stuck.contains("is stuck") && stuck.contains("maxUnavailable to 1"), "{stuck}");
-    assert!(husk(&world, "bundle ls").err.contains("bundles/edge.yaml is stuck in Deployment default/web"));
+    let verdict = ship(&world, "edge-2", std::slice::from_ref(&deployment), "--wait").failed();
+    assert!(verdict.contains("is reverted") && verdict.contains("maxUnavailable to 1"), "{verdict}");
+    assert!(husk(&world, "bundle ls").err.contains("bundles/edge.yaml is reverted in Deployment default/web"));
 
     deployment["spec"]["strategy"] = json!({"type": "Recreate"});
     ship(&world, "edge-3", &[deployment], "--wait").ok();
@@ -149,27 +142,23 @@ fn blocked_rollout_is_stuck_until_it_gets_the_strategy_recreate() {
 }
 
 #[test]
-fn ordered_stateful_set_names_the_pod_that_blocks_it() {
+fn correction_replaces_the_broken_pod_of_a_stateful_set() {
     let world = start();
     let mut set = plain("StatefulSet", "db");
-    set["spec"]["podManagementPolicy"] = "OrderedReady".into();
     set["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 1}});
     let bad = build(&world, "edge-1", Ending::Crashes, std::slice::from_ref(&set), "");
     husk(&world, &format!("bundle import {bad}")).ok();
     husk_test_support::wait::until("the pod", || world.pod("db-0"));
 
     set["spec"]["template"] = template("db");
-    let stuck = ship(&world, "edge-2", &[set], "--wait").failed();
-    assert!(stuck.contains("pod default/db-0: it is outdated, but"), "{stuck}");
+    ship(&world, "edge-2", &[set], "--wait").ok();
+    assert_eq!(serving(&world, "db"), ["edge-2"]);
 }
 
 #[test]
 fn job_decides_its_release() {
     let world = start();
-    let mut template = template("migration");
-    template["spec"]["restartPolicy"] = "Never".into();
-    let spec = json!({"backoffLimit": 0, "template": template});
-    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "migration"}, "spec": spec});
+    let job = plain("Job", "migration");
 
     for (release, ending, code) in [("edge-1", Ending::Completes, 0), ("edge-2", Ending::Crashes, 1)] {
         let file = build(&world, release, ending, std::slice::from_ref(&job), "");
@@ -192,8 +181,7 @@ fn bundle_with_only_images_is_committed() {
 #[test]
 fn bundle_directory_reports_a_revert() {
     let mut world = start();
-    let mut pod = plain("Pod", "web");
-    pod["metadata"]["annotations"] = json!({"husk.dev/trial": "3s"});
+    let pod = plain("Pod", "web");
 
     for (release, ending, reason, text) in [
         ("edge-1", Ending::Serves, "BundleCommitted", "release 1.0.0 of the bundle edge is committed"),
@@ -247,11 +235,15 @@ fn refused_bundle_is_imported_when_its_key_arrives() {
         world.event("edge-7", "BundleRefused", &file);
     }
     husk(&world, &format!("bundle import {}", signed(&world, "tank-2", "old"))).ok();
+    let later = listed(&world, "tank")["digest"].clone();
 
+    // The agent learns of the key and of the later bundle only after a restart.
+    world.kill();
     trust(&world, "new");
+    world.start();
     wait_for_release(&mut world, "pump", "pump-1");
-    world.event("edge-7", "FileIgnored", "tank-1.tar: a later bundle of its name has arrived");
     wait_for_release(&mut world, "tank", "tank-2");
+    assert_eq!(listed(&world, "tank")["digest"], later);
 }
 
 #[test]
@@ -273,11 +265,14 @@ fn remote_commands_follow_roles_and_signatures() {
 
     assert!(run(&world, "courier", "bundle import edge-1.tar --dry-run").ok().contains("Pod default/web added"));
     assert_eq!(listed(&world, "edge"), Value::Null);
-    assert!(run(&world, "courier", "bundle import edge-1.tar --wait").ok().ends_with("is committed\n"));
+    assert!(run(&world, "courier", "bundle import edge-1.tar --stage-only --wait").ok().ends_with("is staged\n"));
+    assert!(run(&world, "courier", "bundle switch edge --wait").ok().ends_with("is committed\n"));
     assert_eq!(run(&world, "courier", "bundle ls").ok(), husk(&world, "bundle ls").ok());
 
     for (role, line, cause) in [
         ("admin", "bundle ls", "orbidden"),
+        ("courier", "bundle rollback edge", "orbidden"),
+        ("courier", "bundle switch plain", "has no trusted signature"),
         ("courier", "bundle rm edge", "orbidden"),
         ("remover", "bundle rm plain", "has no trusted signature"),
         ("remover", "bundle rm absent", "no bundle `absent`"),
@@ -315,11 +310,11 @@ fn only_an_edit_of_a_shipped_field_is_a_revert() {
     world.until("the saved verdict", |world| (listed(world, "edge")["state"] == "Reverted").then_some(()));
 
     let next = ship(&world, "edge-1", &[deployment, settings("1")], "--wait").failed();
-    assert!(next.contains("warning: Deployment default/web is unchanged, and was reverted"), "{next}");
+    assert!(next.contains("Deployment default/web: a client has changed its template"), "{next}");
 }
 
 #[test]
-fn corrected_configuration_gets_the_next_restart() {
+fn corrected_configuration_is_committed() {
     let world = World::new(&[]);
     let mut pod = plain("Pod", "web");
     pod["spec"] = shell("test $(cat /settings/value) = right && sleep 1000");
@@ -346,28 +341,6 @@ fn printing_variable(name: &str) -> Value {
     template["spec"] = shell("echo $value; sleep 1000");
     template["spec"]["containers"][0]["envFrom"] = json!([{"configMapRef": {"name": "settings"}}]);
     template
-}
-
-#[test]
-fn changed_variable_is_stuck_until_its_pod_restarts() {
-    let mut world = start();
-    let mut template = printing_variable("web");
-    let deployment = object("Deployment", "web", template.clone());
-    ship(&world, "edge-1", &[deployment.clone(), settings("1")], "--wait").ok();
-
-    let stuck = ship(&world, "edge-2", &[deployment, settings("2")], "--wait").failed();
-    assert!(stuck.contains("is stuck") && stuck.contains("values of ConfigMap settings; to restart it"), "{stuck}");
-    assert_eq!(serving(&world, "web"), ["1"]);
-
-    world.delete(pods(&world)[0]["metadata"]["name"].as_str().expect("a name"));
-    world.until("the new verdict", |world| (listed(world, "edge")["state"] == "Committed").then_some(()));
-    assert_eq!(serving(&world, "web"), ["2"]);
-
-    // The old pod is outdated for as long as the new one has to prove itself.
-    template["metadata"]["annotations"] = json!({"checksum": "3"});
-    let mut deployment = object("Deployment", "web", template);
-    deployment["spec"]["minReadySeconds"] = 8.into();
-    ship(&world, "edge-3", &[deployment, settings("3")], "--wait").ok();
 }
 
 #[test]

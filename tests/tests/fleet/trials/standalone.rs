@@ -1,4 +1,4 @@
-//! Trials of applied workloads and of bundles.
+//! Trials of applied workloads, and the same annotation in a bundle.
 
 use std::fs;
 
@@ -118,26 +118,18 @@ fn edits_and_outages_are_judged_by_the_guests_work() {
     super::play_edits_and_outages(&mut start(), &apply, &|_, _| None);
 }
 
-/// Applies a workload, or writes its template as a static pod.
+/// Applies a workload of any kind with the template of a DaemonSet.
 fn release(world: &World, kind: &str, name: &str, daemon_set: &Value) {
     let mut object = workload(kind, name, "", &json!({}));
     let template = &mut object["spec"]["template"];
     template["spec"] = daemon_set["spec"]["template"]["spec"].clone();
     template["metadata"]["annotations"] = daemon_set["spec"]["template"]["metadata"]["annotations"].clone();
-    if kind != "Pod" {
-        return apply(world, &object);
-    }
-
-    let mut pod = template.take();
-    pod["apiVersion"] = "v1".into();
-    pod["kind"] = "Pod".into();
-    pod["metadata"]["name"] = name.into();
-    fs::write(world.path(&format!("manifests/{name}.json")), pod.to_string()).expect("written");
+    apply(world, &object);
 }
 
 #[test]
 fn each_kind_returns_from_a_comparison_and_keeps_a_working_password() {
-    const KINDS: [(&str, &str); 4] = [("DaemonSet", "a"), ("Deployment", "b"), ("StatefulSet", "c"), ("Pod", "d")];
+    const KINDS: [(&str, &str); 3] = [("DaemonSet", "a"), ("Deployment", "b"), ("StatefulSet", "c")];
     let mut world = start();
     world.seed_code_cache();
     let site = world.path("site");
@@ -229,18 +221,12 @@ fn pod_starts_with_its_pruned_secret() {
 
 #[test]
 fn old_pod_runs_until_its_successor_is_prepared() {
-    const KINDS: [(&str, &str); 4] = [("DaemonSet", "a"), ("Deployment", "b"), ("StatefulSet", "c"), ("Pod", "d")];
+    const KINDS: [(&str, &str); 3] = [("DaemonSet", "a"), ("Deployment", "b"), ("StatefulSet", "c")];
     let mut world = start();
     let release = |world: &World, release: &str, changes: &Value| {
         let mut all = KINDS.map(|(kind, name)| workload(kind, name, release, changes));
         all[1]["spec"]["strategy"] = json!({"type": "Recreate"});
-        all[..3].iter().for_each(|object| apply(world, object));
-
-        let mut pod = all[3]["spec"]["template"].take();
-        pod["apiVersion"] = "v1".into();
-        pod["kind"] = "Pod".into();
-        pod["metadata"]["name"] = "d".into();
-        fs::write(world.path("manifests/d.json"), pod.to_string()).expect("written");
+        all.iter().for_each(|object| apply(world, object));
     };
     let uids = |world: &mut World, release: &str, state: &str| {
         KINDS.map(|(_, name)| runs(world, name, release, state)["metadata"]["uid"].take())
@@ -260,12 +246,12 @@ fn old_pod_runs_until_its_successor_is_prepared() {
     release(&world, "3", &reading("pass", "pause"));
     uids(&mut world, "1", "Reverted");
     cut_power(&mut world);
-    assert_eq!(uids(&mut world, "1", "Reverted")[..3], first[..3]);
+    assert_eq!(uids(&mut world, "1", "Reverted"), first);
     apply(&world, &secret("pass"));
     uids(&mut world, "3", "True");
 
     // A workload that is scaled down has no successor to wait for.
-    for (kind, name) in &KINDS[..3] {
+    for (kind, name) in &KINDS {
         let pod = runs(&mut world, name, "3", "True");
         let mut none = workload(kind, name, "4", &reading("typo", "pause"));
         match *kind {
@@ -341,11 +327,15 @@ fn bundle_returns_to_its_image_after_garbage_collection() {
 
     world.until("the warnings of `bundle ls`", |world| {
         let output = command().args(["bundle", "ls", "--data-dir"]).arg(&world.data).output().ok()?;
-        (String::from_utf8_lossy(&output.stderr).matches("is reverted").count() == NAMES.len()).then_some(())
+        String::from_utf8_lossy(&output.stderr).contains("is reverted").then_some(())
     });
 
     import(&world, "3", &sleeper("3"));
-    let last = NAMES.map(|name| runs(&mut world, name, "3", "True"));
+    NAMES.iter().for_each(|name| drop(runs(&mut world, name, "3", "True")));
+
+    // The node keeps one release before the current one.
+    import(&world, "4", &sleeper("4"));
+    let last = NAMES.map(|name| runs(&mut world, name, "4", "True"));
     world.until("the release of the old image", |world| {
         let retained = fs::read_to_string(world.data.join("images/retained")).ok()?;
         retained.lines().all(|digest| !image(&good[0]).ends_with(digest)).then_some(())

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::State;
 use crate::DaemonConfig;
 use crate::node::LocalNode;
+use crate::releases::Rehearser;
 use crate::sources::bundles;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::owners::Owners;
@@ -36,6 +37,7 @@ pub(super) fn start_uploads(
     api: &Api,
     node: &LocalNode,
     retention: &Arc<Retention>,
+    rehearser: Rehearser,
     tasks: &mut Tasks,
 ) -> watch::Sender<SavedStatus> {
     let data_dir = config.node.data_dir.clone();
@@ -53,6 +55,7 @@ pub(super) fn start_uploads(
         objects: state.objects.clone(),
         owners: Owners::new(state.objects.clone()),
         releases: releases.subscribe(),
+        rehearser,
         retention: retention.clone(),
         host_paths: node.images().host_paths().clone(),
         claimed: 0.into(),

@@ -5,13 +5,15 @@
 //! reported once per version of a file.
 
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_images::bundle::{BundleError, BundleHeader, ForNode, SignaturePolicy, Trust, Unsigned, installed, ledger};
-use husk_images::internal::{InstalledContents, Installer, Report, managed_keys_or};
+use husk_images::bundle::{BundleError, BundleHeader, ForNode, SignaturePolicy, Trust, Unsigned};
+use husk_images::bundle::{finish_interrupted_import, installed, ledger};
+use husk_images::internal::{InstalledContents, Installer, Report, Waiting, managed_keys_or};
 use husk_images::{Digest, StoreError, is_layout};
 use husk_util::internal::{SmallMap, idle, next_tick, run_blocking};
 use tokio::sync::Notify;
@@ -90,7 +92,6 @@ pub(crate) struct Inbox {
     watcher: DirWatcher,
     /// Set when entries that were already processed must be processed again.
     retry_all: Arc<AtomicBool>,
-    has_scanned: bool,
     /// Whether the bundle state of the previous run has been recovered.
     pub(super) is_prepared: bool,
     /// Set while an entry is being written or imported.
@@ -111,24 +112,18 @@ struct EntryState {
     since: Instant,
     /// Whether this version of the entry has been processed.
     is_done: bool,
-    /// Name and digest of the bundle, if it was rejected.
-    refused: Option<(String, Digest)>,
+    /// The bundle, if it was rejected. The index has a copy, unless the disk is full.
+    waiting: Option<Waiting>,
     /// The condition for another attempt, if a resource was short.
     retry: Option<Retry>,
-    awaits_key: Option<AwaitedKey>,
+    /// Whether the bundle was rejected for lack of a trusted signature.
+    awaits_key: bool,
 }
 
 impl EntryState {
     fn new(stamp: Fingerprint, since: Instant) -> Self {
-        Self { stamp, since, is_done: false, refused: None, retry: None, awaits_key: None }
+        Self { stamp, since, is_done: false, waiting: None, retry: None, awaits_key: false }
     }
-}
-
-/// The state of a bundle that was rejected for lack of a trusted signature.
-struct AwaitedKey {
-    path: PathBuf,
-    /// The digest of the bundle of that name that was installed at the time.
-    installed: Option<Digest>,
 }
 
 impl Inbox {
@@ -143,7 +138,6 @@ impl Inbox {
             rescan,
             watcher,
             retry_all,
-            has_scanned: false,
             is_prepared: true,
             is_importing: Arc::default(),
             seen,
@@ -177,7 +171,7 @@ impl Inbox {
                 report(events).await;
             }
             let (timer, wake) = match has_settled {
-                true if self.seen.values().any(|seen| seen.awaits_key.is_some()) => {
+                true if self.seen.values().any(|seen| seen.awaits_key) => {
                     (next_tick(self.config.check.min(KEY_INTERVAL)), self.rescan.clone())
                 }
                 true => (next_tick(self.config.check), self.rescan.clone()),
@@ -195,21 +189,22 @@ impl Inbox {
             self.is_prepared = super::prepare_state(&self.config, &self.data_dir).is_empty();
         }
 
+        // The next scan tries again.
+        let _ = finish_interrupted_import(&self.data_dir);
+
         let mut unreadable = Vec::new();
         let Ok(mut found) = list(&self.config.folder, &mut unreadable) else {
             // The USB drive may be unplugged. Keep the state, because it may come back unchanged.
             return (Vec::new(), true);
         };
         if self.retry_all.swap(false, Ordering::Relaxed) {
-            self.seen.values_mut().for_each(|seen| (seen.is_done, seen.refused) = (false, None));
+            self.seen.values_mut().for_each(|seen| seen.is_done = false);
         }
-        let mut events = if found.is_empty() { Vec::new() } else { self.follow_keys() };
-        let before = self.seen.len();
-        self.seen.retain(|path, _| unreadable.contains(path) || found.iter().any(|(known, _)| known == path));
-        if self.seen.len() < before || !self.has_scanned {
-            self.forget_all_but(&found, &unreadable);
+        if !found.is_empty() {
+            self.follow_keys();
         }
-        self.has_scanned = true;
+        self.forget_all_but(&found, &unreadable);
+
         // Import the newest last, so that it wins among several versions of a bundle.
         found.sort_by(|(a, first), (b, second)| (first.newest, a).cmp(&(second.newest, b)));
         let (mut ready, mut has_settled) = (Vec::new(), true);
@@ -219,7 +214,7 @@ impl Inbox {
                 *seen = EntryState::new(stamp, now);
             }
             if seen.retry.take_if(|retry| retry.is_due(&self.data_dir)).is_some() {
-                (seen.is_done, seen.refused) = (false, None);
+                seen.is_done = false;
             }
             let is_old = age(&seen.stamp, wall_time).is_some_and(|age| age >= self.config.settle);
             let is_stable = is_old || now.saturating_duration_since(seen.since) >= self.config.settle;
@@ -229,9 +224,9 @@ impl Inbox {
                 ready.push(path);
             }
         }
-        if !ready.is_empty() {
-            events.append(&mut self.import_all(ready));
-        }
+
+        let mut events = if ready.is_empty() { Vec::new() } else { self.import_all(ready) };
+        events.append(&mut self.follow_waiting());
         (events, has_settled)
     }
 
@@ -256,8 +251,7 @@ impl Inbox {
         let contents = InstalledContents::default();
         for path in paths {
             match self.import(&path, &trust, &contents) {
-                Ok(Some(imported)) => events.push(InboxEvent::Imported(path, Box::new(imported))),
-                Ok(None) => {}
+                Ok(event) => events.extend(event),
                 // The same directory may also be used for plain images.
                 Err(error @ BundleError::NoBundle { .. }) => events.push(InboxEvent::Ignored(error.to_string())),
                 Err(error) => {
@@ -272,67 +266,99 @@ impl Inbox {
         events
     }
 
-    /// Imports a bundle, unless it was already imported from this file or is already installed. A bundle that has
-    /// become trusted since is imported again.
+    /// Imports a bundle, unless it was already imported from this file, is already installed, or has been superseded. A
+    /// bundle that has become trusted since is imported again.
     fn import(
         &mut self,
         path: &Path,
         trust: &Trust,
         contents: &InstalledContents,
-    ) -> Result<Option<Report>, BundleError> {
+    ) -> Result<Option<InboxEvent>, BundleError> {
         let header = BundleHeader::open(path)?;
-        // Versions that were rejected earlier must not replace this one when they become acceptable.
-        let superseded: Vec<(&Path, Digest)> = (self.seen.iter())
-            .filter_map(|(other, seen)| {
-                let (_, digest) = seen.refused.as_ref().filter(|(name, _)| *name == header.name)?;
-                Some((other.as_path(), *digest))
-            })
-            .collect();
+        let replaces = installed_digest(&self.data_dir, &header.name)?;
+        let stored = ledger::waiting(&self.data_dir, path)?.filter(|waiting| waiting.digest == header.digest);
+        let Some(seen) = self.seen.get_mut(path) else { return Ok(None) };
+
+        let first = || Waiting { name: header.name.clone(), digest: header.digest, replaces };
+        let waiting = seen.waiting.get_or_insert_with(|| stored.unwrap_or_else(first));
+        if is_superseded(waiting, replaces) {
+            return Ok(None);
+        }
+
         let import = |installer: Installer<'_>| {
-            Installer { installed: Some(contents), ..installer }.import_once(path, &header, trust, &superseded)
+            Installer { installed: Some(contents), ..installer }.import_once(path, &header, trust)
         };
         let imported = match &self.owners {
             Some(owners) => owners.with_installer(&self.data_dir, &self.node, import),
             None => import(Installer::new(&self.data_dir, &self.node)),
         };
+        seen.awaits_key = matches!(imported, Err(BundleError::UnknownKey { .. } | BundleError::NoCode { .. }));
 
-        let lacks_key = matches!(imported, Err(BundleError::UnknownKey { .. } | BundleError::NoCode { .. }));
-        let installed = lacks_key.then(|| installed_digest(&self.data_dir, &header.name));
-        if let Some(seen) = self.seen.get_mut(path) {
-            seen.awaits_key = installed.map(|installed| AwaitedKey { path: path.to_owned(), installed });
-            seen.refused = imported.is_err().then_some((header.name, header.digest));
-        }
-        Ok(imported?.map(|(taken, effect)| Report::new(&taken, effect)))
+        let imported = imported?;
+        seen.waiting = None;
+        let _ = ledger::set_waiting(&self.data_dir, path, None);
+        let Some((taken, effect)) = imported else { return Ok(None) };
+
+        // An older file supersedes no newer one.
+        let own = seen.stamp.newest;
+        let newer =
+            self.seen.values_mut().filter(|other| other.stamp.newest >= own).filter_map(|it| it.waiting.as_mut());
+        newer
+            .filter(|it| it.name == header.name && it.replaces == replaces)
+            .for_each(|it| it.replaces = Some(header.digest));
+        Ok(Some(InboxEvent::Imported(path.to_owned(), Box::new(Report::new(&taken, effect)))))
     }
 
-    /// Makes the bundles that lack a trusted signature due for another attempt if the trusted keys have changed.
-    fn follow_keys(&mut self) -> Vec<InboxEvent> {
-        let paths = managed_keys_or(self.config.keys.clone(), &self.data_dir);
-        let keys = Vec::from_iter(paths.iter().map(|path| stamp(path).ok()));
-        if std::mem::replace(&mut self.keys, keys) == self.keys {
-            return Vec::new();
-        }
-
+    /// Records the rejected bundles, and gives up those that a later one has superseded. The next scan repeats a write
+    /// that fails.
+    fn follow_waiting(&mut self) -> Vec<InboxEvent> {
         let mut events = Vec::new();
-        for seen in self.seen.values_mut() {
-            let (Some(awaited), Some((name, _))) = (seen.awaits_key.take(), &seen.refused) else { continue };
-            if installed_digest(&self.data_dir, name) == awaited.installed {
-                (seen.is_done, seen.refused) = (false, None);
-            } else {
+        for path in
+            Vec::from_iter(self.seen.iter().filter(|(_, it)| it.waiting.is_some()).map(|(path, _)| path.clone()))
+        {
+            let Some(seen) = self.seen.get_mut(&path) else { continue };
+            let Some(waiting) = &seen.waiting else { continue };
+
+            if !installed_digest(&self.data_dir, &waiting.name).is_ok_and(|it| is_superseded(waiting, it)) {
+                let _ = ledger::set_waiting(&self.data_dir, &path, Some(waiting));
+            } else if ledger::give_up(&self.data_dir, &path, waiting.digest).is_ok() {
                 let reason = "a later bundle of its name has arrived since it was rejected: import or remove it";
-                events.push(InboxEvent::Ignored(format!("{}: {reason}", awaited.path.display())));
+                events.push(InboxEvent::Ignored(format!("{}: {reason}", path.display())));
+                *seen = EntryState { is_done: true, ..EntryState::new(seen.stamp.clone(), seen.since) };
             }
         }
         events
     }
 
-    /// Forgets the entries that have left the inbox, so that a file that is added again is imported again.
-    fn forget_all_but(&self, found: &[(PathBuf, Fingerprint)], unreadable: &[PathBuf]) {
-        let present = found.iter().map(|(path, _)| path).chain(unreadable).map(PathBuf::as_path);
-        if let Err(error) = ledger::retain(&self.data_dir, present) {
-            tracing::warn!("failed to update the import records of {}: {error}", self.config.folder.display());
+    /// Makes the bundles that lack a trusted signature due for another attempt if the trusted keys have changed.
+    fn follow_keys(&mut self) {
+        let paths = managed_keys_or(self.config.keys.clone(), &self.data_dir);
+        let keys = Vec::from_iter(paths.iter().map(|path| stamp(path).ok()));
+        if std::mem::replace(&mut self.keys, keys) != self.keys {
+            self.seen.values_mut().filter(|seen| seen.awaits_key).for_each(|seen| seen.is_done = false);
         }
     }
+
+    /// Forgets the entries that have left the inbox, so that a file that is added again is imported again. Those of a
+    /// drive that is no longer mounted have not left.
+    fn forget_all_but(&mut self, found: &[(PathBuf, Fingerprint)], unreadable: &[PathBuf]) {
+        let device = std::fs::metadata(&self.config.folder).map(|dir| dir.dev()).ok();
+        self.seen.retain(|path, seen| {
+            let is_present = unreadable.contains(path) || found.iter().any(|(known, _)| known == path);
+            if !is_present
+                && device == Some(seen.stamp.inode.0)
+                && let Err(error) = ledger::forget(&self.data_dir, path)
+            {
+                tracing::warn!("failed to update the import records of {}: {error}", path.display());
+            }
+            is_present
+        });
+    }
+}
+
+/// Returns whether another bundle of its name has arrived since a bundle was rejected, given the installed one.
+fn is_superseded(waiting: &Waiting, installed: Option<Digest>) -> bool {
+    installed != waiting.replaces && installed != Some(waiting.digest)
 }
 
 /// Adds the remedy if the agent cannot read a bundle, which keeps its private mode when another user copies it.
@@ -348,8 +374,8 @@ fn explain_denial(error: BundleError, bundle: &Path) -> BundleError {
     }
 }
 
-fn installed_digest(data_dir: &Path, name: &str) -> Option<Digest> {
-    installed(data_dir).ok()?.into_iter().find(|bundle| bundle.name == name).map(|bundle| bundle.digest)
+fn installed_digest(data_dir: &Path, name: &str) -> Result<Option<Digest>, BundleError> {
+    Ok(installed(data_dir)?.into_iter().find(|bundle| bundle.name == name).map(|bundle| bundle.digest))
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub(super) struct Fingerprint {
     /// The latest modification time, as seconds and nanoseconds since the Unix epoch.
     pub(super) newest: (i64, i64),
     /// Device and inode numbers.
-    inode: (u64, u64),
+    pub(super) inode: (u64, u64),
 }
 
 /// Lists the entries that are imported or reported, or the directory itself if it is a layout.

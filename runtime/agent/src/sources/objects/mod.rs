@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use husk_api::Problem;
 use husk_api::internal::bundle::{self, DIGEST_ANNOTATION, MANIFEST_ANNOTATION};
+use husk_api::manifest::content_digest;
 use husk_apiserver::internal::Object;
 use husk_apiserver::internal::is_alias;
 use husk_apiserver::{Key, ManifestKinds, Resource};
-use husk_util::internal::FileVersion;
+use serde_json::Value;
 use tokio::sync::watch;
 
 /// The field manager of the objects that come from files.
@@ -25,20 +26,20 @@ const MANAGER: &str = "husk-manifests";
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An object that a file defines.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FileObject {
     pub(crate) key: Key,
     /// The name of the file, with the prefix of its directory.
     pub(crate) file: String,
     /// The object as JSON text, which needs far less memory than a tree.
-    json: String,
+    pub(crate) json: String,
     pub(crate) digest: String,
     /// The rank of a bundle's claim on the object.
-    rank: Option<i32>,
+    pub(crate) rank: Option<i32>,
     /// The digest of the images of a bundle's workload.
     pub(crate) images: Option<String>,
     /// The position of the object, without a message.
-    location: Problem,
+    pub(crate) location: Problem,
 }
 
 /// The contents of the manifest directories at one scan.
@@ -54,46 +55,34 @@ pub(crate) struct Snapshot {
     pub(crate) mentioned: Vec<String>,
     /// Whether no file was being written, renamed or removed.
     pub(crate) is_settled: bool,
-    pub(crate) bundles: Vec<BundleFile>,
-    /// The version of the bundles' directory, which changes with every import and removal.
-    pub(crate) bundle_dir: Option<FileVersion>,
+    /// For each static pod that does not run, by its content digest, the file whose different pod has its name.
+    pub(crate) rivals: BTreeMap<String, String>,
 }
 
-/// The manifest file of a bundle.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct BundleFile {
-    pub(crate) bundle: String,
-    /// The digest of the bundle that has written the file.
-    pub(crate) digest: String,
-    /// The first reason why the file is not used.
-    pub(crate) problem: Option<String>,
-    pub(crate) pods: Vec<BundlePod>,
-}
-
-/// A static pod of a bundle.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct BundlePod {
-    /// The pod, as its manifest names it.
-    pub(crate) object: String,
-    /// The key of its mirror pod.
-    pub(crate) key: Key,
-    pub(crate) content: String,
-    /// The file whose different pod runs under that name.
-    pub(crate) rival: Option<String>,
+/// The reason why a definition is not in effect, as the rest of a sentence that starts with the object's name.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// Another file or a client has the object.
+    Conflict(String),
+    Error(String),
 }
 
 /// The result of applying a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     pub(crate) snapshot: Arc<Snapshot>,
-    /// The definitions that are not in effect, by object and file, each with the cause.
-    failures: BTreeMap<(Key, String), String>,
+    /// The definitions that are not in effect, by their file and their digest.
+    failures: BTreeMap<(String, String), Failure>,
 }
 
 impl Applied {
     /// Returns the reason why a definition is not in effect.
-    pub(crate) fn failure(&self, object: &FileObject) -> Option<&str> {
-        self.failures.get(&(object.key.clone(), object.file.clone())).map(String::as_str)
+    pub(crate) fn failure(&self, object: &FileObject) -> Option<&Failure> {
+        self.failures.get(&(object.file.clone(), object.digest.clone()))
+    }
+
+    pub(crate) fn has_succeeded(&self, object: &FileObject) -> bool {
+        self.failure(object).is_none() && self.snapshot.objects.iter().any(|it| it.digest == object.digest)
     }
 }
 
@@ -139,6 +128,12 @@ impl Publisher {
 }
 
 impl FileObject {
+    /// Returns another version of the definition.
+    pub(crate) fn with_json(&self, object: &Value) -> Self {
+        let json = object.to_string();
+        Self { digest: content_digest(&json), json, ..self.clone() }
+    }
+
     pub(crate) fn resource(&self) -> Option<&'static Resource> {
         stored_resources().find(|resource| resource.qualified() == *self.key.resource)
     }

@@ -5,17 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::RawObject;
+use husk_api::internal::bundle::is_kept;
 use husk_api::internal::{placeholder, view};
 use husk_api::manifest::template_path;
 use husk_apiserver::internal::Object;
-use husk_apiserver::{FieldValidation, Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions};
+use husk_apiserver::{
+    ApiError, FieldValidation, Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions,
+};
 use husk_util::internal::{Backoff, RestartableLoop, idle};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::prune::{delete, prune};
-use super::{Applied, DIGEST_ANNOTATION, FileObject, MANAGER, MANIFEST_ANNOTATION, Subscriber, describe, file_of};
+use super::{
+    Applied, DIGEST_ANNOTATION, Failure, FileObject, MANAGER, MANIFEST_ANNOTATION, Subscriber, describe, file_of,
+};
 use crate::node_events::{self, NodeEvent};
 
 /// Delay before a deleted object is recreated, and before the first retry. It limits the rate of writes if a client
@@ -31,12 +36,8 @@ const MAX_LOGGED: usize = 20;
 /// The definitions of each object. There are several if several files define it.
 type Desired<'a> = BTreeMap<&'a Key, Vec<&'a FileObject>>;
 
-/// A definition that is not in effect.
-struct Failure<'a> {
-    object: &'a FileObject,
-    /// The rest of a sentence that starts with the object's name.
-    cause: String,
-}
+/// The definitions that are not in effect.
+type Failures<'a> = Vec<(&'a FileObject, Failure)>;
 
 /// Applies and prunes objects for as long as the agent runs. It sets a timer only while there is an error.
 pub(crate) async fn run(mut snapshots: Subscriber, registry: Registry, node: String) {
@@ -64,9 +65,10 @@ async fn follow(snapshots: &mut Subscriber, registry: &Registry, node: &str) {
             needs_pruning = !errors.is_empty();
         }
         let mut failures = BTreeMap::new();
-        for Failure { object, cause } in apply_all(registry, &desired).await {
+        for (object, failure) in apply_all(registry, &desired).await {
+            let (Failure::Conflict(cause) | Failure::Error(cause)) = &failure;
             errors.push(object.problem(format!("{} {cause}", object.describe())));
-            failures.insert((object.key.clone(), object.file.clone()), format!("it {cause}"));
+            failures.insert((object.file.clone(), object.digest.clone()), failure);
         }
         snapshots.applied.send_replace(Arc::new(Applied { snapshot: snapshot.clone(), failures }));
         reporter.report(registry.objects(), node, &errors).await;
@@ -112,7 +114,7 @@ fn watch_objects(objects: &Objects, desired: &Desired<'_>) -> JoinSet<()> {
 }
 
 /// Applies all objects, each after the kinds that it may depend on.
-async fn apply_all<'a>(registry: &Registry, desired: &Desired<'a>) -> Vec<Failure<'a>> {
+async fn apply_all<'a>(registry: &Registry, desired: &Desired<'a>) -> Failures<'a> {
     let stage = |resource: &Resource| match resource.kind {
         "Namespace" => 0,
         "LimitRange" | "ResourceQuota" => 1,
@@ -138,7 +140,7 @@ async fn apply_one<'a>(
     registry: &Registry,
     resource: &'static Resource,
     definitions: &[&'a FileObject],
-    failures: &mut Vec<Failure<'a>>,
+    failures: &mut Failures<'a>,
 ) {
     let lowest = definitions.iter().filter_map(|found| found.rank).min();
     let mut eligible = definitions.iter().copied().filter(|found| found.rank.is_none() || found.rank == lowest);
@@ -146,7 +148,7 @@ async fn apply_one<'a>(
 
     let stored = match registry.objects().storage(&first.key.resource).read_summary(&first.key).await {
         Ok(stored) => stored,
-        Err(error) => return failures.push(Failure { object: first, cause: format!("cannot be read: {error}") }),
+        Err(error) => return failures.push((first, Failure::Error(format!("cannot be read: {error}")))),
     };
     let stored = stored.as_ref();
     let chosen = eligible.find(|found| Some(&*found.file) == stored.and_then(file_of)).unwrap_or(first);
@@ -155,11 +157,24 @@ async fn apply_one<'a>(
     let is_shared = |other: &FileObject| other.rank.and(chosen.rank).is_some() && other.digest == chosen.digest;
     for &object in definitions.iter().filter(|other| other.file != chosen.file && !is_shared(other)) {
         let cause = format!("is in {} already; remove one of them, or rename it", chosen.file);
-        failures.push(Failure { object, cause });
+        failures.push((object, Failure::Conflict(cause)));
     }
-    if let Err(cause) = apply(registry, resource, chosen, stored).await {
-        failures.push(Failure { object: chosen, cause: format!("is not applied: {cause}") });
+
+    let is_of_client = |it: &&Object| file_of(it).is_none() && !it.is_placeholder() && !it.is_terminating();
+    if let Some(stored) = stored.filter(is_of_client).filter(|_| !is_built_in(resource, &chosen.key)) {
+        failures.extend(conflict_with_client(resource, chosen, stored).map(|cause| (chosen, Failure::Conflict(cause))));
+    } else if let Err(cause) = apply(registry, resource, chosen, stored).await {
+        failures.push((chosen, Failure::Error(format!("is not applied: {cause}"))));
     }
+}
+
+/// Describes the conflict with an object that a client has created, unless it is a namespace that suits the file.
+fn conflict_with_client(resource: &Resource, desired: &FileObject, stored: &Object) -> Option<String> {
+    let is_suitable = || serde_json::from_str(&desired.json).is_ok_and(|object| contains(&stored.to_value(), &object));
+    let remedy = format!("annotate it with {MANIFEST_ANNOTATION}={} to let the file manage it", desired.file);
+
+    (resource.kind != "Namespace" || !is_suitable())
+        .then(|| format!("is not applied: it exists and does not come from a file; {remedy}"))
 }
 
 /// Returns the cause as text if the object cannot be applied.
@@ -186,16 +201,7 @@ async fn apply(
     }
     let stored = stored.filter(|stored| !stored.is_placeholder());
     let mut object: Value = serde_json::from_str(&desired.json).map_err(|error| error.to_string())?;
-    if let Some(stored) = stored.filter(|stored| file_of(stored).is_none() && !is_built_in(resource, &desired.key)) {
-        if resource.kind == "Namespace" && contains(&stored.to_value(), &object) {
-            return Ok(());
-        }
-        return Err(format!(
-            "it exists and does not come from a file; delete it, or annotate it with {MANIFEST_ANNOTATION}={} to let \
-             the file manage it",
-            desired.file
-        ));
-    }
+    stored.into_iter().for_each(|stored| keep_size(resource, stored, &mut object));
     object["metadata"]["annotations"][MANIFEST_ANNOTATION] = desired.file.as_str().into();
     object["metadata"]["annotations"][DIGEST_ANNOTATION] = desired.digest.as_str().into();
     let target = ObjectRef::new(resource, &desired.key.namespace, &desired.key.name);
@@ -210,19 +216,60 @@ async fn apply(
         (Err(error), Some(stored)) if error.code == 422 && resource.kind == "Job" => {
             delete(registry, resource, stored).await.map_err(|error| error.message)?;
         }
-        (Err(error), Some(_)) if error.code == 422 => {
-            return Err(format!("{error}; delete the object to have it created from the file again"));
-        }
+        (Err(error), Some(stored)) if error.code == 422 => return Err(explain_invalid(resource, stored, &error)),
         (Err(error), _) => return Err(error.message),
     }
     Ok(())
 }
 
+/// Leaves a claim at its size if its manifest asks for less, because no claim can shrink.
+fn keep_size(resource: &Resource, stored: &Object, desired: &mut Value) {
+    fn size(spec: view::Json<'_>) -> view::Json<'_> {
+        spec.get("resources").get("requests").get("storage")
+    }
+
+    let present = size(stored.spec());
+    let wanted = size(view::Object::new(desired).spec()).quantity();
+    if resource.kind == "PersistentVolumeClaim" && wanted.is_some() && wanted < present.quantity() {
+        desired["spec"]["resources"]["requests"]["storage"] = present.to_value();
+    }
+}
+
+/// Adds the remedy to the rejection of a change. Deleting an object that holds data is none.
+fn explain_invalid(resource: &Resource, stored: &Object, error: &ApiError) -> String {
+    match is_kept(resource.kind, stored.spec()) {
+        true => format!("{error}; keep the field as it is, or add an object with another name"),
+        false => format!("{error}; rename the object, or remove it in one release and add it in the next"),
+    }
+}
+
+/// Returns the reason why the API would reject the change of a stored object, as it does for an immutable field.
+pub(crate) async fn refusal(registry: &Registry, desired: &FileObject) -> Option<String> {
+    let resource = desired.resource().filter(|resource| resource.kind != "Job")?;
+    let stored = registry.objects().read(&desired.key).await.ok()??;
+    let mut object: Value = serde_json::from_str(&desired.json).ok()?;
+
+    let is_own = file_of(&stored) == Some(&desired.file) && !stored.is_placeholder();
+    if !is_own || with_new_strategy(&stored, &object).is_some() {
+        return None;
+    }
+    keep_size(resource, &stored, &mut object);
+
+    // A Service may take the address or the port of one that the same release removes.
+    let error = try_out(registry, desired, object).await?.err()?;
+    (error.code == 422 && !error.message.contains("already allocated"))
+        .then(|| explain_invalid(resource, &stored, &error))
+}
+
 /// Returns the object that applying a definition would produce, unless the API rejects it.
 pub(crate) async fn dry_run(registry: &Registry, desired: &FileObject) -> Option<Arc<Value>> {
+    try_out(registry, desired, serde_json::from_str(&desired.json).ok()?).await?.ok()
+}
+
+async fn try_out(registry: &Registry, desired: &FileObject, object: Value) -> Option<Result<Arc<Value>, ApiError>> {
     let target = ObjectRef::new(desired.resource()?, &desired.key.namespace, &desired.key.name);
     let options = WriteOptions { dry_run: true, ..write_options() };
-    Some(registry.server_side_apply(target, serde_json::from_str(&desired.json).ok()?, &options).await.ok()?.object)
+    Some(registry.server_side_apply(target, object, &options).await.map(|written| written.object))
 }
 
 fn write_options() -> WriteOptions {

@@ -39,13 +39,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::scan::ManifestDirs;
 use self::spares::Spares;
 use crate::node::LocalNode;
+use crate::sources::contents::Offers;
 use crate::sources::dir_watcher::DirWatcher;
 use crate::sources::objects::Publisher;
 use crate::trials::{Preparation, Stage, Substitutes, kubelet_preparer, record_key};
 
 pub use self::problem::ManifestProblem;
 pub use self::scan::check_pod_file;
-pub(crate) use self::scan::manifest_digests;
+pub(crate) use self::scan::{claimed_contents, manifest_digests};
 
 /// Maximum number of problems that are logged at once. [`StaticPods::problems`] has all of them.
 const MAX_LOGGED: usize = 20;
@@ -128,14 +129,14 @@ impl StaticPods {
         Self::restore_with(config, node, pods, leftovers, None, None, substitutes)
     }
 
-    /// Like `restore`. If there is a publisher for `objects`, the files may also define objects of other kinds.
+    /// Like `restore`. With `releases`, those choose the version of each file, which may also define other objects.
     /// With `data_dir`, they may get spares.
     pub(crate) fn restore_with(
         config: StaticPodsConfig,
         node: Arc<LocalNode>,
         pods: Vec<Pod>,
         leftovers: Vec<PathBuf>,
-        objects: Option<Publisher>,
+        releases: Option<(Offers, Publisher)>,
         data_dir: Option<&Path>,
         substitutes: Substitutes,
     ) -> Self {
@@ -144,6 +145,7 @@ impl StaticPods {
         let running: BTreeMap<Identity, StaticPod> =
             pods.into_iter().filter_map(StaticPod::from_mirror).map(|pod| (pod.identity.clone(), pod)).collect();
         let mut dirs = ManifestDirs::new(config.clone(), node.node_name().to_owned(), running.values());
+        let (offers, objects) = releases.unzip();
         dirs.allows_objects = objects.is_some();
         dirs.spares = config.folder.as_deref().zip(data_dir).and_then(|(dir, data_dir)| Spares::new(dir, data_dir));
         let reconciler = StaticPodReconciler {
@@ -152,6 +154,7 @@ impl StaticPods {
             node,
             rescan: rescan.clone(),
             report,
+            offers,
             objects,
             dirs: Some(dirs),
             substitutes,
@@ -194,6 +197,7 @@ struct StaticPodReconciler {
     watchers: Vec<DirWatcher>,
     rescan: Arc<Notify>,
     report: watch::Sender<Vec<ManifestProblem>>,
+    offers: Option<Offers>,
     /// Receives the objects other than Pods.
     objects: Option<Publisher>,
     substitutes: Substitutes,
@@ -214,6 +218,8 @@ impl StaticPodReconciler {
     async fn run(mut self) {
         let mut updates = self.node.watch();
         let mut preparations = self.substitutes.preparer.entries.subscribe();
+        let mut choices =
+            self.offers.as_ref().map_or_else(|| watch::Sender::default().subscribe(), |it| it.choice.clone());
         self.drop_forgotten().await;
         // Scan immediately, because there is no notification after a restart. Files that are still being written are
         // debounced as usual.
@@ -223,6 +229,12 @@ impl StaticPodReconciler {
                 () = self.rescan.notified() => {
                     self.debounce().await;
                     next_scan = self.scan().await;
+                }
+                Ok(()) = choices.changed() => {
+                    // A scan has followed the choice that answered it.
+                    if self.offers.as_ref().is_some_and(|offers| offers.choice.has_changed().unwrap_or(false)) {
+                        next_scan = self.scan().await;
+                    }
                 }
                 () = idle(sleep_until(next_scan)) => next_scan = self.scan().await,
                 Ok(()) = self.substitutes.pods.changed() => self.reconcile(),
@@ -265,11 +277,16 @@ impl StaticPodReconciler {
         let running: HashSet<PodUid> = self.running.values().map(|pod| pod.uid.clone()).collect();
         let scanned = run_blocking(move || {
             let settled = dirs.scan(std::time::Instant::now(), SystemTime::now());
-            let problems = dirs.choose(&running);
-            (dirs, settled, problems)
+            (dirs, settled)
         });
         // Only a bug can make the scan panic. The scan state is then lost, and no further scans run.
-        let Ok((dirs, settled, problems)) = scanned.await else { return Instant::now() + self.config.check };
+        let Ok((mut dirs, settled)) = scanned.await else { return Instant::now() + self.config.check };
+        if let Some(offers) = &mut self.offers {
+            let choice = offers.offer(dirs.shipped(settled)).await;
+            dirs.follow(&choice);
+        }
+
+        let problems = dirs.choose(&running);
         if let Some(objects) = &mut self.objects {
             objects.publish(dirs.snapshot(settled)).await;
         }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_api::internal::bundle::Claim;
+use husk_api::internal::bundle::{Claim, name_of_file};
 use husk_api::manifest::{Strictness, content_digest};
 use husk_api::static_pod::{Identity, Source, StaticPod, problem};
 use husk_api::{Gates, Problem, static_pod as manifest};
@@ -23,7 +23,8 @@ use super::names::{self, is_manifest};
 use super::problem::ManifestProblem;
 use super::spares::Spares;
 use super::{BUNDLE_PREFIX, ManifestSource, StaticPodsConfig};
-use crate::sources::objects::{self, FileObject, Snapshot};
+use crate::sources::contents::{Choice, Contents, FilePod, Shipped, ShippedFile};
+use crate::sources::objects::{self, Snapshot};
 
 /// Maximum number of problems that are kept per file.
 const MAX_PROBLEMS: usize = 20;
@@ -60,12 +61,10 @@ pub(super) struct ManifestDirs {
 #[derive(Debug, Default)]
 struct KnownFile {
     stamp: Option<FileVersion>,
-    /// The pods of the file's last valid version.
-    pods: Vec<StaticPod>,
-    /// The other objects of the file's last valid version.
-    objects: Vec<Arc<FileObject>>,
-    /// The head of a bundle's file.
-    head: String,
+    /// The last valid version that this run has read.
+    shipped: Option<Arc<Contents>>,
+    /// The definitions that are in effect, which may be those of an earlier release.
+    chosen: Arc<Contents>,
     /// The names that occur in the file's current version, if it is invalid.
     mentioned: Vec<String>,
     /// The problems of the file's current version.
@@ -76,7 +75,9 @@ struct KnownFile {
 
 impl KnownFile {
     fn problems(&self) -> impl Iterator<Item = ManifestProblem> {
-        self.problems.iter().map(|problem| ManifestProblem::new(problem.clone(), &self.pods))
+        self.problems
+            .iter()
+            .map(|problem| ManifestProblem::new(problem.clone(), self.chosen.pods.iter().map(|it| &it.pod)))
     }
 }
 
@@ -89,12 +90,15 @@ impl ManifestDirs {
         restored: impl IntoIterator<Item = &'a StaticPod>,
     ) -> Self {
         let (sources, settle, gates) = (config.sources(), config.settle, config.gates);
-        let mut files: BTreeMap<OsString, KnownFile> = BTreeMap::new();
+        let mut contents: BTreeMap<OsString, Contents> = BTreeMap::new();
         for pod in restored {
             if let Some(name) = pod.file() {
-                files.entry(name).or_default().pods.push(pod.clone());
+                contents.entry(name).or_default().pods.push(Arc::new(FilePod { pod: pod.clone(), rank: None }));
             }
         }
+
+        let known = |chosen| KnownFile { chosen: Arc::new(chosen), ..KnownFile::default() };
+        let files = contents.into_iter().map(|(name, chosen)| (name, known(chosen))).collect();
         Self {
             sources,
             node_name,
@@ -135,14 +139,38 @@ impl ManifestDirs {
         &self.desired_pods
     }
 
+    /// Returns the files as they were last read. `is_settled` is the result of the last scan.
+    pub(super) fn shipped(&self, is_settled: bool) -> Shipped {
+        let describe = |(name, file): (&OsString, &KnownFile)| {
+            let file = ShippedFile {
+                contents: file.shipped.clone(),
+                problem: file.problems.first().map(Problem::to_string),
+                base: self.source_of(name).map(|source| source.path.clone()).unwrap_or_default(),
+                is_missing: file.gone_since.is_some(),
+            };
+            (name.to_string_lossy().into_owned(), file)
+        };
+
+        let files = self.files.iter().map(describe).collect();
+        Shipped { files, listed: self.listed.clone(), is_settled, bundle_dir: self.bundle_dir }
+    }
+
+    /// Sets the version of each file that is in effect.
+    pub(super) fn follow(&mut self, choice: &Choice) {
+        for (name, file) in &mut self.files {
+            if let Some(chosen) = choice.files.get(&*name.to_string_lossy()).or(file.shipped.as_ref()) {
+                file.chosen = chosen.clone();
+            }
+        }
+    }
+
     /// Returns the objects other than Pods. `is_settled` is the result of the last scan.
     pub(super) fn snapshot(&self, is_settled: bool) -> Snapshot {
         let mut snapshot =
-            Snapshot { listed: self.listed.clone(), is_settled, bundle_dir: self.bundle_dir, ..Snapshot::default() };
+            Snapshot { listed: self.listed.clone(), is_settled, rivals: self.rivals(), ..Snapshot::default() };
         snapshot.broken.extend_from_slice(&self.dangling);
         for (name, file) in self.files.iter().filter(|(_, file)| file.gone_since.is_none()) {
-            snapshot.objects.extend_from_slice(&file.objects);
-            snapshot.bundles.extend(self.bundle_file(name, file));
+            snapshot.objects.extend_from_slice(&file.chosen.objects);
             if file.stamp.is_none() || !file.problems.is_empty() {
                 snapshot.broken.push(name.to_string_lossy().into_owned());
                 snapshot.mentioned.extend_from_slice(&file.mentioned);
@@ -303,12 +331,11 @@ impl ManifestDirs {
                 }
             });
             match contents {
-                Ok((mut pods, objects)) => {
+                Ok(read) => {
                     let source = Source { text: text.as_deref().unwrap_or_default(), path: &path, file: &file };
-                    pods.retain(|pod| source.head().claim(&manifest_key(pod, &self.node_name)) != Claim::Moved);
-
-                    let head = source.head().as_str().to_owned();
-                    *known = KnownFile { stamp: known.stamp, pods, objects, head, ..KnownFile::default() };
+                    let chosen = Arc::new(claimed_contents(&source, read, &self.node_name));
+                    *known =
+                        KnownFile { stamp: known.stamp, shipped: Some(chosen.clone()), chosen, ..KnownFile::default() };
                 }
                 Err(problems) => {
                     known.problems = truncate_problems(problems, &path);
@@ -333,6 +360,21 @@ impl ManifestSource {
         prefixed.push(name);
         prefixed
     }
+}
+
+/// Returns the contents of a file without the pods that another bundle has taken over.
+pub(crate) fn claimed_contents(
+    source: &Source<'_>,
+    (pods, objects): objects::file::Contents,
+    node_name: &str,
+) -> Contents {
+    let claimed = |pod: StaticPod| match source.head().claim(&manifest_key(&pod, node_name)) {
+        Claim::Rank(rank) => Some(Arc::new(FilePod { pod, rank: name_of_file(source.file).map(|_| rank) })),
+        Claim::Moved => None,
+    };
+
+    let bundle = source.head().bundle_digest().map(str::to_owned);
+    Contents { pods: pods.into_iter().filter_map(claimed).collect(), objects, bundle }
 }
 
 /// Checks that an agent would use a file in its manifest directory. The error is the first problem.

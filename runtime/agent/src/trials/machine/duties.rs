@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use husk_api::internal::trial::{Displaced, Duty, Fault, Good, Standing, Task};
-use husk_engine::internal::{DutyReport, WorkReport};
+use husk_release::{DutyReport, WorkReport};
 
 use crate::trials::observation::{Activity, ContainerState, Observation, Run};
 
@@ -222,7 +222,7 @@ impl Observation {
 
     /// Returns the cause of a pod's failure.
     pub(super) fn explain(&self, faults: &[Fault]) -> String {
-        let reported = self.containers.iter().find_map(|container| container.explain(faults));
+        let reported = self.containers.iter().find_map(|container| explain_report(container, faults));
         match (reported, &self.failing_probe) {
             (Some(cause), _) if self.activity <= Activity::Unready => cause,
             (_, Some(probe)) if matches!(self.activity, Activity::Ready | Activity::Exited) => {
@@ -249,26 +249,24 @@ impl Observation {
     }
 }
 
-impl ContainerState {
-    /// Returns the message about those of the faults that come from this container's report, or from its absence.
-    fn explain(&self, faults: &[Fault]) -> Option<String> {
-        let name = &self.name;
-        let own = faults.iter().filter(|fault| fault.duty.container == *name);
-        own.clone().find(|fault| !matches!(fault.duty.task, Task::Run | Task::Ready))?;
+/// Returns the message about those of the faults that come from a container's report, or from its absence.
+fn explain_report(container: &ContainerState, faults: &[Fault]) -> Option<String> {
+    let name = &container.name;
+    let own = faults.iter().filter(|fault| fault.duty.container == *name);
+    own.clone().find(|fault| !matches!(fault.duty.task, Task::Run | Task::Ready))?;
 
-        let Some(report) = &self.report else {
-            let message = format!("container {name} has not logged husk.dev/working, as its predecessor did");
-            return (self.run == Run::Ready).then_some(message);
-        };
-        let total = report.working + report.failing;
-        let message = format!("container {name} reports {}/{total} working: {}", report.working, report.cause);
-        let message = message.trim_end_matches([':', ' ']);
+    let Some(report) = &container.report else {
+        let message = format!("container {name} has not logged husk.dev/working, as its predecessor did");
+        return (container.run == Run::Ready).then_some(message);
+    };
+    let total = report.working + report.failing;
+    let message = format!("container {name} reports {}/{total} working: {}", report.working, report.cause);
+    let message = message.trim_end_matches([':', ' ']);
 
-        let named = own.filter_map(|fault| match &fault.duty.task {
-            Task::Named(duty) => Some(format!("{duty} ({})", fault.symptom)),
-            _ => None,
-        });
-        let named = Vec::from_iter(named.take(MAX_NAMED)).join(", ");
-        Some(if named.is_empty() { message.into() } else { format!("{message}; failing: {named}") })
-    }
+    let named = own.filter_map(|fault| match &fault.duty.task {
+        Task::Named(duty) => Some(format!("{duty} ({})", fault.symptom)),
+        _ => None,
+    });
+    let named = Vec::from_iter(named.take(MAX_NAMED)).join(", ");
+    Some(if named.is_empty() { message.into() } else { format!("{message}; failing: {named}") })
 }

@@ -1,11 +1,11 @@
-//! `husk bundle import`, `ls` and `rm` with `--kubeconfig`.
+//! `husk bundle import`, `ls`, `switch`, `rollback` and `rm` with `--kubeconfig`.
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_images::internal::{Effect, Omitted, Release, Report, pack_directory, upload_file_name};
+use husk_images::internal::{Effect, Omitted, Order, Release, ReleaseState, Report, pack_directory, upload_file_name};
 use serde::Deserialize;
 
 use super::{BundleClient, ImportOptions, Purpose, ROUTE};
@@ -25,6 +25,9 @@ struct Capabilities {
     /// Whether the agent compares, lists and removes bundles.
     #[serde(default)]
     compares: bool,
+    /// Whether it stages them.
+    #[serde(default)]
+    stages: bool,
 }
 
 impl BundleClient {
@@ -38,6 +41,7 @@ impl BundleClient {
             .with("name", upload_file_name(path))
             .flag("signedOnly", options.signed_only)
             .flag("allowDowngrade", options.allow_downgrade)
+            .flag("stageOnly", options.order == Order::Stage)
             .flag("compare", options.purpose == Purpose::Compare);
         let upload = open(path).and_then(|file| Upload::new(ROUTE, query, file));
         let upload = upload.map_err(|error| Failure::Other(format!("{}: {error}", path.display())))?;
@@ -49,6 +53,10 @@ impl BundleClient {
         let agent: Capabilities = serde_json::from_value(response).map_err(Failure::other)?;
         if !agent.compares && options.purpose != Purpose::Import {
             return Err(Failure::other("this agent is too old for --dry-run and --wait; upgrade it, or omit them"));
+        }
+
+        if !agent.stages && options.order == Order::Stage {
+            return Err(Failure::other("this agent is too old for --stage-only; upgrade it, or omit the flag"));
         }
 
         // A file that is not a bundle should not cost a transfer over a slow link.
@@ -69,6 +77,21 @@ impl BundleClient {
 
         let list: List = self.call(ApiRequest::get(ROUTE), LIST_TIMEOUT).map_err(explain_age)?;
         Ok(list.items)
+    }
+
+    pub(crate) fn command(&self, name: &str, order: Order) -> Result<Release, Failure> {
+        // An earlier agent would take the request for an empty upload.
+        if self
+            .installed()?
+            .iter()
+            .any(|it| it.name == name && it.running.is_none() && it.state == ReleaseState::Committed)
+        {
+            return Err(Failure::other("this agent is too old to switch or roll back bundles; upgrade it"));
+        }
+
+        let command = if order == Order::RollBack { "rollback" } else { "switch" };
+        let request = ApiRequest { method: "POST", ..ApiRequest::get(ROUTE) };
+        self.call(request.query(Query::default().with("name", name).with("command", command)), REMOVAL_TIMEOUT)
     }
 
     pub(crate) fn uninstall(&self, name: &str) -> Result<Effect, Failure> {

@@ -3,14 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use husk_api::internal::health::{FailedProbe, Finding, Observation};
+use husk_api::internal::view;
 use husk_api::k8s::Pod;
+use husk_api::{WallClockEpoch, status_object};
 use husk_core::duration::HumanDuration;
 use husk_core::event::{Event, EventKind};
 use husk_core::io::{Outcome, Trap};
 use husk_core::runtime::StopReason;
 use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus};
 use husk_core::{reasons, signal};
-use husk_node::internal::{Finding, FindingKind, HOOK_FAILED, failing_duties};
+use husk_node::internal::HOOK_FAILED;
+use husk_release::{State, Task};
+use jiff::Timestamp;
+use serde_json::{Value, json};
 
 use super::{Failure, Reason};
 use crate::run::exits::{Ended, Lifetime, List, Owner, lifetimes};
@@ -36,6 +42,8 @@ pub(super) struct PodHealth {
     /// The containers that may complete, with their lists.
     may_complete: BTreeMap<String, List>,
     status: PodStatus,
+    /// The Pod object, with that status.
+    object: Value,
     /// The message of the last warning about each container, and about the pod.
     warnings: BTreeMap<Option<String>, String>,
     /// The IDs of the containers that have exited.
@@ -56,6 +64,7 @@ impl PodHealth {
             doubt: None,
             may_complete: may_complete.map(|(list, container, _)| (container.name.clone(), list)).collect(),
             status: PodStatus::default(),
+            object: json!(pod),
             warnings: BTreeMap::new(),
             exited: BTreeSet::new(),
         }
@@ -80,25 +89,28 @@ impl PodHealth {
         }
     }
 
-    pub(super) fn on_finding(&mut self, finding: &Finding) {
-        let name = finding.container.as_str();
-        let is_running = |it: &ContainerStatus| it.name == name && matches!(it.state, ContainerState::Running { .. });
-        if self.doubt.is_some() || !containers(&self.status).any(is_running) {
+    /// Asks the judge about a ready pod, given the kubelet's findings about it.
+    pub(super) fn on_findings(&mut self, findings: &[&Finding]) {
+        self.doubt = None;
+        if self.progress != Progress::Ready {
             return;
         }
 
-        let (reason, cause) = match &finding.kind {
-            FindingKind::Unprobed => {
-                (Reason::TimedOut, "has not passed its liveness probe yet; raise --timeout".into())
+        let pod = view::Pod::new(&self.object).into();
+        let seen = Observation::new(pod, findings);
+        let is_open = |it: &husk_release::Finding| !matches!(it.state, State::Fulfilled | State::Silent);
+        let Some(open) = seen.judge(pod, "").into_iter().find(is_open) else { return };
+
+        let (container, reason, cause) = match (&open.duty.task, &seen.failing_probe, &seen.unprobed) {
+            (Task::Ready, Some(FailedProbe { container, .. }), _) => {
+                (container, Reason::Failing, with_detail("fails a probe", self.warning(Some(container))))
             }
-            FindingKind::ProbeFailed(_) => (Reason::Failing, with_detail("fails a probe", self.warning(Some(name)))),
-            FindingKind::Report(report) => match failing_duties(&[(name, report)]) {
-                Some(duties) => (Reason::Failing, format!("fails a duty: {duties}")),
-                None => return,
-            },
-            _ => return,
+            (Task::Ready, None, Some(container)) => {
+                (container, Reason::TimedOut, "has not passed its liveness probe yet; raise --timeout".into())
+            }
+            _ => (&open.duty.container, Reason::Failing, format!("fails a duty: {}", open.message)),
         };
-        self.doubt = Some(self.failure(Some(name), reason, cause));
+        self.doubt = Some(self.failure(Some(container.as_str()).filter(|it| !it.is_empty()), reason, cause));
     }
 
     pub(super) fn on_exit(&mut self, ended: &Ended) -> Result<(), Failure> {
@@ -134,6 +146,7 @@ impl PodHealth {
 
     pub(super) fn on_status(&mut self, status: &PodStatus) -> Result<(), Failure> {
         self.status = status.clone();
+        self.object["status"] = json!(status_object(status, &WallClockEpoch(Timestamp::UNIX_EPOCH)));
 
         // A container that could not start has a termination, but no exit.
         for container in containers(status) {

@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use husk_release::WorkReport;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::pipe::Pipe;
-use super::work_report::{ReportLine, ReportLines, WorkReport};
+use super::work_report::{ReportLine, ReportLines};
 
 /// Burst allowance of the rate limit, as a duration at the configured rate.
 const BURST: Duration = Duration::from_secs(1);

@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
+use husk_release::{COUNTS_LINE, DUTIES_LINE, DutyReport, WorkReport};
+
 const COUNTS_PREFIX: &[u8] = b"husk.dev/working: ";
 const DUTIES_PREFIX: &[u8] = b"husk.dev/duties:";
-/// The names of the two lines, which are also those of the duty that fails if a line is malformed.
-const COUNTS_LINE: &str = "husk.dev/working";
-const DUTIES_LINE: &str = "husk.dev/duties";
 /// The levels that `wasi:logging` and the SDK put before a message.
 const LEVELS: [&[u8]; 3] = [b"INFO  ", b"WARN  ", b"ERROR "];
 /// Maximum number of characters of a cause.
@@ -21,28 +20,6 @@ const MAX_NAME: usize = 128;
 const MAX_STATE: usize = 64;
 /// Maximum length of a list of duties, in bytes. A list that `wasi:logging` has truncated exceeds it.
 const MAX_LIST: usize = 15_000;
-
-/// A guest's report about its duties, such as the registers that it reads.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WorkReport {
-    /// Number of duties that the guest fulfils.
-    pub working: u32,
-    /// Number of the other duties.
-    pub failing: u32,
-    /// The reason why one of them fails.
-    pub cause: String,
-    /// All duties, each name once. It is empty if the guest only counts them.
-    pub duties: Vec<DutyReport>,
-}
-
-/// The state of one duty of a guest.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DutyReport {
-    /// The duty's name, such as `meter/voltage`.
-    pub name: String,
-    /// The word that describes its failure, or `None` if the guest fulfils it.
-    pub symptom: Option<String>,
-}
 
 /// A line of the log that is a report.
 #[derive(Debug)]
@@ -110,39 +87,32 @@ impl ReportLines {
         // A malformed line is a failure, so that its author notices it.
         match (counts, duties) {
             (None, None) => None,
-            (_, Some(Err(remedy))) => Some(WorkReport::invalid(DUTIES_LINE, remedy).with_duty(DUTIES_LINE)),
-            (None, Some(Ok(duties))) => Some(WorkReport::from_duties(duties)),
+            (_, Some(Err(remedy))) => Some(with_duty(invalid(DUTIES_LINE, remedy), DUTIES_LINE)),
+            (None, Some(Ok(duties))) => Some(from_duties(duties)),
             (Some(Some(counts)), duties) => {
                 Some(WorkReport { duties: duties.and_then(Result::ok).unwrap_or_default(), ..counts })
             }
             (Some(None), duties) => {
-                let report = WorkReport::invalid(COUNTS_LINE, "write two counts, such as 1/1");
-                Some(if duties.is_some() { report.with_duty(COUNTS_LINE) } else { report })
+                let report = invalid(COUNTS_LINE, "write two counts, such as 1/1");
+                Some(if duties.is_some() { with_duty(report, COUNTS_LINE) } else { report })
             }
         }
     }
 }
 
-impl WorkReport {
-    /// Returns whether the only duty stands for a malformed line. The cause then has the remedy.
-    pub fn is_malformed(&self) -> bool {
-        matches!(&self.duties[..], [duty] if [COUNTS_LINE, DUTIES_LINE].contains(&&*duty.name))
-    }
+fn from_duties(duties: Vec<DutyReport>) -> WorkReport {
+    let failing = duties.iter().filter(|duty| duty.symptom.is_some()).count() as u32;
+    let cause = duties.iter().find_map(|duty| Some(format!("{}: {}", duty.name, duty.symptom.as_ref()?)));
+    WorkReport { working: duties.len() as u32 - failing, failing, cause: cause.unwrap_or_default(), duties }
+}
 
-    fn from_duties(duties: Vec<DutyReport>) -> Self {
-        let failing = duties.iter().filter(|duty| duty.symptom.is_some()).count() as u32;
-        let cause = duties.iter().find_map(|duty| Some(format!("{}: {}", duty.name, duty.symptom.as_ref()?)));
-        Self { working: duties.len() as u32 - failing, failing, cause: cause.unwrap_or_default(), duties }
-    }
+fn invalid(line: &str, remedy: &str) -> WorkReport {
+    WorkReport { working: 0, failing: 1, cause: format!("its line {line} is invalid; {remedy}"), duties: Vec::new() }
+}
 
-    fn invalid(line: &str, remedy: &str) -> Self {
-        Self { working: 0, failing: 1, cause: format!("its line {line} is invalid; {remedy}"), duties: Vec::new() }
-    }
-
-    /// Names the failure of an invalid report after its line.
-    fn with_duty(self, line: &str) -> Self {
-        Self { duties: vec![DutyReport { name: line.into(), symptom: Some("invalid".into()) }], ..self }
-    }
+/// Names the failure of an invalid report after its line.
+fn with_duty(report: WorkReport, line: &str) -> WorkReport {
+    WorkReport { duties: vec![DutyReport { name: line.into(), symptom: Some("invalid".into()) }], ..report }
 }
 
 /// Returns the rest of a line that starts with a prefix.

@@ -257,6 +257,20 @@ impl Peripherals {
         unavailable_claims
     }
 
+    /// Returns the reason why a pod would wait for a peripheral. It probes none, because another pod may be using them.
+    pub fn missing_claim(&self, pod: &Pod) -> Option<String> {
+        let spec = pod.spec.as_ref()?;
+        let unusable = self.0.unusable.borrow();
+
+        spec.init_containers.iter().flatten().chain(&spec.containers).flat_map(claims).find_map(|name| {
+            if self.0.all.get(name).is_none() {
+                return Some(self.unknown_peripheral_message(name));
+            }
+            let why = unusable.get(name).filter(|_| are_optional(pod) != Ok(true))?;
+            Some(format!("{name} is unavailable: {why}; connect it, or set {OPTIONAL_ANNOTATION}"))
+        })
+    }
+
     fn unknown_peripheral_message(&self, name: &str) -> String {
         let all: Vec<&str> = self.0.all.keys().map(String::as_str).collect();
         let configured = if all.is_empty() { "none".to_owned() } else { all.join(", ") };

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use husk_api::internal::health;
 use husk_api::internal::trial::{self, Kept, Record, Report, STATIC_HASH, TRIAL};
 use husk_api::internal::view;
 use husk_api::replica::ANNOTATION;
-use husk_engine::internal::{DutyReport, WorkReport};
+use husk_release::{DutyReport, WorkReport};
 use serde_json::{Value, json};
 
 use super::history::{Code, Delivery, History, Source};
@@ -234,7 +235,7 @@ fn observation(site: &Site<'_>) -> Observation {
         _ => Activity::Unready,
     };
 
-    let mut seen = Observation { activity, ..Observation::default() };
+    let mut seen = health::Observation { activity, ..health::Observation::default() };
     for (name, state) in ["bridge", "poller"].into_iter().zip(states) {
         seen.restarts += state.restarts;
         seen.max_restarts = seen.max_restarts.max(state.restarts);
@@ -250,9 +251,10 @@ fn observation(site: &Site<'_>) -> Observation {
             (true, true) => Run::Ready,
         };
         let uses_tls = name == "bridge" && report.is_some();
-        seen.containers.push(ContainerState { name: name.into(), run, restarts: state.restarts, report, uses_tls });
+        let restarts = state.restarts;
+        seen.containers.push(ContainerState { name: name.into(), run, restarts, exit_code: None, report, uses_tls });
     }
-    seen
+    Observation(seen)
 }
 
 /// Returns the message of the pod's condition about failing duties.
