@@ -71,6 +71,54 @@ fn plain_manifests_change_safely() {
     assert!(versions[0]["data"]["MODE"] == "second" && versions[1].is_null(), "{versions}");
 }
 
+/// Returns a server and its client. The client reports whether the Service has the port that the server has.
+fn pair(version: u32, client: &str, target_port: u16) -> String {
+    let set = |name: &str, container: Value| {
+        let meta = json!({"labels": {"app": name}, "annotations": {"husk.dev/trial": "6s"}});
+        let spec = json!({"terminationGracePeriodSeconds": 1, "containers": [container]});
+        let spec = json!({"selector": {"matchLabels": {"app": name}}, "template": {"metadata": meta, "spec": spec}});
+        json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": name}, "spec": spec})
+    };
+    let env = json!([{"name": "RULE", "value": format!("a -> {version} && <b>")}]);
+    let ports = json!([{"port": 80, "targetPort": target_port}]);
+    let spec = json!({"selector": {"app": "server"}, "ports": ports});
+
+    let server = json!({"name": "app", "image": "hello-http", "env": env, "ports": [{"containerPort": 8080}]});
+    let client = json!({"name": "app", "image": "busybox", "env": env, "command": ["sh", "-c", client]});
+    let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "api"}, "spec": spec});
+    [service, set("server", server), set("client", client)].map(|it| it.to_string()).join("\n---\n")
+}
+
+#[test]
+fn failure_restores_everything_in_the_file() {
+    const CALLS: &str = "while true; do wget -q -T 1 -O /dev/null http://api/ && state=ok || state=failed; \
+        echo husk.dev/duties: api=$state; sleep 1; done";
+
+    let Some(plant) = Plant::start(Options::default()) else { return };
+    let device = plant.add_device("pump-1", &json!({}));
+    device.world.seed_code_cache();
+    plant.wait_for_node(&device.name);
+
+    let rules = || {
+        let rule = |pod: &Value| pod["spec"]["containers"][0]["env"][0]["value"].clone();
+        Vec::from_iter(device.running().iter().map(rule))
+    };
+    let wait_for_first = || wait_for("two pods of version 1", || (rules() == ["a -> 1 && <b>"; 2]).then_some(()));
+    let service = |name: &str| format!("/api/v1/namespaces/default/services{name}");
+    plant.roll_out(&pair(1, CALLS, 8080), "", 0, &["1 of 1 done"]);
+
+    let added = "\n---\n{apiVersion: v1, kind: Service, metadata: {name: added}, spec: {ports: [{port: 80}]}}";
+    let expected = ["daemonset/server: the previous template is restored", "service/added: deleted"];
+    plant.roll_out(&(pair(2, "exit 1", 8080) + added), " --retry-time 30s", 1, &expected);
+    wait_for_first();
+    assert!(!plant.fleet.plane.get(&service("")).to_string().contains("added"));
+
+    let expected = ["fails a duty", "service/api: the previous version is restored"];
+    plant.roll_out(&pair(1, CALLS, 8081), " --retry-time 10s", 1, &expected);
+    assert_eq!(plant.fleet.plane.get(&service("/api"))["spec"]["ports"][0]["targetPort"], 8080);
+    wait_for_first();
+}
+
 #[test]
 fn each_changed_map_needs_a_node_that_reads_it() {
     let controller_args = ["--node-monitor-grace-period=25s", "--node-monitor-period=2s"].map(String::from).to_vec();

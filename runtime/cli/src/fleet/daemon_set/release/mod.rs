@@ -7,9 +7,11 @@ mod object;
 mod prepare;
 mod restore;
 mod update;
+mod work;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use husk_api::manifest::template_path;
@@ -17,11 +19,14 @@ use husk_cluster::Client;
 use serde_json::Value;
 
 use self::object::Object;
-use self::update::Update;
-use super::RollOut;
+use self::restore::Failure;
+use self::update::{Ending, Update};
+use self::work::Work;
+use super::{Replacement, RollOut};
 use crate::BAD_INPUT;
 use crate::cluster_admin::list;
 use crate::fleet::node::Node;
+use crate::fleet::rollout::Rollout;
 use crate::out::{err, out, printable};
 
 /// The objects of the manifests, by the time at which they are written.
@@ -50,21 +55,7 @@ pub(super) async fn run(flags: &RollOut, client: &Client) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    for object in &release.additions {
-        object.apply(client).await?;
-    }
-    for update in &release.updates {
-        if release.updates.len() > 1 {
-            out(format_args!("rolling out {}", update.set));
-        }
-        if update.roll_out(client, &flags.rollout).await? != ExitCode::SUCCESS {
-            return Ok(ExitCode::FAILURE);
-        }
-    }
-    for object in &release.edits {
-        object.apply(client).await?;
-    }
-    Ok(ExitCode::SUCCESS)
+    release.roll_out(client, &flags.rollout).await
 }
 
 /// Finds the objects in the cluster, and rejects those that a rollout cannot protect.
@@ -131,6 +122,73 @@ impl Release {
             }
         }
         Ok(release)
+    }
+
+    /// Writes all objects, and restores them if that breaks any work.
+    async fn roll_out(&self, client: &Client, rollout: &Rollout) -> Result<ExitCode> {
+        let objects = self.updates.iter().map(|update| &update.set).chain(&self.edits);
+        let namespaces = objects.map(Object::namespace).filter(|it| !it.is_empty()).map(String::from).collect();
+        let work = Work::read(client, namespaces).await.context("cannot read the pods")?;
+
+        for object in &self.additions {
+            object.apply(client).await?;
+        }
+
+        let mut targets = Vec::new();
+        for update in &self.updates {
+            if self.updates.len() > 1 {
+                out(format_args!("rolling out {}", update.set));
+            }
+
+            let (ending, target) = update.roll_out(client, rollout).await?;
+            targets.push(target);
+            match ending {
+                Ending::Succeeded => continue,
+                Ending::Unfinished => {}
+                Ending::Stopped => self.restore(client, &mut targets, Failure::Rollout, rollout).await?,
+            }
+            return Ok(ExitCode::FAILURE);
+        }
+
+        for object in &self.edits {
+            object.apply(client).await?;
+        }
+        if let Some(cause) = self.judge(client, work, &targets, rollout).await {
+            out(format_args!("the release has failed: {}", printable(&cause)));
+            self.restore(client, &mut targets, Failure::Work, rollout).await?;
+            return Ok(ExitCode::FAILURE);
+        }
+
+        for (update, target) in self.updates.iter().zip(&mut targets) {
+            update.finish(target).await?;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Returns a failure of the work that was done before the release.
+    async fn judge(
+        &self,
+        client: &Client,
+        mut work: Work,
+        targets: &[Replacement<'_>],
+        rollout: &Rollout,
+    ) -> Option<String> {
+        let mut hold = Duration::ZERO;
+
+        if self.edits.is_empty() && self.additions.iter().all(|it| it.kind() != "NetworkPolicy") {
+            // Their nodes have judged these pods, and have told an outage from a mistake.
+            targets.iter().filter(|it| self.changes(it)).for_each(|it| work.excuse(it.tracker.template.uid()));
+        } else {
+            hold = targets.iter().map(|it| it.tracker.template.ready_time()).max().unwrap_or(hold);
+            out(format_args!("the pods must keep working for {hold:?}"));
+        }
+        work.watch(client, hold, rollout.retry_time).await
+    }
+
+    /// Returns whether the release adds a DaemonSet or changes its template, in this run or in an interrupted one.
+    fn changes(&self, target: &Replacement<'_>) -> bool {
+        let is_added = |it: &Update| it.set.live.is_null() && it.set.path() == target.address.path();
+        restore::previous(&target.tracker.template.set).is_some() || self.updates.iter().any(is_added)
     }
 }
 

@@ -95,6 +95,16 @@ impl Object {
         apply(client, &path, &self.json).await.with_context(|| format!("cannot write {self}"))
     }
 
+    /// Writes the object as it was before the release.
+    pub(super) async fn restore(&self, client: &Client) -> Result<()> {
+        let failed = || format!("cannot restore {self}; apply its previous version with kubectl");
+        let current = client.get(&self.path()).await.with_context(failed)?;
+
+        let mut previous = self.live.clone();
+        previous["metadata"]["resourceVersion"] = view::meta(&current).resource_version().into();
+        client.replace(&self.path(), &previous).await.map(drop).with_context(failed)
+    }
+
     /// Returns the object as the cluster would store it. `release` has the objects that are written with it.
     pub(super) async fn try_apply(&self, client: &Client, release: &[Self]) -> Result<Value> {
         // The server cannot validate an object whose namespace or role has yet to be created.

@@ -24,6 +24,14 @@ use crate::out::{err, out};
 /// The key of the register map for all nodes that have no map of their own.
 const DEFAULT_MAP: &str = "map.yaml";
 
+/// The end of one DaemonSet's rollout.
+pub(super) enum Ending {
+    Succeeded,
+    /// Nothing has failed that stops the rollout, but it has to be run again.
+    Unfinished,
+    Stopped,
+}
+
 pub(super) struct Update {
     pub(super) set: Object,
     /// The paths of the ConfigMaps and Secrets that `versions` replace.
@@ -160,8 +168,12 @@ impl Update {
         Ok(())
     }
 
-    /// Writes the objects, and replaces the pods. Restores the template if that fails.
-    pub(super) async fn roll_out(&self, client: &Client, rollout: &Rollout) -> Result<ExitCode> {
+    /// Writes the objects, and replaces the pods.
+    pub(super) async fn roll_out<'a>(
+        &self,
+        client: &'a Client,
+        rollout: &Rollout,
+    ) -> Result<(Ending, Replacement<'a>)> {
         let written = self.write(client).await?;
         let mut target = Replacement::open(client, self.address()).await?;
         ensure!(
@@ -179,30 +191,35 @@ impl Update {
         let code = rollout.drive(client, &mut target).await?;
 
         if target.outcome == Some(Outcome::Stopped) {
-            restore::restore(&target, rollout).await?;
-            return Ok(code);
+            return Ok((Ending::Stopped, target));
         }
         if code == ExitCode::SUCCESS && !target.tracker.has_proven_pod() {
             out("no node has tried the release; run this again later");
-            return Ok(ExitCode::FAILURE);
+            return Ok((Ending::Unfinished, target));
         }
 
         let states = Vec::from_iter(nodes.iter().filter_map(|node| Some((node.name(), target.state(node).ok()?))));
         let untried = untried(&states, &self.changed_keys, &self.exempt).join(", ");
         if !untried.is_empty() {
             out(format_args!("the configuration for {untried} has not been tried; run this again later"));
-            return Ok(ExitCode::FAILURE);
+            return Ok((Ending::Unfinished, target));
         }
 
-        // The last step has replaced the pods of the offline nodes.
+        Ok((if code == ExitCode::SUCCESS { Ending::Succeeded } else { Ending::Unfinished }, target))
+    }
+
+    /// Forgets the previous template, once the whole release has succeeded and no pod has another template.
+    pub(super) async fn finish(&self, target: &mut Replacement<'_>) -> Result<()> {
+        // The last step of the rollout has replaced the pods of the offline nodes.
         target.refresh(&[]).await?;
-        if code == ExitCode::SUCCESS && target.tracker.is_uniform() {
+
+        if target.tracker.is_uniform() {
             target.annotate(&self.set.path(), PREVIOUS, None).await?;
-            if let Err(error) = self.prune(client, &written).await {
+            if let Err(error) = self.prune(target.client, &target.tracker.template.set).await {
                 err(format_args!("warning: cannot remove the unused ConfigMaps and Secrets of {}: {error}", self.set));
             }
         }
-        Ok(code)
+        Ok(())
     }
 
     fn address(&self) -> Address {
