@@ -9,6 +9,8 @@ mod images;
 mod maps;
 #[cfg(feature = "compile")]
 pub(crate) mod modules;
+#[cfg(all(target_os = "linux", feature = "tools"))]
+pub(crate) mod names;
 #[cfg(target_os = "linux")]
 pub(crate) mod peripherals;
 
@@ -207,6 +209,9 @@ impl Report {
                 self.manifests.iter().flat_map(|(file, read)| peripherals::unknown(read, file, configuration));
             self.errors.extend(unknown);
         }
+
+        #[cfg(all(target_os = "linux", feature = "tools"))]
+        self.warnings.extend(names::misspelt(&self.manifests));
 
         self.classes.remove_warnings(&mut self.warnings);
         self

@@ -35,6 +35,8 @@ mod manifest;
 mod new;
 mod out;
 mod pull;
+#[cfg(feature = "tools")]
+mod references;
 #[cfg(all(feature = "cluster", feature = "tools"))]
 mod relay;
 #[cfg(feature = "tools")]

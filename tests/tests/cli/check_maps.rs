@@ -105,3 +105,16 @@ fn misspelt_peripheral_is_found_in_the_configuration() {
     assert_clean(&[&pod("compressor"), config]);
     assert_rejected(&[&pod("compresor"), config], "no device gpio.husk.dev/compresor");
 }
+
+#[test]
+fn misspelt_secret_is_found_among_the_manifests() {
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: login}}";
+    let pod = |name: &str| {
+        let container = format!("{{name: app, image: pause, envFrom: [{{secretRef: {{name: {name}}}}}]}}");
+        format!("{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{containers: [{container}]}}}}")
+    };
+
+    assert!(check(&[&pod("lgin"), secret]).err.contains("did you mean login?"));
+    assert_clean(&[&pod("elsewhere"), secret]);
+    assert_clean(&[&pod("login"), &pod("login2"), secret]);
+}

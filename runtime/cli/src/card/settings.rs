@@ -229,19 +229,25 @@ fn without_line(message: &str) -> String {
     rest.map_or(message, |(_, rest)| rest).to_owned()
 }
 
-/// Fails if a pod claims a peripheral that the card's configuration lacks. The build reports all other problems.
+/// Reports the names that the card does not define. The build reports all other problems.
 #[cfg(target_os = "linux")]
-fn check_peripherals(files: &[PathBuf], config: &Value) -> Result<()> {
-    let Ok(configuration) = husk_agent::Configuration::from_yaml(&config.to_string()) else { return Ok(()) };
-    let mut errors = Vec::new();
+fn check_names(files: &[PathBuf], description: &Description, config: &Value) -> Result<()> {
+    let read = |path: &PathBuf| {
+        let (file, text) = (path.display().to_string(), crate::manifest::read_text(path).ok()?);
+        let manifest = crate::manifest::reader(husk_api::manifest::Audience::Agent).read(&text, &file);
+        Some((file, manifest))
+    };
+    let manifests = Vec::from_iter(files.iter().filter_map(read));
 
-    for (path, text) in files.iter().filter_map(|path| Some((path, crate::manifest::read_text(path).ok()?))) {
-        let file = path.display().to_string();
-        let read = crate::manifest::reader(husk_api::manifest::Audience::Agent).read(&text, &file);
-        errors.extend(crate::check::peripherals::unknown(&read, &file, &configuration));
+    // The directory of a node may add peripherals.
+    let mut errors = Vec::new();
+    if let (Ok(configuration), None) = (husk_agent::Configuration::from_yaml(&config.to_string()), &description.nodes) {
+        errors.extend(
+            manifests.iter().flat_map(|(file, it)| crate::check::peripherals::unknown(it, file, &configuration)),
+        );
     }
 
-    crate::check::problems(&[], &errors);
+    crate::check::problems(&crate::check::names::misspelt(&manifests), &errors);
     ensure!(errors.is_empty(), "pods: correct the errors above");
     Ok(())
 }
@@ -253,11 +259,8 @@ fn pods(description: &Description, kit: &Kit, config: &Value, key: &PrivateKey) 
         files.extend(manifests(path, &description.pods)?);
     }
 
-    // The directory of a node may add peripherals.
     #[cfg(target_os = "linux")]
-    if description.nodes.is_none() {
-        check_peripherals(&files, config)?;
-    }
+    check_names(&files, description, config)?;
 
     let dir = tempfile::tempdir().context("cannot create a temporary directory")?;
     let path = dir.path().join("card.tar");

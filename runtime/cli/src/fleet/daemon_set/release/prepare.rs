@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use husk_api::internal::json::{merge_patch, name, text};
+use husk_api::internal::json::{merge_patch, name};
 use husk_api::internal::trial::{self, DEADLINE, TRIAL};
 use husk_api::internal::view;
 use husk_api::manifest::content_digest;
 use serde_json::{Value, json};
 
 use crate::fleet::daemon_set::template::pod_template;
+use crate::references::visit_references;
 
 /// The label of the versions of ConfigMaps and Secrets that a rollout has created.
 pub(super) const VERSION_LABEL: &str = "husk.dev/rollout";
@@ -89,15 +90,6 @@ fn without_hash(name: &str) -> &str {
     parts.map_or(name, |(start, _)| start)
 }
 
-/// Returns the names of the objects of one kind that a pod template uses.
-pub(super) fn references(template: view::PodTemplateSpec<'_>, kind: &str) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    visit_references(&mut template.spec().to_value(), "", kind, &mut |name| {
-        names.insert(text(name).to_owned());
-    });
-    names
-}
-
 /// Makes the pods of a DaemonSet use `version` in place of the object named `original`.
 pub(super) fn rename(set: &mut Value, original: &str, version: &Value) {
     let kind = view::Object::new(version).kind();
@@ -106,28 +98,6 @@ pub(super) fn rename(set: &mut Value, original: &str, version: &Value) {
             *reference = name(version).into();
         }
     });
-}
-
-/// Visits each name of an object of `kind` in a part of a pod spec, which is the value of the field `parent`.
-fn visit_references(part: &mut Value, parent: &str, kind: &str, visit: &mut dyn FnMut(&mut Value)) {
-    let is_reference = matches!(
-        (kind, parent),
-        ("ConfigMap", "configMap" | "configMapRef" | "configMapKeyRef")
-            | ("Secret", "secret" | "secretRef" | "secretKeyRef" | "imagePullSecrets")
-    );
-
-    match part {
-        Value::Array(list) => list.iter_mut().for_each(|item| visit_references(item, parent, kind, visit)),
-        Value::Object(fields) => {
-            for (field, value) in fields {
-                match field.as_str() {
-                    "name" | "secretName" if is_reference => visit(value),
-                    _ => visit_references(value, field, kind, visit),
-                }
-            }
-        }
-        _ => {}
-    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use husk_cluster::{Client, Patch, encode};
 use serde_json::{Value, json};
 
 use super::object::{Object, QUERY};
-use super::prepare::{self, VERSION_LABEL, references};
+use super::prepare::{self, VERSION_LABEL};
 use super::restore::{self, PREVIOUS};
 use super::{diff, print_changes};
 use crate::cluster_admin::{find, list};
@@ -20,6 +20,7 @@ use crate::fleet::node::Node;
 use crate::fleet::pod::revisions;
 use crate::fleet::rollout::{Outcome, Rollout, State, Target as _};
 use crate::out::{err, out};
+use crate::references::references;
 
 /// The key of the register map for all nodes that have no map of their own.
 const DEFAULT_MAP: &str = "map.yaml";
