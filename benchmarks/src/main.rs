@@ -19,6 +19,7 @@ mod network;
 mod outage;
 mod peers;
 mod pod_watch;
+mod releases;
 mod running_agent;
 mod sample;
 mod scale;
@@ -59,6 +60,7 @@ enum Section {
     Link,
     Jitter,
     Workloads,
+    Releases,
     Wear,
     Bridge,
     Gateway,
@@ -70,7 +72,7 @@ enum Section {
     Growth,
 }
 
-const SECTIONS: [(&str, Section); 25] = [
+const SECTIONS: [(&str, Section); 26] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -87,6 +89,7 @@ const SECTIONS: [(&str, Section); 25] = [
     ("link", Section::Link),
     ("jitter", Section::Jitter),
     ("workloads", Section::Workloads),
+    ("releases", Section::Releases),
     ("wear", Section::Wear),
     ("bridge", Section::Bridge),
     ("gateway", Section::Gateway),
@@ -140,6 +143,8 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         guests::build_named(&["pause"])?;
     } else if selected == [Section::Weight] {
         guests::build_named(&["hello-http"])?;
+    } else if selected == [Section::Releases] {
+        guests::build_named(&["crasher", "hello-http"])?;
     } else if selected == [Section::Link] || selected == [Section::Jitter] {
         guests::build_named(&["crasher", "net-bench"])?;
     } else if !matches!(
@@ -205,6 +210,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if is_selected(Section::Workloads) {
         workloads::measure(&husk)?;
+    }
+    if is_selected(Section::Releases) {
+        releases::measure(&husk, runs)?;
     }
     if selected.contains(&Section::Wear) {
         wear::measure(&husk, fleet.minutes)?;
