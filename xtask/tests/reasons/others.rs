@@ -40,8 +40,8 @@ pub(super) const WORDS: &[&str] = &[
      RequestEntityTooLarge ServiceUnavailable Success Timeout TooManyRequests Unauthorized",
     // Phases and states.
     "Active Bound Committed Connected Connecting False Held JoinFailed Joining Left Lost Normal Pending Refused \
-     Rejected Released Restored Running Standalone Stuck Succeeded Terminating Trial True Unknown Unreachable Waiting \
-     Warning",
+     Rejected Released Restored Running Staged Standalone Stuck Succeeded Terminating Trial True Unknown Unreachable \
+     Waiting Warning",
     // Kinds.
     "APIGroup APIGroupDiscoveryList APIGroupList APIResourceList APIVersions Binding CertificateSigningRequest \
      ClusterRole ClusterRoleBinding CompositePodGroup Config ConfigMap ControllerRevision CreateOptions CronJob \
