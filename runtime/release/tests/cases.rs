@@ -49,6 +49,15 @@ fn crash_at_the_start_is_undone_at_the_third_exit() {
 }
 
 #[test]
+fn comparison_waits_for_a_pod_that_stops_slowly() {
+    let mut site = Site::running(release([gateway(1, Address::Right)]));
+    site.stop_time = 30;
+    site.ship(release([gateway(2, Address::WrongHost)]));
+    site.run(300);
+    assert_eq!((verdicts(&site), site.switches), (vec![Reverted], 1));
+}
+
+#[test]
 fn reverted_release_gets_three_more_trials() {
     let site = change([app(1, Code::Works)], release([app(2, Code::CrashesAfter(25))]), 5 * 86_400);
     assert_eq!((verdicts(&site), site.switches), (vec![Reverted], 7));

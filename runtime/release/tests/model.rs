@@ -72,6 +72,7 @@ fn play(seed: u64) -> Result<(), String> {
     ]);
     let mut site = Site::running(base.clone());
     let mut working = vec![base.clone()];
+    site.stop_time = if rng.bool() { rng.u64(..=30) } else { 0 };
 
     for build in 1..=rng.u32(1..=3) {
         let (good, shipped) = draw(&mut rng, &base, build);

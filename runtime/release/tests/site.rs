@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use husk_release::{
-    Container, DutyReport, Finding, Pod, Run, Side, Stage, State, Task, Terms, Trial, Verdict, WorkReport, judge,
+    Container, DutyReport, Finding, Pod, Run, STEP_TIME, Side, Stage, State, Task, Terms, Trial, Verdict, WorkReport,
+    judge,
 };
 
 /// The behaviour of a program.
@@ -83,6 +84,8 @@ pub(crate) struct Site {
     pub(crate) current: Release,
     pub(crate) previous: Option<Release>,
     pub(crate) is_meter_off: bool,
+    /// The time that a pod needs to stop, before its successor can start.
+    pub(crate) stop_time: u64,
     /// The number of times that the node has changed between the two releases.
     pub(crate) switches: u32,
     /// The verdicts on the current release, each with the time since its import.
@@ -98,6 +101,8 @@ pub(crate) struct Site {
     locks: BTreeSet<u32>,
     job_started: u64,
     pods: Vec<Instance>,
+    /// The workloads whose old pod is stopping, with the time of its end.
+    stopping: Vec<(&'static str, u64)>,
     created: u32,
 }
 
@@ -194,11 +199,18 @@ impl Site {
 
     fn follow_release(&mut self) {
         let wanted = self.release_that_runs().workloads.clone();
-        self.pods.retain(|pod| wanted.contains(&pod.workload));
+        let stopped = self.pods.extract_if(.., |pod| !wanted.contains(&pod.workload));
+        self.stopping.extend(stopped.map(|pod| (pod.workload.name, self.now + self.stop_time)));
         self.job_started = self.now;
+        self.create_pods();
+    }
 
-        for workload in wanted {
-            if self.pods.iter().all(|pod| pod.workload != workload) {
+    fn create_pods(&mut self) {
+        self.stopping.retain(|(_, end)| *end > self.now);
+
+        for workload in self.release_that_runs().workloads.clone() {
+            let is_free = self.stopping.iter().all(|(name, _)| *name != workload.name);
+            if is_free && self.pods.iter().all(|pod| pod.workload != workload) {
                 self.created += 1;
                 let uid = self.created.to_string();
                 let mut pod =
@@ -220,6 +232,7 @@ impl Site {
     }
 
     fn advance_pods(&mut self) {
+        self.create_pods();
         if let Some(job) = self.open_job().filter(|job| !job.fails && self.now >= self.job_started + job.takes) {
             self.schemas.insert(job.schema);
         }
@@ -247,7 +260,7 @@ impl Site {
             [pod.exits_at, pod.returns_at, Some(pod.started + 1), Some(pod.started + pod.workload.startup)]
         };
         let job = self.open_job().map(|job| self.job_started + job.takes);
-        self.pods.iter().flat_map(of_pod).chain([job]).flatten().collect()
+        self.pods.iter().flat_map(of_pod).chain([job]).flatten().chain(self.stopping.iter().map(|it| it.1)).collect()
     }
 
     fn stage(&self, pod: &Instance) -> Stage {
@@ -286,6 +299,9 @@ impl Site {
             };
             Finding::new("migration", Task::Complete, state, "it has not completed")
         }));
+
+        let replacing = State::Preparing(STEP_TIME);
+        findings.extend(self.stopping.iter().map(|(name, _)| Finding::new(name, Task::Rollout, replacing.clone(), "")));
 
         for pod in &self.pods {
             let run = if pod.returns_at.is_some() { Run::Exited } else { Run::Running };

@@ -100,10 +100,11 @@ impl Trial {
                 && (self.record.changed.contains(&duty.subject) || self.watch.now > self.watch.clock_start() + GLANCE);
         }
 
+        // A pod that has yet to replace its slow predecessor has no duties, which says nothing about its release.
         let end = self.watch.clock_start() + step.deadline + step.settle;
         if !won.is_empty() {
             self.prefer_previous(won);
-        } else if !is_open || (is_started && self.watch.has_passed(end)) {
+        } else if is_started && (!is_open || self.watch.has_passed(end)) {
             self.keep_current(questions);
         }
     }
