@@ -19,7 +19,6 @@ pub mod duration;
 mod env;
 mod field_table;
 mod gates;
-mod health;
 mod hostname;
 mod image_tag;
 #[doc(hidden)]

@@ -48,13 +48,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::data::DataVersions;
 use self::edits::Edits;
 use self::publish::Published;
-pub(crate) use self::rehearsal::{Rehearsal, Rehearser};
 use self::sources::Sources;
 use self::survey::keeps_outdated_variables;
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::sources::contents::{Choice, Chooser, Shipped};
 use crate::sources::objects::Applied;
+use crate::sources::rehearsals::Rehearsal;
 use crate::trials::{Governed, Preparer, subject_of};
 use crate::uploads::retention::Retention;
 

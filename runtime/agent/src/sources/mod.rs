@@ -5,4 +5,5 @@ pub(crate) mod contents;
 mod dir_watcher;
 pub(crate) mod objects;
 pub(crate) mod owners;
+pub(crate) mod rehearsals;
 pub(crate) mod static_pods;

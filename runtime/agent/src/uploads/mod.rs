@@ -20,10 +20,10 @@ use tokio::sync::watch;
 
 use self::retention::Retention;
 use crate::node_events::{self, NodeEvent};
-use crate::releases::Rehearser;
 use crate::sources::bundles::inbox::{BundlesConfig, InboxEvent};
 use crate::sources::bundles::to_node_event;
 use crate::sources::owners::Owners;
+use crate::sources::rehearsals::Rehearser;
 use crate::tasks::named;
 
 /// Disk space that uploads leave to the node's state.

@@ -3,6 +3,7 @@
 mod board;
 pub mod bundle;
 pub mod go_json;
+pub mod health;
 pub mod modules;
 pub mod node_marks;
 pub mod object;
@@ -24,11 +25,6 @@ pub use crate::workload_name::workload_name;
 /// Parsing of JSON that may be nested more deeply than `serde_json` accepts.
 pub mod deep_json {
     pub use crate::deep_json::*;
-}
-
-/// The state of a pod, for the judge.
-pub mod health {
-    pub use crate::health::*;
 }
 
 /// Accessors for objects in JSON form.

@@ -12,7 +12,7 @@ use husk_core::spec::ProbeKind;
 use husk_release::WorkReport;
 
 pub use self::findings::{Finding, FindingKind, ObjectName};
-use crate::internal::object::Object;
+use super::object::Object;
 use crate::{trial, view};
 
 /// Maximum number of characters of a cause.
