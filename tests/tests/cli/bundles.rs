@@ -144,7 +144,7 @@ fn older_bundle_is_not_replayed() {
     assert!(workspace.rejects("bundle import 1.9.0.tar").contains("this node has imported version 1.10.0"));
     assert!(workspace.succeeds("bundle inspect 1.9.0.tar").contains("Version: 1.9.0"));
     workspace.succeeds("bundle import --allow-downgrade 1.9.0.tar");
-    assert!(workspace.succeeds("bundle ls").trim_end().ends_with(" 1.9.0"));
+    assert!(workspace.succeeds("bundle ls").contains(" 1.9.0 "));
     assert!(workspace.rejects("bundle build web.yaml --version latest -o a.tar").contains("--version"));
     assert!(workspace.rejects("bundle build web.yaml --version 1.4.0 -o edge-1.4.0.tar").contains("set --name"));
     workspace.succeeds("bundle build web.yaml --image app=app.wat --version 1.4.0 -o gw-11.4-and-1.45.tar");

@@ -110,8 +110,14 @@ fn starve(api: &Api, watch: &str) -> io::Result<()> {
     println!("after {} lists", unread.len());
     copy_body(&starved, &mut io::stdout())?;
 
+    // The server may see the next request before it has noticed that these connections are closed.
     drop(unread);
-    copy_body(&api.send("GET", watch, "")?, &mut io::stdout())
+    loop {
+        match api.send("GET", watch, "") {
+            Ok(repeated) => return copy_body(&repeated, &mut io::stdout()),
+            Err(_) => std::thread::sleep(Duration::from_millis(100)),
+        }
+    }
 }
 
 fn ignore<T>(result: T) -> io::Result<()> {
