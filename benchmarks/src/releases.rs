@@ -63,7 +63,7 @@ impl Site<'_> {
 
         let mut build = Command::new(self.husk);
         build.current_dir(&dir).args(["bundle", "build", "release.yaml", "--name", "site", "-o", "release.tar"]);
-        build.args(["-i", "web=../guests/hello-http.wasm"]);
+        build.args(["-i", "web=../guests/hello-http.wasm"]).stdout(Stdio::null());
         run_quietly(build.args(["-i", "crasher=../guests/crasher.wasm"].iter().filter(|_| code == Code::Crashes)))?;
 
         let mut import = Command::new(self.husk);
