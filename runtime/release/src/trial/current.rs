@@ -8,7 +8,7 @@ use crate::record::{Origin, Phase, Verdict};
 use crate::watch::{Condition, Seen};
 
 /// Number of further deadlines for which a verdict waits for the end of an outage, which may hide a mistake.
-const PATIENCE: u32 = 2;
+const OUTAGE_DEADLINES: u32 = 2;
 /// Maximum number of times that the interval between comparisons doubles.
 const MAX_DOUBLINGS: u32 = 9;
 
@@ -87,15 +87,14 @@ impl Trial {
             return self.commit(step);
         }
 
-        let patience = if self.record.previous.is_some() { step.deadline * PATIENCE } else { Default::default() };
-        if is_quiet && !overdue.is_empty() && self.overdue_since.is_some_and(|it| self.watch.has_passed(it + patience))
-        {
+        let grace = if self.record.previous.is_some() { step.deadline * OUTAGE_DEADLINES } else { Default::default() };
+        if is_quiet && !overdue.is_empty() && self.overdue_since.is_some_and(|it| self.watch.has_passed(it + grace)) {
             return self.accept_outage(faults, step);
         }
 
         // On a noisy bus, each duty may fail now and then without ever reaching its deadline.
         let is_noise = is_started && faults.is_empty() && self.watch.recent().all(|it| it.duty.task.is_reported());
-        if is_noise && self.record.lost.is_empty() && self.watch.has_passed(clock_start + step.deadline + patience) {
+        if is_noise && self.record.lost.is_empty() && self.watch.has_passed(clock_start + step.deadline + grace) {
             self.commit(step);
         }
     }
