@@ -153,7 +153,7 @@ impl Release {
         for object in &self.edits {
             object.apply(client).await?;
         }
-        if let Some(cause) = self.judge(client, work, &targets, rollout).await {
+        if let Some(cause) = self.judge(client, work, &targets, rollout).await? {
             out(format_args!("the release has failed: {}", printable(&cause)));
             self.restore(client, &mut targets, Failure::Work, rollout).await?;
             return Ok(ExitCode::FAILURE);
@@ -172,7 +172,7 @@ impl Release {
         mut work: Work,
         targets: &[Replacement<'_>],
         rollout: &Rollout,
-    ) -> Option<String> {
+    ) -> Result<Option<String>> {
         let mut hold = Duration::ZERO;
 
         if self.edits.is_empty() && self.additions.iter().all(|it| it.kind() != "NetworkPolicy") {
@@ -182,7 +182,9 @@ impl Release {
             hold = targets.iter().map(|it| it.tracker.template.ready_time()).max().unwrap_or(hold);
             out(format_args!("the pods must keep working for {hold:?}"));
         }
-        work.watch(client, hold, rollout.retry_time).await
+
+        let failure = work.watch(client, hold, rollout.retry_time).await;
+        failure.context("the release is applied, but its pods cannot be read; check them with `husk fleet status`")
     }
 
     /// Returns whether the release adds a DaemonSet or changes its template, in this run or in an interrupted one.

@@ -39,26 +39,37 @@ impl Work {
         self.working.retain(|place| place.workload != workload);
     }
 
-    /// Waits until the work has been done for the time `hold`. Returns its failure if that outlasts `patience` too.
-    pub(super) async fn watch(&self, client: &Client, hold: Duration, patience: Duration) -> Option<String> {
+    /// Waits until the work has been done for the time `hold`. Returns its failure if that outlasts `grace` too.
+    ///
+    /// Pods that cannot be read are an error and no failure, because the operator's own link may be down.
+    pub(super) async fn watch(
+        &self,
+        client: &Client,
+        hold: Duration,
+        grace: Duration,
+    ) -> Result<Option<String>, Error> {
+        self.poll(|| survey(client, &self.namespaces), hold, grace).await
+    }
+
+    async fn poll<F: Future<Output = Result<Survey, Error>>>(
+        &self,
+        read: impl Fn() -> F,
+        hold: Duration,
+        grace: Duration,
+    ) -> Result<Option<String>, Error> {
         let started = Instant::now();
         let mut working_since = started;
 
         while !self.working.is_empty() {
-            let failure = match survey(client, &self.namespaces).await {
-                Ok(now) => self.regression(&now),
-                Err(error) => Some(format!("cannot read the pods: {error}")),
-            };
-
-            match failure {
-                None if working_since.elapsed() >= hold => break,
-                None => {}
-                Some(cause) if started.elapsed() >= hold.saturating_add(patience) => return Some(cause),
-                Some(_) => working_since = Instant::now(),
+            match read().await.map(|now| self.regression(&now)) {
+                Ok(None) if working_since.elapsed() >= hold => break,
+                Ok(None) => {}
+                result if started.elapsed() >= hold.saturating_add(grace) => return result,
+                _ => working_since = Instant::now(),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        None
+        Ok(None)
     }
 
     /// Returns a failure of a workload that has stopped working on most nodes. Fewer failures are outages of sites.
@@ -122,5 +133,18 @@ mod tests {
             let now = online.chars().map(|node| (place(node), failing.contains(node).then(String::new))).collect();
             assert_eq!(work.regression(&now).is_some(), is_regression, "{online}, {failing}");
         }
+    }
+
+    #[tokio::test]
+    async fn unreadable_pods_do_not_fail_the_release() {
+        let place = || Place { workload: "client".into(), node: "pump".into() };
+        let work = Work { namespaces: BTreeSet::new(), working: [place()].into() };
+
+        let offline = || async { Err(Error::Unreachable { message: "no route".into(), retry_after: None }) };
+        assert!(work.poll(offline, Duration::ZERO, Duration::ZERO).await.is_err());
+
+        let failing = || async { Ok([(place(), Some("is not ready".into()))].into()) };
+        let failure = work.poll(failing, Duration::ZERO, Duration::ZERO).await.expect("the pods are read");
+        assert_eq!(failure.as_deref(), Some("is not ready"));
     }
 }
