@@ -117,6 +117,21 @@ impl Trial {
         self.overdue_since = None;
     }
 
+    /// Takes over the known duties and failures of the objects in another trial whose data this release has changed.
+    ///
+    /// They have run with the previous release's data, so a comparison can decide about them.
+    pub fn cover(&mut self, other: &Self, now: Duration) {
+        let known = match other.record.side() {
+            Side::Current => Some(&other.record.duties),
+            Side::Previous => other.record.previous.as_ref(),
+        };
+        let Record { previous: Some(previous), changed, .. } = &mut self.record else { return };
+        previous.extend(known.into_iter().flatten().filter(|duty| changed.contains(&duty.subject)).cloned());
+
+        let faults = Vec::from_iter(other.watch.lasting(GLANCE, now).filter(|it| changed.contains(&it.duty.subject)));
+        faults.into_iter().for_each(|fault| self.record.share(fault, Origin::Before));
+    }
+
     /// Gives up the previous release, to which the node must not return.
     pub fn forget_previous(&mut self) {
         self.record.previous = None;

@@ -31,7 +31,6 @@ impl Releases {
             progress();
             let Some(shipped) = self.shipped.files.get(&file) else { continue };
             let others = self.sources.latest_beside(&file);
-            let users = self.sources.running_beside(&file);
 
             let Some(source) = self.sources.all.get_mut(&file) else { continue };
             let running = source.running().clone();
@@ -51,7 +50,7 @@ impl Releases {
             pending.check.has_passed = is_exempt || pending.check.run(&candidate, now).await?;
 
             if pending.check.has_passed && pending.import.request.order == Order::Run {
-                source.switch(&users, now);
+                self.sources.switch(&file, now);
                 self.is_choice_due = true;
             } else if !pending.check.has_passed {
                 let confirmation = pending.check.failing_since.map(|since| since + CONFIRMATION_TIME);

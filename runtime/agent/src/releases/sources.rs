@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use husk_api::internal::bundle::{BUNDLE_PREFIX, CARD, name_of_file};
 use husk_images::internal::{Order, Release};
@@ -115,6 +116,16 @@ impl Sources {
             }
         }
         (origin, items)
+    }
+
+    /// Starts the trial of a file's pending release.
+    pub(super) fn switch(&mut self, file: &str, now: Duration) {
+        let users = self.running_beside(file);
+        let Some((file, mut source)) = self.all.remove_entry(file) else { return };
+
+        source.switch(&users, now);
+        self.all.values().for_each(|other| source.trial.cover(&other.trial, now));
+        self.all.insert(file, source);
     }
 
     /// Chooses the definitions that must be in effect, by file.

@@ -138,6 +138,21 @@ fn verdict_covers_the_pods_of_another_bundle() {
 }
 
 #[test]
+fn duty_in_another_bundle_reverts_a_release_that_has_pods_of_its_own() {
+    let mut world = start_with_shell();
+    let mut own = plain("Pod", "own");
+    own["metadata"]["annotations"]["husk.dev/trial-deadline"] = "15s".into();
+    let app = scripted("Pod", "app", "echo husk.dev/duties: meter=$value; sleep 1000", |it| from_settings(it, "value"));
+
+    ship(&world, "site-1", &[settings("ok"), own.clone()], "--wait").ok();
+    ship(&world, "app-1", &[app], "--wait").ok();
+
+    let verdict = ship(&world, "site-2", &[settings("refused"), own], "--wait").failed();
+    assert!(verdict.contains("is reverted: pod default/app-edge-7"), "{verdict}");
+    wait_for_release(&mut world, "app", "husk.dev/duties: meter=ok");
+}
+
+#[test]
 fn release_that_cannot_start_stops_nothing() {
     let mut world = start();
     let old = [plain("Pod", "web"), plain("Deployment", "api")];
