@@ -1,5 +1,6 @@
 //! The integration tests of `husk-controllers`.
 
 mod controllers_sim;
+mod stored_hashes;
 mod volumes;
 mod workload_plans;
